@@ -2,19 +2,23 @@
 
 use anyhow::Context;
 use identity::password::{Cost, PasswordHash};
+use identity::strict::StrictChange;
 use identity::token::KeyId;
 use identity::totp::TotpSecret;
 use identity::{Account, Grant, Login, Role, SessionKey};
 use keyring::Secret;
+use machine::compat::since;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
-use model::{TenantId, UserId};
+use model::{NodeId, TenantId, UserId};
 use replica::Node;
 use replica::world::SystemEntropy;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The first administrator and session key. They are needed only once, and must always stay secret.
 #[derive(Serialize, Deserialize)]
@@ -28,10 +32,20 @@ pub struct Bootstrap {
     pub totp_bytes: String,
     /// The first session key, in base64.
     pub session_key: String,
+    /// Whether the cluster is in strict mode from its first request on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub strict: bool,
+}
+
+/// The state that a new cluster begins with.
+pub struct FirstState {
+    pub key: SessionKey,
+    pub account: Account,
+    pub is_strict: bool,
 }
 
 /// Reads the first session key and administrator from the file that `holdfast init` wrote.
-pub fn read(path: &Path) -> anyhow::Result<(SessionKey, Account)> {
+pub fn read(path: &Path) -> anyhow::Result<FirstState> {
     let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
     let bootstrap: Bootstrap = toml::from_str(&text).with_context(|| path.display().to_string())?;
     let secret =
@@ -54,7 +68,7 @@ pub fn read(path: &Path) -> anyhow::Result<(SessionKey, Account)> {
         disabled: false,
         epoch: 1,
     };
-    Ok((SessionKey { id: KeyId::FIRST, secret }, account))
+    Ok(FirstState { key: SessionKey { id: KeyId::FIRST, secret }, account, is_strict: bootstrap.strict })
 }
 
 /// Creates the first session key and administrator of a new cluster, unless another node has done so.
@@ -73,8 +87,55 @@ pub(crate) async fn set_up(node: Arc<Node>, key: SessionKey, account: Account) {
             Ok(_) => return,
             // There may be no leader yet. Try again after the next change.
             Err(_) => {
-                let _ = tokio::time::timeout(Duration::from_secs(1), changes.changed()).await;
+                let _ = tokio::time::timeout(RETRY_AFTER, changes.changed()).await;
             }
         }
     }
+}
+
+/// Turns strict mode on, and then sets the cluster up. No request is served before that, since there is no session key.
+pub(crate) async fn set_up_strict(node: Arc<Node>, first: FirstState) {
+    if node.control().keys.is_empty() {
+        tracing::info!("a strict cluster is set up once all its nodes run");
+    }
+    while !is_strict_or_set_up(&node) {
+        // With an outdated state, this node could turn strict mode on in a cluster that was set up long ago.
+        if node.confirmed_now().await.is_some()
+            && let Some(command) = towards_strict_mode(&node)
+            && let Err(error) = node.propose_control(&command).await
+        {
+            tracing::debug!(%error, "strict mode could not be turned on; retrying");
+        }
+        if !is_strict_or_set_up(&node) {
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+    }
+    set_up(node, first.key, first.account).await;
+}
+
+fn is_strict_or_set_up(node: &Node) -> bool {
+    let control = node.control();
+    control.is_strict(TenantId::PLATFORM) || !control.keys.is_empty()
+}
+
+/// Returns the next command that a new cluster needs to become strict, unless it has to wait for nodes.
+fn towards_strict_mode(node: &Node) -> Option<ControlCommand> {
+    if is_strict_or_set_up(node) {
+        return None;
+    }
+    let draft = |action: audit::Action, resource: String| AuditDraft {
+        tenant: Some("platform".into()),
+        resource: Some(resource),
+        node: node.local.id,
+        ..AuditDraft::new(action)
+    };
+    if node.control().edition >= since::STRICT_MODE {
+        let draft = draft(audit::Action::StrictEnable, "tenants/platform/strict".into());
+        return Some(ControlCommand::Strict { tenant: TenantId::PLATFORM, change: StrictChange::Enable, draft });
+    }
+    // A new group has the first edition. It takes a later one with an entry, once every node has reported it.
+    let others: Vec<NodeId> = node.cluster.nodes().map(|(_, one)| one.id).filter(|id| *id != node.local.id).collect();
+    let supported = node.clocks.edition(&others);
+    let upgrade = draft(audit::Action::ClusterUpgrade, format!("editions/{}", supported as u8 + 1));
+    (supported >= since::STRICT_MODE).then_some(ControlCommand::Audit(upgrade))
 }

@@ -5,6 +5,8 @@ use encryption::RootSource;
 use iam::accounts::logins::Sessions;
 use model::address::Address;
 use model::cluster::{Cluster, Node};
+use pipeline::exposure::{is_local, is_local_url};
+use pipeline::tls::ClientTls;
 use serde::Deserialize;
 use siem::config::{ArchiveConfig, DetectionConfig};
 use siem::rules::source::RuleSource;
@@ -45,6 +47,8 @@ pub struct Config {
     pub backup: Option<BackupConfig>,
     #[serde(default)]
     pub telemetry: Telemetry,
+    #[serde(default)]
+    pub metrics: Metrics,
     /// Sessions and logins.
     #[serde(default)]
     pub sessions: Sessions,
@@ -64,7 +68,7 @@ pub struct Listen {
     pub link: Option<SocketAddr>,
     /// The address for clients (HTTPS).
     pub api: Option<SocketAddr>,
-    /// The address for metrics and health checks (HTTP).
+    /// The address for metrics and health checks (HTTP and HTTPS).
     pub metrics: Option<SocketAddr>,
 }
 
@@ -170,13 +174,59 @@ pub struct Telemetry {
     pub log: String,
     /// The URL of an OTLP collector (gRPC), such as `http://127.0.0.1:4317`. Without it, no traces are sent.
     pub otlp: Option<String>,
+    /// The file with the value of the header `Authorization` for the collector, such as `Bearer …`.
+    pub otlp_authorization: Option<PathBuf>,
+    /// The CA of an `https` collector, and this node's client certificate.
+    pub otlp_tls: ClientTls,
     /// The share of requests that are traced if the client does not decide, from 0 to 1.
     pub trace_ratio: f64,
 }
 
 impl Default for Telemetry {
     fn default() -> Self {
-        Self { log: "info".into(), otlp: None, trace_ratio: 1.0 }
+        let otlp_tls = ClientTls::default();
+        Self { log: "info".into(), otlp: None, otlp_authorization: None, otlp_tls, trace_ratio: 1.0 }
+    }
+}
+
+impl Telemetry {
+    pub(crate) fn has_tls(&self) -> bool {
+        self.otlp.as_deref().is_some_and(|url| url.to_ascii_lowercase().starts_with("https://"))
+    }
+
+    fn leaves_machine(&self) -> bool {
+        self.otlp.as_deref().is_some_and(|url| !is_local_url(url) && !url.starts_with("unix:"))
+    }
+
+    /// Returns whether traces go to another machine without TLS or without credentials.
+    pub(crate) fn is_exposed(&self) -> bool {
+        let has_credentials = self.otlp_authorization.is_some() || self.otlp_tls.certificate.is_some();
+        self.leaves_machine() && !(self.has_tls() && has_credentials)
+    }
+
+    fn check(&self) -> Result<(), String> {
+        if let Some(problem) = self.otlp_tls.problems() {
+            return Err(format!("telemetry.otlp_tls: {}", problem.advice));
+        }
+        if self.otlp_authorization.is_some() && self.leaves_machine() && !self.has_tls() {
+            return Err("telemetry.otlp_authorization must not be sent in the clear: write https://… in otlp".into());
+        }
+        Ok(())
+    }
+}
+
+/// Access to `/metrics`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default, expecting = "a section: [metrics]")]
+pub struct Metrics {
+    /// The file with the token that scrapers send over HTTPS, as `Authorization: Bearer …`.
+    pub token: Option<PathBuf>,
+}
+
+impl Metrics {
+    /// Returns whether other machines can read the metrics at this address without authentication.
+    pub(crate) fn is_exposed(&self, address: SocketAddr) -> bool {
+        self.token.is_none() && !is_local(address)
     }
 }
 
@@ -261,6 +311,10 @@ impl Config {
         if let Some(backup) = &mut self.backup {
             backup.resolve(folder);
         }
+        self.telemetry.otlp_tls.resolve(folder);
+        for path in self.metrics.token.iter_mut().chain(&mut self.telemetry.otlp_authorization) {
+            *path = folder.join(&*path);
+        }
         self.sessions.oidc.values_mut().for_each(|provider| provider.resolve(folder));
         let detection = &mut self.detection;
         let DetectionConfig { rules, addresses, file, pipeline, .. } = detection;
@@ -287,6 +341,7 @@ impl Config {
         if !(0.0..=1.0).contains(&self.telemetry.trace_ratio) {
             return Err(format!("telemetry.trace_ratio = {}: between 0 and 1", self.telemetry.trace_ratio));
         }
+        self.telemetry.check()?;
         if !(1..=24 * 60).contains(&self.sessions.lifetime_minutes) {
             return Err(format!("sessions.lifetime_minutes = {}: between 1 and 1440", self.sessions.lifetime_minutes));
         }

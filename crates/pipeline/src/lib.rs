@@ -10,6 +10,8 @@
 pub mod buffer;
 pub mod cases;
 pub mod dead;
+pub mod exposure;
+pub mod gate;
 mod moment;
 pub mod outbound;
 pub mod plan;

@@ -1,11 +1,37 @@
-//! The listeners and sinks of the cluster's nodes that strict mode refuses.
+//! Exposures: the listeners and sinks of the cluster's nodes that strict mode refuses.
+//!
+//! Each node stores its own in a record of the platform, which replicates to all regions.
 
+use crate::audit_log::record::draft;
 use crate::node::Node;
 use api::ApiResult;
+use machine::command::Condition;
+use machine::control::platform::EXPOSURES;
+use machine::draft::AuditDraft;
+use model::NodeId;
 
 impl Node {
-    /// Returns the name of the node and the reason for each.
+    /// Returns the exposures of all nodes, as each has last published them: the node's name, and key with remedy.
     pub fn exposures(&self) -> ApiResult<Vec<(String, String)>> {
-        Ok(Vec::new())
+        let mut all = Vec::new();
+        for (_, node) in self.cluster.nodes() {
+            all.extend(self.exposures_of(node.id)?.into_iter().map(|exposure| (node.name.clone(), exposure)));
+        }
+        Ok(all)
+    }
+
+    /// Stores the exposures of this node, unless they are stored already. So a node without any writes nothing.
+    pub async fn publish_exposures(&self, exposures: &[String]) -> ApiResult<()> {
+        if self.exposures_of(self.local.id)? == exposures {
+            return Ok(());
+        }
+        let resource = format!("nodes/{}/exposures", self.local.name);
+        let draft = AuditDraft { user: None, ..draft(self, audit::Action::ConfigUpdate, resource) };
+        self.keep_json(EXPOSURES, self.local.id.get().to_string(), Condition::Nothing, &exposures, draft).await
+    }
+
+    fn exposures_of(&self, node: NodeId) -> ApiResult<Vec<String>> {
+        let stored = self.json_record::<Vec<String>>(EXPOSURES, &node.get().to_string())?;
+        Ok(stored.map(|(_, exposures)| exposures).unwrap_or_default())
     }
 }

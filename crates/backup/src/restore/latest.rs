@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use machine::control::Control;
 use machine::keys::{self, KEYSPACES};
 use machine::rebuild::objects;
+use model::TenantId;
 use model::cluster::Cluster;
 use std::io;
 use storage::{Batch, Engine as _, MemoryEngine};
@@ -27,6 +28,11 @@ struct Run {
 }
 
 impl Source {
+    /// Returns whether the cluster is in strict mode according to its last backup, whichever moment is restored.
+    pub fn is_strict(&self, cluster: &Cluster) -> anyhow::Result<bool> {
+        Ok(self.latest(cluster)?.control.is_strict(TenantId::PLATFORM))
+    }
+
     /// Tries the runs of the newest chain, latest first, and then those of earlier chains.
     pub(super) fn latest(&self, cluster: &Cluster) -> anyhow::Result<Latest> {
         let nothing = "no backup has a control plane that can be read";

@@ -46,6 +46,8 @@ pub struct Restored {
     pub restore: Restore,
     /// The things that are missing or need attention, for people.
     pub notes: Vec<String>,
+    /// Whether the private key of the backups was on the node, instead of a handover.
+    pub had_private_key: bool,
 }
 
 /// The storage that a region is restored into.
@@ -108,7 +110,8 @@ pub fn rebuild(
     let notes = notes(chain, &plane, &latest, cluster, region);
     let (number, moment_ms) = (chain.last.number, source.at_ms.unwrap_or(chain.last.moment_ms));
     let last_timeline = latest.manifest.timeline;
-    Ok(Restored { number, moment_ms, incarnation: incarnation + 1, full_ms, last_timeline, restore, notes })
+    let incarnation = incarnation + 1;
+    Ok(Restored { number, moment_ms, incarnation, full_ms, last_timeline, restore, notes, had_private_key: false })
 }
 
 /// Returns the id of a region, or an error if the two descriptions of the cluster distribute data differently.

@@ -5,6 +5,8 @@ use crate::{Access, Catalog, Credentials, Encrypt, Recipients, Store};
 use anyhow::{Context as _, bail};
 use audit::bia::Bia;
 use keyring::VerifyingKey;
+use model::TenantId;
+use model::address::Host;
 use model::cluster::Environment;
 use model::duration::DAY_MS;
 use parking_lot::Mutex;
@@ -113,6 +115,19 @@ impl BackupConfig {
 
     pub fn store(&self) -> io::Result<Arc<dyn Store>> {
         crate::open(&self.to, self.access()?.as_ref())
+    }
+
+    /// Returns whether backups go to another machine without TLS. Requests to a bucket are always signed.
+    pub fn is_exposed(&self) -> bool {
+        let Some(bucket) = self.bucket.as_ref().filter(|_| self.to.starts_with("s3://")) else { return false };
+        // An endpoint that is no URL cannot be used at all.
+        let Ok(url) = bucket.endpoint.parse::<http::Uri>() else { return false };
+        let is_local = match url.host().unwrap_or_default().parse::<Host>() {
+            Ok(Host::Ip(address)) => address.to_canonical().is_loopback(),
+            Ok(Host::Name(name)) => name == "localhost",
+            Err(_) => false,
+        };
+        url.scheme_str() == Some("http") && !is_local
     }
 
     /// Returns warnings about a destination that could be lost together with the region's data, or has no TLS.
@@ -251,12 +266,16 @@ impl Destination {
         Ok(store)
     }
 
-    /// Runs `work` on the catalog of a node's region, on a thread for blocking work.
+    /// Runs `work` on the catalog of a node's region, on a thread for blocking work. Fails if strict mode refuses the
+    /// destination.
     pub async fn with<T: Send + 'static>(
         self: &Arc<Self>,
         node: &Node,
         work: impl FnOnce(Catalog) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
+        if self.config.is_exposed() && node.control().is_strict(TenantId::PLATFORM) {
+            return Err(io::Error::other("strict mode refuses backup.bucket.endpoint without TLS: write https://…"));
+        }
         let (cluster, region) = (node.cluster.name.clone(), node.region.name.clone());
         let (to, signer) = (Arc::clone(self), node.audit_key.verifying_key());
         let work = move || work(Catalog { store: to.store()?, cluster, region, signer });

@@ -194,7 +194,8 @@ fn list(catalog: &Catalog, as_json: bool) -> Result<()> {
 /// Checks the `chain` for a moment: a full backup and its increments. With a private key (`source`) it is restored into
 /// a temporary folder; without one, its files are only compared with their manifests.
 fn verify(backups: &Backups, opening: &Opening) -> Result<()> {
-    let source = opening.identity.is_some().then(|| opening.source(backups)).transpose()?;
+    let open = || opening.check_place(backups).and_then(|_| opening.source(backups));
+    let source = opening.identity.is_some().then(open).transpose()?;
     let catalog = source.as_ref().map_or_else(|| backups.catalog(), |source| Ok(source.catalog.clone()))?;
     let chain = catalog.chain(source.as_ref().map_or(backups.at, |source| source.at_ms))?;
     let bar = bar("checking", chain.size_bytes())?;

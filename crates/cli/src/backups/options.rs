@@ -1,7 +1,7 @@
 //! The options and output that commands on backups share: [`Backups`] locates the files, [`Opening`] decrypts them.
 
 use crate::terminal::show::{self, parse_time};
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use backup::restore::Source;
 use backup::schedule::destination::BucketConfig;
 use backup::{Catalog, Identities, Store};
@@ -12,6 +12,12 @@ use node::config::{self, Config};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// The refusal of the private key on a node's machine.
+pub(super) const STRICT_MODE: &str = "strict mode keeps the private key of the backups in the backup zone, and \
+    --config says that this is a node: remove the key from this machine. Generate a key pair here with `age-keygen -o \
+    once.key`, give its public key to `holdfast restore handover` in the zone, and run this again with --identity \
+    once.key --handover FILE. In the zone, give --location, --region and --signer instead of --config";
 
 /// The backups of a region.
 #[derive(Args)]
@@ -91,6 +97,23 @@ impl Opening {
             "backups are opened with the private key of a recipient, which only the backup zone has: run this there, with \
              --identity FILE, or let it hand the keys over with `holdfast restore handover`",
         )?)
+    }
+
+    /// Returns whether the private key of the backups is used on a node, whose configuration was given.
+    ///
+    /// # Errors
+    /// It is, and the cluster in the backups is strict.
+    pub fn check_place(&self, backups: &Backups) -> Result<bool> {
+        let Some((_, cluster)) = backups.config()? else { return Ok(false) };
+        // Without the keys of a handover, since that may have been made for the private key itself.
+        let (cipher, catalog) = (self.identities()?, backups.catalog()?);
+        let alone = Source { catalog, cipher, at_ms: None, defect: model::Planted::NONE };
+        match alone.is_strict(&cluster) {
+            Ok(true) => bail!("{STRICT_MODE}"),
+            Ok(false) => Ok(true),
+            // The key does not open the backups, or they cannot be read. The restore reports that more precisely.
+            Err(_) => Ok(self.handover.is_none()),
+        }
     }
 
     /// Opens the backups with the private key, or with the keys of a handover. `Planted::NONE`: no test bug is planted.

@@ -1,11 +1,12 @@
 //! `holdfast restore`: restores a region, or tables beside the live ones, and hands keys over for a restore.
 
-use super::options::{Backups, Handover, Opening, bar};
+use super::options::{Backups, Handover, Opening, STRICT_MODE, bar};
 use super::tables;
-use crate::connection::Remote;
+use crate::connection::{Client, Remote};
 use crate::data::name::TableName;
 use crate::terminal::show::plain;
 use anyhow::{Context as _, Result};
+use api::types::StrictView;
 use backup::restore::{Source, scratch};
 use backup::{Recipients, time};
 use clap::Subcommand;
@@ -21,7 +22,7 @@ pub enum Command {
     /// region, start one of these nodes, and then all other nodes with --rejoin. If it is interrupted, run it again to
     /// continue.
     #[command(after_help = "Example:\n  \
-        holdfast restore region --config node.toml --location /mnt/backups --identity backup.key")]
+        holdfast restore region --config node.toml --identity once.key --handover eu.handover")]
     Region {
         #[command(flatten)]
         backups: Backups,
@@ -40,7 +41,7 @@ pub enum Command {
         /// The public key of a pair that `age-keygen` has generated on the node.
         #[arg(long, alias = "for", value_name = "RECIPIENT")]
         recipient: String,
-        /// The new file, for `holdfast restore region --handover`.
+        /// The new file, for --handover of `holdfast restore region` and `holdfast restore tables`.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
         #[command(flatten)]
@@ -80,6 +81,7 @@ pub async fn run(command: &Command) -> Result<()> {
         }
         Command::Tables { tables, suffix, backups, opening, dry_run, remote } => {
             let (tenant, tables) = names(tables)?;
+            let has_private_key = block_in_place(|| opening.check_place(backups))?;
             let source = block_in_place(|| opening.source(backups))?;
             // Connected first, because a restore may take long.
             let client = match remote.connect().await {
@@ -90,10 +92,18 @@ pub async fn run(command: &Command) -> Result<()> {
                 }
                 Err(error) => return Err(error),
             };
+            if let Some(client) = client.as_ref().filter(|_| has_private_key) {
+                anyhow::ensure!(!is_strict(client, &tenant).await, "{STRICT_MODE}");
+            }
             let scratch = block_in_place(|| tables::read(&source, &tenant, opening.scratch()))?;
             tables::restore(client.as_ref(), &scratch, &tables, suffix, *dry_run).await
         }
     }
+}
+
+/// Returns whether the running cluster reports a tenant as strict. Nodes of earlier versions do not know the request.
+async fn is_strict(client: &Client, tenant: &str) -> bool {
+    client.read::<StrictView>(&format!("/v1/tenants/{tenant}/strict")).await.is_ok_and(|view| view.strict)
 }
 
 /// Returns the tenant and the names of its tables. No names means all tables.
@@ -115,10 +125,11 @@ fn suffix(text: &str) -> Result<String, &'static str> {
 
 fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool) -> Result<()> {
     let (config, cluster) = backups.config()?.context("--config: name the node whose region is restored")?;
+    let has_private_key = opening.check_place(backups)?;
     let source = opening.source(backups)?;
     let chain = source.chain()?;
     let (job, bar) = (
-        Job { source: &source, chain: &chain, config: &config, cluster: &cluster },
+        Job { source: &source, chain: &chain, config: &config, cluster: &cluster, has_private_key },
         bar("restoring", chain.size_bytes())?,
     );
     let progress = |size_bytes| bar.inc(size_bytes);
@@ -156,6 +167,7 @@ fn hand_over(backups: &Backups, opening: &Opening, recipient: &str, out: &Path) 
     let (recipients, identities) =
         (Recipients::parse(&[recipient.to_owned()]).context("--recipient")?, opening.identities()?);
     anyhow::ensure!(!out.exists(), "{}: the file exists already", out.display());
+    opening.check_place(backups)?;
     let source = Source {
         catalog: backups.catalog()?,
         cipher: identities.clone(),

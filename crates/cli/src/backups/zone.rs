@@ -100,6 +100,7 @@ pub async fn serve(path: &Path) -> Result<()> {
 }
 
 pub(super) async fn run(backups: &Backups, opening: &Opening, every_ms: Option<u64>) -> Result<()> {
+    block_in_place(|| opening.check_place(backups))?;
     rounds(&|| Ok(vec![opening.source(backups)?]), &*opening.identities()?, opening.scratch(), every_ms).await
 }
 

@@ -13,6 +13,7 @@ use node::config::Config;
 use node::host::data_folder::StartFlags;
 use node::host::prepared::Prepared;
 use node::host::{self, telemetry};
+use pipeline::gate::{Gate, Passage};
 use replica::world::{SystemClock, SystemEntropy};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -103,10 +104,12 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
     let background = super::background::runtime()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
-        telemetry::start(&config.telemetry, &config.node)?;
+        let gate = Gate::new(Passage::Undecided);
+        telemetry::start(&config.telemetry, &config.node, &gate)?;
         let secrets = folder.join("bootstrap.toml");
         let flags = StartFlags { first: is_new, rejoin: false, secrets: is_new.then_some(secrets.as_path()) };
-        let mut node = std::pin::pin!(host::run(Prepared::read(config, cluster, flags)?, background.handle().clone()));
+        let prepared = Prepared::read(config, cluster, flags)?;
+        let mut node = std::pin::pin!(host::run(prepared, gate, background.handle().clone()));
         let announced = async {
             wait_until_ready(&ready).await?;
             let client = Client::new(&api, Some(&folder.join("ca.pem")))?;

@@ -10,6 +10,7 @@ pub use bootstrap::generate_password;
 pub use options::Init;
 
 use anyhow::bail;
+use files::METRICS_TOKEN;
 use model::cluster::Cluster;
 use node::bootstrap::Bootstrap;
 use replica::world::SystemEntropy;
@@ -25,6 +26,9 @@ pub fn run(init: &Init) -> anyhow::Result<()> {
         print_json(&init.folder, &cluster, &bootstrap);
     } else {
         print_text(init, &cluster, &bootstrap);
+        if init.strict {
+            print_strict(init, &cluster);
+        }
     }
     Ok(())
 }
@@ -35,7 +39,7 @@ pub fn create(init: &Init) -> anyhow::Result<(Cluster, Bootstrap)> {
         bail!("{}: the folder is not empty: name a new one", init.folder.display());
     }
     let plan = plan::plan(init)?;
-    let bootstrap = bootstrap::generate(&init.admin, &SystemEntropy)?;
+    let bootstrap = bootstrap::generate(&init.admin, init.strict, &SystemEntropy)?;
     files::write(init, &plan, &bootstrap)?;
     Ok((plan.cluster, bootstrap))
 }
@@ -47,7 +51,7 @@ fn print_json(folder: &Path, cluster: &Cluster, bootstrap: &Bootstrap) {
         .collect();
     let made = serde_json::json!({
         "folder": folder, "cluster": cluster.name, "login": bootstrap.login, "password": bootstrap.password,
-        "totp": bootstrap.totp, "nodes": nodes,
+        "totp": bootstrap.totp, "strict": bootstrap.strict, "nodes": nodes,
     });
     println!("{made:#}");
 }
@@ -82,4 +86,21 @@ fn print_text(init: &Init, cluster: &Cluster, bootstrap: &Bootstrap) {
         );
     }
     println!("{KEEP_ROOT_KEYS}");
+}
+
+/// Prints the first steps in a strict cluster.
+fn print_strict(init: &Init, cluster: &Cluster) {
+    let (folder, admin) = (init.folder.display(), &init.admin);
+    if init.machines.is_some() {
+        println!("Prometheus also needs {folder}/ca.pem and {METRICS_TOKEN}, beside prometheus.yml.");
+    }
+    let Some((_, first)) = cluster.nodes().next() else { return };
+    println!(
+        "\nThe cluster is strict, and is set up once all its nodes run.\n\
+         The generated password allows nothing but changing it:\n  \
+         holdfast login {admin} --api https://{} --ca {folder}/ca.pem\n  \
+         holdfast account change-password\n\
+         Then log in again and create a second administrator, because many changes need a second person.",
+        first.api
+    );
 }

@@ -5,6 +5,7 @@ use node::config::Config;
 use node::host::data_folder::{self, StartFlags};
 use node::host::prepared::Prepared;
 use node::host::{self, telemetry};
+use pipeline::gate::{Gate, Passage};
 use std::path::{Path, PathBuf};
 
 /// The configuration of a node.
@@ -78,11 +79,12 @@ pub fn run(config: &Path, flags: StartFlags<'_>, adjust: impl FnOnce(&mut Prepar
     let background = super::background::runtime()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
-        let tracer = telemetry::start(&config.telemetry, &config.node)?;
+        let gate = Gate::new(Passage::Undecided);
+        let tracer = telemetry::start(&config.telemetry, &config.node, &gate)?;
         let ended = match Prepared::read(config, cluster, flags) {
             Ok(mut prepared) => {
                 adjust(&mut prepared);
-                host::run(prepared, background.handle().clone()).await
+                host::run(prepared, gate, background.handle().clone()).await
             }
             Err(error) => Err(error),
         };

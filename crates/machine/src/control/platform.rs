@@ -39,6 +39,8 @@ pub const BACKUPS: TableId = TableId::new(24);
 pub const PASSKEYS: TableId = TableId::new(25);
 /// The time of the last use of each access, by its number.
 pub const USES: TableId = TableId::new(26);
+/// The listeners and sinks of each node that strict mode refuses, by node id.
+pub const EXPOSURES: TableId = TableId::new(31);
 /// Saved searches, by tenant id and search id.
 pub const SEARCHES: TableId = TableId::new(32);
 

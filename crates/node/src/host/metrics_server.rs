@@ -1,15 +1,20 @@
-//! The endpoint for scrapers and load balancers: `/metrics`, `/healthz` and `/readyz` in plain HTTP, for this machine
-//! or a private network. It responds before the node is ready, and reports that it is not.
+//! The endpoint for scrapers and load balancers: `/metrics`, `/healthz` and `/readyz`. It responds before the node is
+//! ready, and reports that it is not.
+//!
+//! The port speaks both HTTP and HTTPS, so that a token for `/metrics` changes nothing for probes.
 
 use super::pipeline_metrics::PipelineMetrics;
+use super::scrapers::{Scrapers, UNAUTHORIZED, UNAVAILABLE};
 use crate::cluster::Overview;
+use rustls::ServerConfig;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use tokio_rustls::TlsAcceptor;
 use transport::QuicLink;
 
 /// The maximum number of concurrent requests. More wait.
@@ -17,12 +22,15 @@ const SCRAPES_MAX: usize = 8;
 /// The maximum size of a request's line and headers in bytes.
 const REQUEST_BYTES_MAX: usize = 8 * 1024;
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
-const UNAVAILABLE: &str = "503 Service Unavailable";
+/// The first byte that a TLS client sends: the record type `handshake` (RFC 8446, 5.1).
+const TLS_HANDSHAKE: u8 = 22;
 
 /// The state behind the endpoint.
 pub(crate) struct MetricsServer {
     link: Arc<QuicLink>,
     data: PathBuf,
+    tls: TlsAcceptor,
+    scrapers: Scrapers,
     /// The response of `/readyz` until the node is ready.
     starting_message: &'static str,
     node: OnceLock<(Arc<Overview>, PipelineMetrics)>,
@@ -30,8 +38,14 @@ pub(crate) struct MetricsServer {
 
 impl MetricsServer {
     /// Creates an endpoint for a node that is still starting.
-    pub(crate) fn new(link: Arc<QuicLink>, data: PathBuf, starting_message: &'static str) -> Self {
-        Self { link, data, starting_message, node: OnceLock::new() }
+    pub(crate) fn new(
+        link: Arc<QuicLink>,
+        data: PathBuf,
+        tls: Arc<ServerConfig>,
+        scrapers: Scrapers,
+        starting_message: &'static str,
+    ) -> Self {
+        Self { link, data, tls: TlsAcceptor::from(tls), scrapers, starting_message, node: OnceLock::new() }
     }
 
     /// Registers the node once it is ready and its pipeline runs.
@@ -54,13 +68,22 @@ impl MetricsServer {
             let (Ok((stream, _)), Ok(slot)) = (accepted, Arc::clone(&slots).acquire_owned().await) else { continue };
             let server = Arc::clone(&self);
             scrapes.spawn(async move {
-                let _ = tokio::time::timeout(SCRAPE_TIMEOUT, server.respond(stream)).await;
+                let _ = tokio::time::timeout(SCRAPE_TIMEOUT, server.accept(stream)).await;
                 drop(slot);
             });
         }
     }
 
-    async fn respond(&self, mut stream: TcpStream) -> std::io::Result<()> {
+    async fn accept(&self, stream: TcpStream) -> std::io::Result<()> {
+        let mut first = [0];
+        stream.peek(&mut first).await?;
+        if first == [TLS_HANDSHAKE] {
+            return self.respond(self.tls.accept(stream).await?, true).await;
+        }
+        self.respond(stream, false).await
+    }
+
+    async fn respond(&self, mut stream: impl AsyncRead + AsyncWrite + Unpin, has_tls: bool) -> std::io::Result<()> {
         let mut request = Vec::new();
         while !request.windows(4).any(|window| window == b"\r\n\r\n") && request.len() < REQUEST_BYTES_MAX {
             if stream.read_buf(&mut request).await? == 0 {
@@ -69,12 +92,13 @@ impl MetricsServer {
         }
         let path = request.split(|byte| *byte == b' ').nth(1).unwrap_or_default();
         let (status, kind, body) = match path {
-            b"/metrics" => match self.node.get() {
-                Some((overview, pipeline)) => {
+            b"/metrics" => match (self.scrapers.refusal(&request, has_tls), self.node.get()) {
+                (Some((status, why)), _) => (status, "text/plain", format!("{why}\n")),
+                (None, Some((overview, pipeline))) => {
                     self.observe(overview);
                     ("200 OK", "text/plain; version=0.0.4", overview.node.metrics.render() + &pipeline.render())
                 }
-                None => (UNAVAILABLE, "text/plain", format!("{}\n", self.starting_message)),
+                (None, None) => (UNAVAILABLE, "text/plain", format!("{}\n", self.starting_message)),
             },
             b"/healthz" => ("200 OK", "text/plain", "ok\n".into()),
             b"/readyz" => match self.ready() {
@@ -83,8 +107,9 @@ impl MetricsServer {
             },
             _ => ("404 Not Found", "text/plain", "try /metrics, /healthz or /readyz\n".into()),
         };
+        let challenge = if status == UNAUTHORIZED { "WWW-Authenticate: Bearer\r\n" } else { "" };
         let head = format!(
-            "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
+            "HTTP/1.1 {status}\r\n{challenge}Content-Type: {kind}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
             body.len()
         );
         stream.write_all(head.as_bytes()).await?;

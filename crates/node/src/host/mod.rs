@@ -2,6 +2,7 @@
 
 mod certificates;
 pub mod data_folder;
+pub(crate) mod exposure;
 mod files;
 mod journals;
 mod label;
@@ -11,6 +12,7 @@ mod pipeline_metrics;
 pub mod prepared;
 pub mod restore;
 mod run;
+mod scrapers;
 mod tasks;
 pub mod telemetry;
 

@@ -4,8 +4,8 @@
 use super::certificates::{self, ApiCertificate};
 use super::data_folder::{FolderState, StartFlags, StartMode};
 use super::label::Found;
-use super::telemetry;
-use crate::bootstrap;
+use super::{exposure, scrapers, telemetry};
+use crate::bootstrap::{self, FirstState};
 use crate::config::{self, Config, Sockets};
 use crate::keys::data_keys;
 use anyhow::{Context, bail};
@@ -47,7 +47,11 @@ pub struct Prepared {
     /// **For tests only.** A defect to plant. No file and no flag of the program sets it.
     pub defect: model::Planted,
     pub(crate) folder_state: FolderState,
-    pub(crate) bootstrap: Option<(identity::SessionKey, identity::Account)>,
+    pub(crate) bootstrap: Option<FirstState>,
+    /// The listeners and sinks that strict mode refuses. They are among the `concerns` too.
+    pub(crate) exposures: Vec<String>,
+    /// The hash of the token for `/metrics`.
+    pub(crate) metrics_token: Option<blake3::Hash>,
     pub(crate) audit_key: SigningKey,
     pub(crate) root_key: Option<RootKey>,
     pub(crate) backup: Option<Arc<Destination>>,
@@ -109,6 +113,9 @@ impl Prepared {
         }
         topology::webhook(&config.detection, &(Arc::new(SystemClock::new()) as Arc<dyn Clock>))?;
         let listens = listens(&config, &cluster, &topology)?;
+        let metrics_token = scrapers::read_token(&config.metrics)?;
+        let exposures = exposure::find(&config, config.listen.sockets(member), &topology);
+        concerns.extend(exposures.iter().map(|exposure| format!("{exposure}; strict mode refuses it")));
         let addresses = config.detection.addresses.as_deref().map(Addresses::open).transpose();
         let addresses = addresses.context("detection.addresses")?.map(Arc::new);
         let source = config.rule_source();
@@ -128,6 +135,8 @@ impl Prepared {
             defect: model::Planted::NONE,
             folder_state,
             bootstrap,
+            exposures,
+            metrics_token,
             audit_key,
             root_key,
             backup,

@@ -11,6 +11,8 @@ use backup::restore::region::{self, Restored, Target};
 use backup::restore::{Progress, Source, scratch};
 use backup::schedule::audit_log::record;
 use backup::schedule::write::CONTROL;
+use machine::draft::AuditDraft;
+use model::TenantId;
 use model::cluster::Cluster;
 use model::entropy::Entropy;
 use model::time::Clock as _;
@@ -38,10 +40,21 @@ pub(crate) fn restored(data: &Path) -> Option<Restored> {
 
 /// Records at the first start after a restore that the region was restored.
 pub(crate) async fn record_restore(node: Arc<Node>, data: PathBuf) {
-    let Some(Restored { number, moment_ms, notes, .. }) = restored(&data) else { return };
+    let Some(Restored { number, moment_ms, notes, had_private_key, .. }) = restored(&data) else { return };
     let incarnation = node.region.incarnation;
-    let new = serde_json::json!({"number": number, "moment_ms": moment_ms, "incarnation": incarnation, "notes": notes});
+    let new = serde_json::json!({"number": number, "moment_ms": moment_ms, "incarnation": incarnation, "notes": notes,
+        "private_key_on_node": had_private_key});
     while record(&node, audit::Action::BackupRestore, Some(new.to_string()), None).await.is_err() {
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+    let bypass = AuditDraft {
+        tenant: Some("platform".into()),
+        resource: Some(format!("backups/{}", node.region.name)),
+        fields: vec!["backup-key".into()],
+        node: node.local.id,
+        ..AuditDraft::new(audit::Action::AccessBypass)
+    };
+    while had_private_key && node.record(TenantId::PLATFORM, bypass.clone()).await.is_err() {
         tokio::time::sleep(RETRY_AFTER).await;
     }
     if let Err(error) = [DONE, STARTED].into_iter().try_for_each(|name| remove(&data.join(name))) {
@@ -61,6 +74,8 @@ pub struct Job<'a> {
     pub chain: &'a Chain,
     pub config: &'a Config,
     pub cluster: &'a Cluster,
+    /// Whether `source` has the private key of the backups, for the audit log.
+    pub has_private_key: bool,
 }
 
 impl Job<'_> {
@@ -100,7 +115,7 @@ impl Job<'_> {
     /// # Errors
     /// The data folder has data, or the backups cannot be used. The folder then cannot be started.
     pub fn run(&self, progress: Progress<'_>) -> anyhow::Result<Restored> {
-        let Self { source, chain, config, cluster } = *self;
+        let Self { source, chain, config, cluster, has_private_key } = *self;
         self.check()?;
         let (data, marker) = (&config.data, config.data.join(UNFINISHED));
         clear(data, &format!("{} {:?}", chain.last.digest(), source.at_ms))?;
@@ -112,6 +127,7 @@ impl Job<'_> {
         let (archive, now_ms) = (archive.transpose()?.map(Arc::new), SystemClock::new().wall_ms());
         let target = Target { engine: &engine, archive, cluster: Some(cluster), entropy: &SystemEntropy, now_ms };
         let restored = region::rebuild(source, chain, &target, progress)?;
+        let restored = Restored { had_private_key: has_private_key, ..restored };
         // Empties the marker: the progress marks are removed next, so from here on an attempt cannot resume.
         fs::File::create(&marker)?.sync_all()?;
         let (_, member) = cluster.node_named(&config.node).context("the configuration was checked")?;

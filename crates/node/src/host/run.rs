@@ -6,8 +6,10 @@ use super::label::{Found, Label};
 use super::metrics_server::MetricsServer;
 use super::pipeline_metrics::PipelineMetrics;
 use super::prepared::{Prepared, open_error};
+use super::scrapers::Scrapers;
 use super::tasks::{self, Signals};
-use super::{certificates, monitor, restore};
+use super::{certificates, exposure, monitor, restore};
+use crate::bootstrap;
 use crate::config::{self, Config};
 use crate::keys::data_keys;
 use crate::keys::rotation::Keys;
@@ -23,6 +25,7 @@ use model::cluster::Cluster;
 use model::entropy::Entropy;
 use model::time::Clock;
 use model::{GroupId, NodeId};
+use pipeline::gate::Gate;
 use replica::auth::confirmation::Confirmation;
 use replica::world::{SystemClock, SystemEntropy, World};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -50,15 +53,20 @@ const LISTEN_BACKLOG: u32 = 1024;
 /// The maximum number of open files of a database. Each takes some memory.
 const OPEN_TABLES_MAX: i32 = 8_192;
 
-/// Runs a node until SIGTERM or SIGINT. Work that no client waits for runs on `background`.
+/// Runs a node until SIGTERM or SIGINT. Work that no client waits for runs on `background`. The node opens
+/// `gate`, which must be undecided, for its exposed listeners and sinks while the cluster is not strict.
 #[inline(never)]
-pub fn run(prepared: Prepared, background: Handle) -> futures::future::LocalBoxFuture<'static, anyhow::Result<()>> {
+pub fn run(
+    prepared: Prepared,
+    gate: Gate,
+    background: Handle,
+) -> futures::future::LocalBoxFuture<'static, anyhow::Result<()>> {
     // A plain future would be compiled with all of the node's tasks in each crate that awaits it.
-    Box::pin(serve(prepared, background))
+    Box::pin(serve(prepared, gate, background))
 }
 
 /// Opens the disk and the sockets, starts the Raft groups, starts the tasks and the API, serves, and stops in order.
-async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()> {
+async fn serve(mut prepared: Prepared, gate: Gate, background: Handle) -> anyhow::Result<()> {
     for concern in &prepared.concerns {
         tracing::warn!("{concern}");
     }
@@ -70,7 +78,7 @@ async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()>
     let rocks = Arc::clone(&engine);
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     // The event pipeline. Its sinks are opened now, and its sources start last.
-    let mut intake = Intake::load(&prepared.config.detection, prepared.addresses.clone(), &clock)?;
+    let mut intake = Intake::load(&prepared.config.detection, prepared.addresses.clone(), &clock)?.behind(&gate);
     let cluster = Arc::new(prepared.cluster.clone());
     let (_, member) = cluster.node_named(&prepared.config.node).context("the configuration was checked")?;
     let sockets = prepared.config.listen.sockets(member);
@@ -95,7 +103,13 @@ async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()>
         StartMode::Restored(_) => "this node was restored and is rejoining the cluster: see its log for progress",
         _ => "this node is starting",
     };
-    let server = Arc::new(MetricsServer::new(Arc::clone(&link), config.data.clone(), starting_message));
+    let scrapers = match prepared.metrics_token {
+        Some(token) => Scrapers::Bearers(token),
+        None if config.metrics.is_exposed(sockets.metrics) => Scrapers::Exposed(gate.clone()),
+        None => Scrapers::Local,
+    };
+    let (data, tls) = (config.data.clone(), certificate.config()?);
+    let server = Arc::new(MetricsServer::new(Arc::clone(&link), data, tls, scrapers, starting_message));
     let mut serving = JoinSet::new();
     serving.spawn(Arc::clone(&server).serve(metrics, until(stopped.clone())));
     // `finish_rejoin` waits until a node that lost its disk, or was restored, has its data and its groups again.
@@ -145,6 +159,10 @@ async fn serve(mut prepared: Prepared, background: Handle) -> anyhow::Result<()>
         }
         .run(),
     );
+    if let Some(first) = prepared.bootstrap {
+        tasks.spawn(bootstrap::set_up_strict(Arc::clone(&node), first));
+    }
+    tasks.spawn(exposure::run(Arc::clone(&node), gate, prepared.exposures));
     tasks.spawn(FolderState::delete_secrets(config.data.clone(), Arc::clone(&node)));
     let origins = api::Origins::parse(&config.api.origins).map_err(anyhow::Error::msg)?;
     let api = api.listen(LISTEN_BACKLOG).with_context(api_context)?;
@@ -238,7 +256,8 @@ fn start_parameters(
         },
         journals: Arc::new(DiskJournals { folder: config.data.join("reads"), files: files.clone() }),
         disk: disk(config, cluster, &prepared.folder_state),
-        bootstrap: prepared.bootstrap.take(),
+        // A strict cluster is set up by a task of its own, which turns strict mode on first.
+        bootstrap: prepared.bootstrap.take_if(|first| !first.is_strict).map(|first| (first.key, first.account)),
         sizes: machine::Sizes::default(),
         defect: prepared.defect,
     })

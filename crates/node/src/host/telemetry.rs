@@ -1,12 +1,19 @@
 //! Sets up the structured logs and the traces of a node.
 
-use crate::config::Telemetry;
+use crate::config::{self, Telemetry};
 use anyhow::Context;
+use http::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use opentelemetry::KeyValue;
 use opentelemetry::trace::TracerProvider as _;
-use opentelemetry_otlp::{SpanExporter, WithExportConfig};
+use opentelemetry_otlp::tonic_types::metadata::MetadataMap;
+use opentelemetry_otlp::tonic_types::transport::{Certificate, ClientTlsConfig, Identity};
+use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithTonicConfig};
 use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::trace::{Sampler, SdkTracerProvider};
+use opentelemetry_sdk::error::OTelSdkResult;
+use opentelemetry_sdk::trace::{self, Sampler, SdkTracerProvider, SpanData};
+use pipeline::gate::{Gate, Passage};
+use pipeline::tls::ClientTls;
+use std::path::Path;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -15,11 +22,12 @@ use tracing_subscriber::{EnvFilter, Layer};
 /// The crates whose messages count as those of `node`.
 const CRATES: [&str; 5] = ["replica", "store", "iam", "siem", "backup"];
 
-/// Starts logging (JSON lines on standard error) and, if a collector is configured, tracing.
-pub fn start(config: &Telemetry, node: &str) -> anyhow::Result<Option<SdkTracerProvider>> {
+/// Starts logging (JSON lines on standard error) and, if a collector is configured, tracing. Traces to an exposed
+/// collector pass through `gate`.
+pub fn start(config: &Telemetry, node: &str, gate: &Gate) -> anyhow::Result<Option<SdkTracerProvider>> {
     let logs = tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(std::io::stderr);
     let logs = logs.with_filter(filter(config)?);
-    let provider = config.otlp.as_deref().map(|endpoint| provider(endpoint, config.trace_ratio, node)).transpose()?;
+    let provider = config.otlp.as_deref().map(|endpoint| provider(endpoint, config, node, gate)).transpose()?;
     let traces = provider.as_ref().map(|provider| {
         // Only spans of this program: those of libraries would record every packet.
         tracing_opentelemetry::layer()
@@ -41,24 +49,69 @@ fn filter(config: &Telemetry) -> anyhow::Result<EnvFilter> {
 /// have no effect. Needs a runtime, and sends nothing.
 pub fn check(config: &Telemetry) -> anyhow::Result<Vec<String>> {
     filter(config)?;
-    config.otlp.as_deref().map(exporter).transpose()?;
+    config.otlp.as_deref().map(|endpoint| exporter(endpoint, config)).transpose()?;
     let is_unknown = |part: &&str| !part.contains(['=', '[']) && part.parse::<LevelFilter>().is_err();
     let unknown = config.log.split(',').map(str::trim).filter(is_unknown);
     Ok(unknown.map(|part| format!("telemetry.log: '{part}' is not a level: use error, warn, info or debug")).collect())
 }
 
-fn exporter(endpoint: &str) -> anyhow::Result<SpanExporter> {
-    let exporter = SpanExporter::builder().with_tonic().with_endpoint(endpoint).build();
-    exporter.with_context(|| format!("telemetry.otlp = '{endpoint}'"))
+fn exporter(endpoint: &str, config: &Telemetry) -> anyhow::Result<SpanExporter> {
+    let mut builder = SpanExporter::builder().with_tonic().with_endpoint(endpoint);
+    if config.has_tls() {
+        builder = builder.with_tls_config(client_tls(&config.otlp_tls).context("telemetry.otlp_tls")?);
+    }
+    if let Some(path) = &config.otlp_authorization {
+        builder = builder.with_metadata(authorization(path).context("telemetry.otlp_authorization")?);
+    }
+    builder.build().with_context(|| format!("telemetry.otlp = '{endpoint}'"))
 }
 
-fn provider(endpoint: &str, ratio: f64, node: &str) -> anyhow::Result<SdkTracerProvider> {
-    let exporter = exporter(endpoint)?;
+fn client_tls(files: &ClientTls) -> anyhow::Result<ClientTlsConfig> {
+    // The exporter does not name a file that it cannot use, and accepts a CA file without certificates.
+    files.load()?;
+    let tls = match &files.ca {
+        Some(path) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(config::read(path)?)),
+        None => ClientTlsConfig::new().with_native_roots(),
+    };
+    let (Some(certificate), Some(key)) = (&files.certificate, &files.key) else { return Ok(tls) };
+    Ok(tls.identity(Identity::from_pem(config::read(certificate)?, config::read(key)?)))
+}
+
+fn authorization(path: &Path) -> anyhow::Result<MetadataMap> {
+    let value = HeaderValue::from_str(&pipeline::resource::secret(path)?);
+    let mut value = value.context("the file holds characters that no header may have")?;
+    value.set_sensitive(true);
+    Ok(MetadataMap::from_headers(HeaderMap::from_iter([(AUTHORIZATION, value)])))
+}
+
+/// An exporter that drops spans unless its gate is open.
+#[derive(Debug)]
+struct GatedExporter {
+    exporter: SpanExporter,
+    gate: Gate,
+}
+
+impl trace::SpanExporter for GatedExporter {
+    async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
+        if self.gate.passage() != Passage::Open {
+            return Ok(());
+        }
+        trace::SpanExporter::export(&self.exporter, batch).await
+    }
+
+    fn set_resource(&mut self, resource: &Resource) {
+        trace::SpanExporter::set_resource(&mut self.exporter, resource);
+    }
+}
+
+fn provider(endpoint: &str, config: &Telemetry, node: &str, gate: &Gate) -> anyhow::Result<SdkTracerProvider> {
+    let gate = if config.is_exposed() { gate.clone() } else { Gate::new(Passage::Open) };
+    let exporter = GatedExporter { exporter: exporter(endpoint, config)?, gate };
     let resource = Resource::builder()
         .with_service_name("holdfast")
         .with_attribute(KeyValue::new("service.instance.id", node.to_owned()))
         .build();
-    let sampler = Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(ratio)));
+    let sampler = Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(config.trace_ratio)));
     Ok(SdkTracerProvider::builder().with_batch_exporter(exporter).with_sampler(sampler).with_resource(resource).build())
 }
 

@@ -20,10 +20,12 @@ pub use counters::{ComponentCounters, Counters, Counts};
 pub use deliver::Inlet;
 
 use crate::dead::DeadLetters;
+use crate::exposure;
+use crate::gate::{Gate, GatedSource};
 use crate::plan::{Plan, PlanError};
 use crate::resource::OpenError;
 use crate::sink::Sink;
-use crate::source::{self, Context, Source};
+use crate::source::{self, Context, Source, SourceConfig};
 use crate::topology::parts::{BUILTIN_SINKS, Topology};
 use bulk::Worker;
 use dead_letters::DeadLetterQueue;
@@ -66,6 +68,8 @@ pub struct Host {
     pub sinks: Sinks,
     /// The writer that records operations on dead letters in the audit log.
     pub witness: Option<Arc<dyn Witness>>,
+    /// The gate in front of exposed sources.
+    pub gate: Gate,
 }
 
 /// The opened sinks of a topology, by name.
@@ -299,12 +303,11 @@ impl Startup<'_> {
             let (clock, counters) = (Arc::clone(&host.clock), Arc::default());
             let (config, ctx) =
                 (entry.config.clone(), Context { clock, folder: folder.clone(), files: host.files.clone(), counters });
-            let source = config.open(&name, &ctx).await;
+            let gate = host.gate.clone();
+            let source = open_source(Arc::clone(&name), config.clone(), ctx.clone(), gate.clone()).await;
             let source = source.map_err(|why| NotStarted::Component { name: Arc::clone(&entry.name), why })?;
-            let reopen: Reopen = Box::new(move || {
-                let (name, config, ctx) = (Arc::clone(&name), config.clone(), ctx.clone());
-                Box::pin(async move { config.open(&name, &ctx).await })
-            });
+            let reopen: Reopen =
+                Box::new(move || Box::pin(open_source(Arc::clone(&name), config.clone(), ctx.clone(), gate.clone())));
             opened.push((Arc::clone(&entry.name), source, Some(reopen)));
         }
         opened.extend(host.own_sources.into_iter().map(|(name, source)| (name, source, None)));
@@ -343,4 +346,18 @@ impl Startup<'_> {
         };
         Ok(())
     }
+}
+
+/// Opens a source, behind the gate if it is exposed.
+async fn open_source(
+    name: Arc<str>,
+    config: SourceConfig,
+    ctx: Context,
+    gate: Gate,
+) -> Result<Box<dyn Source>, OpenError> {
+    let source = config.open(&name, &ctx).await?;
+    if exposure::of_source(&config).is_none() {
+        return Ok(source);
+    }
+    Ok(Box::new(GatedSource { source, gate, name, config, ctx }))
 }

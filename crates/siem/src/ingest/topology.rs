@@ -13,6 +13,8 @@ use machine::draft::AuditDraft;
 use model::TenantId;
 use model::time::Clock;
 use pipeline::dead::{Act, Doing};
+use pipeline::exposure;
+use pipeline::gate::{Gate, Passage};
 use pipeline::outbound::{open_sinks, outbound};
 use pipeline::plan::Plan;
 use pipeline::runtime::{Host, Inlet, Monitor, Pipeline, Sinks, Witness, dead_letters_folder};
@@ -119,6 +121,7 @@ pub struct Intake {
     topology: Topology,
     sinks: Sinks,
     own_sources: BTreeMap<Arc<str>, Box<dyn Source>>,
+    gate: Gate,
     /// The leased tasks that the pipeline needs.
     pub works: Vec<Arc<dyn LeasedTask>>,
 }
@@ -139,7 +142,20 @@ impl Intake {
             own_sources.insert(AUDIT.into(), Box::new(stream) as Box<dyn Source>);
             works.push(Arc::new(reader) as Arc<dyn LeasedTask>);
         }
-        Ok(Self { topology, sinks, own_sources, works })
+        Ok(Self { topology, sinks, own_sources, gate: Gate::new(Passage::Open), works })
+    }
+
+    /// Puts the exposed sources and sinks behind a gate.
+    #[must_use]
+    pub fn behind(mut self, gate: &Gate) -> Self {
+        for entry in &self.topology.sinks {
+            if entry.config.as_ref().and_then(exposure::of_sink).is_some()
+                && let Some(sink) = self.sinks.get_mut(&entry.name)
+            {
+                *sink = gate.guard(Arc::clone(sink));
+            }
+        }
+        Self { gate: gate.clone(), ..self }
     }
 
     /// Returns the sinks for notifications about alerts and incidents. Fails if a transform cannot be opened.
@@ -168,6 +184,7 @@ impl Intake {
             own_sources: self.own_sources,
             sinks: self.sinks,
             witness: Some(Arc::new(DeadLetterAudit(Arc::clone(node)))),
+            gate: self.gate,
         };
         let dead_letters = dead_letters_folder(&host.folder);
         let pipeline = Pipeline::start(&self.topology, host).await.context("the pipeline")?;

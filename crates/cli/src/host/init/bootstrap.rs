@@ -8,7 +8,7 @@ use model::entropy::Entropy;
 use node::bootstrap::Bootstrap;
 
 /// Generates the secrets of a new cluster.
-pub(super) fn generate(login: &str, entropy: &dyn Entropy) -> anyhow::Result<Bootstrap> {
+pub(super) fn generate(login: &str, strict: bool, entropy: &dyn Entropy) -> anyhow::Result<Bootstrap> {
     Login::parse(login)?;
     let secret = TotpSecret::generate(entropy);
     let bytes = model::codec::encode(&secret);
@@ -18,6 +18,7 @@ pub(super) fn generate(login: &str, entropy: &dyn Entropy) -> anyhow::Result<Boo
         totp: secret.base32(),
         totp_bytes: hex::encode(bytes),
         session_key: Secret::generate(entropy).to_base64().to_string(),
+        strict,
     })
 }
 

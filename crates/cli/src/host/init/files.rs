@@ -18,12 +18,16 @@ use std::path::{Path, PathBuf};
 use transport::{Authority, Identity};
 
 const ALERTS: &str = include_str!("../../../../../deploy/alerts.yml");
+/// The file with the token that Prometheus sends to the nodes.
+pub(super) const METRICS_TOKEN: &str = "metrics.token";
 
 /// The inputs that the files of all nodes share.
 struct Writer<'a> {
     init: &'a Init,
     cluster: &'a Cluster,
     authority: Authority,
+    /// The token for `/metrics`. A strict cluster needs one, unless all its nodes listen on this machine only.
+    metrics_token: Option<Secret>,
     now_ms: u64,
 }
 
@@ -32,14 +36,16 @@ pub(super) fn write(init: &Init, plan: &Plan, bootstrap: &Bootstrap) -> anyhow::
     let (folder, cluster) = (&init.folder, &plan.cluster);
     let now_ms = SystemClock::new().wall_ms();
     let authority = Authority::create(&cluster.name, now_ms, &SystemEntropy)?;
-    let writer = Writer { init, cluster, authority, now_ms };
+    let metrics_token = (init.strict && init.machines.is_some()).then(|| Secret::generate(&SystemEntropy));
+    let writer = Writer { init, cluster, authority, metrics_token, now_ms };
     // Checked before anything is written, because the folder of rules may not be suitable for copying.
     let rules = writer.rules()?;
     std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
     write_text(&folder.join("cluster.toml"), &cluster.to_toml())?;
     write_text(&folder.join("ca.pem"), writer.authority.certificate_pem())?;
     write_secret(&folder.join("ca.key"), &writer.authority.key_pem())?;
-    write_text(&folder.join("prometheus.yml"), &prometheus(cluster))?;
+    write_text(&folder.join("prometheus.yml"), &prometheus(cluster, writer.metrics_token.is_some()))?;
+    writer.metrics_token(folder)?;
     write_text(&folder.join("alerts.yml"), ALERTS)?;
     let secrets = toml::to_string(bootstrap)?;
     write_secret(&folder.join("bootstrap.toml"), &secrets)?;
@@ -79,6 +85,12 @@ impl Writer<'_> {
         Ok("\n[detection]\nrules = \"rules\"\n".to_owned())
     }
 
+    /// Writes the token for `/metrics` to a folder, if the cluster has one.
+    fn metrics_token(&self, folder: &Path) -> anyhow::Result<()> {
+        let Some(token) = &self.metrics_token else { return Ok(()) };
+        write_secret(&folder.join(METRICS_TOKEN), &token.to_base64())
+    }
+
     fn node(&self, node: &Node, member: &Member, audit_key: &SigningKey, rules: &str) -> anyhow::Result<()> {
         let folder = self.init.folder.join("nodes").join(&node.name);
         std::fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
@@ -111,13 +123,18 @@ impl Writer<'_> {
             "../../"
         };
         let has_pack = self.init.rules.is_none() && !self.init.no_rules;
-        write_text(&folder.join("node.toml"), &config(member, shared, has_pack, rules))
+        self.metrics_token(&folder)?;
+        let metrics = match self.metrics_token {
+            Some(_) => format!("\n[metrics]\n# Scrapers send it over HTTPS.\ntoken = \"{METRICS_TOKEN}\"\n"),
+            None => String::new(),
+        };
+        write_text(&folder.join("node.toml"), &config(member, shared, has_pack, &(metrics + rules)))
     }
 }
 
-/// Returns the text of node.toml. `shared` is the relative path to cluster.toml and ca.pem; `rules` is its last
-/// section.
-fn config(member: &Member, shared: &str, has_pack: bool, rules: &str) -> String {
+/// Returns the text of node.toml. `shared` is the relative path to cluster.toml and ca.pem; `more` has its last
+/// sections.
+fn config(member: &Member, shared: &str, has_pack: bool, more: &str) -> String {
     let pack = if has_pack { "# Detect by the rules that come with the program.\nrule_pack = true\n" } else { "" };
     let mut listen = String::new();
     for (name, address) in ["link", "api", "metrics"].iter().zip(member.listen) {
@@ -133,18 +150,23 @@ fn config(member: &Member, shared: &str, has_pack: bool, rules: &str) -> String 
          node = \"{}\"\ncluster = \"{shared}cluster.toml\"\ndata = {:?}\n{pack}\n{listen}\
          [tls]\nauthority = \"{shared}ca.pem\"\ncertificate = \"node.pem\"\nkey = \"node.key\"\n\
          api_certificate = \"api.pem\"\napi_key = \"api.key\"\n\n\
-         [keys]\naudit = \"audit.key\"\n# Encrypts this node's data. Without it nobody can read the data.\nroot = \"root.key\"\n{rules}",
+         [keys]\naudit = \"audit.key\"\n# Encrypts this node's data. Without it nobody can read the data.\nroot = \"root.key\"\n{more}",
         member.name,
         member.data.display().to_string()
     )
 }
 
 /// Returns a Prometheus configuration that scrapes every node.
-fn prometheus(cluster: &Cluster) -> String {
+fn prometheus(cluster: &Cluster, has_token: bool) -> String {
     let mut text = "# Scrapes every node of this cluster. Made by `holdfast init`.\n\
                     global:\n  scrape_interval: 15s\n  evaluation_interval: 15s\nrule_files:\n  - alerts.yml\n\
-                    scrape_configs:\n  - job_name: holdfast\n    static_configs:\n"
+                    scrape_configs:\n  - job_name: holdfast\n"
         .to_owned();
+    if has_token {
+        text.push_str("    scheme: https\n    tls_config: {ca_file: ca.pem}\n");
+        let _ = writeln!(text, "    authorization: {{credentials_file: {METRICS_TOKEN}}}");
+    }
+    text.push_str("    static_configs:\n");
     for region in &cluster.regions {
         let targets: Vec<String> = region.nodes.iter().map(|node| format!("\"{}\"", node.metrics)).collect();
         let _ =

@@ -25,7 +25,7 @@ Several machines are described in a file:
 Examples:
   holdfast init try --regions eu --nodes 1
   holdfast init try --regions eu,us --nodes 3,1
-  holdfast init acme --name acme --environment production --machines machines.toml";
+  holdfast init acme --name acme --environment production --machines machines.toml --strict";
 
 /// The arguments of `holdfast init`.
 #[derive(Args)]
@@ -70,6 +70,10 @@ pub struct Init {
     /// Do not detect anything.
     #[arg(long, conflicts_with = "rules")]
     pub(super) no_rules: bool,
+    /// Begin in strict mode: access needs a second person, people need a second factor, and listeners and sinks need
+    /// TLS and authentication. The cluster is set up once all its nodes run.
+    #[arg(long)]
+    pub(super) strict: bool,
     /// Print the result as JSON.
     #[arg(long)]
     pub(super) json: bool,
@@ -92,6 +96,7 @@ impl Init {
             admin: "ada".into(),
             rules: None,
             no_rules: false,
+            strict: false,
             json: false,
         }
     }

@@ -5,6 +5,7 @@ use encryption::Files;
 use events::{Position, RawEvent, SourceKind};
 use futures::future::BoxFuture;
 use pipeline::dead;
+use pipeline::gate::{Gate, Passage};
 use pipeline::runtime::{Host, Sinks};
 use pipeline::source::{Batch, Counters, Source};
 use pipeline::topology::Topology;
@@ -78,6 +79,7 @@ pub fn host(folder: &Path, sinks: Sinks) -> (Host, Feed) {
         own_sources: BTreeMap::from([("audit".into(), Box::new(Fed(fed)) as Box<dyn Source>)]),
         sinks,
         witness: None,
+        gate: Gate::new(Passage::Open),
     };
     (host, Feed(feed))
 }

@@ -1,0 +1,148 @@
+//! This node's exposures: listeners and sinks that reach beyond its machine without TLS or without authentication.
+//!
+//! [`find`] lists them, and [`run`] closes their [`Gate`] while the cluster is strict. The store is never affected.
+
+use crate::config::{Config, Sockets};
+use machine::compat::since;
+use machine::draft::AuditDraft;
+use model::TenantId;
+use pipeline::exposure::{is_local, of_topology};
+use pipeline::gate::{Gate, Passage};
+use pipeline::topology::Topology;
+use replica::Node;
+use std::sync::Arc;
+use std::time::Duration;
+
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The interval at which the published exposures are compared. A region that catches up may get an older record.
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Returns all exposures of a configuration, each as its key and the remedy.
+pub(crate) fn find(config: &Config, sockets: Sockets, topology: &Topology) -> Vec<String> {
+    let mut found = Vec::new();
+    if config.metrics.is_exposed(sockets.metrics) {
+        found.push(format!(
+            "metrics.token: anybody can read /metrics at {}: name a file with a token, or listen on 127.0.0.1",
+            sockets.metrics
+        ));
+    }
+    if config.telemetry.is_exposed() {
+        let remedy = "write https://…, and name otlp_authorization or a certificate in otlp_tls";
+        found.push(format!("telemetry.otlp: traces are sent without TLS or without credentials: {remedy}"));
+    }
+    if config.backup.as_ref().is_some_and(|backup| backup.is_exposed()) {
+        found.push("backup.bucket.endpoint: backups are sent without TLS: write https://…".into());
+    }
+    let detection = &config.detection;
+    if detection.pipeline.is_some() {
+        found.extend(of_topology(topology));
+    }
+    // The topology that is built from these keys has other names for them.
+    for (key, address) in [("syslog_udp", detection.syslog_udp), ("syslog_tcp", detection.syslog_tcp)] {
+        let Some(address) = address.filter(|address| !is_local(*address)) else { continue };
+        let remedy = "describe a source with TLS and client_ca in detection.pipeline, or listen on 127.0.0.1";
+        found.push(format!("detection.{key}: anybody can send events to {address}: {remedy}"));
+    }
+    found
+}
+
+/// Operates the gate, publishes the exposures and audits their use, until the node stops.
+pub(crate) async fn run(node: Arc<Node>, gate: Gate, exposures: Vec<String>) {
+    tokio::join!(operate(&node, &gate, &exposures), publish(&node, &exposures), record_use(&node, &gate, &exposures));
+}
+
+async fn operate(node: &Node, gate: &Gate, exposures: &[String]) {
+    if exposures.is_empty() {
+        return;
+    }
+    let mut changes = node.control.machine.changes();
+    // Strict mode may have been turned on while this node was down. Without a majority, its own state counts.
+    let _ = node.confirmed_now().await;
+    loop {
+        let passage = passage(node);
+        if passage != gate.passage() {
+            gate.set(passage);
+            for exposure in exposures.iter().filter(|_| passage == Passage::Closed) {
+                tracing::error!("strict mode refuses {exposure}");
+            }
+        }
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn passage(node: &Node) -> Passage {
+    let control = node.control();
+    match control.is_strict(TenantId::PLATFORM) {
+        true => Passage::Closed,
+        // The cluster is set up once it has a session key. A new strict cluster is strict before that.
+        false if control.keys.is_empty() => Passage::Undecided,
+        false => Passage::Open,
+    }
+}
+
+async fn publish(node: &Node, exposures: &[String]) {
+    loop {
+        let is_done = has_strict_mode(node) && node.publish_exposures(exposures).await.is_ok();
+        tokio::time::sleep(if is_done { PUBLISH_INTERVAL } else { RETRY_AFTER }).await;
+    }
+}
+
+/// Writes one audit log entry, once the exposures are in use.
+async fn record_use(node: &Node, gate: &Gate, exposures: &[String]) {
+    gate.until(Passage::Open).await;
+    let draft = AuditDraft {
+        tenant: Some("platform".into()),
+        resource: Some(format!("nodes/{}/exposures", node.local.name)),
+        fields: vec!["plaintext".into()],
+        values: Some((None, Some(serde_json::json!({"exposures": exposures}).to_string()))),
+        node: node.local.id,
+        ..AuditDraft::new(audit::Action::AccessBypass)
+    };
+    while !has_strict_mode(node) || node.record(TenantId::PLATFORM, draft.clone()).await.is_err() {
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+}
+
+fn has_strict_mode(node: &Node) -> bool {
+    node.control().edition >= since::STRICT_MODE
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the keys of the exposures of a configuration with these sections.
+    fn keys(metrics: &str, sections: &str, topology: &str) -> Vec<String> {
+        let base = "node = 'n'\ncluster = 'c'\ndata = 'd'\nkeys = { audit = 'a' }\n\
+                    tls = { authority = 'a', certificate = 'c', key = 'k', api_certificate = 'c', api_key = 'k' }\n";
+        let config: Config = toml::from_str(&format!("{base}{sections}")).unwrap();
+        let address = metrics.parse().unwrap();
+        let sockets = Sockets { link: address, api: address, metrics: address };
+        let found = find(&config, sockets, &Topology::read("t", topology, ".".into()).0);
+        found.iter().map(|one| one.split(':').next().unwrap().to_owned()).collect()
+    }
+
+    #[test]
+    fn each_exposure_is_named_by_its_key() {
+        let sections = "[telemetry]\notlp = 'https://traces.example:4317'\n[detection]\nsyslog_udp = '0.0.0.0:514'\n\
+                        [backup]\nto = 's3://b'\nrecipients = []\nbucket = { endpoint = 'http://127.example' }";
+        let all = ["metrics.token", "telemetry.otlp", "backup.bucket.endpoint", "detection.syslog_udp"];
+        assert_eq!(keys("192.0.2.1:7402", sections, ""), all);
+        let topology = "[sources.posted]\ntype = 'http'\naddress = '0.0.0.0:8088'\n\
+                        [sinks.central]\ntype = 'syslog'\ninputs = ['alerts']\nhost = 'logs.example'\nport = 601";
+        let found = keys("127.0.0.1:7402", "[detection]\npipeline = 't'", topology);
+        assert_eq!(found, ["sources.posted.tls", "sinks.central.tls"]);
+    }
+
+    #[test]
+    fn loopback_and_tls_with_credentials_are_no_exposure() {
+        let local = "[telemetry]\notlp = 'http://localhost:4317'\n[detection]\nsyslog_tcp = '[::1]:514'\n\
+                     [backup]\nto = 's3://b'\nrecipients = []\nbucket = { endpoint = 'http://[::1]:9000' }";
+        assert_eq!(keys("127.0.0.1:7402", local, ""), [""; 0]);
+        let remote = "[metrics]\ntoken = 't'\n[telemetry]\notlp = 'https://traces.example'\notlp_authorization = 't'\n\
+                      [backup]\nto = 's3://b'\nrecipients = []\nbucket = { endpoint = 'https://s3.example' }";
+        assert_eq!(keys("0.0.0.0:7402", remote, ""), [""; 0]);
+    }
+}

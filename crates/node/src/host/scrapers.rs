@@ -1,0 +1,88 @@
+//! Decides which scrapers may read `/metrics`. Health checks are open to all, so that probes need no secret.
+
+use crate::config::Metrics;
+use anyhow::{Context as _, ensure};
+use pipeline::gate::{Gate, Passage};
+use pipeline::source::http::TOKEN_SIZE_BYTES_MIN;
+
+pub(crate) const UNAUTHORIZED: &str = "401 Unauthorized";
+pub(crate) const UNAVAILABLE: &str = "503 Service Unavailable";
+const FORBIDDEN: &str = "403 Forbidden";
+
+/// The scrapers that may read the metrics.
+pub(crate) enum Scrapers {
+    /// All, since only this machine reaches the port.
+    Local,
+    /// Those that use TLS and send the token with this hash.
+    Bearers(blake3::Hash),
+    /// All, while the gate is open.
+    Exposed(Gate),
+}
+
+/// Reads the token, if one is configured, and returns its hash.
+pub(crate) fn read_token(config: &Metrics) -> anyhow::Result<Option<blake3::Hash>> {
+    let Some(path) = &config.token else { return Ok(None) };
+    let token = pipeline::resource::secret(path).context("metrics.token")?;
+    ensure!(
+        token.len() >= TOKEN_SIZE_BYTES_MIN,
+        "metrics.token: {} holds {} bytes: write at least {TOKEN_SIZE_BYTES_MIN}",
+        path.display(),
+        token.len()
+    );
+    Ok(Some(blake3::hash(token.as_bytes())))
+}
+
+impl Scrapers {
+    /// Returns the status and the reason if a request is refused. `head` is its line and its headers.
+    pub(crate) fn refusal(&self, head: &[u8], has_tls: bool) -> Option<(&'static str, &'static str)> {
+        match self {
+            Self::Local => None,
+            Self::Bearers(_) if !has_tls => Some((FORBIDDEN, "use https for /metrics")),
+            // Hashes are compared in constant time.
+            Self::Bearers(token) if bearer(head) == Some(*token) => None,
+            Self::Bearers(_) => Some((UNAUTHORIZED, "send the token of metrics.token as `Authorization: Bearer …`")),
+            Self::Exposed(gate) => match gate.passage() {
+                Passage::Open => None,
+                Passage::Undecided => Some((UNAVAILABLE, "this node does not know yet whether its cluster is strict")),
+                Passage::Closed => Some((FORBIDDEN, "strict mode refuses /metrics without a token: set metrics.token")),
+            },
+        }
+    }
+}
+
+/// Returns the hash of a request's bearer token.
+fn bearer(head: &[u8]) -> Option<blake3::Hash> {
+    let head = String::from_utf8_lossy(head);
+    let mut headers = head.lines().filter_map(|line| line.split_once(':'));
+    let (_, value) = headers.find(|(name, _)| name.eq_ignore_ascii_case("authorization"))?;
+    let (scheme, token) = value.trim().split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| blake3::hash(token.trim().as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status(scrapers: &Scrapers, header: &str, has_tls: bool) -> Option<&'static str> {
+        let head = format!("GET /metrics HTTP/1.1\r\nHost: eu-1:7402\r\n{header}\r\n\r\n");
+        scrapers.refusal(head.as_bytes(), has_tls).map(|(status, _)| status)
+    }
+
+    #[test]
+    fn a_token_counts_only_over_tls() {
+        let scrapers = Scrapers::Bearers(blake3::hash(b"sixteen+bytes/or=more"));
+        assert_eq!(status(&scrapers, "Authorization: Bearer sixteen+bytes/or=more", true), None);
+        assert_eq!(status(&scrapers, "authorization:bearer  sixteen+bytes/or=more ", true), None);
+        assert_eq!(status(&scrapers, "Authorization: Bearer sixteen+bytes/or=more", false), Some(FORBIDDEN));
+        for header in ["Accept: */*", "Authorization: Bearer other", "Authorization: Basic sixteen+bytes/or=more"] {
+            assert_eq!(status(&scrapers, header, true), Some(UNAUTHORIZED), "{header}");
+        }
+    }
+
+    #[test]
+    fn exposed_metrics_are_served_only_through_an_open_gate() {
+        let through = |passage| status(&Scrapers::Exposed(Gate::new(passage)), "Accept: */*", true);
+        let all = [Passage::Open, Passage::Undecided, Passage::Closed];
+        assert_eq!(all.map(through), [None, Some(UNAVAILABLE), Some(FORBIDDEN)]);
+    }
+}

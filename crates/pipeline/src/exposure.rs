@@ -1,0 +1,127 @@
+//! Exposures: sources and sinks that reach beyond this machine without TLS or without authentication.
+//!
+//! A listener must authenticate its clients, and a sink must authenticate itself. Pure: no name is resolved.
+
+use crate::resource::{Invalid, Resource};
+use crate::sink::SinkConfig;
+use crate::source::SourceConfig;
+use crate::tls::ServerTls;
+use crate::topology::Topology;
+use std::net::{IpAddr, SocketAddr};
+
+const CLIENT_CA: &str = "tls = { certificate = \"…\", key = \"…\", client_ca = \"…\" }";
+const CLIENT_CERTIFICATE: &str = "tls = { certificate = \"…\", key = \"…\" }";
+
+/// Returns the exposures of a topology, each as its key and the remedy.
+pub fn of_topology(topology: &Topology) -> Vec<String> {
+    let sources = topology.sources.iter();
+    let sources = sources.filter_map(|one| Some(format!("sources.{}.{}", one.name, of_source(&one.config)?)));
+    let sinks = topology.sinks.iter();
+    let sinks = sinks.filter_map(|one| Some(format!("sinks.{}.{}", one.name, of_sink(one.config.as_ref()?)?)));
+    sources.chain(sinks).collect()
+}
+
+/// Returns the setting that exposes a source, if one does.
+pub fn of_source(config: &SourceConfig) -> Option<Invalid> {
+    let verifies = |tls: &Option<ServerTls>| tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
+    let (is_protected, remedy) = match config {
+        SourceConfig::Syslog(syslog) => (verifies(&syslog.tls), format!("mode = \"tls\" and {CLIENT_CA}")),
+        SourceConfig::Otlp(otlp) => (verifies(&otlp.tls), CLIENT_CA.to_owned()),
+        SourceConfig::Http(http) => (
+            verifies(&http.tls) || (http.tls.is_some() && http.token.is_some()),
+            format!("{CLIENT_CA} (or `token` in place of `client_ca`)"),
+        ),
+        SourceConfig::File(_) | SourceConfig::BadgeCsv(_) => return None,
+    };
+    let reachable = |resource: Resource| match resource {
+        Resource::Tcp(address) | Resource::Udp(address) => (!is_local(address)).then_some(address),
+        Resource::Folder(_) => None,
+    };
+    let address = config.resources().into_iter().find_map(reachable).filter(|_| !is_protected)?;
+    Some(Invalid::new("tls", format!("anybody can send events to {address}: write {remedy}, or listen on 127.0.0.1")))
+}
+
+/// Returns the setting that exposes a sink, if one does.
+pub fn of_sink(config: &SinkConfig) -> Option<Invalid> {
+    match config {
+        SinkConfig::Syslog(syslog) if !is_local_host(&syslog.host) => {
+            let lacks = match &syslog.tls {
+                None => "TLS",
+                Some(tls) if tls.certificate.is_none() => "a client certificate",
+                Some(_) => return None,
+            };
+            let advice = format!("lines go to {} without {lacks}: write {CLIENT_CERTIFICATE}", syslog.host);
+            Some(Invalid::new("tls", advice))
+        }
+        // The other types refuse plain text to other machines in any mode.
+        SinkConfig::Smtp(smtp) if !is_local_host(&smtp.host) && smtp.username.is_none() => {
+            let advice = format!("mail goes to {} without a login: name `username` and `password`", smtp.host);
+            Some(Invalid::new("username", advice))
+        }
+        SinkConfig::Otlp(otlp) if !is_local_url(&otlp.url) => {
+            let advice = format!("records are sent without credentials: name a file, or write {CLIENT_CERTIFICATE}");
+            let is_anonymous = otlp.authorization.is_none() && otlp.tls.certificate.is_none();
+            is_anonymous.then(|| Invalid::new("authorization", advice))
+        }
+        SinkConfig::Syslog(_) | SinkConfig::Smtp(_) | SinkConfig::Otlp(_) => None,
+        // Requests to webhooks and buckets are always signed.
+        SinkConfig::Webhook(_) | SinkConfig::Parquet(_) | SinkConfig::Directory(_) => None,
+    }
+}
+
+/// Returns whether only this machine can reach an address.
+pub fn is_local(address: SocketAddr) -> bool {
+    address.ip().to_canonical().is_loopback()
+}
+
+/// Returns whether a URL names this machine.
+pub fn is_local_url(url: &str) -> bool {
+    reqwest::Url::parse(url).is_ok_and(|url| url.host_str().is_some_and(is_local_host))
+}
+
+fn is_local_host(host: &str) -> bool {
+    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    host.eq_ignore_ascii_case("localhost") || address.is_ok_and(|address| address.to_canonical().is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listener_beyond_loopback_needs_tls_and_authenticated_clients() {
+        let is_exposed = |kind: &str, more: &str| {
+            let config: SourceConfig = toml::from_str(&format!("type = '{kind}'\n{more}")).unwrap();
+            of_source(&config).is_some()
+        };
+        let tls = "tls = { certificate = 'c', key = 'k' }";
+        let mutual = "tls = { certificate = 'c', key = 'k', client_ca = 'a' }";
+        assert!(is_exposed("syslog", "mode = 'udp'\naddress = '0.0.0.0:514'"));
+        assert!(is_exposed("syslog", &format!("mode = 'tls'\naddress = '[::]:6514'\n{tls}")));
+        assert!(!is_exposed("syslog", &format!("mode = 'tls'\naddress = '[::]:6514'\n{mutual}")));
+        assert!(!is_exposed("syslog", "mode = 'tcp'\naddress = '[::1]:514'"));
+        assert!(is_exposed("otlp", "grpc = '127.0.0.1:4317'\nhttp = '192.0.2.1:4318'"));
+        assert!(!is_exposed("otlp", &format!("http = '192.0.2.1:4318'\n{mutual}")));
+        assert!(is_exposed("http", &format!("address = '192.0.2.1:8088'\n{tls}")));
+        assert!(!is_exposed("http", &format!("address = '192.0.2.1:8088'\ntoken = 't'\n{tls}")));
+    }
+
+    #[test]
+    fn a_sink_to_another_machine_needs_tls_and_credentials() {
+        let key = |kind: &str, more: &str| {
+            let config: SinkConfig = toml::from_str(&format!("type = '{kind}'\n{more}")).unwrap();
+            of_sink(&config).map(|invalid| invalid.field)
+        };
+        let syslog = "host = 'logs.example'\nport = 6514";
+        let smtp = "host = 'mail.example'\nport = 465\nfrom = 'a@b.c'";
+        assert_eq!(key("syslog", syslog), Some("tls"));
+        assert_eq!(key("syslog", &format!("{syslog}\ntls = {{ ca = 'a' }}")), Some("tls"));
+        assert_eq!(key("syslog", &format!("{syslog}\ntls = {{ certificate = 'c', key = 'k' }}")), None);
+        assert_eq!(key("syslog", "host = 'localhost'\nport = 601"), None);
+        assert_eq!(key("smtp", smtp), Some("username"));
+        assert_eq!(key("smtp", &format!("{smtp}\nusername = 'u'\npassword = 'p'")), None);
+        assert_eq!(key("otlp", "url = 'https://127.0.0.1.example/v1/logs'"), Some("authorization"));
+        assert_eq!(key("otlp", "url = 'https://collector.example/v1/logs'\nauthorization = 't'"), None);
+        assert_eq!(key("otlp", "url = 'http://[::1]:4318/v1/logs'"), None);
+    }
+}
