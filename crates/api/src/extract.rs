@@ -1,7 +1,7 @@
 //! Extractors for the parts of a request. Each part is checked, and each refusal is a [`Problem`].
 
 use crate::coding::{decompress, is_compressed};
-use crate::guard::Arrival;
+use crate::guard::{Arrival, NoPeer};
 use crate::limit::{ANONYMOUS_BODY_BYTES_MAX, BODY_BYTES_MAX, PAGE_ITEMS_DEFAULT};
 use crate::problem::Problem;
 use crate::types::{Caller, Precondition, RecordAt, Traffic, Who};
@@ -22,7 +22,10 @@ pub struct Anyone(pub Caller);
 
 /// Takes the unverified caller (address, bearer token) that the middleware [`crate::guard`] stored in the request.
 fn arrival(parts: &mut Parts) -> Result<Arrival, Problem> {
-    parts.extensions.remove::<Arrival>().ok_or(Problem::Internal)
+    parts.extensions.remove::<Arrival>().ok_or_else(|| match parts.extensions.get::<NoPeer>() {
+        Some(NoPeer::Unnamed(problem) | NoPeer::Refused(problem)) => problem.clone(),
+        None => Problem::Internal,
+    })
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Anyone {

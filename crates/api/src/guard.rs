@@ -38,9 +38,18 @@ pub(crate) struct Arrival {
     pub(crate) gateway: Arc<dyn Gateway>,
 }
 
-/// The address of the connection's peer: set by the server, never taken from a header.
+/// The client's address, set by the server: that of the connection's peer, or the one that a trusted proxy reports.
 #[derive(Clone, Copy, Debug)]
 pub struct Peer(pub IpAddr);
+
+/// The extension that the server sets instead of [`Peer`] if a trusted proxy's request is not served as a client's.
+#[derive(Clone)]
+pub(crate) enum NoPeer {
+    /// The proxy names no client, as in its health checks. Only routes that need a caller fail with the problem.
+    Unnamed(Problem),
+    /// Every route fails with the problem.
+    Refused(Problem),
+}
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("holdfast-request");
 
@@ -72,7 +81,7 @@ impl Service<Request> for Guarded {
             accepts_gzip: accepts_gzip(request.headers()),
             traffic,
         };
-        // A CORS preflight, or a request with a malformed `Authorization`, gets its response without the route.
+        // A CORS preflight, or a request with a malformed `Authorization` or a refused client, skips the route.
         let early = guard.origins.preflight(request.method(), request.headers());
         let early = early.or_else(|| attach_caller(&guard, &mut request, &info).err().map(Problem::into_response));
         let work = match early {
@@ -123,7 +132,17 @@ async fn complete(guard: &Guard, info: RequestInfo, mut response: Response) -> R
 
 /// Stores the caller in a request, for the extractors.
 fn attach_caller(guard: &Guard, request: &mut Request, info: &RequestInfo) -> Result<(), Problem> {
-    let caller = caller(request, info.id, &info.traffic)?;
+    let Some(Peer(address)) = request.extensions().get::<Peer>().copied() else {
+        return match request.extensions().get::<NoPeer>() {
+            Some(NoPeer::Unnamed(_)) => Ok(()),
+            Some(NoPeer::Refused(problem)) => Err(problem.clone()),
+            None => {
+                tracing::error!("a request without a connection");
+                Err(Problem::Internal)
+            }
+        };
+    };
+    let caller = caller(address, request.headers(), info.id, &info.traffic)?;
     request.extensions_mut().insert(Arrival { caller, gateway: Arc::clone(&guard.gateway) });
     request.extensions_mut().insert(info.traffic.clone());
     Ok(())
@@ -156,12 +175,7 @@ fn method_name(method: &Method) -> &'static str {
     KNOWN.into_iter().find(|known| *known == method.as_str()).unwrap_or("OTHER")
 }
 
-fn caller(request: &Request, id: u128, traffic: &Traffic) -> Result<Caller, Problem> {
-    let Some(Peer(address)) = request.extensions().get::<Peer>().copied() else {
-        tracing::error!("a request without a connection");
-        return Err(Problem::Internal);
-    };
-    let headers = request.headers();
+fn caller(address: IpAddr, headers: &HeaderMap, id: u128, traffic: &Traffic) -> Result<Caller, Problem> {
     let bearer = bearer(headers)?;
     let trace = headers.get("traceparent").and_then(|value| trace_parent(value.as_bytes()));
     Ok(Caller { address, request: id, trace, bearer, traffic: traffic.clone() })

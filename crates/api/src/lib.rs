@@ -28,6 +28,7 @@ pub mod number;
 pub mod openapi;
 pub mod page;
 pub mod problem;
+mod proxy;
 mod render;
 pub mod response;
 mod router;
@@ -39,6 +40,9 @@ pub use cors::Origins;
 pub use gateway::Gateway;
 pub use guard::Peer;
 pub use problem::{ApiResult, Missing, Problem, Unauthenticated, Unavailable, Violation};
+pub use proxy::Proxies;
+#[cfg(fuzzing)]
+pub use proxy::{header::Header, protocol::Preamble, protocol::parse_preamble};
 pub use render::TYPE_BASE;
 pub use router::Routes;
 pub use server::serve;

@@ -1,5 +1,6 @@
 //! The TLS listener: [`serve`] accepts connections within [`limit`], and runs each [`connection`] in its own task.
 
+mod client;
 mod connection;
 mod limit;
 mod rest;
@@ -7,9 +8,11 @@ mod wire;
 
 use crate::gateway::Gateway;
 use crate::limit::{ACCEPT_PAUSE, SHUTDOWN_TIME_MAX};
+use crate::proxy::Proxies;
 use axum::Router;
+use client::Clients;
 use connection::{Connection, PROTOCOLS};
-use limit::{ConnectionLimit, Permit};
+use limit::{ConnectionLimit, Permit, Slot};
 use std::future::Future;
 use std::io;
 use std::net::IpAddr;
@@ -22,10 +25,12 @@ use tokio_rustls::TlsAcceptor;
 
 /// Serves the API until `shutdown` completes, then lets running requests finish for at most [`SHUTDOWN_TIME_MAX`].
 ///
-/// `tls` provides the certificate; its ALPN protocols are replaced by the supported ones.
+/// `tls` provides the certificate; its ALPN protocols are replaced by the supported ones. Only `proxies` may
+/// report a client's address.
 pub async fn serve(
     listener: TcpListener,
     tls: Arc<rustls::ServerConfig>,
+    proxies: Proxies,
     gateway: Arc<dyn Gateway>,
     router: Router,
     shutdown: impl Future<Output = ()>,
@@ -33,19 +38,20 @@ pub async fn serve(
     let mut tls = rustls::ServerConfig::clone(&tls);
     tls.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
     let acceptor = TlsAcceptor::from(Arc::new(tls));
-    let limit = ConnectionLimit::new();
+    let clients = Arc::new(Clients { proxies, limit: ConnectionLimit::new() });
     let (stop, stopped) = watch::channel(());
     let mut connections = JoinSet::new();
     let mut shutdown = pin!(shutdown);
     loop {
-        let (stream, peer, permit) = tokio::select! {
+        let (stream, peer, slot, permit) = tokio::select! {
             biased;
             () = &mut shutdown => break,
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
-            accepted = accept(&listener, &limit) => accepted,
+            accepted = accept(&listener, &clients) => accepted,
         };
         let (gateway, router, stopped) = (Arc::clone(&gateway), router.clone(), stopped.clone());
-        let connection = Connection { peer, gateway, router, stopped, _permit: permit };
+        let clients = Arc::clone(&clients);
+        let connection = Connection { peer, clients, gateway, router, stopped, _slot: slot, _permit: permit };
         connections.spawn(connection.run(stream, acceptor.clone()));
     }
     drop(listener);
@@ -59,18 +65,18 @@ pub async fn serve(
 }
 
 /// Waits for a slot within the total limit, then accepts connections, closing those whose address is at its own limit.
-async fn accept(listener: &TcpListener, limit: &ConnectionLimit) -> (TcpStream, IpAddr, Permit) {
-    let mut slot = limit.slot().await;
+/// A trusted proxy gets no permit here: its clients are counted instead, once it has named them.
+async fn accept(listener: &TcpListener, clients: &Clients) -> (TcpStream, IpAddr, Slot, Option<Permit>) {
+    let slot = clients.limit.slot().await;
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
                 let peer = peer.ip().to_canonical();
-                match limit.permit(slot, peer) {
-                    Ok(permit) => return (stream, peer, permit),
-                    Err(free) => {
-                        tracing::debug!(%peer, "a client address has reached its connection limit");
-                        slot = free;
-                    }
+                if clients.proxies.mechanism(peer).is_some() {
+                    return (stream, peer, slot, None);
+                }
+                if let Some(permit) = clients.limit.permit(peer) {
+                    return (stream, peer, slot, Some(permit));
                 }
             }
             // The client disconnected before its connection was accepted.

@@ -1,11 +1,11 @@
 //! A client connection: the TLS handshake, HTTP/1 or HTTP/2, and a graceful close when it is idle or the node stops.
 
 use crate::gateway::Gateway;
-use crate::guard::Peer;
 use crate::limit::{
     GRACE_TIME_MAX, HANDSHAKE_TIME_MAX, HEADER_BYTES_MAX, HEADER_TIME_MAX, IDLE_TIME_MAX, LINGER_TIME_MAX, STREAMS_MAX,
 };
-use crate::server::limit::Permit;
+use crate::server::client::{Clients, Sender};
+use crate::server::limit::{Permit, Slot};
 use crate::server::rest::Drain;
 use crate::server::wire::{Sending, Wire};
 use axum::Router;
@@ -24,6 +24,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 use tower::Service as _;
 
 /// The offered protocols, preferred first. Clients without ALPN use HTTP/1.1.
@@ -32,11 +33,14 @@ pub(crate) const PROTOCOLS: [&[u8]; 3] = [b"h2", b"http/1.1", b"http/1.0"];
 /// An accepted connection.
 pub(crate) struct Connection {
     pub(crate) peer: IpAddr,
+    pub(crate) clients: Arc<Clients>,
     pub(crate) gateway: Arc<dyn Gateway>,
     pub(crate) router: Router,
     /// Notifies when the node stops: its sender is dropped then.
     pub(crate) stopped: watch::Receiver<()>,
-    pub(crate) _permit: Permit,
+    pub(crate) _slot: Slot,
+    /// `None` if the peer is a trusted proxy.
+    pub(crate) _permit: Option<Permit>,
 }
 
 /// Serves a connection until it ends. Once `$closing` completes, it accepts no new requests, and the client has until
@@ -68,18 +72,15 @@ impl Connection {
     pub(crate) async fn run(mut self, stream: TcpStream, acceptor: TlsAcceptor) {
         // Responses are written in one piece: delaying them to merge packets gains nothing.
         let _ = stream.set_nodelay(true);
-        let handshake = timeout(HANDSHAKE_TIME_MAX, acceptor.accept(stream));
-        let tls = tokio::select! {
+        let handshake = timeout(HANDSHAKE_TIME_MAX, open(self.peer, Arc::clone(&self.clients), stream, acceptor));
+        let (tls, sender, _client_permit) = tokio::select! {
             biased;
             _ = self.stopped.changed() => return,
             done = handshake => match done {
-                Ok(Ok(tls)) => tls,
-                Ok(Err(error)) => {
-                    tracing::debug!(peer = %self.peer, %error, "a TLS handshake failed");
-                    return;
-                }
+                Ok(Some(opened)) => opened,
+                Ok(None) => return,
                 Err(_) => {
-                    tracing::debug!(peer = %self.peer, "a TLS handshake timed out");
+                    tracing::debug!(peer = %self.peer, "a PROXY protocol header or a TLS handshake timed out");
                     return;
                 }
             },
@@ -87,7 +88,7 @@ impl Connection {
         let is_h2 = tls.get_ref().1.alpn_protocol() == Some(PROTOCOLS[0]);
         let (sending, activity, close) = (Sending::default(), Activity::new(), Arc::new(Notify::new()));
         let handler = Handler {
-            peer: Peer(self.peer),
+            sender,
             gateway: self.gateway,
             router: self.router,
             sending: sending.clone(),
@@ -125,10 +126,27 @@ impl Connection {
     }
 }
 
+/// Reads a trusted proxy's PROXY protocol header, and then does the TLS handshake. Returns `None` if either fails.
+async fn open(
+    peer: IpAddr,
+    clients: Arc<Clients>,
+    mut stream: TcpStream,
+    acceptor: TlsAcceptor,
+) -> Option<(TlsStream<TcpStream>, Sender, Option<Permit>)> {
+    let (sender, permit) = clients.sender(peer, &mut stream).await?;
+    match acceptor.accept(stream).await {
+        Ok(tls) => Some((tls, sender, permit)),
+        Err(error) => {
+            tracing::debug!(%peer, %error, "a TLS handshake failed");
+            None
+        }
+    }
+}
+
 /// The service that passes the requests of one connection to the router.
 #[derive(Clone)]
 struct Handler {
-    peer: Peer,
+    sender: Sender,
     gateway: Arc<dyn Gateway>,
     router: Router,
     sending: Sending,
@@ -140,7 +158,7 @@ struct Handler {
 impl Handler {
     async fn handle(mut self, mut request: Request<Incoming>) -> Result<Response, Infallible> {
         let _in_flight = self.activity.begin_request();
-        request.extensions_mut().insert(self.peer);
+        let _permit = self.sender.identify(&mut request);
         let is_h2 = request.version() == http::Version::HTTP_2;
         // `drain` discards the part of the body that the route leaves unread; `is_read` is false if that fails.
         let drain = Drain::default();

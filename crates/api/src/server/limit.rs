@@ -7,22 +7,20 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-#[derive(Clone)]
 pub(crate) struct ConnectionLimit {
     all: Arc<Semaphore>,
     by_address: Arc<Mutex<HashMap<IpAddr, usize>>>,
 }
 
-/// A permit for a connection whose address is not known yet.
+/// A place within the total limit, released when dropped.
 pub(crate) struct Slot {
     _permit: OwnedSemaphorePermit,
 }
 
-/// A permit for a connection from an address, released when dropped.
+/// A place within the limit of an address, released when dropped.
 pub(crate) struct Permit {
     address: IpAddr,
     by_address: Arc<Mutex<HashMap<IpAddr, usize>>>,
-    _slot: Slot,
 }
 
 impl ConnectionLimit {
@@ -35,17 +33,19 @@ impl ConnectionLimit {
         Slot { _permit: Arc::clone(&self.all).acquire_owned().await.expect("the semaphore is never closed") }
     }
 
-    /// Binds a slot to an address (for IPv6, to its /64). Gives the slot back if the address has reached its limit.
-    pub(crate) fn permit(&self, slot: Slot, address: IpAddr) -> Result<Permit, Slot> {
+    /// Counts a connection for an address (for IPv6, for its /64). Returns `None` if the address has reached its limit.
+    pub(crate) fn permit(&self, address: IpAddr) -> Option<Permit> {
         let address = subscriber(address);
         let mut by_address = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
         let count = by_address.entry(address).or_default();
         if *count >= CONNECTIONS_PER_ADDRESS_MAX {
-            return Err(slot);
+            drop(by_address);
+            tracing::debug!(%address, "a client address has reached its connection limit");
+            return None;
         }
         *count += 1;
         drop(by_address);
-        Ok(Permit { address, by_address: Arc::clone(&self.by_address), _slot: slot })
+        Some(Permit { address, by_address: Arc::clone(&self.by_address) })
     }
 }
 
@@ -68,15 +68,15 @@ mod tests {
     #[tokio::test]
     async fn an_address_has_its_share_and_others_have_theirs() {
         let limit = ConnectionLimit::new();
-        let permit = async |address: &str| limit.permit(limit.slot().await, address.parse().unwrap());
+        let permit = async |address: &str| Some((limit.slot().await, limit.permit(address.parse().unwrap())?));
         let mut seats = Vec::new();
         for number in 0..CONNECTIONS_PER_ADDRESS_MAX {
-            seats.push(permit(&format!("2001:db8::{number:x}")).await.ok().expect("there is room"));
+            seats.push(permit(&format!("2001:db8::{number:x}")).await.expect("there is room"));
         }
-        assert!(permit("2001:db8::ffff:1").await.is_err(), "the same network");
-        assert!(permit("2001:db8:0:1::1").await.is_ok() && permit("192.0.2.1").await.is_ok());
+        assert!(permit("2001:db8::ffff:1").await.is_none(), "the same network");
+        assert!(permit("2001:db8:0:1::1").await.is_some() && permit("192.0.2.1").await.is_some());
         seats.pop();
-        assert!(permit("2001:db8::ffff:1").await.is_ok());
+        assert!(permit("2001:db8::ffff:1").await.is_some());
         drop(seats);
         assert!(limit.by_address.lock().unwrap().is_empty(), "nobody is remembered");
         assert_eq!(limit.all.available_permits(), CONNECTIONS_MAX);

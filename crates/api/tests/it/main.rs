@@ -3,5 +3,6 @@
 
 mod connections;
 mod problems;
+mod proxies;
 mod routes;
 mod server;

@@ -20,8 +20,8 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName}
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 pub struct Running {
-    probe: Arc<Probe>,
-    address: SocketAddr,
+    pub probe: Arc<Probe>,
+    pub address: SocketAddr,
     certificate: CertificateDer<'static>,
     stop: Option<oneshot::Sender<()>>,
     served: JoinHandle<()>,
@@ -29,6 +29,10 @@ pub struct Running {
 
 impl Running {
     pub async fn start() -> Self {
+        Self::behind(api::Proxies::default()).await
+    }
+
+    pub async fn behind(proxies: api::Proxies) -> Self {
         let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
         let certificate = made.cert.der().clone();
         let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
@@ -45,11 +49,15 @@ impl Running {
         let shutdown = async {
             let _ = stopped.await;
         };
-        let served = tokio::spawn(api::serve(listener, Arc::new(tls), probe.clone(), router(&probe), shutdown));
+        let served = tokio::spawn(api::serve(listener, Arc::new(tls), proxies, probe.clone(), router(&probe), shutdown));
         Self { probe, address, certificate, stop: Some(stop), served }
     }
 
     pub async fn connect(&self, protocols: &[&[u8]]) -> TlsStream<TcpStream> {
+        self.handshake(TcpStream::connect(self.address).await.unwrap(), protocols).await.unwrap()
+    }
+
+    pub async fn handshake(&self, tcp: TcpStream, protocols: &[&[u8]]) -> std::io::Result<TlsStream<TcpStream>> {
         let mut roots = RootCertStore::empty();
         roots.add(self.certificate.clone()).unwrap();
         let mut tls = ClientConfig::builder_with_provider(Arc::new(default_provider()))
@@ -58,9 +66,8 @@ impl Running {
             .with_root_certificates(roots)
             .with_no_client_auth();
         tls.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
-        let tcp = TcpStream::connect(self.address).await.unwrap();
         let name = ServerName::try_from("localhost").unwrap();
-        TlsConnector::from(Arc::new(tls)).connect(name, tcp).await.unwrap()
+        TlsConnector::from(Arc::new(tls)).connect(name, tcp).await
     }
 
     pub fn request(&self, key: &str) -> Request<Empty<Bytes>> {

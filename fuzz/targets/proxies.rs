@@ -1,0 +1,36 @@
+//! Reports of proxies: a PROXY protocol header ends where it says, and nothing that a client sends changes its address.
+#![no_main]
+
+use api::{Header, Preamble, Proxies, parse_preamble};
+use axum::http::{HeaderMap, HeaderValue};
+use libfuzzer_sys::fuzz_target;
+use std::net::IpAddr;
+
+const SIGNATURES: [&[u8]; 3] = [b"", b"PROXY ", b"\r\n\r\n\0\r\nQUIT\n"];
+
+fn check_preamble(bytes: &[u8]) {
+    let parsed = parse_preamble(bytes);
+    if let Ok(Preamble::Complete { size_bytes: size @ 1.., .. }) = parsed {
+        assert_eq!(parse_preamble(&bytes[..size]), parsed);
+        assert_eq!(parse_preamble(&bytes[..size - 1]), Ok(Preamble::Partial));
+    }
+}
+
+fn client(proxies: &Proxies, header: Header, line: &[u8]) -> Option<Result<IpAddr, String>> {
+    let mut headers = HeaderMap::new();
+    headers.append(header.name(), HeaderValue::from_bytes(line).ok()?);
+    Some(proxies.client(header, &headers).map_err(|error| error.to_string()))
+}
+
+fuzz_target!(|bytes: &[u8]| {
+    for signature in SIGNATURES {
+        check_preamble(&[signature, bytes].concat());
+    }
+    let proxies: Proxies = toml::from_str("forwarded = ['1.0.0.0/8']\nx_forwarded_for = ['2.0.0.0/8']").unwrap();
+    for (header, appended) in [(Header::Forwarded, ", for=\"192.0.2.1:80\""), (Header::XForwardedFor, ", 192.0.2.1")] {
+        let _ = client(&proxies, header, bytes);
+        if let Some(found) = client(&proxies, header, &[bytes, appended.as_bytes()].concat()) {
+            assert_eq!(found, Ok(IpAddr::from([192, 0, 2, 1])));
+        }
+    }
+});
