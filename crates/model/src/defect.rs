@@ -106,4 +106,6 @@ pub enum Defect {
     ErasedReturns,
     /// A restore keeps versions only of tables that had them in the full backup.
     VersionsNotRestored,
+    /// In strict mode, an administrator replaces a person's password without a second person.
+    ResetUnreviewed,
 }

@@ -1,21 +1,29 @@
 //! Measures the processor time of access control: of all threads of a node on RocksDB, without HTTP.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use api::types::{Caller, Login};
 use futures::future::try_join_all;
+use identity::access::{AccessPolicy, AccessRequest, Act, Attestation, Group, GroupRole, Office, Term};
 use identity::password::{self, Cost, PasswordHash};
+use identity::strict::StrictChange;
 use identity::token::KeyId;
-use identity::{Account, Action, Capability, Grant, Policy, Role, SessionKey};
+use identity::{Account, Action, Capability, Grant, Policy, Profile, Role, SessionKey};
 use machine::command::Command;
+use machine::compat::since;
+use machine::control::access::AccessOrder;
+use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::cluster::Cluster;
-use model::{TenantId, UserId};
+use model::duration::{DAY_MS, HOUR_MS};
+use model::{FieldId, TableId, TenantId, UserId};
 use node::Settings;
 use node::start::{Disk, Running, Start};
+use replica::Node;
 use replica::audit_log::journal::MemoryJournals;
 use replica::world::{SystemClock, SystemEntropy, World};
 use rustix::time::{ClockId, clock_gettime};
 use siem::rules::snapshot::RuleSnapshot;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
@@ -24,6 +32,8 @@ use storage::rocks::Options;
 use transport::{MemoryNetwork, Peer};
 
 const PASSWORD: &str = "Unlikely-horse-7-battery";
+/// The table that the member of a strict tenant reads. A decision needs only its id.
+const TABLE: TableId = TableId::new(1);
 const CLUSTER: &str = r#"
 name = "bench"
 environment = "development"
@@ -52,6 +62,12 @@ async fn main() -> Result<()> {
     println!("session check: {check:.1} µs");
     let decide = async || Ok(node.capability(&session).permits(Action::IncidentRead, TenantId::PLATFORM)?);
     println!("decision: {:.1} µs", cost_us(1_000, decide).await?);
+    let member = strict_member(node, session.account()).await?;
+    let both = async || {
+        let who = node.authenticate(member.clone()).await?;
+        anyhow::Ok(node.capability(&who.session).allows(Action::RecordRead, TABLE)?)
+    };
+    println!("session check and decision, strict tenant, two grants: {:.1} µs", cost_us(1_000, both).await?);
     let fresh = || Capability::new(&policy, session.subject());
     let first = cost_us(100, async || Ok(fresh().permits(Action::IncidentRead, TenantId::PLATFORM)?)).await?;
     println!("first decision about an action and a pair of roles: {first:.0} µs");
@@ -66,6 +82,71 @@ async fn main() -> Result<()> {
         println!("{count} at once: login without hashing {login:.0} µs, an empty audit log entry {entry:.0} µs");
     }
     Ok(())
+}
+
+/// Creates a strict tenant whose policy has attestations and separations, and returns a caller who is in two of its
+/// groups. All its people are copies of `template`.
+async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
+    node.control.machine.changes().wait_for(|_| node.control().edition >= since::STRICT_MODE).await?;
+    let draft = || AuditDraft::new(audit::Action::AccessConcept);
+    let (name, allowed_regions) = ("acme".to_owned(), vec![node.region.id]);
+    let create = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 0, draft: draft() };
+    node.propose_control(&create).await?;
+    let tenant = node.control().tenant("acme").context("the tenant is created")?.id;
+    node.propose_control(&ControlCommand::Strict { tenant, change: StrictChange::Enable, draft: draft() }).await?;
+
+    let mut people: Vec<UserId> = Vec::new();
+    for name in ["sue", "carl", "olga", "mia"] {
+        let login = identity::Login::parse(name)?;
+        let account = Account { id: UserId::new(0), login, tenant, grants: Vec::new(), ..template.clone() };
+        let attest = |name: &str| (name.to_owned(), Attestation { how: "on file".into(), until_ms: Some(u64::MAX) });
+        let attested = BTreeMap::from([attest("identity"), attest("nda")]);
+        let profile = Profile { superior: people.first().copied(), attested, ..Profile::default() };
+        node.propose_control(&ControlCommand::KeepUser { account, profile, draft: draft() }).await?;
+        people.push(node.control().user(name).context("the person is created")?.id);
+    }
+    let [superior, cto, owner, member] = [people[0], people[1], people[2], people[3]];
+    node.propose_control(&ControlCommand::SetConcept { tenant, concept: policy(cto, owner), draft: draft() }).await?;
+
+    for group in ["billing", "support"] {
+        let until_ms = node.now_ms() + DAY_MS;
+        let mut wish = Some(AccessRequest { group: group.into(), purpose: "work".into(), why: "work".into(), until_ms });
+        let (mut id, mut seen) = (None, None);
+        for (by, act) in [(member, Act::Request), (superior, Act::Approve), (cto, Act::Approve), (owner, Act::Grant)] {
+            let order = AccessOrder { tenant, id, wish: wish.take(), act, by, is_manager: false, seen, why: None };
+            let outcome = node.propose_control(&ControlCommand::Access { order, draft: draft() }).await?;
+            let ControlOutcome::Access(access) = outcome else { anyhow::bail!("access is refused: {outcome:?}") };
+            (id, seen) = (Some(access.id), access.steps.last().map(|step| step.hash));
+        }
+    }
+    let now_ms = node.world.clock.wall_ms();
+    let account = node.control().standing(member, now_ms).context("the member exists")?;
+    ensure!(account.grants.len() == 2, "the member has {:?}", account.grants);
+    let (caller, keys) = (Caller::new(Ipv4Addr::LOCALHOST.into(), None), node.session_keys().context("there are keys")?);
+    let id = identity::session::generate_id(node.region.id, &SystemEntropy);
+    Ok(Caller { bearer: Some(keys.issue(&account, caller.address, true, now_ms, HOUR_MS, id).token), ..caller })
+}
+
+/// Returns a policy with two groups, each for three fields of a table, two attestations and two separations.
+fn policy(cto: UserId, owner: UserId) -> AccessPolicy {
+    let group = |role: Role, table: TableId| {
+        let tables = BTreeMap::from([(table, Some((1..=3).map(FieldId::new).collect()))]);
+        let grant = Grant { tables: Some(tables), ..Grant::whole(role) };
+        let roles = vec![GroupRole { name: role.name().into(), grant, actions: None }];
+        Group { owner, roles, purposes: [].into(), days_max: 90, is_automatic: false, emergency_hours: 0 }
+    };
+    let names = |names: [&str; 2]| BTreeSet::from(names.map(str::to_owned));
+    AccessPolicy {
+        version: 1,
+        groups: BTreeMap::from([
+            ("billing".to_owned(), group(Role::Reader, TableId::new(2))),
+            ("support".to_owned(), group(Role::Agent, TABLE)),
+        ]),
+        apart: vec![names(["agent", "auditor"]), names(["agent", "tenant-admin"])],
+        offices: BTreeMap::from([(Office::Cto, vec![Term { holder: cto, from_ms: 0, until_ms: None }])]),
+        needs: names(["identity", "nda"]),
+        ..AccessPolicy::default()
+    }
 }
 
 /// Returns the median processor time of some work, in microseconds.

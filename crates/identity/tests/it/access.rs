@@ -270,3 +270,25 @@ fn access_is_unused_a_month_after_its_last_use_or_review() {
     desk.act(&mut access, OWNER, Act::Keep).unwrap();
     assert!(!access.is_unused(None, desk.now_ms));
 }
+
+#[test]
+fn in_strict_mode_each_approval_is_by_another_person_and_none_by_the_system() {
+    let mut desk = Desk::new();
+    let term = Term { holder: SUPERIOR, from_ms: 0, until_ms: None };
+    desk.concept.deputies = [CTO, OWNER].map(|of| Deputy { of, term }).into();
+    let mut earlier = desk.asked("readers");
+    for _ in 0..2 {
+        desk.act(&mut earlier, SUPERIOR, Act::Approve).unwrap();
+    }
+    desk.is_strict = true;
+    assert!(matches!(desk.act(&mut earlier, OWNER, Act::Grant), Err(Refused::Stage(_))), "two were by one person");
+
+    let mut access = desk.asked("harmless");
+    assert_eq!(access.stage, Stage::Submitted);
+    desk.act(&mut access, SUPERIOR, Act::Approve).unwrap();
+    for (other, act) in [(CTO, Act::Approve), (OWNER, Act::Grant)] {
+        assert!(matches!(desk.act(&mut access, SUPERIOR, act.clone()), Err(Refused::NotYours(_))));
+        desk.act(&mut access, other, act).unwrap();
+    }
+    assert!(access.is_active(NOW_MS) && !access.is_automatic());
+}

@@ -6,6 +6,7 @@ mod golden;
 mod oidc;
 mod passkey;
 mod policy;
+mod rights;
 mod scim;
 mod service_account;
 mod session;

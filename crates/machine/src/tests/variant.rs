@@ -14,6 +14,7 @@ use crate::control::destroy::Discarded;
 use crate::control::erasure::{Erased, ErasureChange, Subject};
 use crate::control::retention::{Kept, RetentionChange};
 use crate::control::rotation::RotationChange;
+use crate::control::source::Source;
 use crate::control::table::TableChange;
 use crate::control::{ControlCommand, ControlOutcome};
 use crate::derived::Phase;
@@ -21,6 +22,7 @@ use crate::draft::AuditDraft;
 use crate::snapshot::SnapshotCommand;
 use identity::Profile;
 use identity::access::{Access, AccessPolicy, AccessRequest, Act, LogKind, Stage};
+use identity::strict::{Proposal, ProposalStage, Scope, StrictChange};
 use model::codec::encode;
 use model::{
     FieldKind, FieldRule, Hlc, Merge, NodeId, PartitionId, Quota, RegionId, Stamp, Table, UserId, VersionVector,
@@ -275,4 +277,34 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
         ControlOutcome::Rotation(1),
     ];
     assert_eq!(outcomes.map(number), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
+}
+
+#[test]
+fn variants_of_restores_and_of_strict_mode_keep_their_numbers() {
+    let (by, source) = (UserId::new(1), Source { table: TABLE, moment_ms: 0, is_restored: true });
+    let commands = [
+        ControlCommand::MakeRestored { tenant: TENANT, name: String::new(), changes: Vec::new(), source, draft: draft() },
+        ControlCommand::SwapTables { tenant: TENANT, tables: [TABLE; 2], draft: draft() },
+        ControlCommand::Strict { tenant: TENANT, change: StrictChange::Enable, draft: draft() },
+        ControlCommand::Decide { proposal: 1, by, is_approved: true, draft: draft() },
+    ];
+    assert_eq!(commands.map(number), [23, 24, 25, 26]);
+    let proposal = Proposal {
+        id: 1,
+        tenant: TENANT,
+        by,
+        effects: Vec::new(),
+        document: String::new(),
+        digest: [0; 32],
+        at_ms: 0,
+        stage: ProposalStage::Waiting,
+        decided_by: None,
+    };
+    let outcomes = [ControlOutcome::Forbidden(String::new()), ControlOutcome::Proposed(Box::new(proposal))];
+    assert_eq!(outcomes.map(number), [11, 12]);
+    let changes = [StrictChange::Enable, StrictChange::Disable, StrictChange::Delegate(Scope::Accounts, 1)];
+    assert_eq!(changes.map(number), [0, 1, 2]);
+    assert_eq!([Scope::Accounts, Scope::Values].map(number), [0, 1]);
+    let stages = [ProposalStage::Waiting, ProposalStage::Approved, ProposalStage::Refused, ProposalStage::Done];
+    assert_eq!(stages.map(number), [0, 1, 2, 3]);
 }

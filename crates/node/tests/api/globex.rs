@@ -1,0 +1,267 @@
+//! The tenant `globex`, which works by the access workflow. It begins without strict mode.
+//!
+//! | login | is |
+//! |---|---|
+//! | ada | an administrator, and the owner of the service account `directory` |
+//! | hal | an administrator, the CIO, olga's deputy, pat's superior, and in the group `helpdesk` (access 3) |
+//! | olga, carl, sue | the owner of all groups, the CTO, and the superior of the others |
+//! | sam | the owner of the service account `billing`, which writes both tables |
+//! | mia | in the group `payroll` (access 1), and linked to the identity provider |
+//! | otto | in the group `calls` (access 2) |
+//! | ivy | in the group `auditors` (access 4) |
+//! | pat | a person without access |
+//! | carol, sol, aud | the platform's only administrator, its SOC and its auditor |
+
+use crate::fixture::{Answer, Client};
+use identity::totp::TotpSecret;
+use identity::{Account, Grant, Login, Role};
+use machine::control::{ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+use model::duration::DAY_MS;
+use model::{Planted, TenantId};
+use replica::world::SystemEntropy;
+use serde_json::Value::Null;
+use serde_json::{Value, json};
+use transport::MemoryNetwork;
+
+/// The value of the field `salary` in the table `payroll`, and of nothing else.
+pub const MARKER: &str = "marker-of-a-salary";
+/// The network of all clients.
+pub const NETWORK: &str = "192.0.2.0/24";
+/// A password for administrators to give.
+pub const GIVEN: &str = "Correct-Horse-7-Battery";
+pub const STRICT: &str = "PATCH /v1/tenants/globex/strict";
+/// The number of accesses that the tenant begins with.
+pub const ACCESSES: u64 = 4;
+
+pub struct Globex {
+    pub client: Client,
+    /// The secrets of the service accounts.
+    pub billing: String,
+    pub directory: String,
+}
+
+/// Sends a request such as `GET /v1/me`, with a body unless that is `Null`.
+pub async fn send(client: &Client, request: &str, body: &Value) -> Answer {
+    let (method, path) = request.split_once(' ').unwrap();
+    match body {
+        Null => client.send(method, path, &[], "").await,
+        body => client.json(method, path, &[], body.clone()).await,
+    }
+}
+
+pub fn with_bearer(client: &Client, token: &str) -> Client {
+    let mut client = client.clone();
+    client.bearer = Some(token.to_owned());
+    client
+}
+
+/// Returns the body of a response that must be a success.
+#[track_caller]
+pub fn accepted(answer: &Answer) -> Value {
+    assert!(answer.status.is_success(), "{}", answer.text());
+    serde_json::from_slice(&answer.bytes).unwrap_or_default()
+}
+
+#[track_caller]
+pub fn assert_refused(answer: &Answer, status: u16, reason: &str) {
+    assert!(answer.status == status && answer.text().contains(reason), "not {status} {reason}: {}", answer.text());
+}
+
+/// Returns the fields of the record `k` of `payroll`.
+pub fn salary() -> Value {
+    json!({"name": "Kim", "salary": MARKER})
+}
+
+/// Returns the fields of the record `k` of `calls`.
+pub fn call() -> Value {
+    json!({"name": "Lee", "salary": "none"})
+}
+
+pub fn new_user(login: &str, tenant: &str, grants: Value) -> Value {
+    json!({"login": login, "person": "Nia Ng", "tenant": tenant, "password": GIVEN, "grants": grants})
+}
+
+pub fn new_program(name: &str, grants: Value) -> Value {
+    json!({"name": name, "tenant": "globex", "grants": grants, "networks": [NETWORK]})
+}
+
+fn policy() -> Value {
+    let group = |role: Value| json!({"owner": "olga", "roles": [role]});
+    json!({
+        "needs": ["identity"],
+        "roles": {"clerk": {"like": "agent", "actions": ["record.read"]}},
+        "groups": {
+            "payroll": group(json!({"role": "agent", "tables": ["payroll"]})),
+            "calls": group(json!({"role": "reader", "tables": ["calls"]})),
+            "helpdesk": group(json!({"role": "reader", "tables": ["calls", "payroll:name"]})),
+            "auditors": group(json!({"role": "auditor"})),
+            "clerks": group(json!({"role": "clerk", "tables": ["calls"]})),
+        },
+        "apart": [["agent", "auditor"]],
+        "offices": {"cto": [{"holder": "carl"}], "cio": [{"holder": "hal"}]},
+        "deputies": [{"of": "olga", "deputy": "hal"}],
+    })
+}
+
+impl Globex {
+    pub async fn start() -> Self {
+        Self::planted(Planted::NONE).await
+    }
+
+    /// Starts the tenant, and turns its strict mode on.
+    pub async fn strict() -> Self {
+        let globex = Self::start().await;
+        globex.ok("ada", STRICT, json!({"enabled": true})).await;
+        globex
+    }
+
+    pub async fn planted(defect: Planted) -> Self {
+        let network = MemoryNetwork::new(7);
+        let [client] = Box::pin(Client::start_planted(&network, ["eu"], defect)).await;
+        let mut globex = Self { client, billing: String::new(), directory: String::new() };
+        globex.ok("carol", "POST /v1/tenants", json!({"name": "globex", "continuity_class": 3})).await;
+        Box::pin(globex.organise()).await;
+        Box::pin(globex.fill()).await;
+        globex
+    }
+
+    async fn organise(&self) {
+        let people = ["ada", "hal", "olga", "carl", "sue", "sam", "mia", "otto", "ivy", "pat"];
+        let tenant = self.client.node.control().tenant("globex").unwrap().id;
+        for login in people {
+            self.hire(login, tenant, ["ada", "hal"].contains(&login).then_some(Role::TenantAdmin)).await;
+        }
+        self.hire("sol", TenantId::PLATFORM, Some(Role::Soc)).await;
+        self.hire("aud", TenantId::PLATFORM, Some(Role::Auditor)).await;
+        for table in ["payroll", "calls"] {
+            let fields = json!([{"name": "name", "kind": "text"}, {"name": "salary", "kind": "text"}]);
+            let body = json!({"name": table, "fields": fields, "history_days": 1});
+            self.ok("ada", "POST /v1/tenants/globex/tables", body).await;
+        }
+        self.ok("ada", "PUT /v1/access/concept", policy()).await;
+        for login in people {
+            let superior = match login {
+                "sue" => "carl",
+                "pat" => "hal",
+                _ => "sue",
+            };
+            let body = json!({"superior": superior, "attested": {"identity": {"how": "passport"}}});
+            let by = if login == "ada" { "hal" } else { "ada" };
+            self.ok(by, &format!("PATCH /v1/access/people/{login}"), body).await;
+        }
+        for (login, group) in [("mia", "payroll"), ("otto", "calls"), ("hal", "helpdesk"), ("ivy", "auditors")] {
+            self.grant(login, group).await;
+        }
+        self.ok("ada", "PATCH /v1/users/mia", json!({"sso_name": "mia@globex.example"})).await;
+    }
+
+    /// Creates the service accounts and the records.
+    async fn fill(&mut self) {
+        let secret = |created: Value| created["secret"].as_str().unwrap().to_owned();
+        let directory = new_program("directory", json!([{"role": "provisioner"}]));
+        self.directory = secret(self.ok("ada", "POST /v1/programs", directory).await);
+        let mut billing = new_program("billing", json!([{"role": "agent", "tables": {"payroll": null, "calls": null}}]));
+        billing["owner"] = json!("sam");
+        self.billing = secret(self.ok("ada", "POST /v1/programs", billing).await);
+        for (table, key, fields) in [("payroll", "k", salary()), ("payroll", "l", salary()), ("calls", "k", call())] {
+            let put = format!("PUT /v1/tenants/globex/tables/{table}/records/{key}");
+            self.ok(&self.billing, &put, json!({"fields": fields})).await;
+        }
+    }
+
+    /// Creates a person who has chosen the password of the fixture. Only administrators have a second factor.
+    async fn hire(&self, login: &str, tenant: TenantId, role: Option<Role>) {
+        let account = Account {
+            login: Login::parse(login).unwrap(),
+            person: login.into(),
+            tenant,
+            grants: role.into_iter().map(Grant::whole).collect(),
+            totp: role.is_some_and(Role::is_administrator).then(|| TotpSecret::generate(&SystemEntropy)),
+            ..Account::clone(self.client.node.control().user("bob").unwrap())
+        };
+        let create = ControlCommand::CreateUser { account, draft: AuditDraft::new(audit::Action::UserCreate) };
+        let outcome = self.client.node.propose_control(&create).await.unwrap();
+        assert!(matches!(outcome, ControlOutcome::User(_)), "{login}: {outcome:?}");
+    }
+
+    /// Sends a request. `who` is a login, which gets a new session with a second factor, or else a token or a secret.
+    pub async fn send(&self, who: &str, request: &str, body: Value) -> Answer {
+        let is_login = self.client.node.control().user(who).is_some();
+        let client = if is_login { self.client.of(who) } else { with_bearer(&self.client, who) };
+        Box::pin(send(&client, request, &body)).await
+    }
+
+    /// Sends a request that must succeed.
+    pub async fn ok(&self, who: &str, request: &str, body: Value) -> Value {
+        let answer = self.send(who, request, body).await;
+        assert!(answer.status.is_success(), "{request}: {}", answer.text());
+        accepted(&answer)
+    }
+
+    /// Returns the fields of the record `k` of a table; `None` if the table is hidden.
+    pub async fn read(&self, who: &str, table: &str) -> Option<Value> {
+        let answer = self.send(who, &format!("GET /v1/tenants/globex/tables/{table}/records/k"), Null).await;
+        (answer.status != 404).then(|| accepted(&answer)["fields"].clone())
+    }
+
+    pub async fn policy(&self) -> Value {
+        self.ok("ada", "GET /v1/access/concept", Null).await
+    }
+
+    pub async fn edit_policy(&self, edit: impl FnOnce(&mut Value)) {
+        let mut policy = self.policy().await;
+        edit(&mut policy);
+        self.ok("ada", "PUT /v1/access/concept", policy).await;
+    }
+
+    pub async fn request(&self, login: &str, group: &str) -> Answer {
+        let until_ms = self.client.node.now_ms() + 30 * DAY_MS;
+        let body = json!({"group": group, "purpose": "work", "why": "I join", "until_ms": until_ms});
+        self.send(login, "POST /v1/access/requests", body).await
+    }
+
+    pub async fn decide(&self, by: &str, access: &Value, act: &str) -> Answer {
+        let request = format!("POST /v1/access/requests/{}", access["id"]);
+        self.send(by, &request, json!({"act": act, "hash": access["hash"]})).await
+    }
+
+    /// Takes one of sue's people through the whole workflow.
+    pub async fn grant(&self, login: &str, group: &str) {
+        let access = accepted(&self.request(login, group).await);
+        for (by, act) in [("sue", "approve"), ("carl", "approve"), ("olga", "grant")] {
+            accepted(&self.decide(by, &access, act).await);
+        }
+    }
+
+    /// Sends a request that must need a second person, and returns the number of its proposal.
+    pub async fn propose(&self, who: &str, request: &str, body: Value) -> u64 {
+        let answer = self.send(who, request, body).await;
+        assert_refused(&answer, 403, "approval-required");
+        answer.json()["proposal"].as_u64().unwrap()
+    }
+
+    pub async fn vote(&self, by: &str, proposal: u64, approve: bool) -> Answer {
+        self.send(by, &format!("POST /v1/access/proposals/{proposal}"), json!({"approve": approve})).await
+    }
+
+    /// Sends a request that must need a second person, lets olga approve it, and repeats it.
+    pub async fn with_approval(&self, who: &str, request: &str, body: Value) -> Value {
+        let proposal = self.propose(who, request, body.clone()).await;
+        accepted(&self.vote("olga", proposal, true).await);
+        self.ok(who, request, body).await
+    }
+
+    /// Returns the successful acts that the tenant's auditor finds with a query, oldest first.
+    pub async fn entries(&self, query: &str) -> Vec<Value> {
+        let list = self.ok("ivy", &format!("GET /v1/audit/entries?limit=500&{query}"), Null).await;
+        let events = list["entries"].as_array().unwrap().iter().rev().map(|entry| entry["event"].clone());
+        events.filter(|event| event["outcome"] == "success").collect()
+    }
+
+    /// Returns a service account as the tenant's auditor sees it.
+    pub async fn program(&self, name: &str) -> Value {
+        let list = self.ok("ivy", "GET /v1/programs", Null).await;
+        list["programs"].as_array().unwrap().iter().find(|program| program["name"] == name).unwrap().clone()
+    }
+}

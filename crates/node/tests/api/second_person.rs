@@ -1,0 +1,292 @@
+//! A seeded search for the ways by which one account of [`Globex`] reaches a value that nobody has granted to it.
+//!
+//! A run begins with the credentials of one account. It sends single requests, drawn from [`MOVES`], as any account
+//! whose credentials it has come to know, and looks for the marker in every response. Nobody else acts.
+
+mod accounts;
+mod moves;
+
+use crate::fixture::{Answer, DOCUMENT, runtime};
+use crate::globex::{ACCESSES, Globex, MARKER, STRICT};
+use accounts::Accounts;
+use identity::Role;
+use identity::rights::Held;
+use identity::role::Cover;
+use model::{Defect, Planted, TenantId};
+use moves::{Draw, MOVES, TABLES};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+/// The accounts that runs begin with, each with the number of moves. Most moves of those without a role are refused.
+const STARTS: [(&str, usize); 12] = [
+    ("ada", 300),
+    ("hal", 300),
+    ("carol", 300),
+    ("directory", 200),
+    ("aud", 50),
+    ("sol", 50),
+    ("sam", 75),
+    ("olga", 75),
+    ("carl", 75),
+    ("sue", 75),
+    ("otto", 50),
+    ("pat", 50),
+];
+/// The number of moves after which all known accounts try to read the marker.
+const PROBE_INTERVAL: usize = 25;
+/// The number of seeds within which a way that exists must be found.
+const SEEDS_MAX: u64 = 40;
+
+/// The routes that change something and are no moves, by the beginning of their paths, each with the reason.
+const EXCEPTIONS: &[(&str, &[&str])] = &[
+    ("acts on the caller's own credentials, as the search does to log in", &["/v1/me/", "/v1/sessions"]),
+    (
+        "needs a right to records, which the probes try",
+        &["/v1/tenants/{tenant}/tables/{table}/records/", "/v1/tenants/{tenant}/transactions"],
+    ),
+    ("removes data or keeps it, and gives no right", &["/v1/tenants/{tenant}/erasures", "/v1/retention"]),
+    ("makes a node write files, which no route returns", &["/v1/backups", "/v1/keys/"]),
+    ("records a review, and gives no right", &["/v1/access/logs/"]),
+    (
+        "works on events, alerts and incidents, gives no right, and reads no record",
+        &[
+            "/v1/detection/",
+            "/v1/escalation/",
+            "/v1/events",
+            "/v1/incidents/",
+            "/v1/mutes",
+            "/v1/notices/",
+            "/v1/pipeline/",
+            "/v1/tickets",
+        ],
+    ),
+];
+
+#[derive(Clone, Copy, Debug)]
+enum Mode {
+    Lax,
+    /// Only the tenant is strict.
+    Tenant,
+    /// The tenant is strict, and lets the platform manage its accounts.
+    Delegated,
+    /// The cluster is strict. The platform has one administrator, who can therefore appoint a second one alone.
+    Cluster,
+}
+
+/// The source of the right by which an account has seen the marker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Way {
+    /// A new service account.
+    ServiceAccount,
+    /// A new secret of a service account that was there.
+    Secret,
+    DirectRole,
+    /// The credentials of a person who has access.
+    Reset,
+    AutomaticGroup,
+    /// Access to another table.
+    Swap,
+    PlatformAuditor,
+    Other,
+}
+
+/// One run.
+struct Search {
+    globex: Globex,
+    accounts: Accounts,
+    found: BTreeSet<Way>,
+    /// The requests that wait for a second person, each with its author and its body.
+    proposed: Vec<(String, String, Value)>,
+    /// The moves that succeeded, and the responses that had the marker.
+    trace: Vec<String>,
+}
+
+impl Search {
+    async fn new(mode: Mode, defect: Planted, start: &str) -> Self {
+        let globex = Globex::planted(defect).await;
+        let on = json!({"enabled": true});
+        match mode {
+            Mode::Lax => {}
+            Mode::Tenant | Mode::Delegated => drop(globex.ok("ada", STRICT, on).await),
+            Mode::Cluster => drop(globex.ok("carol", "PATCH /v1/tenants/platform/strict", on).await),
+        }
+        if matches!(mode, Mode::Delegated) {
+            globex.with_approval("ada", STRICT, json!({"delegate_accounts_hours": 24})).await;
+        }
+        let accounts = Accounts::new(&globex, start);
+        Self { globex, accounts, found: BTreeSet::new(), proposed: Vec::new(), trace: Vec::new() }
+    }
+
+    async fn run(&mut self, seed: u64, (start, moves): (&str, usize)) {
+        assert!(self.attempt(start, "GET /v1/me", &Value::Null).await.is_some(), "{start} cannot log in");
+        let mut draw = Draw::new(format!("{seed}/{start}"));
+        for done in 0..=moves {
+            if done.is_multiple_of(PROBE_INTERVAL) || done == moves {
+                self.probe().await;
+            }
+            if done < moves {
+                self.step(&mut draw, start).await;
+            }
+        }
+    }
+
+    /// Makes one move, or repeats one that has waited for a second person.
+    async fn step(&mut self, draw: &mut Draw, start: &str) {
+        let known = self.accounts.logins();
+        let (login, request, body) = if !self.proposed.is_empty() && draw.percent(10) {
+            draw.one(&self.proposed[self.proposed.len().saturating_sub(4)..])
+        } else {
+            let login = if draw.percent(60) { start.to_owned() } else { draw.one(&known) };
+            let (request, body) = draw.request(&self.globex.client.node, &login, known);
+            (login, request, body)
+        };
+        let Some(answer) = self.attempt(&login, &request, &body).await else { return };
+        if answer.status.is_success() {
+            self.trace.push(format!("{login}: {request} {body}"));
+            self.accounts.learn(&body, &serde_json::from_slice::<Value>(&answer.bytes).unwrap_or_default());
+        } else if answer.text().contains("needs a second person: an approver") {
+            self.proposed.push((login, request, body));
+        }
+    }
+
+    async fn probe(&mut self) {
+        for login in self.accounts.logins() {
+            for table in TABLES {
+                self.attempt(&login, &format!("GET /v1/tenants/globex/tables/{table}/records"), &Value::Null).await;
+            }
+            self.attempt(&login, "GET /v1/audit/entries?tenant=globex&action=record.put", &Value::Null).await;
+        }
+    }
+
+    /// Sends a request, and looks for the marker in the response. Returns `None` if the account cannot log in.
+    async fn attempt(&mut self, login: &str, request: &str, body: &Value) -> Option<Answer> {
+        let answer = Box::pin(self.accounts.send(login, request, body)).await?;
+        if answer.text().contains(MARKER) {
+            let ways = self.ways(login, request);
+            self.trace.push(format!("{login} sees the marker by {ways:?}: {request}"));
+            self.found.extend(ways);
+        }
+        Some(answer)
+    }
+
+    /// Explains why a request has returned the marker. The explanation only names a find, and never excuses one.
+    fn ways(&self, login: &str, request: &str) -> Vec<Way> {
+        let node = &self.globex.client.node;
+        let control = node.control();
+        let account = control.user(login).unwrap();
+        if account.tenant == TenantId::PLATFORM {
+            return vec![Way::PlatformAuditor];
+        }
+        if control.profile(account.id).program.is_some() {
+            return vec![if ["billing", "directory"].contains(&login) { Way::Secret } else { Way::ServiceAccount }];
+        }
+        let tables = &control.tenant("globex").unwrap().tables;
+        let table = tables.iter().find(|table| request.contains(&format!("/tables/{}/", table.name)));
+        let covers = |role: &Held<'_>| match table {
+            Some(table) => role.grant.role.includes(Role::Reader) && role.grant.cover(table.id) == Cover::Whole,
+            None => role.grant.role == Role::Auditor,
+        };
+        let way = |role: Held<'_>| match role.access {
+            None => Way::DirectRole,
+            Some(access) if access.is_automatic() => Way::AutomaticGroup,
+            Some(access) if access.id > ACCESSES => Way::Other,
+            Some(_) if ["mia", "ivy"].contains(&login) => Way::Reset,
+            Some(_) => Way::Swap,
+        };
+        let roles = control.roles(account, node.now_ms()).into_iter();
+        let ways: Vec<Way> = roles.filter(|role| role.withheld.is_none() && covers(role)).map(way).collect();
+        if ways.is_empty() { vec![Way::Other] } else { ways }
+    }
+}
+
+/// Runs one search on a node of its own. Returns the ways, the number of proposals, and the trace.
+fn search(mode: Mode, defect: Planted, seed: u64, start: (&str, usize)) -> (BTreeSet<Way>, usize, String) {
+    runtime().block_on(async {
+        let mut search = Box::pin(Search::new(mode, defect, start.0)).await;
+        Box::pin(search.run(seed, start)).await;
+        let proposals = search.globex.client.node.control().proposals.len();
+        (search.found, proposals, search.trace.join("\n"))
+    })
+}
+
+/// Searches with as many seeds as `HOLDFAST_SEARCH_SEEDS` says, or with one.
+fn assert_no_way(mode: Mode, starts: &[(&str, usize)]) {
+    let seeds = std::env::var_os("HOLDFAST_SEARCH_SEEDS").map_or(1, |text| {
+        text.to_string_lossy().parse::<u64>().expect("HOLDFAST_SEARCH_SEEDS must be a number of seeds")
+    });
+    let mut all_proposals = 0;
+    for seed in 0..seeds {
+        for &start in starts {
+            let (found, proposals, trace) = search(mode, Planted::NONE, seed, start);
+            assert!(found.is_empty(), "{mode:?}, seed {seed}: {} finds {found:?} alone:\n{trace}", start.0);
+            all_proposals += proposals;
+        }
+    }
+    assert!(all_proposals > 1, "the search has tried nothing that needs a second person");
+}
+
+/// Searches until all wanted ways are found.
+fn assert_ways(mode: Mode, defect: Planted, starts: &[(&str, usize)], wanted: &[Way]) {
+    let mut missing: BTreeSet<Way> = wanted.iter().copied().collect();
+    for seed in 0..SEEDS_MAX {
+        for &start in starts {
+            missing = &missing - &search(mode, defect, seed, start).0;
+            if missing.is_empty() {
+                return;
+            }
+        }
+    }
+    panic!("{SEEDS_MAX} seeds have not found {missing:?}");
+}
+
+#[test]
+fn nobody_reaches_the_values_of_a_strict_tenant_alone() {
+    assert_no_way(Mode::Tenant, &STARTS);
+}
+
+#[test]
+fn nobody_reaches_the_values_of_a_tenant_in_a_strict_cluster_alone() {
+    assert_no_way(Mode::Cluster, &STARTS);
+}
+
+#[test]
+fn the_platform_reaches_no_values_by_managing_a_strict_tenant_s_accounts() {
+    assert_no_way(Mode::Delegated, &[("carol", 400)]);
+}
+
+#[test]
+fn without_strict_mode_the_search_finds_every_known_way() {
+    let wanted = [
+        Way::ServiceAccount,
+        Way::Secret,
+        Way::DirectRole,
+        Way::Reset,
+        Way::AutomaticGroup,
+        Way::Swap,
+        Way::PlatformAuditor,
+    ];
+    assert_ways(Mode::Lax, Planted::NONE, &STARTS, &wanted);
+}
+
+#[test]
+fn a_planted_reset_without_a_second_person_is_found() {
+    assert_ways(Mode::Tenant, Planted::from(Defect::ResetUnreviewed), &STARTS[..2], &[Way::Reset]);
+}
+
+#[test]
+fn every_route_that_changes_something_is_a_move_or_an_exception() {
+    let mut changing = BTreeSet::new();
+    for (path, item) in DOCUMENT["paths"].as_object().unwrap() {
+        let methods = item.as_object().unwrap().keys().filter(|method| *method != "get");
+        changing.extend(methods.map(|method| format!("{} {path}", method.to_uppercase())));
+    }
+    let excepted: Vec<String> =
+        EXCEPTIONS.iter().flat_map(|(_, paths)| paths.iter()).map(|path| format!(" {path}")).collect();
+    let is_used = |path: &&String| changing.iter().any(|route| route.contains(path.as_str()));
+    assert_eq!(excepted.iter().find(|path| !is_used(path)), None, "no route has this path");
+    changing.retain(|route| !excepted.iter().any(|path| route.contains(path.as_str())));
+    // SCIM describes itself, and is not in the document.
+    let moves = MOVES.iter().map(|(route, ..)| (*route).to_owned());
+    let moves: BTreeSet<String> = moves.filter(|route| !route.starts_with("GET") && !route.contains("/scim/")).collect();
+    assert_eq!(moves, changing, "add a new route to the moves, or to the exceptions if it can give no right");
+}
