@@ -62,7 +62,10 @@ impl Edition {
     /// The newest edition that this program supports.
     pub const NEWEST: Self = Self::Third;
 
-    /// Returns the newest edition that this program shares with one whose newest edition has this number, from 0.
+    /// Returns the newest edition that both this program and another node support.
+    ///
+    /// `number` is the other node's newest edition as it reports it: `edition as u8`, so 0 is `First`. A later release
+    /// reports a number that is unknown here, and supports [`Self::NEWEST`] too.
     pub const fn up_to(number: u8) -> Self {
         match number {
             0 => Self::First,
@@ -71,26 +74,27 @@ impl Edition {
         }
     }
 
-    /// Returns the command for a transaction that nodes of this edition know.
-    pub fn write(self, mut write: Write) -> Command {
+    /// Returns a transaction as a command that nodes of this edition can decode.
+    ///
+    /// The third edition takes the whole [`Write`]. Earlier ones take a plain [`Transact`], or an [`Exact`] if the
+    /// transaction has any of these, which came with the second edition:
+    /// - `floors`: counters that must not fall below zero;
+    /// - `evolved`: fields whose type or merge rule was changed;
+    /// - `view`: the request to return the written records in the response.
+    pub fn write(self, write: Write) -> Command {
         match self {
-            Self::Third => return Command::Write(write),
-            // The first release has no floors, and no responses with records.
-            Self::First => write.view = None,
-            Self::Second => {}
+            Self::Third => Command::Write(write),
+            Self::Second => exact_or_plain(write),
+            // Any request can ask for a view, so it is dropped here. Floors and changed fields need no dropping: no
+            // table has them before `since::MANAGEMENT`. The result is thus a plain `Transact`.
+            Self::First => exact_or_plain(Write { view: None, ..write }),
         }
-        if !write.is_exact() {
-            return Command::Transact(write.transact);
-        }
-        let Write { transact, tables, view, .. } = write;
-        let floors = tables.iter().flat_map(|(id, table)| table.floors.iter().map(|field| (*id, *field))).collect();
-        let evolved = tables.into_iter().map(|(id, table)| (id, table.evolved)).collect();
-        Command::Exact(Exact { transact, floors, evolved, view })
     }
 }
 
-/// Returns the edition for an entry, given the newest one that all nodes are known to support. A group never goes back,
-/// even if a node has not reported its edition: an older node could not follow the log any more.
+/// Returns the edition for an entry: the later of `known`, which all nodes are known to support, and the one that the
+/// group has reached. `known` is too low while a node has not reported its edition. The group does not go back then,
+/// because an older node could not follow its log any more.
 pub(super) fn edition(known: Edition, space: &dyn StateStore) -> io::Result<Edition> {
     if known == Edition::NEWEST { Ok(known) } else { Ok(known.max(stored_edition(space)?)) }
 }
@@ -100,13 +104,36 @@ pub(super) fn stored_edition(space: &dyn StateStore) -> io::Result<Edition> {
     Ok(space.get(keys::META, keys::META_EDITION)?.as_deref().map(stored).transpose()?.unwrap_or_default())
 }
 
-/// Decodes a stored part of a report. Earlier versions stored only rows.
+/// Decodes a part of a leased task's report into the task's own rows and its transactions. A report that is too large
+/// for one command arrives in parts, which `lease` stores until the last one is there.
+///
+/// A part has no version tag, so the current format is tried first. Earlier releases stored only the rows.
 pub(super) fn decode_report_part(part: &[u8]) -> io::Result<(Vec<Row>, Vec<Transact>)> {
-    stored(part).or_else(|_| stored(part).map(|rows| (rows, Vec::new())))
+    if let Ok(current) = stored::<(Vec<Row>, Vec<Transact>)>(part) {
+        return Ok(current);
+    }
+    let rows: Vec<Row> = stored(part)?;
+    Ok((rows, Vec::new()))
 }
 
-/// Returns whether a control group that takes an edition has to store a row that stops older nodes. The second release
-/// would follow any effects and lead by its own rules, but it stops at a row that it does not know.
+/// Returns whether the control group must store the marker, a row with its edition, on going from `before` to `now`.
+///
+/// The marker keeps outdated nodes out. A node of the second release applies the effects of any entry, even of a later
+/// edition, and as leader would then execute commands by its old rules. But it stops at a row that it does not know,
+/// such as the marker. So each rise to an edition after the second stores one.
 pub(super) fn needs_marker(before: Edition, now: Edition) -> bool {
-    now > before.max(Edition::Second)
+    let is_raised = now > before;
+    let is_unknown_to_second_release = now > Edition::Second;
+    is_raised && is_unknown_to_second_release
+}
+
+/// Returns an [`Exact`] if the transaction has floors, changed fields or a view, and otherwise a plain [`Transact`].
+fn exact_or_plain(write: Write) -> Command {
+    if !write.is_exact() {
+        return Command::Transact(write.transact);
+    }
+    let Write { transact, tables, view, .. } = write;
+    let floors = tables.iter().flat_map(|(id, table)| table.floors.iter().map(|field| (*id, *field))).collect();
+    let evolved = tables.into_iter().map(|(id, table)| (id, table.evolved)).collect();
+    Command::Exact(Exact { transact, floors, evolved, view })
 }

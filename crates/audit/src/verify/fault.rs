@@ -1,6 +1,18 @@
 //! Explains entries that differ from the stored hashes as forged, missing, copied or moved.
 //!
-//! A dropped entry shifts all that follow. So a run of entries with the same shift is one fault, not many.
+//! The log stores the hash of each entry apart from the entry, so the hashes tell where an entry belongs. The *shift*
+//! of an entry is the index of its stored hash minus the index at which the entry is. A dropped entry shifts all that
+//! follow, so adjacent entries with the same shift are one fault, not many. Here, B was dropped:
+//!
+//! ```text
+//! index         0   1   2   3   4
+//! stored hash   A   B   C   D   E
+//! entry         A   C   D   E   none
+//! shift         0  +1  +1  +1
+//! ```
+//!
+//! Indices 1 to 4 are mismatches, but the only finding is `Missing { index: 1, count: 1 }`: C begins a shift of +1,
+//! D and E continue it, and it accounts for the one empty position at the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,11 +22,14 @@ use crate::merkle::Hash;
 /// Maximum number of mismatches that are explained. Further ones are only counted.
 pub(super) const FAULTS_MAX: usize = 4_096;
 
+/// An index, and the hash of the entry there; `None` if the position is empty.
+type Mismatch = (u64, Option<Hash>);
+
 /// The positions, in order, at which the entry's hash differs from the stored one.
 #[derive(Default)]
 pub(super) struct Faults {
-    /// The index, and the hash of the entry there, if there is one.
-    mismatches: Vec<(u64, Option<Hash>)>,
+    mismatches: Vec<Mismatch>,
+    /// The number of mismatches beyond [`FAULTS_MAX`].
     left_out: u64,
 }
 
@@ -39,79 +54,128 @@ impl Faults {
         self.mismatches.iter().filter_map(|(_, entry)| *entry).collect()
     }
 
-    /// Turns the mismatches into findings. `positions` has the index at which each hash is stored. An entry whose hash
-    /// is stored nowhere is forged. Adjacent entries at the same distance from their hashes are a shifted run, caused
-    /// by missing or inserted entries. A single displaced entry was moved, or copied if its original is intact.
+    /// Adds the findings for the mismatches to `report`. `positions` has the index at which each hash is stored.
     pub(super) fn explain(&self, positions: &BTreeMap<Hash, u64>, report: &mut Report) {
-        let wrong: BTreeSet<u64> = self.indices().collect();
-        // The number of positions by which the entries are shifted to the front here: 1 after one entry was dropped.
-        let mut shift = 0_i128;
-        let mut expected_next = None;
-        // The first index and the length of a run of empty positions that is not reported yet.
-        let mut missing: Option<(u64, u64)> = None;
-        // A run that is shifted to the front leaves this many empty positions at its end, which are no further fault.
-        let mut expected_empty = 0_i128;
-        let flush = |missing: &mut Option<(u64, u64)>, report: &mut Report| {
-            if let Some((index, count)) = missing.take() {
-                report.add(Finding::Missing { index, count });
-            }
-        };
+        let mut walk = Walk::new(self, positions, report);
+        let mut adjacent_index = None;
         for (cursor, (index, entry)) in self.mismatches.iter().copied().enumerate() {
-            // An intact position lies in between, which ends any shift and any run of missing entries.
-            if expected_next != Some(index) {
-                flush(&mut missing, report);
-                (shift, expected_empty) = (0, 0);
+            let is_adjacent = adjacent_index == Some(index);
+            if !is_adjacent {
+                walk.end_run();
             }
-            expected_next = index.checked_add(1);
-            let Some(entry) = entry else {
-                if expected_empty > 0 {
-                    expected_empty -= 1;
-                } else {
-                    let (first, count) = missing.unwrap_or((index, 0));
-                    missing = Some((first, count + 1));
-                }
-                continue;
-            };
-            flush(&mut missing, report);
-            let Some(&stored_at) = positions.get(&entry) else {
-                report.add(Finding::Forged { index });
-                continue;
-            };
-            let distance = i128::from(stored_at) - i128::from(index);
-            if distance == shift {
-                continue;
-            }
-            // A new shift starts here: a larger one means dropped entries, a smaller one an inserted entry.
-            if self.shift_continues(cursor, distance, positions) {
-                if distance > shift {
-                    let count = (distance - shift) as u64;
-                    report.add(Finding::Missing { index: stored_at - count, count });
-                } else if !wrong.contains(&stored_at) {
-                    report.add(Finding::Duplicated { index, of: stored_at });
-                }
-                shift = distance;
-                expected_empty = distance.max(0);
-            } else if wrong.contains(&stored_at) {
-                report.add(Finding::Moved { index, belongs: stored_at });
-            } else {
-                report.add(Finding::Duplicated { index, of: stored_at });
+            adjacent_index = index.checked_add(1);
+            match entry {
+                Some(hash) => walk.explain_entry(index, hash, self.mismatches.get(cursor + 1).copied()),
+                None => walk.explain_empty(index),
             }
         }
-        flush(&mut missing, report);
+        walk.end_run();
         report.findings_left_out += self.left_out;
     }
+}
 
-    /// Whether the next position has the same shift, or is empty because of it.
-    fn shift_continues(&self, cursor: usize, distance: i128, positions: &BTreeMap<Hash, u64>) -> bool {
-        let (index, _) = self.mismatches[cursor];
-        match self.mismatches.get(cursor + 1) {
-            Some((next, Some(entry))) if *next == index + 1 => {
-                positions.get(entry).is_some_and(|stored_at| i128::from(*stored_at) - i128::from(*next) == distance)
-            }
-            Some((next, None)) if *next == index + 1 => distance > 0,
-            // Later positions were not kept. A shift is more likely than a swap exactly there.
-            None if self.left_out > 0 => true,
-            _ => false,
+/// One pass over the mismatches, in order. A run is a series of them without an intact position in between.
+struct Walk<'a> {
+    /// The index at which each hash is stored.
+    positions: &'a BTreeMap<Hash, u64>,
+    /// The indices of the mismatches.
+    mismatched: BTreeSet<u64>,
+    /// Whether more mismatches follow the last one that was kept.
+    is_truncated: bool,
+    report: &'a mut Report,
+    /// The shift that the findings in this run account for: +1 after one dropped entry, -1 after an inserted one.
+    shift: i128,
+    /// The number of empty positions that this shift still accounts for.
+    expected_empty: i128,
+    /// The first index and the number of adjacent empty positions that are not reported yet.
+    missing: Option<(u64, u64)>,
+}
+
+impl<'a> Walk<'a> {
+    fn new(faults: &Faults, positions: &'a BTreeMap<Hash, u64>, report: &'a mut Report) -> Self {
+        let (mismatched, is_truncated) = (faults.indices().collect(), faults.left_out > 0);
+        Self { positions, mismatched, is_truncated, report, shift: 0, expected_empty: 0, missing: None }
+    }
+
+    fn end_run(&mut self) {
+        self.report_missing();
+        (self.shift, self.expected_empty) = (0, 0);
+    }
+
+    fn report_missing(&mut self) {
+        if let Some((index, count)) = self.missing.take() {
+            self.report.add(Finding::Missing { index, count });
         }
     }
+
+    /// Counts a position without an entry as missing, unless the shift accounts for it.
+    fn explain_empty(&mut self, index: u64) {
+        if self.expected_empty > 0 {
+            self.expected_empty -= 1;
+        } else {
+            let (first, count) = self.missing.unwrap_or((index, 0));
+            self.missing = Some((first, count + 1));
+        }
+    }
+
+    /// Explains an entry whose hash is not the one stored at its index. `next` is the mismatch after it.
+    fn explain_entry(&mut self, index: u64, hash: Hash, next: Option<Mismatch>) {
+        self.report_missing();
+        let Some(&stored_at) = self.positions.get(&hash) else {
+            self.report.add(Finding::Forged { index });
+            return;
+        };
+        let shift = shift_of(index, stored_at);
+        let is_accounted_for = shift == self.shift;
+        if is_accounted_for {
+            return;
+        }
+        if self.shift_continues(index, shift, next) {
+            self.begin_shift(index, stored_at);
+        } else if self.is_intact(stored_at) {
+            // The entry is also at its right position, so this one is a copy.
+            self.report.add(Finding::Duplicated { index, of: stored_at });
+        } else {
+            self.report.add(Finding::Moved { index, belongs: stored_at });
+        }
+    }
+
+    /// Returns whether the position after `index` has the same shift, or is empty because of it.
+    fn shift_continues(&self, index: u64, shift: i128, next: Option<Mismatch>) -> bool {
+        // If later mismatches were not kept, a shift is more likely than a swap exactly at the limit.
+        let Some((next_index, next_entry)) = next else { return self.is_truncated };
+        if next_index != index + 1 {
+            return false;
+        }
+        match next_entry {
+            Some(hash) => self.positions.get(&hash).is_some_and(|stored_at| shift_of(next_index, *stored_at) == shift),
+            // Only a shift to the front leaves empty positions behind it.
+            None => shift > 0,
+        }
+    }
+
+    /// Reports the cause of a new shift, whose first entry is at `index` and belongs at `stored_at`.
+    fn begin_shift(&mut self, index: u64, stored_at: u64) {
+        let shift = shift_of(index, stored_at);
+        if shift > self.shift {
+            // The shift grows by the number of entries that were dropped just before this one.
+            let count = (shift - self.shift) as u64;
+            self.report.add(Finding::Missing { index: stored_at - count, count });
+        } else if self.is_intact(stored_at) {
+            // The shift shrinks after an insertion, here of a copy. Other insertions, such as a forged entry, are
+            // explained at their own index.
+            self.report.add(Finding::Duplicated { index, of: stored_at });
+        }
+        self.shift = shift;
+        self.expected_empty = shift.max(0);
+    }
+
+    fn is_intact(&self, index: u64) -> bool {
+        !self.mismatched.contains(&index)
+    }
+}
+
+/// Returns the shift of the entry at `index` whose hash is stored at `stored_at`: positive if it moved to the front.
+fn shift_of(index: u64, stored_at: u64) -> i128 {
+    i128::from(stored_at) - i128::from(index)
 }

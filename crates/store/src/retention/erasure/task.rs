@@ -8,9 +8,17 @@
 //!    old and new values in the audit log. It waits until retention has truncated the change log past the deletions.
 //! 4. It reports to the control plane, which keeps the erasure as a certificate.
 //!
-//! An [`Erasure`] holds the reports: `deleted` is a version vector that covers the deletions of step 2, and `regions`
-//! are those that have done step 4. A restore from backups restarts an erasure; its entry in `control.cuts` then keeps
-//! the first fences. `Defect` branches are bugs that tests plant.
+//! Every node runs this task, which polls the unfinished erasures; `Work::advance` has the steps. An [`Erasure`] holds
+//! the reports: `deleted` covers the deletions of step 2, and `regions` are those that have done step 4. Changes are
+//! named by version vectors: a vector *covers* the changes up to its position in each region's sequence.
+//!
+//! For example, a tenant in `eu` (its home) and `us` is erased. `eu` reports its fence at its change 40, `us` at its
+//! change 7. Once `eu` has both, it deletes the records in changes 41 and 42, and reports `deleted = {eu: 42, us: 7}`.
+//! Each region purges once its own vector covers that, and reports when its change log has none of those changes.
+//!
+//! A restore from backups brings erased data back, and so restarts the erasure. `control.cuts` then keeps the fences of
+//! the first run, which tell erased records from new ones with the same keys. `Defect` branches are bugs that tests
+//! plant.
 
 use crate::catalog::purge;
 use crate::replication::home;
@@ -25,14 +33,15 @@ use machine::draft::AuditDraft;
 use machine::erase::EraseCommand;
 use machine::fence::{ErasedRecords, Fence};
 use machine::{Defect, keys};
-use model::{PartitionId, Tenant, TenantId, VersionVector};
+use model::{PartitionId, TableId, Tenant, TenantId, VersionVector};
 use replica::raft::batch::ProposeFailed;
 use replica::{DataGroup, Node};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The pause while an erasure is unfinished, and before a fence is proposed again.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause while there is nothing to erase.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -59,7 +68,7 @@ struct Progress {
     values: Option<u64>,
 }
 
-/// Runs until the node stops.
+/// Advances each due erasure, then waits for a change of the control plane or a pause. Runs until the node stops.
 pub async fn run(topic: Arc<Retention>) {
     let node = &*topic.node;
     let mut changes = node.control.machine.changes();
@@ -77,7 +86,8 @@ pub async fn run(topic: Arc<Retention>) {
             }
         }
         let is_open = control.erasures.values().any(|erasure| erasure.ended_ms.is_none());
-        let _ = tokio::time::timeout(if is_open { POLL_INTERVAL } else { PAUSE_MAX }, changes.changed()).await;
+        let pause = if is_open { POLL_INTERVAL } else { PAUSE_MAX };
+        let _ = tokio::time::timeout(pause, changes.changed()).await;
     }
 }
 
@@ -88,6 +98,7 @@ fn is_due(node: &Node, erasure: &Erasure) -> bool {
     erasure.ended_ms.is_none() && is_decided && node.control().edition >= since::DECIDED_DESTRUCTION
 }
 
+/// Returns the fence of an erasure: it closes a whole tenant to writes, or deletes the named records.
 pub(crate) fn fence_of(node: &Node, id: u64, erasure: &Erasure) -> Fence {
     let Subject::Records(keys) = &erasure.subject else { return Fence::Tenant };
     let draft = draft(node, id, erasure.tenant, audit::Action::RecordErase);
@@ -98,6 +109,7 @@ pub(crate) fn fence_of(node: &Node, id: u64, erasure: &Erasure) -> Fence {
 fn own_fence(node: &Node, id: u64, erasure: &Erasure) -> Command {
     let mut fence = fence_of(node, id, erasure);
     if let Fence::Records(records) = &mut fence {
+        // Only a restarted erasure has an earlier fence. Records that this region wrote after it are new, and stay.
         records.earlier = node.control().cuts.get(&id).and_then(|cut| cut.fences.get(&node.region.id)).cloned();
     }
     Command::Fence(erasure.tenant, fence)
@@ -106,9 +118,12 @@ fn own_fence(node: &Node, id: u64, erasure: &Erasure) -> Command {
 /// Deletes the erased records that a restore has brought back, before anybody can read them or use their keys again.
 pub async fn raise_fences(node: &Node) {
     let control = node.control();
-    for (id, erasure) in control.erasures.iter().filter(|(id, _)| control.cuts.contains_key(id)) {
+    let restarted = control.erasures.iter().filter(|(id, _)| control.cuts.contains_key(id));
+    for (id, erasure) in restarted {
         let is_here = control.tenants.get(&erasure.tenant).is_some_and(|owner| owner.allows(node.region.id));
-        if is_here && erasure.ended_ms.is_none() && erasure.subject != Subject::Tenant {
+        let is_open = erasure.ended_ms.is_none();
+        let is_of_records = erasure.subject != Subject::Tenant;
+        if is_here && is_open && is_of_records {
             let (group, command) = (node.cluster.group(erasure.tenant), own_fence(node, *id, erasure));
             while node.propose_and_apply(group, &command).await.is_err() {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -132,81 +147,66 @@ pub(super) struct Work<'a> {
     topic: &'a Retention,
     pub(super) id: u64,
     pub(super) erasure: &'a Erasure,
+    /// The tenant whose data is erased.
     pub(super) owner: &'a Tenant,
+    /// The tenant's data group in this region.
     pub(super) data: &'a DataGroup,
 }
 
 impl Work<'_> {
     /// Takes the steps that are possible now, and returns early at the first one that has to wait.
     async fn advance(&self, progress: &mut Progress) -> Result<(), ErasureError> {
-        // Step 1. The leader stops here until its fence is reported, and every node while a legal hold suspends the
-        // erasure. The fence is raised even under a later hold, because clients may use the keys again.
+        // Step 1. It comes before the check for a legal hold, because clients may use the erased keys again.
         let is_leader = self.data.group.is_leader();
-        if is_leader && !self.fence(progress).await? || self.node.control().is_held(self.id) {
+        if is_leader && !self.fence(progress).await? {
             return Ok(());
         }
-        // The control plane's own audit log is purged by its leader.
-        if !self.erasure.has_all_values && self.node.control.group.is_leader() {
+        if self.node.control().is_held(self.id) {
+            return Ok(());
+        }
+        // The control group has an audit log too, whose old and new values its own leader purges.
+        let has_control_values = !self.erasure.has_all_values;
+        if has_control_values && self.node.control.group.is_leader() {
             self.purge_values_of_control().await?;
         }
-        // The rest is for the leader of the tenant's group, in a region that has not done step 4.
-        if !is_leader || self.erasure.regions.contains_key(&self.node.region.id) {
+        let is_region_done = self.erasure.regions.contains_key(&self.node.region.id);
+        if is_leader && !is_region_done {
+            self.erase_in_region(progress).await?;
+        }
+        Ok(())
+    }
+
+    /// Takes steps 2 to 4, as the leader of the tenant's group.
+    async fn erase_in_region(&self, progress: &mut Progress) -> Result<(), ErasureError> {
+        // Step 2. The records of a person were deleted by the fence.
+        let must_delete_tenant = self.is_of_tenant() && self.is_home();
+        if must_delete_tenant && !self.delete_tenant(progress).await? {
             return Ok(());
         }
-        // Step 2 for a tenant. Then every region waits until the deletions are reported and have arrived here.
-        if self.erasure.subject == Subject::Tenant && self.is_home() && !self.delete_tenant(progress).await? {
+        // Every region waits until the deletions are reported and have arrived here.
+        let Some(deleted) = &self.erasure.deleted else { return Ok(()) };
+        if !self.vector().covers(deleted) {
             return Ok(());
         }
-        let Some(deleted) = self.erasure.deleted.as_ref().filter(|deleted| self.vector().covers(deleted)) else {
-            return Ok(());
-        };
-        if progress.deleted.as_ref() != Some(deleted) {
-            *progress = Progress { deleted: Some(deleted.clone()), ..Progress::default() };
-        }
-        // Step 3: purges rows and audit values once, and again if late changes have brought rows back.
-        let values = match progress.values {
-            Some(values) if self.is_empty()? => values,
-            _ => {
-                if !self.purge_rest(deleted).await? {
-                    return Ok(());
-                }
-                *progress.values.insert(self.purge_values().await?)
-            }
-        };
-        // Step 4, once retention has purged the changes up to the deletions, and a deleted tenant's events.
-        if self.data.machine.has_changes_upto(self.partition(), deleted)? || self.has_events()? {
+        // Step 3. Retention, not this task, removes the changes and the events.
+        let Some(values) = self.purge_once(progress, deleted).await? else { return Ok(()) };
+        let is_in_change_log = self.data.machine.has_changes_upto(self.partition(), deleted)?;
+        if is_in_change_log || self.has_events()? {
             return Ok(());
         }
-        let now_ms = self.node.world.clock.wall_ms();
-        let backups_until_ms = self.topic.backups_kept_ms.map(|kept_ms| now_ms + kept_ms);
-        self.report(ErasureChange::Erased(
-            self.id,
-            self.node.region.id,
-            Erased { at_ms: now_ms, values, backups_until_ms },
-        ))
-        .await
+        // Step 4.
+        self.report_erased(values).await
     }
 
     /// Raises this region's fence and reports it. Returns `true` once the control plane has it, or none is needed.
     async fn fence(&self, progress: &mut Progress) -> Result<bool, ErasureError> {
-        let here = self.node.region.id;
         if let Subject::Records(records) = &self.erasure.subject
             && self.data.machine.has(Defect::ErasedOnce)
         {
-            if self.is_home() && self.erasure.deleted.is_none() {
-                for (table, keys) in records {
-                    for key in keys {
-                        let row = keys::record(self.owner.id, *table, key);
-                        self.delete((row.clone(), [row, vec![0]].concat())).await?;
-                    }
-                }
-                self.report(ErasureChange::Deleted(self.id, self.vector())).await?;
-            }
+            self.delete_without_fence(records).await?;
             return Ok(true);
         }
-        // Records that are deleted already need no fence. Earlier editions delete them without one.
-        let is_deleted = self.erasure.subject != Subject::Tenant && self.erasure.deleted.is_some();
-        if is_deleted || !self.owner.allows(here) || self.node.control().is_fenced(self.id, here) {
+        if !self.needs_fence() {
             return Ok(true);
         }
         if progress.fenced.is_none() {
@@ -216,20 +216,46 @@ impl Work<'_> {
             }
         }
         // All regions will wait for these changes, so another region must have them in case this one loses its disks.
-        let is_safe = |changes: &VersionVector| self.node.cluster.regions.len() == 1 || self.regions_with(changes) > 0;
+        let is_only_region = self.node.cluster.regions.len() == 1;
+        let is_safe = |changes: &VersionVector| is_only_region || self.regions_with(changes) > 0;
         if let Some(changes) = progress.fenced.clone().filter(is_safe) {
-            self.report(ErasureChange::Fenced(self.id, here, changes)).await?;
+            self.report(ErasureChange::Fenced(self.id, self.node.region.id, changes)).await?;
         }
         Ok(false)
+    }
+
+    /// Returns whether this region may store the tenant's data, and has yet to report its fence.
+    fn needs_fence(&self) -> bool {
+        let here = self.node.region.id;
+        // Records that are deleted already need no fence. Earlier editions delete them without one.
+        let are_records_deleted = !self.is_of_tenant() && self.erasure.deleted.is_some();
+        !are_records_deleted && self.owner.allows(here) && !self.node.control().is_fenced(self.id, here)
+    }
+
+    /// Runs the planted bug `ErasedOnce`: the home region deletes the records that it has, and no region is fenced.
+    async fn delete_without_fence(&self, records: &BTreeMap<TableId, BTreeSet<String>>) -> Result<(), ErasureError> {
+        if self.is_home() && self.erasure.deleted.is_none() {
+            for (table, keys) in records {
+                for key in keys {
+                    let row = keys::record(self.owner.id, *table, key);
+                    self.delete((row.clone(), [row, vec![0]].concat())).await?;
+                }
+            }
+            self.report(ErasureChange::Deleted(self.id, self.vector())).await?;
+        }
+        Ok(())
     }
 
     /// Deletes a tenant's records, once all its writes are here. Returns whether the deletions are reported.
     async fn delete_tenant(&self, progress: &mut Progress) -> Result<bool, ErasureError> {
         // `written_before` joins the fences of the tenant's regions, and is `None` until all are reported.
-        if !self.node.control().written_before(self.id).is_some_and(|written| self.vector().covers(&written)) {
+        let written = self.node.control().written_before(self.id);
+        let has_all_writes = written.is_some_and(|written| self.vector().covers(&written));
+        if !has_all_writes {
             return Ok(false);
         }
         if progress.deleting.is_none() {
+            // The storage key of a record begins with the id of its tenant.
             let id = self.owner.id.get();
             let had_any = self.delete((id.to_be_bytes().into(), (id + 1).to_be_bytes().into())).await?;
             // Done only when a pass after the report finds no record. Otherwise the deletions are reported (again).
@@ -238,7 +264,8 @@ impl Work<'_> {
             }
             progress.deleting = Some(self.vector());
         }
-        // A snapshot from a region that lacks the deletions would bring counters back.
+        // The report waits until all other regions have the deletions: a snapshot from one that lacks them would bring
+        // counters back.
         let others = self.node.cluster.regions.len() - 1;
         if let Some(changes) = progress.deleting.take_if(|changes| self.regions_with(changes) == others) {
             self.report(ErasureChange::Deleted(self.id, changes)).await?;
@@ -246,6 +273,7 @@ impl Work<'_> {
         Ok(false)
     }
 
+    /// Deletes the records in a range of storage keys, without its end. Returns whether there were any.
     async fn delete(&self, rows: (Vec<u8>, Vec<u8>)) -> Result<bool, ErasureError> {
         let draft = draft(self.node, self.id, self.owner.id, audit::Action::RecordErase);
         purge::delete_all(self.node, self.owner.id, rows, &draft).await
@@ -253,10 +281,15 @@ impl Work<'_> {
 
     /// Returns the number of other regions that have these changes.
     fn regions_with(&self, changes: &VersionVector) -> usize {
-        let (progress, nothing) = (self.data.machine.progress(), VersionVector::new());
+        let (confirmed, nothing) = (self.data.machine.progress(), VersionVector::new());
         let others = self.node.cluster.regions.iter().filter(|region| region.id != self.node.region.id);
-        let known = others.map(|region| progress.get(&region.id).and_then(|all| all.get(&self.partition())));
-        known.filter(|known| known.unwrap_or(&nothing).covers(changes)).count()
+        let vectors = others.map(|region| confirmed.get(&region.id).and_then(|all| all.get(&self.partition())));
+        vectors.filter(|vector| vector.unwrap_or(&nothing).covers(changes)).count()
+    }
+
+    /// Returns whether the whole tenant is erased, rather than some of its records.
+    fn is_of_tenant(&self) -> bool {
+        self.erasure.subject == Subject::Tenant
     }
 
     fn is_home(&self) -> bool {
@@ -267,16 +300,37 @@ impl Work<'_> {
         self.node.cluster.partition(self.owner.id)
     }
 
+    /// Returns the changes of the tenant's partition that this node has applied.
     fn vector(&self) -> VersionVector {
         self.data.machine.vector(self.partition())
     }
 
-    /// Returns `false` if late changes have brought back rows of an erased tenant.
-    fn is_empty(&self) -> io::Result<bool> {
-        let is_whole = self.erasure.subject == Subject::Tenant;
-        Ok(!is_whole || !self.data.machine.has_records(self.owner.id)? && !self.has_other_rows()?)
+    /// Purges rows and audit values, unless an earlier call has done so and no rows have come back. Returns the number
+    /// of removed audit values, or `None` if the rows need another pass.
+    async fn purge_once(&self, progress: &mut Progress, deleted: &VersionVector) -> Result<Option<u64>, ErasureError> {
+        let has_new_deletions = progress.deleted.as_ref() != Some(deleted);
+        if has_new_deletions {
+            *progress = Progress { deleted: Some(deleted.clone()), ..Progress::default() };
+        }
+        let was_purged = progress.values.is_some();
+        if !was_purged || self.has_rows_again()? {
+            if !self.purge_rest(deleted).await? {
+                return Ok(None);
+            }
+            progress.values = Some(self.purge_values().await?);
+        }
+        Ok(progress.values)
     }
 
+    /// Returns whether late changes have brought back rows of an erased tenant.
+    fn has_rows_again(&self) -> io::Result<bool> {
+        if !self.is_of_tenant() {
+            return Ok(false);
+        }
+        Ok(self.data.machine.has_records(self.owner.id)? || self.has_other_rows()?)
+    }
+
+    /// Returns whether the tenant has rows that are not records.
     fn has_other_rows(&self) -> io::Result<bool> {
         self.data.machine.has_more_than_records(self.owner.id)
     }
@@ -297,14 +351,25 @@ impl Work<'_> {
         Ok(true)
     }
 
-    /// Returns whether the region still has events that the tenant may have sent.
+    /// Returns whether the region still has events that an erased tenant may have sent: any that were received up to
+    /// the request for the erasure. Events are stored in order of receipt, so the oldest one decides.
     fn has_events(&self) -> io::Result<bool> {
-        let first = self.node.home().machine.events(0, 1)?;
-        let received_ms = first.first().and_then(|(_, row)| self.topic.consumers.received_ms(row));
-        Ok(self.erasure.subject == Subject::Tenant
-            && received_ms.is_some_and(|received_ms| received_ms <= self.erasure.at_ms))
+        let oldest = self.node.home().machine.events(0, 1)?;
+        let received_ms = oldest.first().and_then(|(_, row)| self.topic.consumers.received_ms(row));
+        let precedes_request = received_ms.is_some_and(|received_ms| received_ms <= self.erasure.at_ms);
+        Ok(self.is_of_tenant() && precedes_request)
     }
 
+    /// Reports that this region is done, with the number of removed audit values and the time until which its backups
+    /// may still have the data.
+    async fn report_erased(&self, values: u64) -> Result<(), ErasureError> {
+        let now_ms = self.node.world.clock.wall_ms();
+        let backups_until_ms = self.topic.backups_kept_ms.map(|kept_ms| now_ms + kept_ms);
+        let erased = Erased { at_ms: now_ms, values, backups_until_ms };
+        self.report(ErasureChange::Erased(self.id, self.node.region.id, erased)).await
+    }
+
+    /// Stores progress in the control plane.
     pub(super) async fn report(&self, change: ErasureChange) -> Result<(), ErasureError> {
         let draft = draft(self.node, self.id, self.owner.id, audit::Action::DataErased);
         self.node.propose_control(&ControlCommand::Erase { change, draft }).await?;
@@ -315,6 +380,8 @@ impl Work<'_> {
 /// Returns whether a tenant's erasure is due or finished, and not under a legal hold.
 pub fn is_erased(node: &Node, tenant: TenantId) -> bool {
     let control = node.control();
-    let whole = control.erasures.iter().filter(|(_, one)| one.tenant == tenant && one.subject == Subject::Tenant);
-    whole.filter(|(id, _)| !control.is_held(**id)).any(|(_, one)| one.ended_ms.is_some() || is_due(node, one))
+    control.erasures.iter().any(|(id, erasure)| {
+        let is_of_tenant = erasure.tenant == tenant && erasure.subject == Subject::Tenant;
+        is_of_tenant && !control.is_held(*id) && (erasure.ended_ms.is_some() || is_due(node, erasure))
+    })
 }
