@@ -20,7 +20,7 @@ use model::{EvolvedFields, FieldId, Index, Merge, NodeId, PartitionId, RegionId,
 use remove::{Fence, PurgeCommand};
 use replication::Change;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use write::Handover;
 
 /// A command to a data group. New variants go last, and old ones stay because logs and older nodes have them.
@@ -223,6 +223,8 @@ pub enum Select {
     },
     /// Records in the order of an index.
     Index(IndexRange),
+    /// A selection for a caller with a [field mask](crate::mask). Since edition 3.
+    Masked(Box<Select>, BTreeSet<FieldId>),
 }
 
 /// A range of an index, and conditions that its records have to fulfil. Keys are those of index entries, without the

@@ -2,12 +2,13 @@
 
 use crate::command::{IndexRange, PAGE_BYTES};
 use crate::index::record_of;
-use crate::keys;
 use crate::reader::Reader;
 use crate::view::stored;
+use crate::{keys, mask};
 use model::index::after_all;
-use model::{Record, TableId, TenantId};
+use model::{FieldId, Record, TableId, TenantId};
 use replication::evolve::seen;
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Bound;
 
@@ -25,12 +26,14 @@ impl IndexRange {
 }
 
 impl Reader {
-    /// Counts the existing records of a table or of an index range. Returns `None` if `may_continue` ended the count.
+    /// Counts the existing records of a table or of an index range that pass a [field mask](crate::mask). Returns
+    /// `None` if `may_continue` ended the count.
     pub fn count(
         &self,
         tenant: TenantId,
         table: TableId,
         range: Option<&IndexRange>,
+        fields: Option<&BTreeSet<FieldId>>,
         may_continue: impl Fn() -> bool,
     ) -> io::Result<Option<u64>> {
         let view = self.view();
@@ -49,13 +52,16 @@ impl Reader {
         for row in view.rows(keyspace, Bound::Included(&first), Bound::Excluded(&end), ROWS_AT_ONCE) {
             let (row, value) = row?;
             let is_match = match range {
-                None => stored::<Record>(&value)?.exists(),
-                Some(range) if range.conditions.is_empty() => true,
+                None => {
+                    let record: Record = stored(&value)?;
+                    record.exists() && mask::passes(fields, &record)
+                }
+                Some(range) if range.conditions.is_empty() && fields.is_none() => true,
                 Some(range) => {
                     let key = record_of(&row, &value).unwrap_or_default();
                     let (record, record_bytes) = self.record(tenant, table, key)?.unzip();
                     size_bytes += record_bytes.unwrap_or(0);
-                    record.is_some_and(|record| range.holds(&record))
+                    record.is_some_and(|record| range.holds(&record) && mask::passes(fields, &record))
                 }
             };
             count += u64::from(is_match);

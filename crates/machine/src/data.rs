@@ -386,6 +386,7 @@ impl Step<'_> {
         let merged = merge(old, writer, op);
         self.replace(writer.tenant, op.table, &op.key, old, Some(&merged.record))?;
         self.put_conflicts(writer.tenant, &merged.conflicts);
+        self.note_deletion(writer, op, &merged.touched);
         Ok(merged)
     }
 

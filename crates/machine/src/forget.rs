@@ -26,6 +26,7 @@ impl Step<'_> {
                     let last = last.min(self.position(partition, origin).sequence);
                     let key = |sequence| keys::change(partition, origin, sequence);
                     self.view.delete_range(keys::CHANGE, key(0), key(last + 1));
+                    self.purge_deletions(partition, origin, last)?;
                 }
             }
             PurgeCommand::Needs { node, event } => self.view.put(keys::META, keys::needs(node), encode(&event)),

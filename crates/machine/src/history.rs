@@ -91,4 +91,13 @@ impl Reader {
         let versions = rows.iter().map(|(row, value)| Ok((keys::began(row), stored(value)?)));
         Ok((versions.collect::<io::Result<_>>()?, has_more(&rows, limit, PAGE_BYTES)))
     }
+
+    /// Returns the oldest version of a record that is still kept.
+    pub fn oldest_version(&self, tenant: TenantId, table: TableId, key: &str) -> io::Result<Option<Version>> {
+        let prefix = keys::versions(tenant, table, key);
+        let end = keys::version(&prefix, Hlc::ZERO);
+        let (from, to) = (Bound::Included(prefix.as_slice()), Bound::Included(end.as_slice()));
+        let Some((row, value)) = self.space.scan(keys::HISTORY, from, to, true, 1)?.pop() else { return Ok(None) };
+        Ok(Some((keys::began(&row), stored(&value)?)))
+    }
 }

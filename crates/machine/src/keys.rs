@@ -158,6 +158,11 @@ pub fn change(partition: PartitionId, origin: Origin, sequence: u64) -> Vec<u8> 
     bytes
 }
 
+/// `f` partition origin sequence: the key prefix of the notes of a change's deletions. A hash of each key follows.
+pub fn deletions(partition: PartitionId, origin: Origin, sequence: u64) -> Vec<u8> {
+    [b"f", &change(partition, origin, sequence)[..]].concat()
+}
+
 /// tenant key: the result of a request with an idempotency key.
 pub fn idempotency(tenant: TenantId, key: &str) -> Vec<u8> {
     [&tenant.get().to_be_bytes(), key.as_bytes()].concat()

@@ -73,6 +73,7 @@ pub const OF_DATA: &[Kind] = &[
     (BUCKET, b"", Backup::Computed, Erasure::Nothing),
     (DUTY, b"a", Backup::Never, Erasure::Nothing),
     (DUTY, b"d", Backup::Full, Erasure::Nothing),
+    (DUTY, b"f", Backup::Never, Erasure::Awaited),
     (DUTY, b"i", Backup::Full, Erasure::Nothing),
     (DUTY, b"l", Backup::Never, Erasure::Nothing),
     (DUTY, b"p", Backup::Never, Erasure::Awaited),

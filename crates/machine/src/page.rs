@@ -10,20 +10,26 @@ use crate::compat::{Edition, since};
 use crate::data::{DataMachine, Step};
 use crate::derived::Phase;
 use crate::reader::Reader;
+use crate::ties::{self, Entry, Ties};
 use crate::view::{View, stored};
-use crate::{index, keys};
+use crate::{index, keys, mask};
 use model::index::after_all;
-use model::{FieldState, Record, Stamp, TableId, TenantId, VersionVector};
+use model::{FieldId, FieldState, Record, Stamp, TableId, TenantId, VersionVector};
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Bound;
 
 /// The stored size of all records read by one entry, in bytes, from which on its other reads are skipped.
 pub const ENTRY_BYTES: usize = 8 * PAGE_BYTES;
 
-/// The number of entries of an index that one page looks at.
+/// The number of entries of an index, or of records behind a field mask, that one page looks at.
 const ENTRIES_MAX: usize = 5_000;
+/// The number of entries of an index that are read at once if they have to be sorted again.
+const TIES_AT_ONCE: usize = 500;
 /// The error if the table has no such index, or not yet.
 const NO_INDEX: &str = "there is no such index";
+/// The kind of error if the order of an index has hidden fields, and too many records are equal in the others.
+pub const UNSORTABLE: io::ErrorKind = ties::TOO_MANY;
 
 /// A page of existing records, by key.
 #[derive(Default)]
@@ -42,6 +48,8 @@ struct Query<'a> {
     tenant: TenantId,
     table: TableId,
     select: &'a Select,
+    /// The caller's [field mask](crate::mask).
+    fields: Option<&'a BTreeSet<FieldId>>,
     edition: Edition,
     keeps_records: bool,
     /// Whether to fill [`Page::seen`] for the audit log. Reads without the log are audited by their callers.
@@ -49,11 +57,12 @@ struct Query<'a> {
 }
 
 impl Query<'_> {
-    /// Adds a stored record to the page if it exists and satisfies `holds`. Returns the result of `holds`.
+    /// Adds a stored record to the page if it exists and matches: it satisfies `holds` and passes the mask. Returns
+    /// whether it matches.
     fn add(&self, page: &mut Page, key: &str, row: &[u8], holds: impl Fn(&Record) -> bool) -> io::Result<bool> {
         let record: Record = stored(row)?;
         page.size_bytes += row.len();
-        let holds = holds(&record);
+        let holds = holds(&record) && mask::passes(self.fields, &record);
         if holds && record.exists() {
             if self.lists_keys {
                 page.seen.push(format!("{key}@{}", record.version().hlc));
@@ -76,6 +85,7 @@ impl Query<'_> {
             }
             Select::Range { from, to, after, limit } => (from, to, after, *limit as usize),
             Select::Index(range) => return self.by_index(view, range),
+            Select::Masked(select, fields) => return Query { select, fields: Some(fields), ..*self }.run(view),
         };
         let limit = limit.min(model::limit::PAGE_RECORDS_MAX);
         let first = keys::record(self.tenant, self.table, after.as_ref().unwrap_or(from));
@@ -87,13 +97,15 @@ impl Query<'_> {
             return Ok(page);
         }
         let start = if after.is_some() { Bound::Excluded(first.as_slice()) } else { Bound::Included(first.as_slice()) };
-        for (row, count) in view.rows(keys::DATA, start, Bound::Excluded(&end), limit).take(limit).zip(1..) {
+        // Hidden records do not count towards the limit, or short pages would show where they are.
+        let (mut found, rows_max) = (0, if self.fields.is_some() { ENTRIES_MAX } else { limit });
+        for (row, count) in view.rows(keys::DATA, start, Bound::Excluded(&end), limit.max(1)).take(rows_max).zip(1..) {
             let (key, row) = row?;
             let key = keys::record_key(&key);
             // In feature version 1, the audit log names `limit` records whatever their size, so the loop continues
             // after the page is full. The reader gets the remaining ones with the next page.
-            self.add(&mut page, key, &row, |_| true)?;
-            if page.more.is_none() && (count == limit || page.size_bytes >= PAGE_BYTES) {
+            found += usize::from(self.add(&mut page, key, &row, |_| true)?);
+            if page.more.is_none() && (found == limit || count == rows_max || page.size_bytes >= PAGE_BYTES) {
                 page.more = Some(key.to_owned());
                 if self.edition >= since::LIMITS {
                     break;
@@ -108,17 +120,19 @@ impl Query<'_> {
     fn by_index(&self, view: &View, range: &IndexRange) -> io::Result<Page> {
         let mut page = Page::default();
         let states = crate::derived::derived(view, self.tenant, self.table)?.indexes;
-        if !states.iter().any(|state| state.index.id == range.index && state.phase == Phase::Ready) {
-            return Err(io::Error::new(io::ErrorKind::NotFound, NO_INDEX));
-        }
+        let state = states.iter().find(|state| state.index.id == range.index && state.phase == Phase::Ready);
+        let state = state.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, NO_INDEX))?;
         let start = keys::index_entries(self.tenant, self.table, range.index);
         let key = |rest: &[u8]| [&start, rest].concat();
         let (first, after) = (key(&range.from), range.after.as_deref().map(key));
         let end = range.to.as_deref().map(key).or_else(|| after_all(start.clone())).unwrap_or_default();
+        let (prefix_bytes, descending) = (start.len(), range.descending);
+        let ties = mask::first_hidden(self.fields, &state.index).map(|fields| Ties { prefix_bytes, fields, descending });
+        let resume = after.as_deref().map(|after| ties.map_or_else(|| after.to_vec(), |ties| ties.before_run(after)));
         let (mut from, mut to) = (Bound::Included(first.as_slice()), Bound::Excluded(end.as_slice()));
-        match (&after, range.descending) {
-            (Some(after), false) => from = Bound::Excluded(after),
-            (Some(after), true) => to = Bound::Excluded(after),
+        match (&resume, descending) {
+            (Some(resume), false) => from = Bound::Excluded(resume),
+            (Some(resume), true) => to = Bound::Excluded(resume),
             (None, _) => {}
         }
         let key_of = |bound: Bound<&[u8]>| match bound {
@@ -129,7 +143,10 @@ impl Query<'_> {
             return Ok(page);
         }
         let limit = (range.limit as usize).clamp(1, model::limit::PAGE_RECORDS_MAX);
-        let mut entries = view.rows_in(keys::DUTY, from, to, range.descending, limit);
+        let mut entries: Box<dyn Iterator<Item = io::Result<Entry>> + '_> = match ties {
+            Some(ties) => Box::new(ties.sort(view.rows_in(keys::DUTY, from, to, descending, TIES_AT_ONCE), after)),
+            None => Box::new(view.rows_in(keys::DUTY, from, to, descending, limit)),
+        };
         // `found` counts the records that meet the conditions, and `count` all entries looked at.
         let (mut found, mut count) = (0, 0);
         loop {
@@ -167,9 +184,11 @@ impl Step<'_> {
         }
         let Read { tenant, table, select, mut draft } = read;
         let keeps_records = self.is_awaited && !is_full;
-        let query = Query { tenant, table, select: &select, edition: self.edition, keeps_records, lists_keys: true };
+        let edition = self.edition;
+        let query = Query { tenant, table, select: &select, fields: None, edition, keeps_records, lists_keys: true };
         let page = match query.run(self.view) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Outcome::Refused(Refusal::NotFound(0))),
+            Err(error) if error.kind() == UNSORTABLE => return Ok(Outcome::Refused(Refusal::TooLarge)),
             page => page?,
         };
         self.read_bytes += page.size_bytes;
@@ -188,7 +207,7 @@ impl Step<'_> {
 
 impl DataMachine {
     /// Reads records of this node without the log, with the vector of the same moment. They may be outdated. The error is
-    /// of the kind `NotFound` if the read needs an index that is not there.
+    /// of the kind `NotFound` if the read needs an index that is not there, or [`UNSORTABLE`].
     pub fn read_local(&self, tenant: TenantId, table: TableId, select: &Select) -> io::Result<Found> {
         let partition = tenant.partition(self.partitions);
         if let Select::Key(key) = select {
@@ -208,7 +227,8 @@ impl DataMachine {
 impl Reader {
     /// Reads records, like [`DataMachine::read_local`].
     pub fn read(&self, tenant: TenantId, table: TableId, select: &Select) -> io::Result<Found> {
-        let query = Query { tenant, table, select, edition: Edition::NEWEST, keeps_records: true, lists_keys: false };
+        let edition = Edition::NEWEST;
+        let query = Query { tenant, table, select, fields: None, edition, keeps_records: true, lists_keys: false };
         let page = query.run(&self.view())?;
         Ok(Found { records: page.records, more: page.more, vector: self.vector() })
     }

@@ -206,6 +206,8 @@ impl Step<'_> {
             // The change log has no gap: it begins after what was joined.
             let key = |sequence| keys::change(partition, *origin, sequence);
             self.view.delete_range(keys::CHANGE, key(0), key(position.sequence + 1));
+            let notes = |sequence| keys::deletions(partition, *origin, sequence);
+            self.view.delete_range(keys::DUTY, notes(0), notes(position.sequence + 1));
             self.view.put(keys::META, keys::chain(partition, *origin), encode(position));
             self.state.values.positions.entry(partition).or_default().insert(*origin, *position);
         }

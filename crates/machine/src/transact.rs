@@ -18,8 +18,8 @@ use crate::counter::{Counters, Limit};
 use crate::data::Step;
 use crate::draft::AuditDraft;
 use crate::entry::BATCH_BYTES;
-use crate::keys;
 use crate::view::stored;
+use crate::{keys, mask};
 use identity::FieldMask;
 use model::codec::encode;
 use model::{Defect, FieldId, FieldState, Hlc, Merge, Record, Stamp, TenantId, Value, limit};
@@ -122,12 +122,12 @@ impl Step<'_> {
                 return Ok(Err(Stop::Deferred(deferral)));
             }
             // The record as readers see it: a field whose type or rule was changed (`evolved`) has several slots.
-            let known = old.as_ref().map(|old| seen(old, &table.evolved));
+            let known = old.as_ref().map(|old| seen(old, &table.evolved)).filter(|old| self.is_known(operation, old));
             let refused = |refusal| Ok(Err(Stop::Refused(refusal, draft_of(&transact.draft, operation, &[]))));
-            if let Some(refusal) = check_precondition(index, operation, known.as_deref()) {
+            if let Some(refusal) = check_precondition(index, operation, table, known.as_deref()) {
                 return refused(refusal);
             }
-            let op = match to_op(operation, &self.counters(known.as_deref(), table, rules)) {
+            let op = match to_op(operation, table, &self.counters(known.as_deref(), table, rules)) {
                 Ok(op) => op,
                 Err(Limit::Range(field)) => return refused(Refusal::OutOfRange(index, field)),
                 // A lack of stock is final only if the other regions were just asked, and are not known to have enough.
@@ -168,6 +168,13 @@ impl Step<'_> {
             Some(refusal) => Err(Stop::Refused(refusal, self.draft_of_first(transact))),
             None => Ok(plan),
         })
+    }
+
+    /// Returns whether a stored record counts for an operation. A check is a read, so it needs a field that the caller
+    /// may see. A write needs none: it may give the record its first such field.
+    fn is_known(&self, operation: &RecordOperation, record: &Record) -> bool {
+        let is_read = operation.change == OperationChange::Check && self.edition >= since::STRICT_MODE;
+        !is_read || mask::passes(operation.seen.as_ref(), record)
     }
 
     fn counters<'a>(&self, old: Option<&'a Record>, table: &'a KnownTable, rules: &Rules) -> Counters<'a> {
@@ -273,6 +280,7 @@ impl Refusal {
             Self::OutOfRange(..) => "out of range",
             Self::NotUnique(..) => "not unique",
             Self::BelowZero(..) => "below zero",
+            Self::Incomplete(_) => "a hidden field needs a value",
         }
     }
 }
@@ -286,7 +294,12 @@ fn seen_version(operation: &RecordOperation, record: &Record) -> Stamp {
     version_seen(operation.seen.as_ref(), record)
 }
 
-fn check_precondition(index: u32, operation: &RecordOperation, old: Option<&Record>) -> Option<Refusal> {
+fn check_precondition(
+    index: u32,
+    operation: &RecordOperation,
+    table: &KnownTable,
+    old: Option<&Record>,
+) -> Option<Refusal> {
     let existing = old.filter(|record| record.exists());
     let version = existing.map(|record| seen_version(operation, record));
     let is_at = |stamps: &[Stamp]| version.is_some_and(|version| stamps.contains(&version));
@@ -304,11 +317,15 @@ fn check_precondition(index: u32, operation: &RecordOperation, old: Option<&Reco
         Condition::BeAt(stamps) => is_at(stamps),
         Condition::NotBeAt(stamps) => !is_at(stamps),
     };
-    (!holds).then_some(Refusal::PreconditionFailed(index))
+    if !holds {
+        return Some(Refusal::PreconditionFailed(index));
+    }
+    let is_new = existing.is_none() && matches!(operation.change, OperationChange::Put(_));
+    (is_new && table.requires_hidden).then_some(Refusal::Incomplete(index))
 }
 
 /// Converts a client's operation to its replicated form; `None` if it only checks a precondition.
-fn to_op(operation: &RecordOperation, counters: &Counters<'_>) -> Result<Option<Op>, Limit> {
+fn to_op(operation: &RecordOperation, table: &KnownTable, counters: &Counters<'_>) -> Result<Option<Op>, Limit> {
     let assign = |(id, merge, value): &(FieldId, Merge, Value)| {
         let write = match (merge, value) {
             (Merge::Counter, Value::Int(number)) => counters.set(*id, *number),
@@ -324,7 +341,9 @@ fn to_op(operation: &RecordOperation, counters: &Counters<'_>) -> Result<Option<
         }
         OperationChange::Put(fields) => {
             let nothing = if counters.edition >= since::ABSENT_FIELDS { Value::ABSENT } else { Value::Null };
-            let mut writes: BTreeMap<FieldId, FieldWrite> = fields.iter().map(assign).collect::<Result<_, _>>()?;
+            let is_new = !counters.old.is_some_and(Record::exists);
+            let values = fields.iter().chain(table.hidden_defaults.iter().filter(|_| is_new));
+            let mut writes: BTreeMap<FieldId, FieldWrite> = values.map(assign).collect::<Result<_, _>>()?;
             // A put replaces the record: visible fields that it omits are removed.
             for (id, state) in counters.old.into_iter().flat_map(Record::visible) {
                 let known = operation.seen.as_ref().is_none_or(|seen| seen.contains(&id));
@@ -354,6 +373,10 @@ fn clear(id: FieldId, state: &FieldState, nothing: &Value, counters: &Counters<'
 
 /// Returns the audit draft of an operation, with the changed fields and their old and new values.
 fn draft_of(base: &AuditDraft, operation: &RecordOperation, touched: &[FieldChange]) -> AuditDraft {
+    // The entry of a login is about the login, not about the record that lists its session.
+    if operation.table == crate::control::platform::SESSIONS && base.action == audit::Action::Login {
+        return base.clone();
+    }
     let action = match operation.change {
         OperationChange::Put(_) => audit::Action::RecordPut,
         OperationChange::Patch { .. } | OperationChange::Upsert { .. } => audit::Action::RecordPatch,

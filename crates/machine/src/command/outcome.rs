@@ -93,6 +93,8 @@ pub enum Refusal {
     NotUnique(u32, u16),
     /// The counter in this field would fall below zero, or this region's part of it would.
     BelowZero(u32, FieldId),
+    /// The record is new, and needs a value in a field that the caller may not write. Since edition 3.
+    Incomplete(u32),
 }
 
 /// The time for which results are kept for idempotency keys.

@@ -40,6 +40,10 @@ pub struct KnownTable {
     pub evolved: EvolvedFields,
     /// Records last changed before this time have expired; zero if none expire.
     pub expires_before: Hlc,
+    /// The values that new records get in the fields that the caller may not write.
+    pub hidden_defaults: Vec<(FieldId, Merge, Value)>,
+    /// Whether new records need a value in a field that the caller may not write.
+    pub requires_hidden: bool,
 }
 
 /// The reason why a transaction cannot be decided yet. New variants go last.
@@ -201,6 +205,8 @@ pub(crate) static PLAIN: KnownTable = KnownTable {
     unique: Vec::new(),
     evolved: BTreeMap::new(),
     expires_before: Hlc::ZERO,
+    hidden_defaults: Vec::new(),
+    requires_hidden: false,
 };
 
 /// The constraints against which a transaction is checked, whatever form its command has.

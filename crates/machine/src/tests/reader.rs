@@ -44,7 +44,7 @@ fn answers(reader: &Reader) -> [String; 7] {
         read(Select::Key("a".into())),
         read(Select::Range { from: String::new(), to: None, after: None, limit: 9 }),
         read(Select::Index(range.clone())),
-        format!("{:?}", [None, Some(&range)].map(|range| reader.count(TENANT, TABLE, range, || true).unwrap())),
+        format!("{:?}", [None, Some(&range)].map(|range| reader.count(TENANT, TABLE, range, None, || true).unwrap())),
         format!("{:?}", reader.duplicates(TENANT, TABLE, &by_name(), &[], 9, || true).unwrap()),
         format!("{:?}", reader.versions(TENANT, TABLE, "a", Hlc::from_bits(u64::MAX), 9).unwrap()),
         format!("{:?}", reader.changes_beyond(&VersionVector::new(), 9).unwrap()),

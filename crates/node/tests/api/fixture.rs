@@ -102,6 +102,15 @@ impl Client {
 
     /// Starts a cluster with one node in each region, and returns a client of alice for each.
     pub async fn start_regions<const N: usize>(network: &MemoryNetwork, regions: [&str; N]) -> [Self; N] {
+        Self::start_planted(network, regions, model::Planted::NONE).await
+    }
+
+    /// Like [`Client::start_regions`], with a defect in every node.
+    pub async fn start_planted<const N: usize>(
+        network: &MemoryNetwork,
+        regions: [&str; N],
+        defect: model::Planted,
+    ) -> [Self; N] {
         let head = "name = 'test'\nenvironment = 'development'\npartitions = 4\ngroups = 1\ndetection_shards = 1\n";
         let region = |(id, name)| {
             let addresses = format!("link = '127.0.0.{id}:1'\napi = '127.0.0.{id}:2'\nmetrics = '127.0.0.{id}:3'");
@@ -113,7 +122,7 @@ impl Client {
         let cluster = Arc::new(Cluster::parse(&cluster).unwrap());
         let (clock, mut clients) = (Arc::new(VirtualClock(Instant::now())), Vec::new());
         for region in regions {
-            clients.push(Self::start_node(&cluster, network, clock.clone(), format!("{region}-1")).await);
+            clients.push(Self::start_node(&cluster, network, clock.clone(), format!("{region}-1"), defect).await);
         }
         clients[0].populate().await;
         for client in &clients {
@@ -123,7 +132,7 @@ impl Client {
         std::array::from_fn(|index| clients[index].of("alice"))
     }
 
-    async fn start_node(cluster: &Arc<Cluster>, network: &MemoryNetwork, clock: Arc<dyn Clock>, name: String) -> Self {
+    async fn start_node(cluster: &Arc<Cluster>, network: &MemoryNetwork, clock: Arc<dyn Clock>, name: String, defect: model::Planted) -> Self {
         let (region, member) = cluster.node_named(&name).unwrap();
         let link = network.join(transport::Peer { node: member.id, region: region.id, zone: member.zone.clone() });
         let (background, engine) = (tokio::runtime::Handle::current(), Arc::new(storage::MemoryEngine::auto_sync()));
@@ -151,7 +160,7 @@ impl Client {
             journals: Arc::new(replica::audit_log::journal::MemoryJournals::default()),
             disk: node::start::Disk::New,
             bootstrap: Some((SessionKey::generate(identity::token::KeyId::FIRST, &SystemEntropy), carol)),
-            defect: Default::default(),
+            defect,
             sizes: Default::default(),
         };
         let running = Running::start(start).await.unwrap();
@@ -187,6 +196,31 @@ impl Client {
         let fields = json!([{"name": "a", "kind": "int", "merge": "counter"}, {"name": "b", "kind": "text"}]);
         let created = self.post("/v1/tenants/acme/tables", json!({"name": name, "fields": fields})).await;
         assert_eq!(created.status, 201, "{}", created.text());
+    }
+
+    /// Creates a user of a tenant, and returns a client with a session of it.
+    pub async fn add_user(&self, login: &str, tenant: &str, grant: Grant) -> Self {
+        let tenant = self.node.control().tenant(tenant).unwrap().id;
+        let account = Account { grants: vec![grant], ..account(login, tenant, &[]) };
+        let draft = machine::draft::AuditDraft::new(audit::Action::UserCreate);
+        self.node.propose_control(&ControlCommand::CreateUser { account, draft }).await.unwrap();
+        self.of(login)
+    }
+
+    /// Returns a grant of a role on tables of `acme`, each with its fields separated by commas.
+    pub fn limited(&self, role: Role, tables: &[(&str, &str)]) -> Grant {
+        let acme = Arc::clone(self.node.control().tenant("acme").unwrap());
+        let tables = tables.iter().map(|(name, fields)| {
+            let table = acme.table(name).unwrap();
+            (table.id, Some(fields.split(',').map(|field| table.field(field).unwrap().id).collect()))
+        });
+        Grant { tables: Some(tables.collect()), ..Grant::whole(role) }
+    }
+
+    /// Waits until the indexes of the table at a path are ready.
+    pub async fn wait_for_indexes(&self, table: &str) {
+        let are_ready = |table: Value| table["indexes"].as_array().unwrap().iter().all(|index| index["ready"] == true);
+        until(async || are_ready(self.get(table).await.json()).then_some(())).await;
     }
 
     /// Returns a client with a new session of this user, who has shown a second factor.

@@ -4,7 +4,7 @@ use super::Catalog;
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{NewCopy, TableCopy, Who};
-use identity::Action;
+use identity::{Action, Capability};
 use machine::control::{ControlCommand, ControlOutcome};
 use model::schema::check_name;
 use model::{Table, TableId, Tenant};
@@ -16,7 +16,7 @@ impl Catalog {
     async fn begin_copy(&self, who: &Who, (tenant, table): (&str, &str), request: NewCopy) -> ApiResult<TableCopy> {
         let owner = self.node.own_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
-        self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
+        let capability = self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
         self.node.require_upgraded()?;
         check_name(&request.name).map_err(|error| Problem::invalid("name", error.to_string()))?;
         let from = owner.table(table).ok_or(Problem::not_found("table"))?.id;
@@ -24,7 +24,7 @@ impl Catalog {
         let draft = described(draft, resource, &serde_json::json!({"name": request.name}));
         let command = ControlCommand::CopyTable { tenant: owner.id, from, name: request.name, draft };
         match self.node.propose_control(&command).await.map_err(failed_in_control)? {
-            ControlOutcome::Table(copy) => self.copy_view(&owner, &copy, from),
+            ControlOutcome::Table(copy) => self.copy_view(&capability, &owner, &copy, from),
             ControlOutcome::Exists => Err(Problem::conflict("a table with this name already exists")),
             ControlOutcome::Missing => Err(Problem::not_found("table")),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
@@ -32,14 +32,22 @@ impl Catalog {
         }
     }
 
-    pub(super) fn copy_view(&self, owner: &Tenant, copy: &Table, from: TableId) -> ApiResult<TableCopy> {
+    /// Returns the view of a copy that is being made. The number of its records needs the right to read them all.
+    pub(super) fn copy_view(
+        &self,
+        capability: &Capability,
+        owner: &Tenant,
+        copy: &Table,
+        from: TableId,
+    ) -> ApiResult<TableCopy> {
+        let may_read = capability.allows(Action::RecordRead, from).is_ok_and(|mask| mask.is_whole());
         let copying = self.node.data_of(owner.id).machine.copying(owner.id, from);
         let copying = copying.map_err(|error| internal("a copy's progress cannot be read", &error))?;
         let source = owner.tables.iter().find(|table| table.id == from);
         Ok(TableCopy {
             name: copy.name.clone(),
             from: source.map(|table| table.name.clone()),
-            records: copying.filter(|copying| copying.to == copy.id).map(|copying| copying.count),
+            records: copying.filter(|copying| may_read && copying.to == copy.id).map(|copying| copying.count),
         })
     }
 

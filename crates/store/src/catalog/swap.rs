@@ -5,9 +5,10 @@ use crate::replication::fence;
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{TableChanges, TableView};
+use identity::{Action, Capability};
 use machine::command::Select;
 use machine::compat::since;
-use machine::control::erasure::Subject;
+use machine::control::erasure::{Erasure, Subject};
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use machine::fence::Fence;
@@ -20,6 +21,7 @@ impl Catalog {
     /// Exchanges the names of two tables, and returns the one that has the first name now.
     pub(super) async fn swap_tables(
         &self,
+        capability: &Capability,
         owner: &Tenant,
         table: &Table,
         other: &str,
@@ -35,7 +37,10 @@ impl Catalog {
             return Err(Problem::conflict(OLD_NODES));
         }
         for (from, to) in [(table, other), (other, table)] {
-            self.refuse_erased(owner, from, to)?;
+            match capability.allows(Action::RecordRead, to.id).is_ok_and(|mask| mask.is_whole()) {
+                true => self.refuse_erased(owner, from, to)?,
+                false => self.refuse_maybe_erased(owner, from, to)?,
+            }
         }
         let command = ControlCommand::SwapTables { tenant: owner.id, tables: [table.id, other.id], draft };
         let ControlOutcome::Table(swapped) = self.node.submit(&command).await? else {
@@ -50,11 +55,29 @@ impl Catalog {
         Ok(TableView { pending_regions, ..self.table_view(owner.id, &swapped)? })
     }
 
+    /// Refuses if `to` may have a record that was erased from `from`. Does not look at its records: a caller who may
+    /// not read them could otherwise test for a key, by erasing it in another table.
+    fn refuse_maybe_erased(&self, owner: &Tenant, from: &Table, to: &Table) -> ApiResult<()> {
+        let control = self.node.control();
+        let erasures = || control.erasures.iter().filter(|(_, erasure)| erasure.tenant == owner.id);
+        let erased: BTreeSet<&String> = erasures().flat_map(|(_, erasure)| keys_in(erasure, to)).collect();
+        let source = control.sources.get(&(owner.id, to.id));
+        let is_open = |erasure: &Erasure| {
+            source.is_none_or(|source| source.moment_ms <= erasure.at_ms)
+                && keys_in(erasure, from).into_iter().any(|key| !erased.contains(key))
+        };
+        let Some((id, _)) = erasures().find(|(_, erasure)| is_open(erasure)) else { return Ok(()) };
+        let (from, to) = (&from.name, &to.name);
+        Err(Problem::conflict(format!(
+            "{to} may have records that erasure {id} removed from {from}: erase them there too, or swap with an \
+             account that may read both tables"
+        )))
+    }
+
     /// Refuses if `to` has a record that was erased from `from` and predates that erasure: a swap would bring it back.
     fn refuse_erased(&self, owner: &Tenant, from: &Table, to: &Table) -> ApiResult<()> {
         for (id, erasure) in self.node.control().erasures.iter().filter(|(_, erasure)| erasure.tenant == owner.id) {
-            let Subject::Records(records) = &erasure.subject else { continue };
-            for key in records.get(&from.id).into_iter().flatten() {
+            for key in keys_in(erasure, from) {
                 let found = self.node.data_of(owner.id).machine.read_local(owner.id, to.id, &Select::Key(key.clone()));
                 let found = found.map_err(|error| internal("a record cannot be read", &error))?;
                 if found
@@ -71,4 +94,10 @@ impl Catalog {
         }
         Ok(())
     }
+}
+
+/// Returns the keys that an erasure names in a table.
+fn keys_in<'a>(erasure: &'a Erasure, table: &Table) -> Vec<&'a String> {
+    let Subject::Records(records) = &erasure.subject else { return Vec::new() };
+    records.get(&table.id).into_iter().flatten().collect()
 }

@@ -4,18 +4,14 @@ use api::types::{FieldSpec, IndexView, TableSource, TableView};
 use machine::control::Control;
 use model::{Field, FieldId, Index, Table, TenantId, Value};
 
-/// Returns the view of a table. Indexes on fields that `table` lacks (hidden by a field mask) are left out.
+/// Returns the view of a table. An index on a field that `table` lacks (hidden by a field mask) appears as one on the
+/// fields before that one, which is how it serves lists.
 pub fn describe_table(
     control: &Control,
     tenant: TenantId,
     table: &Table,
     is_ready: impl Fn(&Index) -> bool,
 ) -> TableView {
-    let index = |index: &Index| {
-        let name = |id: &FieldId| table.field_by_id(*id).map(|field| field.name.clone());
-        let fields = index.fields.iter().map(name).collect::<Option<_>>()?;
-        Some(IndexView { fields, ready: is_ready(index), unique: index.unique })
-    };
     let details = control.details(tenant, table.id).unwrap_or_default();
     let table_name = |id| {
         let tables = control.tenants.get(&tenant).map(|tenant| &tenant.tables);
@@ -48,7 +44,7 @@ pub fn describe_table(
         name: table.name.clone(),
         version: table.version,
         fields: table.fields.iter().map(field).collect(),
-        indexes: details.indexes.iter().filter_map(index).collect(),
+        indexes: index_views(table, &details.indexes, is_ready),
         strong: details.is_strong,
         history_days: details.history_days,
         combine_reads: details.combines_reads,
@@ -56,4 +52,23 @@ pub fn describe_table(
         restored_from: source(true),
         pending_regions: Vec::new(),
     }
+}
+
+fn index_views(table: &Table, indexes: &[Index], is_ready: impl Fn(&Index) -> bool) -> Vec<IndexView> {
+    let name = |id: &FieldId| table.field_by_id(*id).map(|field| field.name.clone());
+    let (mut views, mut partial) = (Vec::new(), Vec::new());
+    for index in indexes {
+        let (fields, ready): (Vec<String>, bool) = (index.fields.iter().map_while(name).collect(), is_ready(index));
+        if fields.len() == index.fields.len() {
+            views.push(IndexView { fields, ready, unique: index.unique });
+        } else if !fields.is_empty() {
+            partial.push(IndexView { fields, ready, unique: false });
+        }
+    }
+    for view in partial {
+        if views.iter().all(|known| known.fields != view.fields) {
+            views.push(view);
+        }
+    }
+    views
 }

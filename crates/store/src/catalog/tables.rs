@@ -6,7 +6,7 @@ use crate::replication::fence;
 use api::ApiResult;
 use api::problem::{Problem, Violation};
 use api::types::{DroppedTable, FieldSpec, NewTable, TableChanges, TableList, TableView, Who};
-use identity::Action;
+use identity::{Action, Capability};
 use machine::Defect;
 use machine::compat::since;
 use machine::control::destroy::Discarded;
@@ -86,7 +86,7 @@ impl Catalog {
     ) -> ApiResult<TableView> {
         let owner = self.node.own_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
-        self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
+        let capability = self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
         check_lengths([
             ("add_fields", changes.add_fields.len(), FIELDS_MAX),
             ("change_fields", changes.change_fields.len(), FIELDS_MAX),
@@ -99,7 +99,7 @@ impl Catalog {
         let Some(existing) = owner.table(table) else { return Err(Problem::not_found("table")) };
         let draft = change_draft(self.node.draft(who, audit::Action::TableUpdate), resource, &changes);
         if let Some(other) = &changes.swap_with {
-            return self.swap_tables(&owner, existing, other, &changes, draft).await;
+            return self.swap_tables(&capability, &owner, existing, other, &changes, draft).await;
         }
         // Other regions may accept writes that break a new constraint until they have a fence for it.
         let has_constraints = changes.strong == Some(true)
@@ -261,7 +261,7 @@ impl Catalog {
             capability
                 .allows(Action::TableRead, table.id)
                 .ok()
-                .map(|mask| self.table_view(owner.id, &mask.table(table)))
+                .map(|mask| self.visible_view(&capability, &owner, &mask.table(table)))
         };
         let mut tables: Vec<TableView> = owner.tables.iter().filter_map(readable).collect::<ApiResult<_>>()?;
         tables.sort_by(|one, other| one.name.cmp(&other.name));
@@ -273,14 +273,27 @@ impl Catalog {
         let dropped = control.dropped_tables(owner.id).filter(|(table, _)| is_restorable(table.id));
         let dropped = dropped.map(|(table, dropped_ms)| DroppedTable { name: table.name.clone(), dropped_ms });
         let copies = control.copies(owner.id).filter(|_| may_restore);
-        let copying = copies.map(|(copy, from)| self.copy_view(&owner, copy, from)).collect::<ApiResult<_>>()?;
+        let copying = copies.map(|(copy, from)| self.copy_view(&capability, &owner, copy, from)).collect::<ApiResult<_>>()?;
         Ok(TableList { tables, dropped: dropped.collect(), copying })
     }
 
     pub async fn table(&self, who: &Who, tenant: &str, table: &str) -> ApiResult<TableView> {
         let target = self.node.target(who, Action::TableRead, tenant, table).await?;
         self.node.viewed(who, &format!("tenants/{tenant}/tables/{table}")).await?;
-        self.table_view(target.tenant.id, &target.table)
+        self.visible_view(&self.node.capability(&who.session), &target.tenant, &target.table)
+    }
+
+    /// Returns the view of a masked table, without its links to tables that the session may not see.
+    fn visible_view(&self, capability: &Capability, owner: &Tenant, table: &Table) -> ApiResult<TableView> {
+        let mut view = self.table_view(owner.id, table)?;
+        let is_hidden = |table: TableId| capability.allows(Action::TableRead, table).is_err();
+        for field in &mut view.fields {
+            field.references.take_if(|name| owner.table(name).is_none_or(|table| is_hidden(table.id)));
+        }
+        for source in [&mut view.copied_from, &mut view.restored_from] {
+            source.take_if(|source| is_hidden(TableId::new(source.table)));
+        }
+        Ok(view)
     }
 }
 

@@ -1,15 +1,18 @@
 //! Converts a requested change to an operation: names become ids, JSON becomes values, and field rules are checked.
 
+use super::mask::visible_ids;
 use super::{Records, etag};
 use crate::patterns::Patterns;
 use api::ApiResult;
 use api::problem::{Problem, Violation};
 use api::types::{Change, Fields, Patch, Precondition};
-use identity::{Action, Session};
+use identity::{Action, Capability, FieldMask, Session};
 use machine::command::{Condition, KnownTable, OperationChange, RecordOperation};
 use model::{Field, FieldId, FieldRule, Hlc, Merge, TableId, Value};
 use replica::auth::authorize::Target;
 use replication::stamp::SKEW_MS_MAX;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// A record that must exist because a field names it.
 pub(super) struct Reference {
@@ -17,6 +20,8 @@ pub(super) struct Reference {
     pub key: String,
     /// The path of the field in the request body, for error messages.
     pub at: String,
+    /// The ids of the fields that the session may see in that table; `None` for all.
+    pub seen: Option<BTreeSet<FieldId>>,
 }
 
 pub(super) struct Converted {
@@ -60,12 +65,15 @@ impl Records {
             Some(Change::Put(fields)) => OperationChange::Put(parser.parse_put(fields)),
             Some(Change::Patch(patch)) => parser.parse_patch(patch),
         };
-        let Parser { mut violations, references, .. } = parser;
+        let Parser { mut violations, mut references, .. } = parser;
         let capability = self.node.capability(session);
-        for reference in &references {
-            if capability.allows(Action::RecordRead, reference.table).is_err() {
-                let message = "the session may not read the table that this refers to".into();
-                violations.push(Violation { at: reference.at.clone(), message });
+        for reference in &mut references {
+            match capability.allows(Action::RecordRead, reference.table) {
+                Ok(mask) => reference.seen = self.visible_in(target, reference.table, mask),
+                Err(_) => {
+                    let message = "the session may not read the table that this refers to".into();
+                    violations.push(Violation { at: reference.at.clone(), message });
+                }
             }
         }
         if !violations.is_empty() {
@@ -81,10 +89,25 @@ impl Records {
             Precondition::Differs(tags) | Precondition::ExistsOtherwise(tags) => Condition::NotBeAt(stamps(tags)),
         };
         let resource = target.resource(key);
-        let (seen, names, table) = (target.seen(), target.names(), target.table.id);
+        let (seen, mut names, table) = (target.seen(), target.names(), target.table.id);
+        let mut known = self.known_table(target);
+        for (field, default) in hidden_needs(target, &capability) {
+            known.requires_hidden |= default.is_none();
+            known.hidden_defaults.extend(default.map(|value| (field.id, field.merge, value.clone())));
+            let slot = target.evolved().get(&field.id).map_or(field.id, |evolved| evolved.present().id);
+            names.insert(slot, field.name.clone());
+        }
         let operation = RecordOperation { table, key: key.to_owned(), condition, seen, change, resource, names };
         let is_strong = target.details.as_ref().is_some_and(|details| details.is_strong);
-        Ok(Converted { operation, references, is_strong, table: self.known_table(target) })
+        Ok(Converted { operation, references, is_strong, table: known })
+    }
+
+    /// Returns the ids of the fields that a mask leaves of another table of the target's tenant, or `None` for all.
+    fn visible_in(&self, target: &Target, table: TableId, mask: FieldMask) -> Option<BTreeSet<FieldId>> {
+        let found = target.tenant.tables.iter().find(|known| known.id == table && !mask.is_whole())?;
+        let (tenant, details) = (Arc::clone(&target.tenant), self.node.control().details(target.tenant.id, table));
+        let table = mask.table(found).into_owned();
+        visible_ids(&Target { tenant, table, mask, details })
     }
 
     /// Returns the constraints of a table, also those on fields that the session may not see. `floors` are the counters
@@ -105,8 +128,24 @@ impl Records {
             unique: indexes.filter(|index| index.unique).map(|index| index.id).collect(),
             evolved: target.evolved().clone(),
             expires_before: kept_ms.map(before).unwrap_or_default(),
+            ..KnownTable::default()
         }
     }
+}
+
+/// Returns the fields in which a new record needs a value that the session may not write, each with its default. A
+/// field of a unique index gets none: conflicts would tell whether another record has that value.
+fn hidden_needs<'a>(target: &'a Target, capability: &Capability) -> Vec<(&'a Field, Option<&'a Value>)> {
+    let Some(details) = target.details.as_deref().filter(|details| !details.rules.is_empty()) else { return Vec::new() };
+    // The target's mask may be that of a read, in a transaction that also writes the table.
+    let Ok(writable) = capability.allows(Action::RecordWrite, target.table.id) else { return Vec::new() };
+    let fields = target.tenant.tables.iter().filter(|table| table.id == target.table.id).flat_map(|table| &table.fields);
+    let hidden = fields.filter(|field| !writable.allows(field.id)).filter_map(|field| {
+        let rule = details.rules.get(&field.id).filter(|rule| rule.required || rule.default.is_some())?;
+        let is_unique = details.indexes.iter().any(|index| index.unique && index.fields.contains(&field.id));
+        Some((field, rule.default.as_ref().filter(|_| !is_unique)))
+    });
+    hidden.collect()
 }
 
 impl Parser<'_> {
@@ -161,7 +200,7 @@ impl Parser<'_> {
         }
         if let Some(table) = rule.references {
             let at = format!("{}{member}.{}", self.at, field.name);
-            self.references.push(Reference { table, key: text.clone(), at });
+            self.references.push(Reference { table, key: text.clone(), at, seen: None });
         }
         Ok(value)
     }

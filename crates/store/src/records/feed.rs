@@ -5,6 +5,7 @@
 
 use super::Records;
 use super::cursor::Position;
+use super::mask::visible_ids;
 use super::read::{requested_fields, view};
 use super::recheck::{Reading, SCHEMA_WAIT, last_field};
 use api::ApiResult;
@@ -15,11 +16,12 @@ use machine::compat::since;
 use machine::draft::AuditDraft;
 use machine::page::PAGE_BYTES;
 use machine::reader::Reader;
-use model::{Field, FieldId};
+use model::{Field, FieldId, VersionVector};
 use replica::auth::authorize::Target;
 use replica::problems::{RETRY_AFTER, internal};
 use replica::wait::reach;
 use replication::{Change, Op, OpKind};
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -124,7 +126,8 @@ impl Records {
     ) -> ApiResult<Step> {
         let Reading { who, target, .. } = reading;
         let requested = requested_fields(target, options)?;
-        let step = self.next_changes(&Consumer { target, requested: &requested, options }, at, limit)?;
+        let consumer = Consumer { target, requested: &requested, options, mask: visible_ids(target), seen: &at.seen };
+        let step = self.next_changes(&consumer, at, limit)?;
         if !step.changes.is_empty() {
             let records: Vec<String> = step.changes.iter().map(|one| format!("{}@{}", one.key, one.id)).collect();
             let resource = format!("tenants/{}/tables/{}/changes", target.tenant.name, target.table.name);
@@ -166,12 +169,15 @@ impl Records {
 
     /// Adds the operations of a transaction that the consumer may see, and advances the step's position.
     fn add_change(&self, step: &mut Step, reader: &Reader, consumer: &Consumer<'_>, change: &Change) -> ApiResult<()> {
-        let (Consumer { target, requested, options }, header) = (consumer, &change.header);
+        let (Consumer { target, requested, options, .. }, header) = (consumer, &change.header);
         let partial =
             step.at.partial.take_if(|(origin, sequence, _)| (*origin, *sequence) == (header.origin, header.sequence));
         let (first, full_bytes) = (partial.map_or(0, |(.., op)| op), step.size_bytes + TRANSACTION_BYTES);
         for (at, op) in consumer.ops(change).filter(|(at, _)| *at >= first) {
             let Some(changed) = changed(target, requested, op) else { continue };
+            if consumer.is_hidden_deletion(reader, change, op)? {
+                continue;
+            }
             // Splits a large transaction, if all nodes understand tokens that point into one.
             if step.size_bytes >= full_bytes && self.has_positions() {
                 step.at.partial = Some((header.origin, header.sequence, at));
@@ -200,6 +206,10 @@ struct Consumer<'a> {
     target: &'a Target,
     requested: &'a [Field],
     options: &'a ReadOptions,
+    /// The ids of the fields that it may see; `None` for all.
+    mask: Option<BTreeSet<FieldId>>,
+    /// The changes that it had before this step.
+    seen: &'a VersionVector,
 }
 
 impl Consumer<'_> {
@@ -208,6 +218,13 @@ impl Consumer<'_> {
         let body = change.body().filter(|_| change.header.tenant == self.target.tenant.id);
         let table = self.target.table.id;
         (0..).zip(body.map_or(&[][..], |body| &body.ops)).filter(move |(_, op)| op.table == table && !op.is_handover())
+    }
+
+    /// Returns whether an operation deleted a record that had only hidden fields.
+    fn is_hidden_deletion(&self, reader: &Reader, change: &Change, op: &Op) -> ApiResult<bool> {
+        let Some(mask) = &self.mask else { return Ok(false) };
+        let is_hidden = reader.is_hidden_deletion(change.header.stamp(), op, mask, self.seen);
+        is_hidden.map_err(|error| internal("the change log cannot be read", &error))
     }
 }
 

@@ -36,12 +36,14 @@ pub(super) fn by_index(
     let defined = target.details.as_ref().map_or(&[][..], |details| &details.indexes);
     let is_present = |state: &IndexState| defined.iter().any(|index| index.id == state.index.id);
     pinned.map_or(Ok(()), |pinned| check_pinned(target, pinned))?;
+    // An index with hidden fields serves as one on the fields before them, but its entries have to be sorted again.
+    let is_visible = |state: &IndexState| state.index.fields.iter().all(|id| target.mask.allows(*id));
     let best = indexes
         .iter()
         .filter(fitting)
         .filter(|state| state.phase == Phase::Ready && is_present(state))
         .filter(|state| pinned.is_none_or(|pinned| state.index.id == pinned))
-        .max_by_key(|state| fit(&state.index.fields, &conditions, order));
+        .max_by_key(|state| (fit(&state.index.fields, &conditions, order), is_visible(state)));
     let Some(IndexState { index, .. }) = best else {
         let is_building = pinned.is_some() || indexes.iter().filter(fitting).any(|state| state.phase != Phase::Dropped);
         return Err(no_index_error(target, &conditions, order, is_building));

@@ -2,11 +2,12 @@
 //!
 //! Each commits its audit entry first. Once this node has applied that entry, its own state is recent enough to read.
 
-use super::Records;
 use super::cursor::{Basis, bind, invalid_token, unbind};
 use super::find::{by_index, drop_covered};
+use super::mask::{masked, visible_ids};
 use super::read::{requested_fields, view};
 use super::recheck::Reading;
+use super::{Records, versions};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::{KeyRange, Page, Read, ReadOptions, RecordCount, RecordView, VersionPage, VersionView};
@@ -16,10 +17,11 @@ use machine::history::Version;
 use machine::index::{IndexState, Phase};
 use machine::reader::Reader;
 use model::codec::encode;
-use model::{Hlc, TenantId};
+use model::{FieldId, Hlc, Record, TenantId};
 use replica::auth::authorize::Target;
 use replica::problems::{RETRY_AFTER, failed, internal};
 use replica::wait::{aside, reach};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,10 +58,10 @@ impl Records {
         let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &[]);
         self.audit_and_sync(id, draft).await?;
         let (reader, clock) = (self.reader(id)?, Arc::clone(&self.node.world.clock));
-        let (found, vector) = (range_of(target, reader.indexes(id, table), range)?, reader.vector());
+        let ((found, fields), vector) = (range_of(target, reader.indexes(id, table), range)?, reader.vector());
         let until = clock.monotonic() + COUNT_WAIT;
-        let count = aside(move || reader.count(id, table, found.as_ref(), || clock.monotonic() < until)).await?;
-        match count.map_err(|error| internal("records cannot be counted", &error))? {
+        let count = move || reader.count(id, table, found.as_ref(), fields.as_ref(), || clock.monotonic() < until);
+        match aside(count).await?.map_err(|error| internal("records cannot be counted", &error))? {
             Some(count) => Ok(Read { value: RecordCount { count }, token: self.sign(id, vector)? }),
             None => {
                 let detail = "there are too many records to count in time: narrow the filter, or add an index";
@@ -76,13 +78,13 @@ impl Records {
         at_ms: u64,
         options: &ReadOptions,
     ) -> ApiResult<Read<RecordView>> {
-        let versions = self.versions_of(reading, key, Hlc::new(at_ms, u16::MAX), 1, options).await?;
-        if versions.value.versions.is_empty() && !keeps_versions(&reading.target) {
+        let read = self.versions_of(reading, key, Hlc::new(at_ms, u16::MAX), None, options).await?;
+        if read.value.versions.is_empty() && !versions::are_kept(&reading.target) {
             let message = "this table keeps no earlier versions: set its 'history_days'";
             return Err(Problem::invalid("at", message));
         }
-        let found = versions.value.versions.into_iter().next().and_then(|version| version.record);
-        Ok(Read { value: found.ok_or(Problem::not_found("version of this record"))?, token: versions.token })
+        let found = read.value.versions.into_iter().next().and_then(|version| version.record);
+        Ok(Read { value: found.ok_or(Problem::not_found("version of this record"))?, token: read.token })
     }
 
     pub(super) async fn record_versions(
@@ -96,7 +98,7 @@ impl Records {
         let last = page.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
         let last: Option<u64> = last.map(str::parse).transpose().map_err(|_| invalid_token())?;
         let until = Hlc::from_bits(last.map_or(u64::MAX, |last| last.saturating_sub(1)));
-        let mut read = self.versions_of(reading, key, until, page.limit, options).await?;
+        let mut read = self.versions_of(reading, key, until, Some(page.limit), options).await?;
         read.value.next = read.value.next.map(|last| bind(&bases, &last));
         Ok(read)
     }
@@ -106,7 +108,7 @@ impl Records {
         reading: &Reading<'_>,
         key: &str,
         until: Hlc,
-        limit: usize,
+        limit: Option<usize>,
         options: &ReadOptions,
     ) -> ApiResult<Read<VersionPage>> {
         let Reading { who, target, .. } = reading;
@@ -115,17 +117,18 @@ impl Records {
         let draft = self.read_draft(who, audit::Action::RecordView, target.resource(key), &wanted);
         self.audit_and_sync(id, draft).await?;
         let reader = self.reader(id)?;
-        let (found, vector) = (versions(&reader, target, key, until, limit), reader.vector());
+        let (found, vector) = (versions::page(&reader, target, key, until, limit), reader.vector());
         drop(reader);
-        let (found, more) = found.map_err(|error| internal("versions cannot be read", &error))?;
+        let (found, next) = found.map_err(|error| internal("versions cannot be read", &error))?;
         if found.iter().any(|(_, record)| reading.has_unknown_field(record)) {
             Box::pin(reading.wait_for_schema()).await;
         }
-        let next = found.last().filter(|_| more).map(|(began, _)| began.bits().to_string());
+        let next = next.map(|last| last.bits().to_string());
         // An unfinished erasure hides the versions that began before it was requested, or have a value from before.
         let erased = self.node.control().erased_until(self.node.region.id, id, target.table.id, key);
         let is_erased = |(began, record): &Version| {
-            erased.is_some_and(|until| *began <= until || record.visible().any(|(_, state)| state.stamp().hlc <= until))
+            let has_older = |until: Hlc| masked(target, record).visible().any(|(_, state)| state.stamp().hlc <= until);
+            erased.is_some_and(|until| *began <= until || has_older(until))
         };
         let versions = found.iter().filter(|version| !is_erased(version)).map(|(began, record)| VersionView {
             began_ms: began.wall_ms(),
@@ -135,32 +138,19 @@ impl Records {
     }
 }
 
-/// Returns the index range to count, or `None` to count the records themselves.
-fn range_of(target: &Target, indexes: io::Result<Vec<IndexState>>, range: &KeyRange) -> ApiResult<Option<IndexRange>> {
+/// The index range to count, or `None` for the records themselves, and the field mask that the records must pass.
+type Counted = (Option<IndexRange>, Option<BTreeSet<FieldId>>);
+
+fn range_of(target: &Target, indexes: io::Result<Vec<IndexState>>, range: &KeyRange) -> ApiResult<Counted> {
     let indexes = indexes.map_err(|error| internal("the indexes cannot be read", &error))?;
+    let fields = visible_ids(target);
     if range.filter.is_empty() {
-        // Any index has each record once, in fewer bytes than the record.
-        let any = indexes.iter().find(|state| state.phase == Phase::Ready);
-        return Ok(any.map(|state| IndexRange { index: state.index.id, ..IndexRange::default() }));
+        // Any index has each record once, in fewer bytes than the record, but does not say which fields it has.
+        let any = indexes.iter().find(|state| state.phase == Phase::Ready && fields.is_none());
+        return Ok((any.map(|state| IndexRange { index: state.index.id, ..IndexRange::default() }), fields));
     }
-    Ok(Some(drop_covered(&indexes, by_index(target, &indexes, range, None)?)))
-}
-
-/// Returns a page of a record's versions up to `until`, newest first, and whether there may be more.
-fn versions(reader: &Reader, target: &Target, key: &str, until: Hlc, limit: usize) -> io::Result<(Vec<Version>, bool)> {
-    let (tenant, table) = (target.tenant.id, target.table.id);
-    if keeps_versions(target) {
-        let (kept, more) = reader.versions(tenant, table, key, until, limit)?;
-        // An empty page is the answer too if the record has versions, but only after `until`.
-        if !kept.is_empty() || !reader.versions(tenant, table, key, Hlc::from_bits(u64::MAX), 1)?.0.is_empty() {
-            return Ok((kept, more));
-        }
-    }
-    // A record that has not changed since history was enabled has only its current version.
-    let present = reader.record(tenant, table, key)?.map(|(record, _)| (record.version().hlc, record));
-    Ok((present.into_iter().filter(|(began, record)| record.exists() && *began <= until).collect(), false))
-}
-
-fn keeps_versions(target: &Target) -> bool {
-    target.details.as_ref().is_some_and(|details| details.history_days > 0)
+    let found = by_index(target, &indexes, range, None)?;
+    // A condition that needs a value excludes hidden records by itself, and the count may then read only the index.
+    let matches_empty = found.conditions.iter().all(|condition| condition.holds(&Record::default()));
+    Ok((Some(drop_covered(&indexes, found)), fields.filter(|_| matches_empty)))
 }

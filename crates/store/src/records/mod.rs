@@ -1,6 +1,7 @@
 //! Records: reads, writes, transactions, queries, versions and change feeds. Start at `read.rs` and `write.rs`.
 
 mod change;
+mod conflicts;
 mod consistency;
 mod cursor;
 mod duplicates;
@@ -9,10 +10,12 @@ mod feed;
 mod filter;
 mod find;
 mod history;
+mod mask;
 mod read;
 mod recheck;
 mod replay;
 pub mod routes;
+mod versions;
 mod write;
 
 use crate::patterns::Patterns;

@@ -1,32 +1,33 @@
-//! Reads: records, ranges of keys, conflicts, and the durability of writes.
+//! Reads: records, ranges of keys, and the durability of writes.
 //!
 //! A read is repeated if its [`Reading`] became outdated meanwhile. `Defect` branches are bugs that tests plant.
 
-use super::cursor::{Basis, Position, bind, invalid_token, parse_index_position, unbind};
+use super::cursor::{Basis, Position, bind, outdated, parse_index_position, unbind};
 use super::find::{by_index, fields_basis};
+use super::mask::{masked, visible_ids};
 use super::recheck::Reading;
 use super::{Records, etag};
 use crate::replication::home::{self, remote_problem};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{
-    ChangeList, ConflictList, ConflictView, DuplicateList, DurabilityView, Follow, KeyRange, Level, Page, Read,
-    ReadOptions, RecordAt, RecordCount, RecordPage, RecordView, ValueForm, VersionPage, Who,
+    ChangeList, DuplicateList, DurabilityView, Follow, KeyRange, Level, Page, Read, ReadOptions, RecordAt, RecordCount,
+    RecordPage, RecordView, ValueForm, VersionPage, Who,
 };
-use identity::Action;
 use machine::Defect;
-use machine::command::{Command, Found, IndexRange, Outcome, Read as ReadCommand, Select};
+use machine::command::{Command, Found, IndexRange, Outcome, Read as ReadCommand, Refusal, Select};
 use machine::compat::since;
 use machine::draft::AuditDraft;
+use machine::mask::first_hidden;
+use machine::page::UNSORTABLE;
 use model::codec::{CodecError, decode, encode};
-use model::{Field, FieldId, Record, RegionId, Stamp, VersionVector};
+use model::{Field, FieldId, Record, RegionId, VersionVector};
 use replica::auth::authorize::Target;
 use replica::problems::{RETRY_AFTER, failed, internal};
 use replica::telemetry::trace;
 use replica::wait::reach;
-use replication::Conflict;
-use replication::evolve::seen;
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use tracing::Instrument as _;
 
 impl Records {
@@ -135,38 +136,6 @@ impl Records {
         self.follow(Reading::begin(&self.node, who, tenant, table).await?, follow, options).await
     }
 
-    /// Lists concurrent overwrites with the values that lost, newest first. `page.after` is the previous `next`.
-    pub async fn conflicts(&self, who: &Who, tenant: &str, page: &Page, values: ValueForm) -> ApiResult<ConflictList> {
-        let tenant = self.node.own_tenant(who, tenant).await?;
-        let bases = [Basis::region(&self.node)];
-        let after = page.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
-        let after = after.map(hex::decode).transpose().map_err(|_| invalid_token())?;
-        let machine = &self.node.data_of(tenant.id).machine;
-        let (rows, more) = machine
-            .conflicts(tenant.id, after.as_deref(), page.limit)
-            .map_err(|error| internal("the conflict list cannot be read", &error))?;
-        let next = rows.last().filter(|_| more).map(|(id, _)| bind(&bases, &hex::encode(id)));
-        let capability = self.node.capability(&who.session);
-        let conflicts: Vec<ConflictView> = rows
-            .iter()
-            .filter(|(_, conflict)| {
-                // Hides fields that the session may not read, and values that an unfinished erasure will remove.
-                let mask = capability.allows(Action::RecordRead, conflict.table);
-                let erased =
-                    self.node.control().erased_until(self.node.region.id, tenant.id, conflict.table, &conflict.key);
-                mask.is_ok_and(|mask| mask.allows(self.field_of(&tenant, conflict)))
-                    && erased.is_none_or(|until| conflict.loser.stamp.hlc > until)
-            })
-            .map(|(_, conflict)| self.conflict_view(&tenant, conflict, values))
-            .collect();
-        let resource = Some(format!("tenants/{}/conflicts", tenant.name));
-        let fields = conflicts.iter().map(|conflict| format!("{}/{}", conflict.table, conflict.key)).collect();
-        self.node
-            .record(tenant.id, AuditDraft { resource, fields, ..self.node.draft(who, audit::Action::RecordView) })
-            .await?;
-        Ok(ConflictList { conflicts, next })
-    }
-
     /// Returns which other regions have made the writes of a consistency token (from `Holdfast-Session`) durable.
     pub async fn durability(&self, who: &Who, tenant: &str, token: &str) -> ApiResult<DurabilityView> {
         let tenant = self.node.own_tenant(who, tenant).await?;
@@ -219,8 +188,15 @@ impl Records {
         let wanted = requested_fields(target, options)?;
         let resource = format!("{}*", target.resource(range.prefix.as_deref().unwrap_or("")));
         let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &wanted);
-        let select = self.select(target, range, after)?;
-        let index = if let Select::Index(range) = &select { format!("{} ", range.index) } else { String::new() };
+        let fields = visible_ids(target).filter(|_| self.node.control().edition >= since::STRICT_MODE);
+        let (select, index) = match range.filter.is_empty() && range.order.is_none() {
+            true => (select_keys(range, after), String::new()),
+            false => self.select_index(target, range, after, fields.as_ref())?,
+        };
+        let select = match fields {
+            Some(fields) => Select::Masked(Box::new(select), fields),
+            None => select,
+        };
         let found = self.read_at_level(target, select, options, draft).await?;
         if found.records.iter().any(|(_, record)| reading.has_unknown_field(record)) {
             Box::pin(reading.wait_for_schema()).await;
@@ -231,17 +207,31 @@ impl Records {
         Ok(Read { value, token: self.sign_position(target, Position { seen: found.vector, partial: None })? })
     }
 
-    /// Returns the range of keys, or of an index, in which a list continues after the position `after`.
-    fn select(&self, target: &Target, range: &KeyRange, after: Option<&str>) -> ApiResult<Select> {
-        if range.filter.is_empty() && range.order.is_none() {
-            return Ok(select_keys(range, after));
-        }
+    /// Returns the range of an index in which a list continues after the position `after`, and the beginning of
+    /// positions in it: `INDEX `, or `COUNT/INDEX ` if the mask `fields` leaves only so many leading fields.
+    fn select_index(
+        &self,
+        target: &Target,
+        range: &KeyRange,
+        after: Option<&str>,
+        fields: Option<&BTreeSet<FieldId>>,
+    ) -> ApiResult<(Select, String)> {
         let machine = &self.node.data_of(target.tenant.id).machine;
         let indexes = machine.indexes(target.tenant.id, target.table.id);
         let indexes = indexes.map_err(|error| internal("the indexes cannot be read", &error))?;
+        let (count_before, after) =
+            after.map(|after| after.split_at(after.find('/').map_or(0, |slash| slash + 1))).unzip();
         let (pinned, after) = after.map(parse_index_position).transpose()?.unzip();
         let pinned = pinned.filter(|_| !machine.has(Defect::IndexRechosen));
-        Ok(Select::Index(IndexRange { after, ..by_index(target, &indexes, range, pinned)? }))
+        let found = by_index(target, &indexes, range, pinned)?;
+        let state = indexes.iter().find(|state| state.index.id == found.index);
+        let count = state.and_then(|state| first_hidden(fields, &state.index));
+        let count = count.map(|count| format!("{count}/")).unwrap_or_default();
+        if count_before.is_some_and(|before| before != count) {
+            return Err(outdated("the order of this list has changed with the fields that the session may see"));
+        }
+        let index = format!("{count}{} ", found.index);
+        Ok((Select::Index(IndexRange { after, ..found }), index))
     }
 
     /// Reads at the requested consistency level, and audits the read. Rare paths are boxed to keep the future small.
@@ -276,6 +266,7 @@ impl Records {
         let found = data.machine.read_local(tenant, table, &select);
         let found = found.map_err(|error| match error.kind() {
             std::io::ErrorKind::NotFound => Problem::conflict("the required index has just been dropped"),
+            UNSORTABLE => unsortable(),
             _ => internal("a local read failed", &error),
         })?;
         let draft = with_results(draft, target, &select, &found);
@@ -291,6 +282,7 @@ impl Records {
     async fn read_remote(&self, region: RegionId, read: ReadCommand, seen: VersionVector) -> ApiResult<Found> {
         match home::forward(&self.node, region, Command::Read(read), seen).await {
             Ok((_, Outcome::Records(found))) => Ok(found),
+            Ok((_, Outcome::Refused(Refusal::TooLarge))) => Err(unsortable()),
             Ok((_, Outcome::Refused(_))) => Err(Problem::conflict("the index is not ready in the other region")),
             Ok((_, Outcome::Crowded)) => Err(Problem::TooMany { retry_after: RETRY_AFTER }),
             Ok((_, other)) => Err(internal("a read in another region had an unexpected result", &format!("{other:?}"))),
@@ -306,38 +298,18 @@ impl Records {
         let done = data.proposer.propose(tenant, command.into()).await.map_err(failed)?;
         match decode(&done.result) {
             Ok(Outcome::Records(found)) => Ok(Some(found)),
+            Ok(Outcome::Refused(Refusal::TooLarge)) => Err(unsortable()),
             Ok(Outcome::Refused(_)) => Err(Problem::conflict("the required index has just been dropped")),
             Ok(Outcome::Crowded) | Err(CodecError::Empty) => reach(data, done.index).await.map(|()| None),
             other => Err(internal("a read had an unexpected result", &format!("{other:?}"))),
         }
     }
+}
 
-    /// Returns the field of a conflict. If the merge rule was changed, records have its values under other ids too.
-    fn field_of(&self, tenant: &model::Tenant, conflict: &Conflict) -> FieldId {
-        let details = self.node.control().details(tenant.id, conflict.table).unwrap_or_default();
-        let has_slot = |field: &model::Evolved| field.slots.iter().any(|slot| slot.id == conflict.field);
-        details.evolved.iter().find(|(_, field)| has_slot(field)).map_or(conflict.field, |(id, _)| *id)
-    }
-
-    fn conflict_view(&self, tenant: &model::Tenant, conflict: &Conflict, values: ValueForm) -> ConflictView {
-        let table = tenant.tables.iter().find(|table| table.id == conflict.table);
-        let field =
-            table.and_then(|table| table.field_by_id(self.field_of(tenant, conflict))).map(|field| field.name.clone());
-        let json =
-            |side: &replication::Side| side.value.as_ref().map_or(serde_json::Value::Null, |value| values.write(value));
-        let region = |stamp: Stamp| self.node.region_name(stamp.origin.region);
-        ConflictView {
-            table: table.map_or_else(|| conflict.table.to_string(), |table| table.name.clone()),
-            key: conflict.key.clone(),
-            field,
-            lost: json(&conflict.loser),
-            won: json(&conflict.winner),
-            lost_region: region(conflict.loser.stamp),
-            won_region: region(conflict.winner.stamp),
-            lost_ms: conflict.loser.stamp.hlc.wall_ms(),
-            won_ms: conflict.winner.stamp.hlc.wall_ms(),
-        }
-    }
+fn unsortable() -> Problem {
+    let message = "the index for this list has fields that the session may not see, and too many records are equal in \
+                   the others to sort them: add an index on just the fields of the filter and the order";
+    Problem::invalid("filter", message)
 }
 
 /// Adds the records that a read saw to its audit draft, as `KEY@VERSION`.
@@ -373,8 +345,7 @@ pub(super) fn view(
     key: &str,
     record: &Record,
 ) -> Option<RecordView> {
-    let record = seen(record, target.evolved());
-    let known = target.mask.record(&record);
+    let known = masked(target, record);
     if !known.exists() {
         return None;
     }

@@ -57,7 +57,10 @@ impl Records {
                 let mut operations = Vec::with_capacity(1);
                 // "Exists, with none of these tags" takes two operations: a check of existence, then the change.
                 if matches!(precondition, Precondition::ExistsOtherwise(_)) {
-                    operations.push(self.convert(&who.session, &target, &at.key, None, &Precondition::Exists, "")?);
+                    let mut exists = self.convert(&who.session, &target, &at.key, None, &Precondition::Exists, "")?;
+                    // As in every write, a record exists whichever fields it has.
+                    exists.operation.seen = None;
+                    operations.push(exists);
                 }
                 match self.convert(&who.session, &target, &at.key, Some(&change), &precondition, "") {
                     Ok(operation) => operations.push(operation),
@@ -289,9 +292,13 @@ impl Records {
         let details = self.node.control().details(tenant.id, operation.table);
         let index = details.as_ref().and_then(|details| details.indexes.iter().find(|known| known.id == index));
         let table = tenant.tables.iter().find(|table| table.id == operation.table);
-        let names = index.zip(table).map_or_else(String::new, |(index, table)| names(table, index));
-        let at = is_several(&operations[..count]).then_some(at as usize);
-        Problem::conflict(format!("another record has the same {names}, which must be unique")).of_operation(at)
+        let is_visible = |id: &FieldId| operation.seen.as_ref().is_none_or(|seen| seen.contains(id));
+        let shared = match index.filter(|index| index.fields.iter().all(is_visible)).zip(table) {
+            Some((index, table)) => names(table, index),
+            None => "values".to_owned(),
+        };
+        let message = format!("another record has the same {shared}, which must be unique");
+        Problem::conflict(message).of_operation(is_several(&operations[..count]).then_some(at as usize))
     }
 }
 
@@ -334,7 +341,7 @@ fn with_references(tenant: &Tenant, changes: Vec<Converted>) -> (Vec<RecordOpera
             table: reference.table,
             key: reference.key.clone(),
             condition: Condition::Exist,
-            seen: None,
+            seen: reference.seen.clone(),
             change: OperationChange::Check,
             resource: format!("tenants/{}/tables/{table}/records/{}", tenant.name, reference.key),
             names: BTreeMap::new(),
@@ -370,6 +377,9 @@ fn refused(refusal: Refusal, operations: &[RecordOperation]) -> Problem {
             Problem::conflict(message).of_operation(of(index))
         }
         Refusal::NotUnique(..) => Problem::conflict("another record has the same values"),
+        Refusal::Incomplete(_) => Problem::forbidden(
+            "a new record needs a value in a field that the session may not write: have it created with more rights",
+        ),
         Refusal::RecordsTooLarge => {
             let most = limit::TRANSACTION_RECORDS_BYTES_MAX / (1024 * 1024);
             let message = format!("the changed records exceed {most} MiB in total: change fewer at once");

@@ -1,0 +1,86 @@
+//! Selects the versions of a record that a session sees. A change of hidden fields begins no version for it.
+
+use super::mask::masked;
+use machine::history::Version;
+use machine::reader::Reader;
+use model::{FieldId, Hlc, Stamp, Value};
+use replica::auth::authorize::Target;
+use std::io;
+
+/// The number of stored versions that one page looks at behind a field mask. The page may be short then.
+const VERSIONS_MAX: usize = 5_000;
+
+/// Versions, newest first, and the time before which the next page continues, if there may be one.
+type Page = (Vec<Version>, Option<Hlc>);
+
+/// Returns a page of a record's versions up to `until`; without a `limit`, only the record's state at that time.
+pub(super) fn page(reader: &Reader, target: &Target, key: &str, until: Hlc, limit: Option<usize>) -> io::Result<Page> {
+    let (tenant, table) = (target.tenant.id, target.table.id);
+    let oldest = if are_kept(target) { reader.oldest_version(tenant, table, key)? } else { None };
+    let Some(oldest) = oldest else {
+        // A record that has not changed since history was enabled has only its current version.
+        let Some((record, _)) = reader.record(tenant, table, key)? else { return Ok(Page::default()) };
+        let visible = masked(target, &record);
+        let (began, exists) = (visible.version().hlc, visible.exists());
+        return Ok((if exists && began <= until { vec![(began, record)] } else { Vec::new() }, None));
+    };
+    let (mut found, next) = match limit {
+        Some(limit) if !target.mask.is_whole() => visible_changes(reader, target, key, until, limit)?,
+        _ => {
+            let (found, more) = reader.versions(tenant, table, key, until, limit.unwrap_or(1))?;
+            let next = found.last().filter(|_| more).map(|(began, _)| *began);
+            (found, next)
+        }
+    };
+    if let Some(began) = earlier_beginning(target, &oldest) {
+        match found.last_mut() {
+            Some((last, _)) if *last == oldest.0 => *last = began,
+            None if (began..oldest.0).contains(&until) => found.push((began, oldest.1)),
+            _ => {}
+        }
+    }
+    Ok((found, next))
+}
+
+pub(super) fn are_kept(target: &Target) -> bool {
+    target.details.as_ref().is_some_and(|details| details.history_days > 0)
+}
+
+/// Returns a page of the versions that differ from their predecessors in the fields that the session may see.
+fn visible_changes(reader: &Reader, target: &Target, key: &str, until: Hlc, limit: usize) -> io::Result<Page> {
+    let (tenant, table) = (target.tenant.id, target.table.id);
+    let (stored, more) = reader.versions(tenant, table, key, until, VERSIONS_MAX)?;
+    let last = stored.last().filter(|_| more).map(|(began, _)| *began);
+    let beyond = match last {
+        Some(last) => reader.versions(tenant, table, key, Hlc::from_bits(last.bits().saturating_sub(1)), 1)?.0.pop(),
+        None => None,
+    };
+    let (mut found, mut before) = (Vec::new(), beyond.as_ref().map(|one| state(target, one)).unwrap_or_default());
+    for version in stored.into_iter().rev() {
+        let after = state(target, &version);
+        if after != before {
+            found.push(version);
+        }
+        before = after;
+    }
+    found.reverse();
+    let is_cut = found.len() > limit;
+    found.truncate(limit);
+    let next = if is_cut { found.last().map(|(began, _)| *began) } else { last.filter(|_| beyond.is_some()) };
+    Ok((found, next))
+}
+
+/// Returns the fields of a version that the session sees; none if the record does not exist for it.
+fn state(target: &Target, (_, record): &Version) -> Vec<(FieldId, Stamp, Value)> {
+    let visible = masked(target, record);
+    visible.visible().map(|(id, state)| (id, state.stamp(), state.value())).collect()
+}
+
+/// Returns the time of the last visible change, if the oldest kept version began later, with a change of hidden fields.
+fn earlier_beginning(target: &Target, (began, record): &Version) -> Option<Hlc> {
+    if target.mask.is_whole() {
+        return None;
+    }
+    let visible = masked(target, record);
+    (visible.exists() && visible.version() < record.version()).then(|| visible.version().hlc.min(*began))
+}
