@@ -41,7 +41,10 @@ impl Unauthenticated {
             Self::CredentialsRefused => "the login or password is incorrect",
             Self::ProofRefused(why) => why,
             Self::PasskeyRequired => "log in with your passkey, or send a recovery code as totp",
-            Self::MfaRequired => "a one-time code is required: send the current code as totp",
+            Self::MfaRequired => {
+                "a one-time code is required: send the current code as totp; without a second factor, enrol one first \
+                 with PUT /v1/me/second-factor"
+            }
             Self::CodeUsed => "the one-time code was used before: wait for the next one",
             Self::CodeLate { seconds } => {
                 return format!(

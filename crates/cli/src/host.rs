@@ -7,5 +7,6 @@ mod compare;
 pub mod dev;
 pub mod init;
 pub mod keys;
+pub mod recover;
 pub mod root_key;
 pub mod start;

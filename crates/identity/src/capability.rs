@@ -138,8 +138,14 @@ mod tests {
     #[test]
     fn cedar_is_asked_only_what_arises() {
         let (tenant, roles) = (TenantId::new(5), [Role::Agent, Role::Auditor]);
-        let principal =
-            Principal { id: UserId::new(1), tenant, roles: roles.into(), second_factor: false, must_change: false };
+        let principal = Principal {
+            id: UserId::new(1),
+            tenant,
+            roles: roles.into(),
+            second_factor: false,
+            is_factor_required: false,
+            must_change: false,
+        };
         let grants = roles.map(Grant::whole).into();
         let capability = Capability { policy: Arc::default(), principal, grants, cache: Arc::default() };
         for table in 0..3 {

@@ -23,6 +23,8 @@ pub mod source;
 mod standing;
 mod state;
 mod strict;
+#[cfg(test)]
+mod strict_tests;
 pub mod table;
 pub mod timeline;
 pub mod undo;

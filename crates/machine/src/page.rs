@@ -127,7 +127,8 @@ impl Query<'_> {
         let (first, after) = (key(&range.from), range.after.as_deref().map(key));
         let end = range.to.as_deref().map(key).or_else(|| after_all(start.clone())).unwrap_or_default();
         let (prefix_bytes, descending) = (start.len(), range.descending);
-        let ties = mask::first_hidden(self.fields, &state.index).map(|fields| Ties { prefix_bytes, fields, descending });
+        let ties =
+            mask::first_hidden(self.fields, &state.index).map(|fields| Ties { prefix_bytes, fields, descending });
         let resume = after.as_deref().map(|after| ties.map_or_else(|| after.to_vec(), |ties| ties.before_run(after)));
         let (mut from, mut to) = (Bound::Included(first.as_slice()), Bound::Excluded(end.as_slice()));
         match (&resume, descending) {

@@ -133,6 +133,23 @@ pub fn after_all(mut bytes: Vec<u8>) -> Option<Vec<u8>> {
     None
 }
 
+/// Returns the size of the first `count` values that [`append`] has encoded in `bytes`, or `None` if there are fewer.
+pub fn values_size(bytes: &[u8], count: usize) -> Option<usize> {
+    (0..count).try_fold(0_usize, |at, _| {
+        let (tag, rest) = bytes.get(at..)?.split_first()?;
+        // The numbers are those of `type_tag`.
+        let size = match *tag {
+            0 => 0,
+            1 => 1,
+            2 | 3 => 8,
+            6 => 4,
+            7 => 16,
+            _ => rest.windows(2).position(|pair| pair == [0_u8, 0])? + 2,
+        };
+        (size <= rest.len()).then_some(at + 1 + size)
+    })
+}
+
 const TEXT_TAG: u8 = 4;
 
 const fn type_tag(value: &Value) -> u8 {

@@ -110,7 +110,8 @@ async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
 
     for group in ["billing", "support"] {
         let until_ms = node.now_ms() + DAY_MS;
-        let mut wish = Some(AccessRequest { group: group.into(), purpose: "work".into(), why: "work".into(), until_ms });
+        let mut wish =
+            Some(AccessRequest { group: group.into(), purpose: "work".into(), why: "work".into(), until_ms });
         let (mut id, mut seen) = (None, None);
         for (by, act) in [(member, Act::Request), (superior, Act::Approve), (cto, Act::Approve), (owner, Act::Grant)] {
             let order = AccessOrder { tenant, id, wish: wish.take(), act, by, is_manager: false, seen, why: None };
@@ -122,7 +123,8 @@ async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
     let now_ms = node.world.clock.wall_ms();
     let account = node.control().standing(member, now_ms).context("the member exists")?;
     ensure!(account.grants.len() == 2, "the member has {:?}", account.grants);
-    let (caller, keys) = (Caller::new(Ipv4Addr::LOCALHOST.into(), None), node.session_keys().context("there are keys")?);
+    let (caller, keys) =
+        (Caller::new(Ipv4Addr::LOCALHOST.into(), None), node.session_keys().context("there are keys")?);
     let id = identity::session::generate_id(node.region.id, &SystemEntropy);
     Ok(Caller { bearer: Some(keys.issue(&account, caller.address, true, now_ms, HOUR_MS, id).token), ..caller })
 }

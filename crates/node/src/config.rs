@@ -52,7 +52,7 @@ pub struct Config {
     /// Sessions and logins.
     #[serde(default)]
     pub sessions: Sessions,
-    /// Access to the API from web pages.
+    /// Access to the API from web pages and through proxies.
     #[serde(default)]
     pub api: Api,
     #[serde(default)]
@@ -236,6 +236,8 @@ pub struct Api {
     /// The origins of web pages that may call the API, such as `https://app.example.com`. Without any, browsers block
     /// all pages.
     pub origins: Vec<String>,
+    /// The proxies that may report a client's address.
+    pub proxies: api::Proxies,
 }
 
 /// The behaviour when the node stops.

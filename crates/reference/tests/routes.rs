@@ -34,6 +34,7 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
             "DELETE /v1/sessions/current",
             "POST /v1/sessions/oidc",
             "POST /v1/sessions/oidc/options",
+            "GET /v1/sessions/oidc/providers",
             "POST /v1/sessions/passkey",
             "POST /v1/sessions/passkey/options",
             "GET /v1/users",

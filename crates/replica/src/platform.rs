@@ -148,7 +148,7 @@ pub fn transact(operations: Vec<RecordOperation>, draft: AuditDraft) -> Transact
 }
 
 /// Decodes a record. Logs and skips records that cannot be decoded, so that one faulty record does not hide the others.
-fn decode_record<T: DeserializeOwned>(key: &str, record: &Record) -> Option<(Stamp, T)> {
+pub fn decode_record<T: DeserializeOwned>(key: &str, record: &Record) -> Option<(Stamp, T)> {
     let Some(Value::Text(json)) = record.fields.get(&ONLY).map(FieldState::value) else { return None };
     match serde_json::from_str(&json) {
         Ok(value) => Some((record.version(), value)),

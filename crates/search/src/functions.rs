@@ -15,6 +15,7 @@ use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 pub(super) fn all() -> Vec<Arc<ScalarUDF>> {
@@ -99,7 +100,7 @@ impl ScalarUDFImpl for Function {
             (Kind::InNetwork, [network]) => {
                 let network = Network::with_prefix(network)
                     .ok_or_else(|| DataFusionError::Plan(format!("'{network}' is not a network like 10.0.0.0/8")))?;
-                let evaluate = |text: Option<&str>| text?.parse().ok().map(|address| network.contains(address));
+                let evaluate = |text: Option<&str>| text?.parse().ok().map(|address| is_in(network, address));
                 Arc::new(texts.iter().map(evaluate).collect::<BooleanArray>())
             }
             _ => return Err(DataFusionError::Plan("the wrong number of arguments".into())),
@@ -109,6 +110,11 @@ impl ScalarUDFImpl for Function {
         }
         Ok(ColumnarValue::Array(result))
     }
+}
+
+/// Returns whether an address is in a network. As in rules, `::ffff:10.0.0.1` is also in `10.0.0.0/8`.
+fn is_in(network: Network, address: IpAddr) -> bool {
+    network.contains(address) || network.contains(address.to_canonical())
 }
 
 /// Finds one field in the JSON object of all fields.
@@ -237,7 +243,8 @@ mod tests {
     #[test]
     fn networks_have_their_addresses() {
         let has =
-            |network: &str, address: &str| Network::with_prefix(network).unwrap().contains(address.parse().unwrap());
+            |network: &str, address: &str| is_in(Network::with_prefix(network).unwrap(), address.parse().unwrap());
+        assert!(has("10.0.0.0/8", "::ffff:10.0.0.1") && !has("10.0.0.0/8", "::ffff:11.0.0.1"));
         assert!(has("10.0.0.0/8", "10.255.0.1") && !has("10.0.0.0/8", "11.0.0.1"));
         assert!(has("0.0.0.0/0", "1.2.3.4") && has("::/0", "::1") && !has("::/0", "1.2.3.4"));
         assert!(has("2001:db8::/32", "2001:db8::1") && !has("2001:db8::/32", "2001:db9::1"));

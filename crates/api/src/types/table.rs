@@ -215,7 +215,8 @@ pub struct TableCopy {
     pub name: String,
     /// The name of the table that is copied; `null` if that was dropped meanwhile.
     pub from: Option<String>,
-    /// The number of records that it has; `null` before it begins, and outside of the tenant's home region.
+    /// The number of records that it has; `null` before it begins, outside of the tenant's home region, and for a
+    /// session that may not read all of them.
     pub records: Option<u64>,
 }
 

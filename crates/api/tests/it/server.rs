@@ -49,7 +49,8 @@ impl Running {
         let shutdown = async {
             let _ = stopped.await;
         };
-        let served = tokio::spawn(api::serve(listener, Arc::new(tls), proxies, probe.clone(), router(&probe), shutdown));
+        let served =
+            tokio::spawn(api::serve(listener, Arc::new(tls), proxies, probe.clone(), router(&probe), shutdown));
         Self { probe, address, certificate, stop: Some(stop), served }
     }
 

@@ -52,7 +52,7 @@ actions! {
     Login = "login",
     /// A login was refused.
     LoginFailed = "login.failed",
-    /// A failed login was also counted against its address, or a successful one cleared the count in another region.
+    /// A failed login was also counted against its address, or a login or an unlocking cleared a count.
     LoginCounted = "login.counted",
     /// A one-time code was used.
     LoginCode = "login.code",

@@ -2,6 +2,7 @@
 
 use super::grants::{self, roles};
 use crate::connection::{Client, Remote, Response, kind};
+use crate::host::recover::Recover;
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells};
 use anyhow::{Result, bail};
@@ -64,6 +65,8 @@ pub enum Command {
     Enable(User),
     /// End the lockout after failed logins.
     Unlock(User),
+    /// Give the only administrator of a tenant a new password and second factor. Run it on a node's machine.
+    Recover(Recover),
     /// Permanently end the account of a person who has left, with all its grants and credentials.
     Delete {
         /// The login.
@@ -80,6 +83,9 @@ pub struct User {
 }
 
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
+    if let Command::Recover(recover) = &command {
+        return recover.run(remote.json).await;
+    }
     let (client, none) = (remote.connect().await?, UserChanges::default());
     let (user, changes) = match command {
         Command::List => return remote.print(&client.get("/v1/users").await?, |found: UserList| list(&found.users)),
@@ -96,6 +102,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         }
         Command::Disable(User { user }) => (user, UserChanges { disabled: Some(true), ..none }),
         Command::Enable(User { user }) => (user, UserChanges { disabled: Some(false), ..none }),
+        Command::Recover(_) => unreachable!("it needs no session, and has run above"),
         Command::Unlock(User { user }) => (user, UserChanges { unlock: true, ..none }),
         Command::Delete { user, confirmation } => {
             confirmation.ask(&format!("End the account {user}, with all its grants and credentials"))?;

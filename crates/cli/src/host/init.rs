@@ -97,10 +97,9 @@ fn print_strict(init: &Init, cluster: &Cluster) {
     let Some((_, first)) = cluster.nodes().next() else { return };
     println!(
         "\nThe cluster is strict, and is set up once all its nodes run.\n\
-         The generated password allows nothing but changing it:\n  \
-         holdfast login {admin} --api https://{} --ca {folder}/ca.pem\n  \
-         holdfast account change-password\n\
-         Then log in again and create a second administrator, because many changes need a second person.",
+         The first login asks for a new password:\n  \
+         holdfast login {admin} --api https://{} --ca {folder}/ca.pem\n\
+         Then create a second administrator, because many changes need a second person.",
         first.api
     );
 }

@@ -25,8 +25,19 @@ pub struct Secrets {
 impl Confirmation {
     /// Asks whether to do something, and fails unless the answer is yes. Passes with `--yes`, or without a terminal.
     pub fn ask(&self, action: &str) -> Result<()> {
+        self.confirm(&format!("{action}? This cannot be undone."))
+    }
+
+    /// Like [`Self::confirm`], but needs `--yes` without a terminal.
+    pub fn require(&self, question: &str) -> Result<()> {
+        ensure!(self.yes || std::io::stdin().is_terminal(), "nothing was changed: confirm it with --yes");
+        self.confirm(question)
+    }
+
+    /// Like [`Self::ask`], with the whole text of the question.
+    pub fn confirm(&self, question: &str) -> Result<()> {
         if !self.yes && std::io::stdin().is_terminal() {
-            let answer = line(&format!("{action}? This cannot be undone. [y/N]"))?.to_lowercase();
+            let answer = line(&format!("{question} [y/N]"))?.to_lowercase();
             ensure!(answer == "y" || answer == "yes", "cancelled; nothing was changed");
         }
         Ok(())

@@ -4,6 +4,8 @@
 //! `notifications`, `reminders` and `uses` are background tasks.
 
 mod log_review;
+mod log_scan;
+mod log_summary;
 pub mod notifications;
 mod policy;
 mod proposals;
@@ -21,10 +23,11 @@ use std::sync::Arc;
 pub struct Workflow {
     node: Arc<Node>,
     auditor: Arc<Auditor>,
+    scans: log_scan::Scans,
 }
 
 impl Workflow {
     pub fn new(node: Arc<Node>, auditor: Arc<Auditor>) -> Self {
-        Self { node, auditor }
+        Self { scans: Default::default(), node, auditor }
     }
 }

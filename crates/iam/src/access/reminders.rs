@@ -159,7 +159,8 @@ mod tests {
         assert_eq!(resources(DAY_MS - 1), [""; 0]);
         assert_eq!(resources(DAY_MS), ["access/2"]);
         assert_eq!(resources(SECRET_MS - EXPIRY_WARNING_MS + 1), ["access/2", "programs/billing"]);
-        assert_eq!(resources(REVIEW_MS + GRACE_MS), ["access/1", "access/2"]);
+        assert_eq!(resources(REVIEW_MS + GRACE_MS - 1), ["access/2"]);
+        assert_eq!(resources(REVIEW_MS + GRACE_MS), ["access/1", "access/2", "programs/billing"]);
 
         let acme = Tenant {
             id: TenantId::new(5),

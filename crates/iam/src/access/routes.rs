@@ -139,6 +139,7 @@ async fn act_on_access(
 /// Get the items of a log review
 ///
 /// Failed logins are reviewed every week, access to records every quarter. Each region has logs of its own.
+/// If a period takes longer to read than one request, the response is `cut`: repeat the request with its `until_ms`.
 #[utoipa::path(get, path = "/v1/access/logs/{kind}", tag = "access", params(LogKindDoc, LogQuery),
     responses((status = 200, body = LogReview)))]
 async fn log_review(

@@ -188,7 +188,9 @@ impl Accounts {
         for (region, count) in uncleared {
             let set = vec![(CLEARED, Merge::Max, Value::Int(count.after_success().cleared.cast_signed()))];
             let draft = AuditDraft { action: audit::Action::LoginCounted, ..cause.clone() };
-            self.node.keep(platform::FAILURES, row_of(&key, region), Condition::Nothing, set, Vec::new(), draft).await?;
+            self.node
+                .keep(platform::FAILURES, row_of(&key, region), Condition::Nothing, set, Vec::new(), draft)
+                .await?;
         }
         Ok(())
     }

@@ -102,7 +102,8 @@ async fn sweep(node: &Node, after: Option<String>) -> ApiResult<Option<String>> 
     let region = node.region.id.get();
     // `0` is the character after `/`.
     let (from, to) = (format!("{region}/"), Some(format!("{region}0")));
-    let page = node.platform_records(platform::SESSIONS, &Select::Range { from, to, after, limit: PAGE_SESSIONS_MAX })?;
+    let page =
+        node.platform_records(platform::SESSIONS, &Select::Range { from, to, after, limit: PAGE_SESSIONS_MAX })?;
     let (control, now_ms) = (node.control(), node.world.clock.wall_ms());
     let mut logged_out = Vec::new();
     for (key, record) in page.records {
@@ -156,7 +157,8 @@ mod tests {
     #[test]
     fn a_node_that_lags_ends_no_session_before_it_expires() {
         let (mut control, user, tenant) = (Control::default(), UserId::new(1), TenantId::PLATFORM);
-        let open = |epoch| OpenSession { id: SessionId::new([0; 16]), user, epoch, stored_epoch: epoch, expires_ms: 99 };
+        let open =
+            |epoch| OpenSession { id: SessionId::new([0; 16]), user, epoch, stored_epoch: epoch, expires_ms: 99 };
         assert_eq!(open(1).end(&control, 0), None);
         let account = Account {
             id: user,

@@ -280,7 +280,9 @@ mod tests {
             assert_eq!(config(false).redirect_uri(page).as_deref(), Some(page));
         }
         assert_eq!(config(true).redirect_uri(by_address).as_deref(), Some(by_name));
-        for page in ["http://localhost.example:7/callback", "http://localhost:7@a.example/callback", "http://localhost:7"] {
+        for page in
+            ["http://localhost.example:7/callback", "http://localhost:7@a.example/callback", "http://localhost:7"]
+        {
             assert_eq!(config(true).redirect_uri(page), None, "{page}");
         }
         assert!(Provider::open(&config(false)).is_ok());

@@ -15,6 +15,7 @@ use identity::profile::{NAME_BYTES_MAX, is_email, is_name};
 use identity::role::GRANTS_MAX;
 use identity::totp::TotpSecret;
 use identity::{Account, AccountError, Action, Login, Profile};
+use machine::Defect;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::{TenantId, UserId};
@@ -59,8 +60,15 @@ impl Accounts {
             Some(change) => format!("changes/{}/{resource}", change_name(change)?),
             None => resource,
         };
-        let draft = described(self.node.draft(who, action), resource, &values);
-        let unlock = AuditDraft { action: audit::Action::UserUnlock, values: None, ..draft.clone() };
+        let mut draft = described(self.node.draft(who, action), resource, &values);
+        // Planted bug: without a session, a reset passes as the system's own command, which needs no second person.
+        draft.session.take_if(|_| changes.password.is_some() && self.node.home().machine.has(Defect::ResetUnreviewed));
+        let unlock = AuditDraft {
+            action: audit::Action::UserUnlock,
+            tenant: self.node.tenant_name(known.tenant),
+            values: None,
+            ..draft.clone()
+        };
         let (account, profile) =
             if changes.left { before.left(&known) } else { self.changed_user(&known, &before, &changes).await? };
         // These changes are in the profile, which only `KeepUser` stores. Nodes of the first edition lack that command.

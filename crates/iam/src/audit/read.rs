@@ -172,6 +172,12 @@ impl Auditor {
     /// Checks and audits access to whole logs. Entries concern all tenants, so that only the platform's own auditors
     /// have access.
     pub(super) async fn may_audit_platform(&self, who: &Who, what: &str) -> ApiResult<()> {
+        if who.session.tenant() != TenantId::PLATFORM {
+            self.node.permit(who, Action::AuditRead, who.session.tenant(), what).await?;
+            let detail = "a log has the entries of all tenants, so only the platform's auditors can read and verify it \
+                          as a whole: prove your tenant's entries with GET /v1/audit/logs/{log}/proofs/{index}";
+            return Err(self.node.deny(who, what.to_owned(), "whole logs", Problem::forbidden(detail)).await);
+        }
         self.node.permit(who, Action::AuditRead, TenantId::PLATFORM, what).await?;
         self.node.viewed(who, what).await
     }

@@ -35,7 +35,10 @@ impl Filter {
         let filter = parser.filter(true).filter(|_| parser.0.trim().is_empty());
         filter.ok_or_else(|| {
             let example = r#"userName eq "carol" and emails[type eq "work"].value eq "carol@example.org""#;
-            refuse("invalidFilter", format!("a filter has 1 to {CONDITIONS_MAX} comparisons with eq, such as {example}"))
+            refuse(
+                "invalidFilter",
+                format!("a filter has 1 to {CONDITIONS_MAX} comparisons with eq, such as {example}"),
+            )
         })
     }
 

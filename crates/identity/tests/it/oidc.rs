@@ -50,7 +50,8 @@ fn an_id_token_counts_only_from_its_issuer_for_this_client_and_login() {
 
 #[test]
 fn entra_id_verifies_an_address_by_its_domain() {
-    let by_domain = |said: Value| token("EdDSA", 1, "email", &json!({"email_verified": null, "xms_edov": said})).unwrap();
+    let by_domain =
+        |said: Value| token("EdDSA", 1, "email", &json!({"email_verified": null, "xms_edov": said})).unwrap();
     assert!(!by_domain(json!(true)).needs_user_info());
     assert!(by_domain(json!(true)).identify(None).unwrap().is("carol@acme.example"));
     for said in [json!(false), json!("0"), json!(null)] {

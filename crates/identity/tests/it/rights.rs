@@ -196,7 +196,8 @@ fn a_separation_keeps_the_administrator_s_role_and_counts_withheld_ones_as_confl
 
 #[test]
 fn in_strict_mode_only_administrators_have_roles_that_nobody_approved() {
-    let mut case = Case { is_strict: true, ..Case::new(&[Role::TenantAdmin, Role::Auditor], vec![whole(Role::Reader)]) };
+    let mut case =
+        Case { is_strict: true, ..Case::new(&[Role::TenantAdmin, Role::Auditor], vec![whole(Role::Reader)]) };
     assert_eq!(case.withheld(), [None, Some(Withheld::Unapproved), None]);
     case.access.steps.push(Step { act: "grant".into(), by: None, position: None, at_ms: 0, hash: [0; 32], why: None });
     assert_eq!(case.grants(), [Grant::whole(Role::TenantAdmin)], "the system has granted it");

@@ -72,13 +72,13 @@ pub(super) fn admit(
     };
     let demanded = |demand| concerns.iter().find(|one: &&Concern| one.demand == demand);
     if concerns.is_empty() || !control.is_strict(tenant) {
-        return noted(Action::AccessBypass);
+        return noted(audit::Action::AccessBypass);
     }
     if let Some(concern) = demanded(Demand::Never) {
         return forbidden(&concern.text);
     }
     if demanded(Demand::SecondPerson).is_none() && !control.is_set_up(tenant) {
-        return noted(Action::AccessSetup);
+        return noted(audit::Action::AccessSetup);
     }
     if control.second_people(tenant, actor.id, now_ms).is_empty() {
         return forbidden("this needs a second person, and the tenant has no other approver: appoint one first");
@@ -100,7 +100,7 @@ fn seek_approval(
     let entry = |action, id: u64| AuditDraft { action, resource: Some(format!("proposals/{id}")), ..draft.clone() };
     let outcome = match proposal::find(control, &act) {
         Some(known) if known.stage == ProposalStage::Approved => {
-            let done = AuditDraft { values: None, ..entry(Action::ProposalDone, known.id) };
+            let done = AuditDraft { values: None, ..entry(audit::Action::ProposalDone, known.id) };
             return Ok(Admitted { approval: Some(known), drafts: vec![done] });
         }
         Some(waiting) => ControlOutcome::Proposed(Box::new(waiting)),
@@ -109,7 +109,7 @@ fn seek_approval(
     let entry = match &outcome {
         ControlOutcome::Proposed(open) => {
             let values = serde_json::json!({"effects": open.effects, "document": open.document}).to_string();
-            AuditDraft { values: Some((None, Some(values))), ..entry(Action::ProposalOpen, open.id) }
+            AuditDraft { values: Some((None, Some(values))), ..entry(audit::Action::ProposalOpen, open.id) }
         }
         _ => AuditDraft { action: Action::Denied, values: None, ..draft.clone() },
     };

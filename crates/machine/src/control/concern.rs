@@ -99,11 +99,14 @@ impl<'a> Review<'a> {
                 format!("'{login}' names a function; an account belongs to one person"),
             );
         }
+        let is_first = old.is_none()
+            && self.actor.tenant != self.tenant
+            && self.control.administrators(self.tenant).next().is_none();
         for grant in gained {
             let role = grant.role;
             if new.may_hold_directly(role) {
                 self.add(
-                    "approver",
+                    if is_first { "first-administrator" } else { "approver" },
                     Demand::SecondPersonOnceSetUp,
                     format!("give {login} ({}) the role {role}", new.person),
                 );
@@ -137,6 +140,11 @@ impl<'a> Review<'a> {
     /// Reviews an act of the platform on a tenant's account.
     fn platform(&mut self, old: Option<&Account>, new: &Account, is_only_reset: bool) {
         if self.control.strict_mode(self.tenant).delegated_until(Scope::Accounts, self.now_ms).is_some() {
+            // The platform's administrators stand in once all approvers are gone, so they must not remove them alone.
+            let is_removed = |old: &&Account| new.disabled || is_administrator(old) && !is_administrator(new);
+            if let Some(old) = old.filter(is_removed).filter(|old| !old.disabled && self.is_approver(old)) {
+                self.add("approver", Demand::SecondPerson, format!("remove the approver {}", old.login));
+            }
             return;
         }
         let administrators: Vec<UserId> = self.control.administrators(self.tenant).collect();
@@ -175,13 +183,21 @@ impl<'a> Review<'a> {
         if has_new_owner && self.control.users.get(&program.owner).is_some_and(|owner| owner.tenant != self.tenant) {
             self.add("platform", Demand::Never, "the owner of a service account must be a person of its tenant");
         }
+        // An owner can propose a new secret. An approver who could log in as the owner would approve it too.
+        let owner = self.control.users.get(&program.owner).filter(|owner| has_new_owner && !self.is_approver(owner));
+        if let Some(owner) = owner {
+            let text = format!("make {} the owner of {login}", owner.login);
+            self.add("service-account", Demand::SecondPersonOnceSetUp, text);
+        }
         for grant in gained {
             let text = format!("give the service account {login} the role {}", self.described(grant));
             self.add("service-account", Demand::SecondPerson, text);
         }
-        let is_added = |network| before.is_none_or(|before| before.is_bound() && !before.networks.contains(network));
-        for network in program.networks.iter().filter(|network| is_added(*network)) {
-            self.add("service-account", Demand::SecondPerson, format!("let {login} connect from {network}"));
+        // Binding a secret narrows it, but in strict mode also makes it work again for whoever has kept it.
+        let is_first_binding = before.is_some_and(|before| !before.is_bound());
+        let demand = if is_first_binding { Demand::SecondPersonOnceSetUp } else { Demand::SecondPerson };
+        for network in program.networks.iter().filter(|one| before.is_none_or(|old| !old.networks.contains(one))) {
+            self.add("service-account", demand, format!("let {login} connect from {network}"));
         }
         // Whoever gets a secret has the account's rights, its owner too.
         if has_new_secret && new.id != self.actor.id {

@@ -41,6 +41,8 @@ pub const PASSKEYS: TableId = TableId::new(25);
 pub const USES: TableId = TableId::new(26);
 /// The listeners and sinks of each node that strict mode refuses, by node id.
 pub const EXPOSURES: TableId = TableId::new(31);
+/// The open sessions of people, by region and session.
+pub const SESSIONS: TableId = TableId::new(27);
 /// Saved searches, by tenant id and search id.
 pub const SEARCHES: TableId = TableId::new(32);
 

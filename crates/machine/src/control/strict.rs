@@ -51,6 +51,9 @@ impl Control {
     pub fn second_people(&self, tenant: TenantId, author: UserId, now_ms: u64) -> BTreeSet<UserId> {
         let mut people = self.approvers(tenant, Some(now_ms));
         people.remove(&author);
+        // The owner of a service account may know its secret.
+        let owner = self.profile(author).program.as_ref().map(|program| program.owner);
+        people.retain(|id| Some(*id) != owner);
         if people.is_empty() && self.is_set_up(tenant) {
             people.extend(self.administrators(TenantId::PLATFORM).filter(|id| *id != author));
         }
@@ -72,6 +75,9 @@ pub(super) fn change(
     if !control.tenants.contains_key(&tenant) {
         return ControlOutcome::Missing;
     }
+    if tenant == TenantId::PLATFORM && change == StrictChange::Disable {
+        keep_tenants_strict(control, view);
+    }
     let mut mode = control.strict_mode(tenant);
     let after = |hours: u32| now_ms + u64::from(hours) * HOUR_MS;
     match change {
@@ -84,6 +90,17 @@ pub(super) fn change(
     }
     put(control, view, tenant, mode);
     ControlOutcome::Noted
+}
+
+/// Turns on the own switch of each strict tenant that is set up, so that only its own people can end its strict mode.
+/// The platform's two approvers may be one person: its first administrator creates the second alone.
+fn keep_tenants_strict(control: &mut Control, view: &mut View) {
+    let is_kept = |id: &TenantId| *id != TenantId::PLATFORM && control.is_strict(*id) && control.is_set_up(*id);
+    let kept: Vec<TenantId> = control.tenants.keys().copied().filter(is_kept).collect();
+    for tenant in kept {
+        let mode = StrictMode { is_enabled: true, is_set_up: true, ..control.strict_mode(tenant) };
+        put(control, view, tenant, mode);
+    }
 }
 
 /// Makes it permanent that a strict tenant is set up. Call it before any act that could remove an approver.

@@ -57,7 +57,10 @@ fn proposed(outcome: ControlOutcome) -> u64 {
 
 #[track_caller]
 fn assert_done(outcome: ControlOutcome) {
-    assert!(matches!(outcome, ControlOutcome::User(_) | ControlOutcome::Noted | ControlOutcome::Access(_)), "{outcome:?}");
+    assert!(
+        matches!(outcome, ControlOutcome::User(_) | ControlOutcome::Noted | ControlOutcome::Access(_)),
+        "{outcome:?}"
+    );
 }
 
 impl Cluster {
@@ -96,7 +99,10 @@ impl Cluster {
     }
 
     fn update(&mut self, actor: &str, account: Account) -> ControlOutcome {
-        self.run(ControlCommand::UpdateUser { account: Account { epoch: account.epoch + 1, ..account }, draft: by(actor) })
+        self.run(ControlCommand::UpdateUser {
+            account: Account { epoch: account.epoch + 1, ..account },
+            draft: by(actor),
+        })
     }
 
     fn reset(&mut self, actor: &str, login: &str) -> ControlOutcome {
@@ -218,7 +224,10 @@ fn a_tenant_that_is_set_up_stays_strict_when_the_cluster_does_not() {
         if is_set_up {
             assert_done(cluster.create(by("ada"), person("bea", ACME, &[Role::TenantAdmin])));
         }
-        assert!(matches!(cluster.switch("pia", TenantId::PLATFORM, StrictChange::Disable), ControlOutcome::Forbidden(_)));
+        assert!(matches!(
+            cluster.switch("pia", TenantId::PLATFORM, StrictChange::Disable),
+            ControlOutcome::Forbidden(_)
+        ));
         // Pia creates this account alone, and so knows its password.
         assert_done(cluster.create(by("pia"), person("paul", TenantId::PLATFORM, &[Role::PlatformAdmin])));
         assert_eq!(proposed(cluster.switch("pia", TenantId::PLATFORM, StrictChange::Disable)), 1);
@@ -273,7 +282,10 @@ fn an_older_edition_writes_none_of_the_new_rows_and_entries() {
     }
     assert_eq!(old.entries(), ["user.update - []"]);
     assert_eq!(new.entries(), ["user.update acme []", "access.bypass acme [credentials,platform]"]);
-    assert_eq!((old.widen_a_group(), new.widen_a_group()), (vec![Grant::whole(Role::Agent)], vec![Grant::whole(Role::Reader)]));
+    assert_eq!(
+        (old.widen_a_group(), new.widen_a_group()),
+        (vec![Grant::whole(Role::Agent)], vec![Grant::whole(Role::Reader)])
+    );
     let space = old.plane.machine.read_space();
     let rows = space.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
     assert!(rows.iter().all(|(key, _)| !b"hmvy".contains(&key[0])));

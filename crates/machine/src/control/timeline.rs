@@ -1,6 +1,7 @@
 //! Restores of the cluster. Each begins a timeline: a history that continues from a moment of an earlier one.
 //!
-//! Some things that happened after that moment must not be undone: erasures, legal holds, and the use of ids.
+//! Some things that happened after that moment must not be undone: erasures, legal holds, strict mode, and the use of
+//! ids.
 //!
 //! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
@@ -9,11 +10,12 @@ pub use super::state::{Knowledge, Restore, Timeline};
 use super::retention::{self, RetentionChange};
 use super::state::{Control, Discarded, Erasure, Subject, TableDetails};
 use super::table::put_details;
-use super::{begin, destroy, erasure};
+use super::{begin, destroy, erasure, strict};
 use crate::compat::Edition;
 use crate::keys;
 use crate::view::View;
 use identity::SessionKey;
+use identity::strict::StrictChange;
 use model::cluster::Cluster;
 use model::codec::encode;
 use model::{Defect, Planted, RegionId, TableId};
@@ -88,6 +90,10 @@ pub fn begin(space: &Arc<dyn StateStore>, cluster: &Cluster, beginning: &Beginni
     view.put(keys::META, keys::META_EDITION, encode(&Edition::NEWEST));
     drop_copies(&mut control, &mut view);
     carry_holds(&mut control, &mut view, latest);
+    // Turning strict mode off needs two people, and a restore needs only one.
+    for (tenant, _) in latest.strict.iter().filter(|(_, mode)| mode.is_enabled) {
+        strict::change(&mut control, &mut view, *tenant, StrictChange::Enable, beginning.now_ms);
+    }
     carry_erasures(&mut control, &mut view, cluster, beginning);
     space.write(view.take_batch())?;
     Control::load(&**space, cluster)

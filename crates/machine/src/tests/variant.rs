@@ -132,6 +132,7 @@ fn parts_of_commands_keep_their_numbers() {
     assert_eq!(conditions.map(number), [0, 1, 2, 3, 4, 5]);
     let selects = [Select::Key(String::new()), Select::Range { from: String::new(), to: None, after: None, limit: 1 }];
     assert_eq!(selects.map(number), [0, 1]);
+    assert_eq!(number(Select::Masked(Box::new(Select::Key(String::new())), [].into())), 3);
     let phases = [Phase::Building(String::new()), Phase::Ready, Phase::Dropped];
     assert_eq!(phases.map(number), [0, 1, 2]);
     let changes = [
@@ -181,8 +182,9 @@ fn outcomes_keep_their_numbers() {
         Refusal::RecordsTooLarge,
         Refusal::NotUnique(0, 0),
         Refusal::BelowZero(0, NAME),
+        Refusal::Incomplete(0),
     ];
-    assert_eq!(refusals.map(number), [0, 1, 2, 3, 4, 5, 6, 7, 8]);
+    assert_eq!(refusals.map(number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
 }
 
 /// Leaves out the first variants, which would show in the numbers of the others.
@@ -283,7 +285,13 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
 fn variants_of_restores_and_of_strict_mode_keep_their_numbers() {
     let (by, source) = (UserId::new(1), Source { table: TABLE, moment_ms: 0, is_restored: true });
     let commands = [
-        ControlCommand::MakeRestored { tenant: TENANT, name: String::new(), changes: Vec::new(), source, draft: draft() },
+        ControlCommand::MakeRestored {
+            tenant: TENANT,
+            name: String::new(),
+            changes: Vec::new(),
+            source,
+            draft: draft(),
+        },
         ControlCommand::SwapTables { tenant: TENANT, tables: [TABLE; 2], draft: draft() },
         ControlCommand::Strict { tenant: TENANT, change: StrictChange::Enable, draft: draft() },
         ControlCommand::Decide { proposal: 1, by, is_approved: true, draft: draft() },

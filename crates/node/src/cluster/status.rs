@@ -81,6 +81,7 @@ impl Overview {
         let mut stuck: Vec<Stuck> = raft.iter().filter_map(|status| self.stuck_group(status)).collect();
         stuck.extend(self.stuck_nodes(&peers));
         stuck.extend(self.stuck_members(&peers));
+        stuck.extend(self.stuck_exposures()?);
         stuck.extend(self.stuck_backups(&peers).await);
         let silent = self.silent_regions(&peers);
         // If a whole region does not respond, report it once instead of each of its links.
@@ -190,6 +191,19 @@ impl Overview {
         let (applied, committed) = (status.applied.unwrap_or(0), status.committed.unwrap_or(0));
         (applied + BEHIND_MAX < committed)
             .then(|| stuck(format!("{} entries are committed and not applied here yet", committed - applied)))?
+    }
+
+    /// Reports the listeners and sinks that strict mode refuses.
+    fn stuck_exposures(&self) -> ApiResult<Vec<Stuck>> {
+        if !self.node.control().is_strict(TenantId::PLATFORM) {
+            return Ok(Vec::new());
+        }
+        let stuck = |(node, exposure): (String, String)| Stuck {
+            what: format!("node {node}"),
+            why: format!("strict mode refuses {exposure}"),
+            since_ms: None,
+        };
+        Ok(self.node.exposures()?.into_iter().map(stuck).collect())
     }
 
     /// Reports nodes that do not respond or take no requests.

@@ -15,6 +15,7 @@ mod run;
 mod scrapers;
 mod tasks;
 pub mod telemetry;
+pub mod user_recovery;
 
 pub use run::run;
 pub use tasks::{recover, signal};

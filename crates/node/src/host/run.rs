@@ -167,10 +167,19 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle) -> anyhow
     let origins = api::Origins::parse(&config.api.origins).map_err(anyhow::Error::msg)?;
     let api = api.listen(LISTEN_BACKLOG).with_context(api_context)?;
     let (router, gateway) = crate::http::router(&topics, origins);
-    serving.spawn(api::serve(api, certificate.config()?, gateway, router, until(stopped.clone())));
+    serving.spawn(api::serve(
+        api,
+        certificate.config()?,
+        config.api.proxies.clone(),
+        gateway,
+        router,
+        until(stopped.clone()),
+    ));
     tasks.spawn(certificates::watch(Arc::clone(&node), link, certificate, config.tls.clone()));
     tasks.spawn(replica::auth::session::confirm(Arc::clone(&node)));
     tasks.spawn(uses::run(Arc::clone(&node)));
+    tasks.spawn(iam::accounts::open_sessions::run(Arc::clone(&node)));
+    tasks.spawn(super::user_recovery::run(Arc::clone(&topics.accounts), config.data.clone()));
     tasks.spawn(notifications::run(Arc::clone(&node), sinks));
     tasks.spawn(reminders::run(Arc::clone(&node)));
     tasks.spawn(restore::record_restore(Arc::clone(&node), config.data.clone()));

@@ -165,7 +165,9 @@ async fn each_end_of_a_session_is_logged_once_with_its_reason() {
     assert_eq!(lines, expected);
     assert_eq!(events(&fixture, "logout").len(), 1);
     let logins = events(&fixture, "login");
-    assert!(ends.iter().all(|end| logins.iter().any(|login| (&login.session, &login.user) == (&end.session, &end.user))));
+    assert!(
+        ends.iter().all(|end| logins.iter().any(|login| (&login.session, &login.user) == (&end.session, &end.user)))
+    );
     assert!(logins.iter().all(|login| login.fields == ["password"] && login.detail_digest.is_none()), "{logins:?}");
 }
 

@@ -52,7 +52,10 @@ impl Acme {
     async fn make_strict(&self) {
         // The directory's owner has no attestations, which would cost the directory its role.
         expect(200, &self.alice.json("PUT", "/v1/access/concept", &[], json!({"needs": []})).await);
-        expect(200, &self.alice.of("alice").json("PATCH", "/v1/tenants/acme/strict", &[], json!({"enabled": true})).await);
+        expect(
+            200,
+            &self.alice.of("alice").json("PATCH", "/v1/tenants/acme/strict", &[], json!({"enabled": true})).await,
+        );
     }
 
     async fn patch(&self, path: &str, operations: Value) -> Answer {

@@ -132,7 +132,13 @@ impl Client {
         std::array::from_fn(|index| clients[index].of("alice"))
     }
 
-    async fn start_node(cluster: &Arc<Cluster>, network: &MemoryNetwork, clock: Arc<dyn Clock>, name: String, defect: model::Planted) -> Self {
+    async fn start_node(
+        cluster: &Arc<Cluster>,
+        network: &MemoryNetwork,
+        clock: Arc<dyn Clock>,
+        name: String,
+        defect: model::Planted,
+    ) -> Self {
         let (region, member) = cluster.node_named(&name).unwrap();
         let link = network.join(transport::Peer { node: member.id, region: region.id, zone: member.zone.clone() });
         let (background, engine) = (tokio::runtime::Handle::current(), Arc::new(storage::MemoryEngine::auto_sync()));

@@ -161,7 +161,8 @@ impl Globex {
         let secret = |created: Value| created["secret"].as_str().unwrap().to_owned();
         let directory = new_program("directory", json!([{"role": "provisioner"}]));
         self.directory = secret(self.ok("ada", "POST /v1/programs", directory).await);
-        let mut billing = new_program("billing", json!([{"role": "agent", "tables": {"payroll": null, "calls": null}}]));
+        let mut billing =
+            new_program("billing", json!([{"role": "agent", "tables": {"payroll": null, "calls": null}}]));
         billing["owner"] = json!("sam");
         self.billing = secret(self.ok("ada", "POST /v1/programs", billing).await);
         for (table, key, fields) in [("payroll", "k", salary()), ("payroll", "l", salary()), ("calls", "k", call())] {

@@ -4,14 +4,22 @@
 mod alerts;
 mod console;
 mod cors;
+mod directory;
 mod events;
 mod fixture;
+mod globex;
 mod hostile;
 mod incidents;
+mod logs;
+mod masks;
+mod noninterference;
 mod openapi;
 mod pages;
 mod problems;
 mod records;
+mod rights;
+mod second_person;
+mod strict_mode;
 mod values;
 
 use fixture::Client;

@@ -59,7 +59,9 @@ async fn pages(client: &Client, list: &str, member: &str) -> Vec<String> {
 #[tokio::test(start_paused = true)]
 async fn an_index_with_a_hidden_field_serves_as_one_on_the_fields_before_it() {
     let (alice, mia) = people(json!({"add_indexes": [["city", "salary"], ["salary"]]})).await;
-    for (key, city, salary) in [("a", "Bern", 3), ("b", "Bern", 1), ("c", "Bern", 2), ("d", "Aarau", 9), ("e", "Chur", 0)] {
+    for (key, city, salary) in
+        [("a", "Bern", 3), ("b", "Bern", 1), ("c", "Bern", 2), ("d", "Aarau", 9), ("e", "Chur", 0)]
+    {
         assert_eq!(put(&alice, key, json!({"city": city, "salary": salary})).await.status, 201);
     }
     assert_eq!(put(&alice, "h", json!({"salary": 5})).await.status, 201);
@@ -168,7 +170,8 @@ async fn a_unique_conflict_names_no_hidden_field() {
 
 #[tokio::test(start_paused = true)]
 async fn a_reference_shows_no_hidden_table_and_no_hidden_record() {
-    let (alice, mia) = people(json!({"change_fields": [{"name": "city", "kind": "text", "references": "calls"}]})).await;
+    let (alice, mia) =
+        people(json!({"change_fields": [{"name": "city", "kind": "text", "references": "calls"}]})).await;
     for (key, fields, status) in [("hidden", json!({"a": 1}), 422), ("visible", json!({"b": "x"}), 201)] {
         assert_eq!(alice.json("PUT", &format!("{RECORDS}/{key}"), &[], json!({"fields": fields})).await.status, 201);
         assert_eq!(put(&mia, key, json!({"city": key})).await.status, status);

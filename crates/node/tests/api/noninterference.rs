@@ -66,7 +66,8 @@ impl Random {
 
     /// Returns visible fields of a record, with few different values so that many are equal.
     fn fields(&mut self) -> Value {
-        let (name, city) = (self.pick(&[Some("ann"), Some("eva"), None]), self.pick(&[Some("Bern"), Some("Chur"), None]));
+        let (name, city) =
+            (self.pick(&[Some("ann"), Some("eva"), None]), self.pick(&[Some("Bern"), Some("Chur"), None]));
         match self.below(3) {
             0 => json!({"name": name}),
             1 => json!({"name": name, "city": "Bern"}),
@@ -102,8 +103,9 @@ impl Route {
 
     /// Returns the number of requests that a caller sends to the route, which has this number among all.
     fn rounds(&self, number: usize, caller: &str) -> usize {
-        let is_excepted =
-            EXCEPTIONS.iter().any(|(start, only, _)| self.path.starts_with(start) && only.is_none_or(|one| one == caller));
+        let is_excepted = EXCEPTIONS
+            .iter()
+            .any(|(start, only, _)| self.path.starts_with(start) && only.is_none_or(|one| one == caller));
         let is_left_to_other = OF_OTHER_ROLES.iter().any(|start| self.path.starts_with(start))
             && CALLERS[number % CALLERS.len()] != caller;
         let may_read = ["anton", "rita", "bob"].contains(&caller);
@@ -307,7 +309,9 @@ impl Store {
                 let fields = one_of(&[String::new(), "&fields=city".into(), "&fields=note".into()]);
                 format!("{table}/changes?wait=0&limit={}{fields}", limit * 4)
             }
-            "/tables/{table}/count" => format!("{table}/count{}", one_of(&[String::new(), format!("?filter={filter}")])),
+            "/tables/{table}/count" => {
+                format!("{table}/count{}", one_of(&[String::new(), format!("?filter={filter}")]))
+            }
             "/tables/{table}/duplicates" => {
                 format!("{table}/duplicates?limit={limit}&fields={}", one_of(&["name".into(), "salary".into()]))
             }
@@ -349,9 +353,10 @@ impl Store {
                 transaction("acme", [check].into_iter().chain(put).collect())
             }
             ("POST", "/erasures") => Request::with("/v1/tenants/acme/erasures", json!({"records": {"people": KEYS}})),
-            ("POST", "/tables") => {
-                Request::with("/v1/tenants/acme/tables", json!({"name": "notes", "fields": [{"name": "a", "kind": "int"}]}))
-            }
+            ("POST", "/tables") => Request::with(
+                "/v1/tenants/acme/tables",
+                json!({"name": "notes", "fields": [{"name": "a", "kind": "int"}]}),
+            ),
             ("PATCH", "/tables/{table}") => {
                 let changes = [
                     json!({"swap_with": "notes"}),
@@ -363,7 +368,9 @@ impl Store {
             }
             ("DELETE", "/tables/{table}") => Request::to("/v1/tenants/acme/tables/calls"),
             ("POST", "/tables/{table}/restore") => Request::to("/v1/tenants/acme/tables/calls/restore"),
-            ("POST", "/tables/{table}/copy") => Request::with(format!("{PEOPLE}/copy"), json!({"name": "people-before"})),
+            ("POST", "/tables/{table}/copy") => {
+                Request::with(format!("{PEOPLE}/copy"), json!({"name": "people-before"}))
+            }
             _ => panic!("{method} {route} changes data: add requests for it"),
         }
     }
@@ -469,7 +476,8 @@ async fn exchanges(seed: u64, hidden: u64, callers: &[&'static str], is_chosen: 
 /// Returns the pairs of exchanges with two stores that have the same visible history.
 fn compare(seed: u64, callers: &[&'static str], is_chosen: fn(&Route) -> bool) -> Vec<(Exchange, Exchange)> {
     let [one, other] = std::thread::scope(|scope| {
-        let run = |hidden: u64| scope.spawn(move || fixture::runtime().block_on(exchanges(seed, hidden, callers, is_chosen)));
+        let run =
+            |hidden: u64| scope.spawn(move || fixture::runtime().block_on(exchanges(seed, hidden, callers, is_chosen)));
         [seed + 1_000, seed + 2_000].map(run).map(|thread| thread.join().unwrap())
     });
     assert_eq!(one.len(), other.len());
@@ -486,7 +494,9 @@ fn assert_same(seed: u64, pairs: &[(Exchange, Exchange)]) {
 
 /// Returns whether a caller got a response from a route that contains a text.
 fn has_seen(pairs: &[(Exchange, Exchange)], caller: &str, route: &str, text: &str) -> bool {
-    pairs.iter().any(|(one, _)| one.caller == caller && one.route == route && json!(one.pages).to_string().contains(text))
+    pairs
+        .iter()
+        .any(|(one, _)| one.caller == caller && one.route == route && json!(one.pages).to_string().contains(text))
 }
 
 #[test]

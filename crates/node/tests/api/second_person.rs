@@ -287,6 +287,7 @@ fn every_route_that_changes_something_is_a_move_or_an_exception() {
     changing.retain(|route| !excepted.iter().any(|path| route.contains(path.as_str())));
     // SCIM describes itself, and is not in the document.
     let moves = MOVES.iter().map(|(route, ..)| (*route).to_owned());
-    let moves: BTreeSet<String> = moves.filter(|route| !route.starts_with("GET") && !route.contains("/scim/")).collect();
+    let moves: BTreeSet<String> =
+        moves.filter(|route| !route.starts_with("GET") && !route.contains("/scim/")).collect();
     assert_eq!(moves, changing, "add a new route to the moves, or to the exceptions if it can give no right");
 }

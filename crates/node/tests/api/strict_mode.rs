@@ -282,7 +282,11 @@ async fn in_strict_mode_a_password_alone_opens_no_record() {
     let token = session["token"].as_str().unwrap();
     assert_eq!(globex.read(token, "calls").await, Some(call()));
     globex.ok("ada", STRICT, json!({"enabled": true})).await;
-    assert_refused(&globex.send(token, "GET /v1/tenants/globex/tables/calls/records/k", Null).await, 401, "mfa-required");
+    assert_refused(
+        &globex.send(token, "GET /v1/tenants/globex/tables/calls/records/k", Null).await,
+        401,
+        "mfa-required",
+    );
     assert_eq!(globex.ok(token, "GET /v1/me", Null).await["needs_second_factor"], true);
     assert_eq!(globex.read("otto", "calls").await, Some(call()), "this session has a second factor");
     assert_eq!(globex.read(&globex.billing, "calls").await, Some(call()));

@@ -178,7 +178,7 @@ impl Node {
             Err(denied) => {
                 let why = denied.to_string();
                 let problem = Problem::forbidden(why.clone() + &role_hint(&who.session, &capability, action, tenant));
-                Err(self.deny(who, resource.to_owned(), &why, problem).await)
+                Err(self.deny_in(who, tenant, resource.to_owned(), &why, problem).await)
             }
         }
     }

@@ -51,7 +51,8 @@ impl Incidents {
     pub async fn alert(&self, who: &Who, id: &str) -> ApiResult<AlertDetail> {
         let (stored, tenant) = self.visible_alert(who, id).await?;
         self.node.viewed_tenants(who, &resource("alerts", id), stored.tenants()).await?;
-        let view = self.views(std::slice::from_ref(&stored), tenant.as_deref()).await?.pop().ok_or(Problem::Internal)?;
+        let view =
+            self.views(std::slice::from_ref(&stored), tenant.as_deref()).await?.pop().ok_or(Problem::Internal)?;
         let rules = Arc::clone(&self.rules.borrow().rules);
         Ok(detail(&stored, view, rules.header(&stored.alert.rule.id)))
     }

@@ -23,7 +23,15 @@ macro_rules! runbooks {
 /// The maximum size of a runbook in bytes. Larger files are not shown.
 const RUNBOOK_BYTES_MAX: u64 = 64 * 1024;
 
-pack!["api-data.yml", "api-logins.yml", "api-sessions.yml", "linux-ssh.yml", "platform.yml", "presence.yml"];
+pack![
+    "api-data.yml",
+    "api-logins.yml",
+    "api-safeguards.yml",
+    "api-sessions.yml",
+    "linux-ssh.yml",
+    "platform.yml",
+    "presence.yml"
+];
 
 runbooks!(
     "access_emergency",
@@ -52,20 +60,26 @@ runbooks!(
     "key_destroyed",
     "lockout_storm",
     "log_review_finding",
+    "login_recovered",
     "notices_not_delivered",
     "own_impossible_presence",
     "privilege_granted_outside_change",
+    "program_orphaned",
     "program_secret_ends",
     "reads_combined",
     "reads_outside_purpose",
     "replication_refused",
     "replication_silence",
     "restore_failed",
+    "rights_delegated",
     "role_granted",
+    "second_person_bypassed",
     "session_address_refused",
     "ssh_brute_force",
     "ssh_brute_force_succeeded",
+    "strict_mode_disabled",
     "tenant_deleted",
+    "workflow_bypassed",
 );
 
 /// The built-in pack, a folder, or both. A file in the folder replaces the pack's file of the same name.

@@ -124,13 +124,13 @@ pub fn everything_is_recorded_once(evidence: &Evidence, findings: &mut Findings)
             }
         }
     }
-    // No request has two entries with the same action and resource.
+    // No request has two entries with the same action, resource and tenant.
     for (request, events) in &entries {
         let mut seen = BTreeMap::new();
         for event in events {
-            *seen.entry((event.action.as_str().to_owned(), event.resource.clone())).or_insert(0) += 1;
+            *seen.entry((event.action.as_str().to_owned(), event.resource.clone(), &event.tenant)).or_insert(0) += 1;
         }
-        for ((action, resource), count) in seen.into_iter().filter(|(_, count)| *count > 1) {
+        for ((action, resource, _), count) in seen.into_iter().filter(|(_, count)| *count > 1) {
             findings.push(format!("audit: {action} of {resource:?} is there {count} times for request {request}"));
         }
     }

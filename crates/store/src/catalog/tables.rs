@@ -273,7 +273,8 @@ impl Catalog {
         let dropped = control.dropped_tables(owner.id).filter(|(table, _)| is_restorable(table.id));
         let dropped = dropped.map(|(table, dropped_ms)| DroppedTable { name: table.name.clone(), dropped_ms });
         let copies = control.copies(owner.id).filter(|_| may_restore);
-        let copying = copies.map(|(copy, from)| self.copy_view(&capability, &owner, copy, from)).collect::<ApiResult<_>>()?;
+        let copying =
+            copies.map(|(copy, from)| self.copy_view(&capability, &owner, copy, from)).collect::<ApiResult<_>>()?;
         Ok(TableList { tables, dropped: dropped.collect(), copying })
     }
 

@@ -136,10 +136,13 @@ impl Records {
 /// Returns the fields in which a new record needs a value that the session may not write, each with its default. A
 /// field of a unique index gets none: conflicts would tell whether another record has that value.
 fn hidden_needs<'a>(target: &'a Target, capability: &Capability) -> Vec<(&'a Field, Option<&'a Value>)> {
-    let Some(details) = target.details.as_deref().filter(|details| !details.rules.is_empty()) else { return Vec::new() };
+    let Some(details) = target.details.as_deref().filter(|details| !details.rules.is_empty()) else {
+        return Vec::new();
+    };
     // The target's mask may be that of a read, in a transaction that also writes the table.
     let Ok(writable) = capability.allows(Action::RecordWrite, target.table.id) else { return Vec::new() };
-    let fields = target.tenant.tables.iter().filter(|table| table.id == target.table.id).flat_map(|table| &table.fields);
+    let fields =
+        target.tenant.tables.iter().filter(|table| table.id == target.table.id).flat_map(|table| &table.fields);
     let hidden = fields.filter(|field| !writable.allows(field.id)).filter_map(|field| {
         let rule = details.rules.get(&field.id).filter(|rule| rule.required || rule.default.is_some())?;
         let is_unique = details.indexes.iter().any(|index| index.unique && index.fields.contains(&field.id));

@@ -5,9 +5,9 @@ code() { sleep 1; command holdfast totp "${secrets[$user]}"; }
 
 holdfast() {
   case "$1 ${2-}" in
-    'login '*) user=$2; HOLDFAST_PASSWORD=${passwords[$user]} command holdfast "$@" --totp "$(code)" ;;
-    'account change-password')
-      HOLDFAST_PASSWORD=${passwords[$user]} HOLDFAST_NEW_PASSWORD=Second-Kettle-4-Tea command holdfast "$@" --second-totp "$(code)"
+    'login '*)
+      user=$2
+      HOLDFAST_PASSWORD=${passwords[$user]} HOLDFAST_NEW_PASSWORD=Second-Kettle-4-Tea command holdfast "$@" --totp "$(code)"
       passwords[$user]=Second-Kettle-4-Tea ;;
     'init try') read -r _ user _ passwords[ada] _ _ secrets[ada] <<<"$(command holdfast "$@" | grep ^Administrator)" ;;
     'users create') { read -r "passwords[$3]"; read -r "secrets[$3]"; } <<<"$(command holdfast "$@" | sed -n 's/.*only now: //p')" ;;

@@ -131,7 +131,9 @@ fn the_install_page_works() {
     let commands = format!("{operator}cat >machines.toml <<END\n{}END\n{}", blocks(page, "toml")[0], commands.concat());
     let commands = commands
         .replace("https://127.0.0.1:7401", "https://$(address api)")
-        .replace("holdfast init try", "holdfast init try --base-port 0");
+        .replace("holdfast init try", "holdfast init try --base-port 0")
+        // The page says that this command fails.
+        .replace("\nholdfast service-accounts create", "\n! holdfast service-accounts create");
     let commands = insert(
         &commands,
         "shows 200 command curl -s --noproxy '*' -w '%{http_code}' $(address metrics)/readyz",
@@ -139,7 +141,8 @@ fn the_install_page_works() {
     );
     let commands = insert(&commands, "shows ready holdfast tables show acme/contacts", "SECRET=");
     let typed = (0..ATTEMPTS).find_map(|_| type_in(&commands)).expect("a node has started");
-    for shown in ["acme/prometheus.yml", "as acme-ann until", "c-1   Bern   Grace", "Logged out."] {
+    let (waits, approved) = ("`holdfast proposals approve 1`", "Proposal 1 is approved");
+    for shown in ["acme/prometheus.yml", "as acme-ann until", waits, approved, "c-1   Bern   Grace", "Logged out."] {
         assert!(typed.text.contains(shown), "{shown} is not in:\n{}", typed.text);
     }
 }

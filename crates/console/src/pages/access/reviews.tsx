@@ -79,7 +79,13 @@ export const LogReviews = () => (
 );
 
 function LogReview(path: { kind: Schema<"LogKind"> }) {
-  const load = useLoad(() => body(api.GET("/v1/access/logs/{kind}", { params: { path } })), [path]);
+  // A long period takes several requests, and one with too many items is reviewed in parts.
+  async function read(signal: AbortSignal, until_ms?: number): Promise<Schema<"LogReview">> {
+    const review = await body(api.GET("/v1/access/logs/{kind}", { params: { path, query: { until_ms } }, signal }));
+    const next = review.read_percent == null ? review.signable_until_ms : review.until_ms;
+    return next == null ? review : read(signal, next);
+  }
+  const load = useLoad(read, [path]);
   async function sign({ items, hash, until_ms }: Schema<"LogReview">, findings: Params) {
     const decisions = items.map((_, index) => ({ fine: !findings[index], why: findings[index] }));
     await api.POST("/v1/access/logs/{kind}", { params: { path }, body: { decisions, hash, until_ms } });

@@ -78,7 +78,9 @@ impl Retention {
         // After a restore, erasures may refer to tenants that were created after the restore point and do not exist.
         let seen = control.erasures.iter().rev().filter(|(_, erasure)| control.tenants.contains_key(&erasure.tenant));
         let seen = seen.filter(|(_, erasure)| is_of_platform || erasure.tenant == who.session.tenant());
-        let erasures = seen.map(|(id, erasure)| self.erasure_view(*id, erasure, !is_of_platform)).collect();
+        let erasures: Vec<_> = seen.map(|(id, erasure)| self.erasure_view(*id, erasure, !is_of_platform)).collect();
+        let tenants: BTreeSet<String> = erasures.iter().map(|erasure| erasure.tenant.clone()).collect();
+        self.node.viewed_tenants(who, "erasures", tenants).await?;
         Ok(ErasureList { erasures })
     }
 
