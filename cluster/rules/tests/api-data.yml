@@ -29,6 +29,10 @@
   expect: [bulk_export_by_query]
   events:
     - {count: 10, every_s: 60, audit: {action: record.query, outcome: success, user: ann, resource: "tenants/acme/tables/calls/records/*", count: 500}}
+- name: values of five thousand records from the audit log
+  expect: [bulk_export_by_query]
+  events:
+    - {count: 10, every_s: 1, audit: {action: record.query, outcome: success, user: otto, resource: tenants/acme/tables/calls/audit, count: 500}}
 - name: ten pages, the last one half full
   expect: []
   near: [bulk_export_by_query]

@@ -4,6 +4,7 @@
 //!
 //! - [`Node`]: the groups. [`Node::propose`] sends a command, [`Node::permit`] and [`Node::target`] authorise a request,
 //!   and [`Node::record`] writes to the audit log;
+//! - [`release`]: the gate through which every response with tenants' values passes;
 //! - [`world::World`]: clock, randomness, disk and network, which the simulator replaces;
 //! - [`leases::handle::LeasedTask`]: work that one node of a region does at a time.
 
@@ -17,6 +18,7 @@ pub mod node;
 pub mod platform;
 pub mod problems;
 pub mod raft;
+pub mod release;
 pub mod telemetry;
 pub mod wait;
 pub mod world;

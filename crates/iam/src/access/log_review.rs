@@ -34,6 +34,9 @@ impl Workflow {
     pub async fn log_review(&self, who: &Who, kind: KindView, until_ms: Option<u64>) -> ApiResult<LogReview> {
         let resource = format!("logs/{}", kind_of(kind).name());
         self.node.permit(who, Action::AuditRead, who.session.tenant(), &resource).await?;
+        if matches!(kind, KindView::AccessLog) {
+            self.auditor.refuse_limited(who, &resource).await?;
+        }
         self.node.viewed(who, &resource).await?;
         let now_ms = self.node.world.clock.wall_ms();
         let settled_ms = now_ms.saturating_sub(SETTLED_MS);

@@ -2,10 +2,13 @@
 
 pub(crate) mod read;
 pub(crate) mod reader;
+mod renames;
 pub mod routes;
 mod verification;
 pub mod verify;
 
+use parking_lot::Mutex;
+use renames::Renames;
 use replica::Node;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -19,11 +22,12 @@ pub struct Auditor {
     node: Arc<Node>,
     /// The permits for building pages.
     pub(crate) pages: Arc<Semaphore>,
+    renames: Arc<Mutex<Renames>>,
     verifier: Verifier,
 }
 
 impl Auditor {
     pub fn new(node: Arc<Node>) -> Self {
-        Self { node, pages: Arc::new(Semaphore::new(PAGES_MAX)), verifier: Default::default() }
+        Self { node, pages: Arc::new(Semaphore::new(PAGES_MAX)), renames: Arc::default(), verifier: Default::default() }
     }
 }

@@ -8,15 +8,16 @@ use api::types::{AuditEntry, AuditFilter, AuditList, AuditLogView, AuditLogs, Au
 use audit::checkpoint::NoteSigner;
 use audit::{AuditEvent, Hash, proof, tile};
 use bytes::Bytes;
-use identity::{Action, Session};
+use identity::Action;
 use machine::log_writer::first_entry;
 use machine::page::PAGE_BYTES;
 use model::{GroupId, TenantId};
 use replica::audit_log::reads;
-use replica::auth::authorize::ABSENT;
 use replica::problems::internal;
+use replica::release::Gate;
+use replica::release::entries::{EntryRights, Sight, reads_all_tables, release, release_leaves};
 use replica::wait::aside;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,8 +34,8 @@ const CHUNK: u64 = 64;
 impl Auditor {
     /// Lists entries of the audit log, newest first. `filter.page.after` is the `next` of the previous page.
     pub async fn audit_entries(&self, who: &Who, filter: &AuditFilter) -> ApiResult<AuditList> {
+        let gate = Gate::open(&self.node, who);
         let own = self.may_audit(who, "audit").await?;
-        let rights = self.value_rights(&who.session);
         if own.is_some() && filter.tenant.is_some() && filter.tenant != own {
             return Ok(AuditList { entries: Vec::new(), next: None });
         }
@@ -42,16 +43,19 @@ impl Auditor {
         reads::settle(&self.node, READS_WAIT).await;
         let mut readers = self.audit_readers();
         readers.retain(|reader| filter.log.as_ref().is_none_or(|log| *log == reader.name));
+        let (rights, named) = (self.entry_rights(who).await?, filter.tenant.clone());
         // A page without matches reads thousands of entries. Therefore limit the number of such reads, and run them on
         // blocking threads.
         let permit = Arc::clone(&self.pages).acquire_owned().await;
         let permit = permit.map_err(|error| internal("nothing closes it", &error))?;
         let read = move || {
-            let list = list(&readers, &filter, &rights);
+            let list = list(&readers, &filter, &|event: &AuditEvent| rights.sight(event));
             drop(permit);
             list
         };
-        aside(read).await?
+        let page = aside(read).await??;
+        release(&gate, &page.entries, named).await?;
+        Ok(page)
     }
 
     /// Lists the audit logs of this region with their sizes and root hashes.
@@ -94,9 +98,12 @@ impl Auditor {
                     tile::Kind::Hashes { level } => {
                         Ok(tile::encode_hashes(&reader.hashes(level, first, width).map_err(failed)?).into())
                     }
-                    tile::Kind::Entries => tile::encode_entries(&reader.leaves(first, width).map_err(failed)?)
-                        .map(Bytes::from)
-                        .map_err(|error| internal("an entry is too long", &error)),
+                    tile::Kind::Entries => {
+                        let leaves = reader.leaves(first, width).map_err(failed)?;
+                        release_leaves(&self.node, who, &leaves).await?;
+                        let encoded = tile::encode_entries(&leaves);
+                        encoded.map(Bytes::from).map_err(|error| internal("an entry is too long", &error))
+                    }
                 }
             }
         }
@@ -104,12 +111,19 @@ impl Auditor {
 
     /// Proves that an entry which the session may see is in its log.
     pub async fn audit_proof(&self, who: &Who, log: &str, index: u64) -> ApiResult<AuditProof> {
-        let own = self.may_audit(who, &format!("audit/logs/{log}/proofs/{index}")).await?;
+        let (gate, what) = (Gate::open(&self.node, who), format!("audit/logs/{log}/proofs/{index}"));
+        self.may_audit(who, &what).await?;
+        let rights = self.entry_rights(who).await?;
         let has_entry = |reader: &LogReader| reader.name == log && (reader.first..reader.size).contains(&index);
         let reader = self.audit_readers().into_iter().find(has_entry).ok_or(Problem::not_found("entry"))?;
-        let entry = ReverseCursor::new(&reader, index + 1)?.next;
-        let visible = entry.filter(|(event, _)| own.is_none() || event.tenant == own);
-        let (_, leaf) = visible.ok_or(Problem::not_found("entry"))?;
+        let (event, leaf) = ReverseCursor::new(&reader, index + 1)?.next.ok_or(Problem::not_found("entry"))?;
+        if !rights.sight(&event).ok_or(Problem::not_found("entry"))?.has_leaf(&event) {
+            let detail = "a proof has the whole entry, and this one names fields that the session may not see: ask an \
+                          auditor without a limit on fields";
+            return Err(self.node.deny(who, what, "limited to fields", Problem::forbidden(detail)).await);
+        }
+        self.node.viewed_tenants(who, &what, BTreeSet::from_iter(event.tenant)).await?;
+        gate.confirm().await?;
         let path =
             proof::inclusion(index, reader.size, |span| reader.hashes(span.level, span.first, span.count.into()));
         let path = path.map_err(|error| internal("a proof cannot be made", &error))?;
@@ -148,11 +162,21 @@ impl Auditor {
         data.chain([control]).collect()
     }
 
-    fn value_rights(&self, session: &Session) -> Rights {
-        let capability = self.node.capability(session);
-        // `ABSENT` is the id of no tenant, so only a permission for all tenants covers it.
-        let may = |tenant| capability.permits(Action::AuditValues, tenant).is_ok();
-        Rights { own: self.node.tenant_name(session.tenant()), of_own: may(session.tenant()), of_others: may(ABSENT) }
+    async fn entry_rights(&self, who: &Who) -> ApiResult<EntryRights> {
+        let mut rights = EntryRights::of(&self.node, &who.session);
+        if rights.limits_fields() {
+            let control = self.audit_readers().pop().expect("the last log is the control plane's");
+            let permit = Arc::clone(&self.pages).acquire_owned().await;
+            let permit = permit.map_err(|error| internal("nothing closes it", &error))?;
+            let renames = Arc::clone(&self.renames);
+            let read = move || {
+                let former = renames.lock().catch_up(&control);
+                drop(permit);
+                former
+            };
+            rights.former = aside(read).await??;
+        }
+        Ok(rights)
     }
 
     fn signer(&self, origin: &str) -> ApiResult<NoteSigner> {
@@ -179,22 +203,18 @@ impl Auditor {
             return Err(self.node.deny(who, what.to_owned(), "whole logs", Problem::forbidden(detail)).await);
         }
         self.node.permit(who, Action::AuditRead, TenantId::PLATFORM, what).await?;
+        self.refuse_limited(who, what).await?;
         self.node.viewed(who, what).await
     }
-}
 
-/// A session's permission to see the old and new values of entries: those of its own tenant, and those of others.
-struct Rights {
-    /// The session's tenant. Entries without a tenant are of the platform.
-    own: Option<String>,
-    of_own: bool,
-    of_others: bool,
-}
-
-impl Rights {
-    fn allows(&self, event: &AuditEvent) -> bool {
-        let is_own = event.tenant.is_none() || event.tenant == self.own;
-        if is_own { self.of_own } else { self.of_others }
+    /// Refuses an auditor who is limited to tables, for a response that covers all tables.
+    pub(crate) async fn refuse_limited(&self, who: &Who, what: &str) -> ApiResult<()> {
+        if reads_all_tables(&self.node, &who.session) {
+            return Ok(());
+        }
+        let detail = "this covers all tables, and the session's role `auditor` is limited to some: ask an auditor \
+                      without a limit, or list your tables' entries with GET /v1/audit/entries";
+        Err(self.node.deny(who, what.to_owned(), "limited to tables", Problem::forbidden(detail)).await)
     }
 }
 
@@ -239,7 +259,11 @@ impl<'a> ReverseCursor<'a> {
 
 /// Merges the logs, newest first, into a page of entries that match a filter. The page ends at the requested number,
 /// after the entry that reaches the size limit, or at [`SCANNED_MAX`].
-fn list(readers: &[LogReader], filter: &AuditFilter, rights: &Rights) -> ApiResult<AuditList> {
+fn list(
+    readers: &[LogReader],
+    filter: &AuditFilter,
+    sight: &impl Fn(&AuditEvent) -> Option<Sight>,
+) -> ApiResult<AuditList> {
     // The position in each log, which decreases from page to page. The page token contains these positions.
     let mut ends: BTreeMap<String, u64> = match &filter.page.after {
         Some(after) => serde_json::from_str(after).map_err(|_| Problem::invalid("page_token", "invalid token"))?,
@@ -258,7 +282,7 @@ fn list(readers: &[LogReader], filter: &AuditFilter, rights: &Rights) -> ApiResu
             break true;
         }
         let Some((event, leaf)) = log.take()? else { continue };
-        let (entry, entry_bytes) = entry(log.reader, log.end, (&event, &leaf), filter, rights)?;
+        let (entry, entry_bytes) = entry(log.reader, log.end, (&event, &leaf), filter, sight)?;
         scanned += 1 + entry_bytes / BYTES_PER_SCAN;
         if let Some(entry) = entry {
             entries.push(entry);
@@ -272,13 +296,13 @@ fn list(readers: &[LogReader], filter: &AuditFilter, rights: &Rights) -> ApiResu
     Ok(AuditList { entries, next })
 }
 
-/// Returns an entry unless the filter excludes it, and its stored size in bytes if its values were read.
+/// Returns an entry unless it is filtered or hidden, and its stored size in bytes if its values were read.
 fn entry(
     reader: &LogReader,
     index: u64,
     (event, leaf): (&AuditEvent, &[u8]),
     filter: &AuditFilter,
-    rights: &Rights,
+    sight: &impl Fn(&AuditEvent) -> Option<Sight>,
 ) -> ApiResult<(Option<AuditEntry>, usize)> {
     let is = |wanted: &Option<String>, value: Option<&str>| wanted.as_ref().is_none_or(|wanted| value == Some(wanted));
     let resource = event.resource.as_deref().unwrap_or_default();
@@ -300,22 +324,16 @@ fn entry(
         && (listed.is_some() || inside(&filter.key, "records"))
         && filter.from_ms.is_none_or(|from| event.time_ms >= from)
         && filter.to_ms.is_none_or(|to| event.time_ms < to);
-    if !matches {
-        return Ok((None, 0));
-    }
-    let detail = if rights.allows(event) { reader.detail(index) } else { Ok(None) };
+    let Some(sight) = matches.then(|| sight(event)).flatten() else { return Ok((None, 0)) };
+    let detail = if sight.has_values() { reader.detail(index) } else { Ok(None) };
     let detail = detail.map_err(|error| internal("an audit detail cannot be read", &error))?;
     let size_bytes = leaf.len() + detail.as_ref().map_or(0, Vec::len);
-    let detail = detail.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    let detail = detail.and_then(|bytes| sight.mask_detail(serde_json::from_slice(&bytes).ok()?));
     if listed.is_some_and(|key| !detail.as_ref().is_some_and(|detail| lists(detail, key))) {
         return Ok((None, size_bytes));
     }
-    let entry = AuditEntry {
-        log: reader.name.clone(),
-        index,
-        event: serde_json::from_slice(leaf).map_err(|error| internal("a leaf is not JSON", &error))?,
-        detail,
-    };
+    let json = serde_json::from_slice(leaf).map_err(|error| internal("a leaf is not JSON", &error))?;
+    let entry = AuditEntry { log: reader.name.clone(), index, event: sight.mask_event(json), detail };
     Ok((Some(entry), size_bytes))
 }
 
@@ -353,8 +371,7 @@ mod tests {
         let mut filter = AuditFilter { page: Page { after: None, limit }, ..AuditFilter::default() };
         let mut pages = Vec::new();
         loop {
-            let rights = Rights { own: None, of_own: true, of_others: true };
-            let AuditList { entries, next } = list(logs, &filter, &rights).unwrap();
+            let AuditList { entries, next } = list(logs, &filter, &|_: &AuditEvent| Some(Sight::WHOLE)).unwrap();
             pages.push(entries);
             filter.page.after = next;
             if filter.page.after.is_none() {

@@ -17,6 +17,7 @@ mod openapi;
 mod pages;
 mod problems;
 mod records;
+mod release;
 mod rights;
 mod second_person;
 mod strict_mode;

@@ -63,11 +63,11 @@ impl PendingReads {
         })
     }
 
-    pub(super) fn is_open(&self, reader: &Reader, now: Duration) -> bool {
+    pub(crate) fn is_open(&self, reader: &Reader, now: Duration) -> bool {
         self.open.lock().get(reader).is_some_and(|since| now < *since + OPEN_TTL)
     }
 
-    pub(super) fn mark_open(&self, reader: Reader, now: Duration) {
+    pub(crate) fn mark_open(&self, reader: Reader, now: Duration) {
         let mut open = self.open.lock();
         if open.len() >= OPEN_MAX {
             open.clear();

@@ -11,6 +11,9 @@ use crate::raft::batch::ProposeFailed;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use futures::future::join_all;
+use identity::rights::Held;
+use identity::role::Cover;
+use identity::{Action, Role};
 use machine::command::Outcome;
 use machine::draft::AuditDraft;
 use model::codec::decode;
@@ -35,7 +38,7 @@ impl Node {
             let table_open = AuditDraft {
                 action: audit::Action::TableOpen,
                 resource: draft.resource.as_deref().map(table_of),
-                fields: Vec::new(),
+                fields: self.accesses_to(table, draft.user.as_deref().unwrap_or_default()),
                 values: None,
                 refused: None,
                 ..draft.clone()
@@ -53,6 +56,21 @@ impl Node {
             None => Ok(()),
             Some((_, draft)) => self.record(tenant, draft).await,
         }
+    }
+
+    /// Returns the accesses that let a user read a table, each as `access/NUMBER:PURPOSE`.
+    fn accesses_to(&self, table: TableId, login: &str) -> Vec<String> {
+        let control = self.control();
+        let Some(account) = control.user(login) else { return Vec::new() };
+        let mut accesses = Vec::new();
+        for Held { grant, access, withheld, .. } in control.roles(account, self.world.clock.wall_ms()) {
+            let reads = grant.role.includes(Role::Reader) && !grant.omits(Action::RecordRead);
+            let access = access.filter(|_| reads && withheld.is_none() && grant.cover(table) != Cover::None);
+            accesses.extend(access.map(|access| format!("access/{}:{}", access.id, access.wish.purpose)));
+        }
+        accesses.sort();
+        accesses.dedup();
+        accesses
     }
 
     /// Writes the next reads of a group to the audit log.

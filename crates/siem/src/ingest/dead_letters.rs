@@ -15,6 +15,7 @@ use encryption::Files;
 use pipeline::dead::{self, DeadLetter, Doing, LetterId, Wanted};
 use pipeline::record::Record;
 use replica::problems::internal;
+use replica::release::{Admission, Gate};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
@@ -46,6 +47,7 @@ impl Ingestion {
 
     /// Lists events that this node could not process, oldest first.
     pub async fn dead_letters(&self, who: &Who, filter: &DeadLetterFilter) -> ApiResult<DeadLetterList> {
+        let gate = Gate::open(&self.node, who);
         may_see(&self.node, who, "pipeline/dead-letters").await?;
         let wanted = Wanted { component: filter.component.clone(), code: filter.code.clone(), ids: None };
         let (page, node) = (filter.page.clone(), self.node.local.name.clone());
@@ -58,7 +60,16 @@ impl Ingestion {
                 DeadLetterList { node, letters, total, unreadable, next }
             }))
         };
-        self.with_letters(work).await?
+        let mut list = self.with_letters(work).await??;
+        gate.confirm().await?;
+        let admission = Admission::of(&self.node, &who.session);
+        // A reason may quote the event.
+        for letter in &mut list.letters {
+            if letter.tenant.as_deref().is_some_and(|tenant| !admission.admits(tenant)) {
+                letter.reason = format!("hidden in strict mode: {}", Admission::REMEDY);
+            }
+        }
+        Ok(list)
     }
 
     /// Processes dead letters again.

@@ -1,19 +1,20 @@
 //! Explanations why an event is part of an alert. The event comes from the archive, under the permissions of a search.
 
 use super::Search;
-use super::jobs::{ALL, Scope};
+use super::scope::{ALL, Scope};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{EventExplanation, FieldMatch, RuleMatch, Who};
 use archive::merge::Merge;
 use archive::question::Progress;
-use archive::{Archive, Span};
+use archive::{Archive, Span, Tenants};
 use detection::normalise::normalise_for;
 use detection::report::{Explanation, Part, explain_all};
 use detection::{Alert, Event, EventSummary, SourceKind};
 use identity::Action;
 use replica::auth::authorize::ABSENT;
 use replica::problems::internal;
+use replica::release::{Admission, Gate, rights_changed};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ const FIND_WITHIN: Duration = Duration::from_secs(5);
 impl Search {
     /// Explains an event of an alert that the session may see.
     pub(crate) async fn explain(&self, who: &Who, alert: &Alert, event: &str) -> ApiResult<EventExplanation> {
+        let gate = Gate::open(&self.node, who);
         let summary = alert.events.iter().find(|summary| summary.id.to_string() == event);
         let summary = Arc::clone(summary.ok_or(Problem::not_found("event"))?);
         // `ABSENT` is the id of no tenant, so only a permission for all tenants covers it. Others search their own.
@@ -36,7 +38,12 @@ impl Search {
         let found = found.map_err(|error| internal("an event could not be read", &error))?;
         let (tenant, found) = found.ok_or(Problem::not_found("event"))?;
         let request = serde_json::json!({"event": event});
-        self.audit_search(who, audit::Action::EventsSearch, &tenant, (&request, span)).await?;
+        let searched = Tenants::one(&tenant);
+        self.audit_search(who, audit::Action::EventsSearch, (&*tenant, &searched), (&request, span)).await?;
+        gate.confirm().await?;
+        if !Admission::of(&self.node, &who.session).admits(&tenant) {
+            return Err(rights_changed());
+        }
         let rules = Arc::clone(&self.rules.borrow().rules);
         // A correlation is explained by those of its rules on single events that match the event.
         let parts = rules.made_of(&alert.rule.id);

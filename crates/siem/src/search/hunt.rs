@@ -1,7 +1,8 @@
 //! Requests for hunts, which run detection rules over stored events: selects rules and events, and starts the job.
 
 use super::Search;
-use super::jobs::{ALL, Scope, empty_result_note, exclusion_note};
+use super::jobs::empty_result_note;
+use super::scope::{ALL, Scope};
 use super::worker::ArchiveWorker;
 use api::ApiResult;
 use api::problem::Problem;
@@ -15,6 +16,7 @@ use detection::rules::{RuleSet, load_texts_with};
 use detection::sigma::{Pipeline, RuleError};
 use model::TenantId;
 use replica::problems::internal;
+use replica::release::Gate;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -23,6 +25,7 @@ const NAMED_MAX: usize = 64;
 
 impl Search {
     pub async fn hunt_events(&self, who: &Who, request: EventHunt) -> ApiResult<JobView> {
+        let gate = Gate::open(&self.node, who);
         let scope = self.scope(who, request.tenant.as_deref()).await?;
         let span = self.span(request.from_ms, request.to_ms)?;
         let is_platform = who.session.tenant() == TenantId::PLATFORM;
@@ -34,9 +37,9 @@ impl Search {
         };
         let sent = digest(&request, &hunt.rules);
         let details = json!({"rules": summary, "sent": sent, "from_ms": span.from_ms, "to_ms": span.to_ms});
-        self.audit_search(who, audit::Action::EventsHunt, &scope.name, (&details, span)).await?;
+        self.audit_search(who, audit::Action::EventsHunt, (scope.name.as_str(), &scope.tenants), (&details, span)).await?;
         let archive = Arc::clone(&self.worker()?.archive);
-        let notes = exclusion_note(&hunt.tenants, &hunt.audit).into_iter().chain(self.worker()?.gap_in(span));
+        let notes = scope.notes(&hunt.audit).into_iter().chain(self.worker()?.gap_in(span));
         let name = scope.name.clone();
         let work = move |progress: &Arc<Progress>| match hunt::run(&archive, hunt, Limits::default(), progress) {
             Ok(found) => {
@@ -45,7 +48,8 @@ impl Search {
             }
             Err(error) => Outcome::Failed(Arc::new(error)),
         };
-        self.begin_job(&who.session, "hunt", scope.name, summary, request.wait_ms, work).await
+        let id = self.begin_job(&who.session, "hunt", scope, summary, work)?;
+        self.first_rows(&gate, who, id, request.wait_ms).await
     }
 
     /// Selects the rules, from the request or else the node's own, and the audit logs that they may read (`audit`).

@@ -1,6 +1,7 @@
 //! Requests for searches in stored events: permissions, audit, and the jobs that run them.
 
 use super::Search;
+use super::scope::{ALL, Scope};
 use super::worker::ArchiveWorker;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
@@ -9,11 +10,12 @@ use archive::job::{About, Job, Outcome};
 use archive::layout::day_text;
 use archive::question::{self, Ask, Limits, Progress, Question};
 use archive::searcher::{self, Searcher};
-use archive::{ArchiveError, Audit, Span, Tenants};
+use archive::{ArchiveError, Span, Tenants};
 use identity::{Action, Session};
 use machine::draft::AuditDraft;
 use model::TenantId;
 use replica::problems::internal;
+use replica::release::Gate;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,36 +30,10 @@ const WAIT_MS_DEFAULT: u64 = 5_000;
 /// Must be shorter than the time limit of a request.
 const WAIT_MS_MAX: u64 = 20_000;
 const RETRY_AFTER: Duration = Duration::from_secs(2);
-/// The name that stands for all tenants.
-pub(super) const ALL: &str = "*";
 /// The highest number of tenants in one search. Each of them is informed in its audit log.
 const TENANTS_MAX: usize = 1000;
 /// The number of audit log entries that are written in parallel.
 const AUDITS_AT_ONCE: usize = 64;
-
-/// The events that a session may search.
-pub(super) struct Scope {
-    pub(super) tenants: Tenants,
-    /// The tenants whose audit log it sees: `whole`, or `plain`, which is without the entries that name records.
-    pub(super) audit: Audit,
-    /// The name of the searched tenant, or [`ALL`].
-    pub(super) name: String,
-}
-
-/// Returns a note about excluded audit log entries, whether or not there are any, so that it reveals nothing.
-pub(super) fn exclusion_note(tenants: &Tenants, audit: &Audit) -> Vec<String> {
-    // The cases: all is visible; one's own tenant is searched; another one is; all tenants are.
-    let what = if audit.whole == Tenants::All || audit.whole == *tenants {
-        return Vec::new();
-    } else if audit.plain == *tenants {
-        "entries of the audit log that name records"
-    } else if audit.plain == Tenants::none() {
-        "entries of the tenant's audit log"
-    } else {
-        "entries of other tenants' audit logs, and those of one's own that name records,"
-    };
-    vec![format!("{what} were left out: they are for the role auditor")]
-}
 
 /// If nothing was found, returns a note with the tenant and the time span that were searched.
 pub(super) fn empty_result_note(name: &str, span: Span, has_found: bool) -> Option<String> {
@@ -72,6 +48,7 @@ impl Search {
     /// Searches stored events. Returns the result, or the job's progress if it takes longer than the client waits. The
     /// search is in the audit log before it begins.
     pub async fn search_events(&self, who: &Who, request: EventSearch) -> ApiResult<JobView> {
+        let gate = Gate::open(&self.node, who);
         let scope = self.scope(who, request.tenant.as_deref()).await?;
         let span = self.span(request.from_ms, request.to_ms)?;
         let rows_max = request.limit.unwrap_or(ROWS_DEFAULT);
@@ -88,10 +65,10 @@ impl Search {
         let (Ask::Text(text) | Ask::Sql(text) | Ask::Histogram(text, _)) = &ask;
         let text = text.clone();
         let details = serde_json::json!({at: text, "from_ms": span.from_ms, "to_ms": span.to_ms});
-        self.audit_search(who, audit::Action::EventsSearch, &scope.name, (&details, span)).await?;
+        self.audit_search(who, audit::Action::EventsSearch, (scope.name.as_str(), &scope.tenants), (&details, span)).await?;
         let archive = Arc::clone(&self.worker()?.archive);
-        let notes = exclusion_note(&scope.tenants, &scope.audit).into_iter().chain(self.worker()?.gap_in(span));
-        let question = Question { tenants: scope.tenants, audit: scope.audit, span, ask, rows_max };
+        let notes = scope.notes(&scope.audit).into_iter().chain(self.worker()?.gap_in(span));
+        let question = Question { tenants: scope.tenants.clone(), audit: scope.audit.clone(), span, ask, rows_max };
         let name = scope.name.clone();
         let work = move |progress: &Arc<Progress>| match searcher.run(&archive, &question, Limits::default(), progress)
         {
@@ -102,7 +79,8 @@ impl Search {
             }
             Err(error) => Outcome::Failed(Arc::new(error)),
         };
-        self.begin_job(&who.session, "search", scope.name, text, request.wait_ms, work).await
+        let id = self.begin_job(&who.session, "search", scope, text, work)?;
+        self.first_rows(&gate, who, id, request.wait_ms).await
     }
 
     /// Lists the session's searches and hunts. Operators of the cluster also see the jobs of others, but not their
@@ -114,6 +92,9 @@ impl Search {
         let jobs = self.worker()?.jobs.list(if manages { None } else { Some(&owner) });
         let view = |(id, job): &(u128, Arc<Job>)| {
             let view = view(*id, job, 0, 0);
+            // The reason of a failure may quote an event.
+            let is_released = job.about.owner == owner && self.is_released(&who.session, *id);
+            let view = if is_released { view } else { JobView { problem: None, ..view } };
             if job.about.owner == owner { view } else { JobView { question: String::new(), ..view } }
         };
         Ok(JobList { jobs: jobs.iter().map(view).collect() })
@@ -208,32 +189,10 @@ impl Search {
     }
 
     /// Determines the events that the session may search. Sessions of a tenant may search its own events; those of the
-    /// platform may also search events of other tenants if the policy permits it.
+    /// platform may also search events of other tenants if the policy permits it, and strict ones admit them.
     pub(super) async fn scope(&self, who: &Who, wanted: Option<&str>) -> ApiResult<Scope> {
-        let own = who.session.tenant();
-        let capability = self.node.permit(who, Action::EventSearch, own, "events").await?;
-        let own_name = self.node.tenant_name(own).ok_or(Problem::not_found("tenant"))?;
-        let name = wanted.unwrap_or(&own_name);
-        let tenants = if own != TenantId::PLATFORM {
-            // To this session, other tenants do not exist. The attempt is audited.
-            Tenants::one(&self.node.own_tenant(who, name).await?.name)
-        } else {
-            let control = self.node.control();
-            let others: Vec<TenantId> = if name == ALL {
-                control.tenants.keys().copied().collect()
-            } else {
-                vec![control.tenant(name).ok_or(Problem::not_found("tenant"))?.id]
-            };
-            for tenant in others {
-                self.node.permit(who, Action::EventSearch, tenant, &format!("tenants/{name}/events")).await?;
-            }
-            if name == ALL { Tenants::All } else { Tenants::one(name) }
-        };
-        let audits = capability.permits(Action::AuditRead, own).is_ok();
-        let whole = if audits { tenants.clone() } else { Tenants::none() };
-        // Sessions that handle incidents may see the audit log entries of their own tenant that do not name records.
-        let plain = if tenants.has(&own_name) { Tenants::one(&own_name) } else { Tenants::none() };
-        Ok(Scope { tenants, audit: Audit { whole, plain }, name: name.to_owned() })
+        let archived = self.archive().map(|worker| &*worker.archive);
+        Scope::of(&self.node, who, wanted, archived).await
     }
 
     pub(super) fn span(&self, from_ms: Option<u64>, to_ms: Option<u64>) -> ApiResult<Span> {
@@ -252,7 +211,7 @@ impl Search {
         &self,
         who: &Who,
         action: audit::Action,
-        name: &str,
+        (name, searched): (&str, &Tenants),
         (request, span): (&Value, Span),
     ) -> ApiResult<()> {
         let draft = |tenant: Option<&str>, request: Value| {
@@ -269,7 +228,7 @@ impl Search {
         }
         let own = self.node.tenant_name(who.session.tenant());
         let tenants = self.worker()?.archive.tenants(span).into_iter();
-        let others: Vec<Arc<str>> = tenants.filter(|tenant| own.as_deref() != Some(&**tenant)).collect();
+        let others: Vec<Arc<str>> = tenants.filter(|tenant| own.as_deref() != Some(&**tenant) && searched.has(tenant)).collect();
         if others.len() > TENANTS_MAX {
             let detail = format!("more than {TENANTS_MAX} tenants have events in this span: narrow it, or name one");
             return Err(Problem::invalid("tenant", detail));
@@ -302,33 +261,65 @@ impl Search {
         })
     }
 
-    /// Starts a job, waits up to `wait_ms` for it, and returns its result or its progress.
-    pub(super) async fn begin_job(
+    /// Starts a job, and returns its id.
+    pub(super) fn begin_job(
         &self,
         session: &Session,
         kind: &'static str,
-        tenant: String,
+        scope: Scope,
         request: String,
-        wait_ms: Option<u64>,
         work: impl FnOnce(&Arc<Progress>) -> Outcome + Send + 'static,
-    ) -> ApiResult<JobView> {
+    ) -> ApiResult<u128> {
         let mut bytes = [0; 16];
         self.node.world.entropy.fill(&mut bytes);
         let id = u128::from_be_bytes(bytes);
-        let began_ms = self.node.world.clock.wall_ms();
+        let (began_ms, tenant) = (self.node.world.clock.wall_ms(), scope.name.clone());
         let about = About { owner: owner(session), by: session.tenant(), kind, tenant, question: request, began_ms };
         let clock = Arc::clone(&self.node.world.clock);
-        let job = self.worker()?.jobs.begin(id, about, move || clock.wall_ms(), work);
-        let job = job.map_err(|_| Problem::TooMany { retry_after: RETRY_AFTER })?;
+        let (jobs, mut scopes) = (&self.worker()?.jobs, self.scopes.lock());
+        let begun = jobs.begin(id, about, move || clock.wall_ms(), work);
+        begun.map_err(|_| Problem::TooMany { retry_after: RETRY_AFTER })?;
+        scopes.retain(|id, _| jobs.get(*id).is_some());
+        scopes.insert(id, scope);
+        Ok(id)
+    }
+
+    /// Waits up to `wait_ms` for a job that has just begun, and returns its result or its progress.
+    pub(super) async fn first_rows(
+        &self,
+        gate: &Gate<'_>,
+        who: &Who,
+        id: u128,
+        wait_ms: Option<u64>,
+    ) -> ApiResult<JobView> {
+        let job = self.worker()?.jobs.get(id).ok_or(Problem::not_found("job"))?;
         let wait = Duration::from_millis(wait_ms.unwrap_or(WAIT_MS_DEFAULT).min(WAIT_MS_MAX));
         let _ = tokio::time::timeout(wait, job.ended()).await;
+        gate.confirm().await?;
+        self.check_released(who, id).await?;
         Ok(view(id, &job, 0, FIRST_ROWS))
     }
 
     async fn own_job(&self, who: &Who, id: u128) -> ApiResult<Arc<Job>> {
         self.node.permit(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
         let job = self.worker()?.jobs.get(id);
-        job.filter(|job| job.about.owner == owner(&who.session)).ok_or(Problem::not_found("job"))
+        let job = job.filter(|job| job.about.owner == owner(&who.session)).ok_or(Problem::not_found("job"))?;
+        self.check_released(who, id).await?;
+        Ok(job)
+    }
+
+    /// Refuses the result of a job that has read events which the session may no longer see.
+    async fn check_released(&self, who: &Who, id: u128) -> ApiResult<()> {
+        if self.is_released(&who.session, id) {
+            return Ok(());
+        }
+        let problem = Problem::forbidden("this job has read events that the session may no longer see: search again");
+        Err(self.node.deny(who, format!("events/jobs/{id:032x}"), "rights have ended", problem).await)
+    }
+
+    fn is_released(&self, session: &Session, id: u128) -> bool {
+        let scope = self.scopes.lock().get(&id).cloned();
+        scope.is_some_and(|scope| scope.is_open_to(&self.node, session))
     }
 }
 

@@ -7,11 +7,15 @@ mod hunt;
 mod jobs;
 pub mod routes;
 mod saved;
+mod scope;
 pub mod worker;
 
 use crate::rules::snapshot::RuleSnapshot;
+use parking_lot::Mutex;
 use pipeline::transform::enrich::Addresses;
 use replica::Node;
+use scope::Scope;
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use worker::ArchiveWorker;
@@ -22,6 +26,8 @@ pub struct Search {
     rules: watch::Receiver<RuleSnapshot>,
     /// The list that locates addresses, if one is configured.
     addresses: Option<Arc<Addresses>>,
+    /// The scope of each job that the archive keeps, by its id.
+    scopes: Mutex<BTreeMap<u128, Scope>>,
     /// Set once the node knows whether it has an archive. Simulated nodes have none.
     pub opened: OnceLock<Option<ArchiveWorker>>,
 }
@@ -32,6 +38,6 @@ impl Search {
     }
 
     pub fn new(node: Arc<Node>, rules: watch::Receiver<RuleSnapshot>, addresses: Option<Arc<Addresses>>) -> Self {
-        Self { node, rules, addresses, opened: Default::default() }
+        Self { node, rules, addresses, scopes: Mutex::default(), opened: Default::default() }
     }
 }

@@ -1,6 +1,5 @@
 //! Converts a requested change to an operation: names become ids, JSON becomes values, and field rules are checked.
 
-use super::mask::visible_ids;
 use super::{Records, etag};
 use crate::patterns::Patterns;
 use api::ApiResult;
@@ -10,6 +9,7 @@ use identity::{Action, Capability, FieldMask, Session};
 use machine::command::{Condition, KnownTable, OperationChange, RecordOperation};
 use model::{Field, FieldId, FieldRule, Hlc, Merge, TableId, Value};
 use replica::auth::authorize::Target;
+use replica::release::mask::visible_ids;
 use replication::stamp::SKEW_MS_MAX;
 use std::collections::BTreeSet;
 use std::sync::Arc;

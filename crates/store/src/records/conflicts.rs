@@ -10,6 +10,7 @@ use machine::page::PAGE_BYTES;
 use model::codec::encode;
 use model::{FieldId, Stamp, Tenant};
 use replica::problems::internal;
+use replica::release::{Gate, Shown};
 use replication::{Conflict, Side};
 
 /// The number of stored conflicts that are read at once.
@@ -20,6 +21,7 @@ const READS_MAX: usize = 10;
 impl Records {
     /// Lists concurrent overwrites with the values that lost, newest first. `page.after` is the previous `next`.
     pub async fn conflicts(&self, who: &Who, tenant: &str, page: &Page, values: ValueForm) -> ApiResult<ConflictList> {
+        let gate = Gate::open(&self.node, who);
         let tenant = self.node.own_tenant(who, tenant).await?;
         let bases = [Basis::region(&self.node)];
         let after = page.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
@@ -33,6 +35,11 @@ impl Records {
         self.node
             .record(tenant.id, AuditDraft { resource, fields, ..self.node.draft(who, audit::Action::RecordView) })
             .await?;
+        let mut shown = Shown::default();
+        for ConflictView { table, key, field, lost_ms, .. } in &conflicts {
+            shown.add((tenant.name.as_str(), table.as_str(), key.as_str()), &lost_ms.to_string(), field);
+        }
+        shown.release(&gate, "conflicts").await?;
         Ok(ConflictList { conflicts, next })
     }
 

@@ -3,7 +3,6 @@
 use super::Records;
 use super::cursor::{Basis, bind, parse_index_position, unbind};
 use super::find::{check_pinned, fields_basis};
-use super::recheck::Reading;
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{Duplicate, DuplicateList, Page};
@@ -11,6 +10,8 @@ use machine::index::{IndexState, Phase};
 use model::{FieldId, Index, Value};
 use replica::auth::authorize::Target;
 use replica::problems::internal;
+use replica::release::reading::Reading;
+use replica::release::{Gate, Shown};
 use replica::wait::aside;
 use std::io;
 use std::sync::Arc;
@@ -27,6 +28,7 @@ impl Records {
         page: &Page,
     ) -> ApiResult<DuplicateList> {
         let Reading { who, target, .. } = reading;
+        let gate = Gate::open(&self.node, who);
         let (tenant, table) = (target.tenant.id, target.table.id);
         let bases = [Basis::table(target), fields_basis(target, names.iter())];
         let after = page.after.as_deref().map(|bound| unbind(&bases, bound).and_then(parse_index_position));
@@ -45,6 +47,13 @@ impl Records {
         let (until, after) = (clock.monotonic() + SEARCH_WAIT, after.unwrap_or_default());
         let found = aside(move || reader.duplicates(tenant, table, &of, &after, limit, || clock.monotonic() < until));
         let (found, next) = found.await?.map_err(|error| internal("duplicates cannot be read", &error))?;
+        let mut shown = Shown::default();
+        for same in &found {
+            for key in &same.keys {
+                shown.add((target.tenant.name.as_str(), target.table.name.as_str(), key.as_str()), "index", names);
+            }
+        }
+        shown.release(&gate, "duplicates").await?;
         let name = |id: &FieldId| target.table.field_by_id(*id).map(|field| field.name.clone()).unwrap_or_default();
         let duplicates = found.into_iter().map(|same| Duplicate {
             fields: index.fields.iter().map(name).zip(same.values.iter().map(Value::to_json)).collect(),

@@ -5,9 +5,7 @@
 
 use super::Records;
 use super::cursor::Position;
-use super::mask::visible_ids;
 use super::read::{requested_fields, view};
-use super::recheck::{Reading, SCHEMA_WAIT, last_field};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::{ChangeList, ChangeView, Follow, Read, ReadOptions};
@@ -19,6 +17,8 @@ use machine::reader::Reader;
 use model::{Field, FieldId, VersionVector};
 use replica::auth::authorize::Target;
 use replica::problems::{RETRY_AFTER, internal};
+use replica::release::mask::visible_ids;
+use replica::release::reading::{Reading, SCHEMA_WAIT, last_field};
 use replica::wait::reach;
 use replication::{Change, Op, OpKind};
 use std::collections::BTreeSet;

@@ -4,9 +4,7 @@
 
 use super::cursor::{Basis, bind, invalid_token, unbind};
 use super::find::{by_index, drop_covered};
-use super::mask::{masked, visible_ids};
 use super::read::{requested_fields, view};
-use super::recheck::Reading;
 use super::{Records, versions};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
@@ -20,6 +18,8 @@ use model::codec::encode;
 use model::{FieldId, Hlc, Record, TenantId};
 use replica::auth::authorize::Target;
 use replica::problems::{RETRY_AFTER, failed, internal};
+use replica::release::mask::{masked, visible_ids};
+use replica::release::reading::Reading;
 use replica::wait::{aside, reach};
 use std::collections::BTreeSet;
 use std::io;

@@ -4,8 +4,6 @@
 
 use super::cursor::{Basis, Position, bind, outdated, parse_index_position, unbind};
 use super::find::{by_index, fields_basis};
-use super::mask::{masked, visible_ids};
-use super::recheck::Reading;
 use super::{Records, etag};
 use crate::replication::home::{self, remote_problem};
 use api::ApiResult;
@@ -24,6 +22,8 @@ use model::codec::{CodecError, decode, encode};
 use model::{Field, FieldId, Record, RegionId, VersionVector};
 use replica::auth::authorize::Target;
 use replica::problems::{RETRY_AFTER, failed, internal};
+use replica::release::mask::{masked, visible_ids};
+use replica::release::reading::Reading;
 use replica::telemetry::trace;
 use replica::wait::reach;
 use std::borrow::Cow;

@@ -1,10 +1,10 @@
 //! Selects the versions of a record that a session sees. A change of hidden fields begins no version for it.
 
-use super::mask::masked;
 use machine::history::Version;
 use machine::reader::Reader;
 use model::{FieldId, Hlc, Stamp, Value};
 use replica::auth::authorize::Target;
+use replica::release::mask::masked;
 use std::io;
 
 /// The number of stored versions that one page looks at behind a field mask. The page may be short then.

@@ -26,6 +26,7 @@ use machine::control::table::names;
 use machine::draft::AuditDraft;
 use model::{FieldId, Record, RegionId, Tenant, limit};
 use replica::problems::{RETRY_AFTER, failed, internal};
+use replica::release::Gate;
 use replica::telemetry::trace;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -51,6 +52,7 @@ impl Records {
     ) -> ApiResult<Written> {
         let span = trace::continued(tracing::debug_span!("write", node = %self.node.local.name), who.caller.trace);
         let work = async {
+            let gate = write.returns.then(|| Gate::open(&self.node, who));
             let (target, readable, (done, records)) = loop {
                 let known = self.node.control().version;
                 let target = self.node.target(who, action_of(&change), &at.tenant, &at.table).await?;
@@ -88,8 +90,14 @@ impl Records {
                 records.last().and_then(Option::as_ref).zip(readable.as_ref()).and_then(|(record, readable)| {
                     view_of(readable, &readable.table.fields, ValueForm::Number, &at.key, record)
                 });
+            let durable = self.wait_durable(&target.tenant, done.stamp, write.durability).await;
+            // The write has succeeded, so a session that has lost its rights meanwhile only gets no record.
+            let record = match &gate {
+                Some(gate) if gate.confirm().await.is_ok() => record,
+                _ => None,
+            };
             Ok(Written {
-                durable: self.wait_durable(&target.tenant, done.stamp, write.durability).await,
+                durable,
                 created: !existed && version.is_some(),
                 etag: version.map(etag::of),
                 token: self.sign(target.tenant.id, done.vector)?,

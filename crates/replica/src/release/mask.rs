@@ -1,18 +1,18 @@
 //! Applies a session's field mask to stored records.
 
+use crate::auth::authorize::Target;
 use model::{FieldId, Record};
-use replica::auth::authorize::Target;
 use replication::evolve::seen;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 /// Returns the ids under which records store the fields that the session may see, or `None` if it may see all.
-pub(super) fn visible_ids(target: &Target) -> Option<BTreeSet<FieldId>> {
+pub fn visible_ids(target: &Target) -> Option<BTreeSet<FieldId>> {
     (!target.mask.is_whole()).then(|| target.names().into_keys().collect())
 }
 
 /// Returns a record as the session sees it: with converted values, and as if hidden fields had never been written.
-pub(super) fn masked<'a>(target: &Target, record: &'a Record) -> Cow<'a, Record> {
+pub fn masked<'a>(target: &Target, record: &'a Record) -> Cow<'a, Record> {
     let mut record = seen(record, target.evolved());
     // The table decides, not the mask, which may still name a retired field. Entity tags of writes go by it too.
     let is_visible = |id: &FieldId| target.table.field_by_id(*id).is_some();

@@ -2,27 +2,27 @@
 //!
 //! No response is sent that was built with a schema or with permissions that this node knows to be outdated.
 
+use crate::auth::authorize::Target;
+use crate::auth::session::Checked;
+use crate::node::Node;
+use crate::problems::RETRY_AFTER;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::Who;
 use identity::Action;
 use model::{FieldId, Record};
-use replica::Node;
-use replica::auth::authorize::Target;
-use replica::auth::session::Checked;
-use replica::problems::RETRY_AFTER;
 use std::borrow::Cow;
 use std::time::Duration;
 
 /// The maximum number of times in a row that a read is repeated because its table has changed. Then it gets `503`.
 const REPEATS_MAX: u8 = 3;
 /// The time for which a request waits for the definition of a field that records have already.
-pub(super) const SCHEMA_WAIT: Duration = Duration::from_secs(2);
+pub const SCHEMA_WAIT: Duration = Duration::from_secs(2);
 
 /// The access check of a request that reads a table. The handler builds its response until [`Reading::is_current`].
-pub(super) struct Reading<'a> {
-    pub(super) who: Cow<'a, Who>,
-    pub(super) target: Target,
+pub struct Reading<'a> {
+    pub who: Cow<'a, Who>,
+    pub target: Target,
     node: &'a Node,
     checked: Checked,
     repeats: u8,
@@ -50,14 +50,14 @@ impl<'a> Reading<'a> {
     }
 
     /// Returns whether a record has a field that is newer than this request's schema.
-    pub(super) fn has_unknown_field(&self, record: &Record) -> bool {
+    pub fn has_unknown_field(&self, record: &Record) -> bool {
         let is_known = |id: &FieldId| self.target.table.fields.last().is_some_and(|last| *id <= last.id);
         record.fields.last_key_value().is_some_and(|(id, _)| !is_known(id) && *id > last_field(&self.target))
     }
 
     /// Waits at most [`SCHEMA_WAIT`] for a later version of the table. Records and schemas come through different
     /// groups, and a response without the new field would look complete.
-    pub(super) async fn wait_for_schema(&self) {
+    pub async fn wait_for_schema(&self) {
         let (Target { tenant, table, .. }, mut changes) = (&self.target, self.node.control.machine.changes());
         let is_it = |known: &model::Table| (known.id, known.version) == (table.id, table.version);
         let is_same = || self.node.control().tenants.get(&tenant.id).is_some_and(|now| now.tables.iter().any(is_it));
@@ -77,7 +77,7 @@ impl<'a> Reading<'a> {
 }
 
 /// Returns the highest id that a field of the table has had, hidden ones included. Later fields get higher ones.
-pub(super) fn last_field(target: &Target) -> FieldId {
+pub fn last_field(target: &Target) -> FieldId {
     let whole = target.tenant.tables.iter().filter(|table| table.id == target.table.id);
     let retired = target.details.iter().flat_map(|details| &details.retired);
     let fields = whole.flat_map(|table| &table.fields).chain(retired).map(|field| field.id);

@@ -1,0 +1,291 @@
+//! The release of audit log entries: the entries, field names and values that a session may see.
+//!
+//! Grants have the ids of tables and fields, and entries their names at the time. A limited auditor therefore sees a
+//! name only if everything that may have had it is granted.
+
+use super::gate::{Admission, Gate, rights_changed};
+use super::shown::Shown;
+use crate::auth::authorize::ABSENT;
+use crate::node::Node;
+use api::ApiResult;
+use api::types::{AuditEntry, Who};
+use audit::AuditEvent;
+use identity::role::Cover;
+use identity::{Action, FieldMask, Grant, Session};
+use machine::control::Control;
+use model::{Table, TableId, TenantId};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The time for which nodes may still use a table after it was dropped.
+const DROP_DELAY_MS: u64 = 60_000;
+/// The id under which a session's look at whole logs is remembered like an open table. No table has it.
+const WHOLE_LOGS: TableId = TableId::new(0);
+
+/// A session's rights to the audit log.
+pub struct EntryRights {
+    /// The history of field names. It must be set if [`EntryRights::limits_fields`].
+    pub former: FormerFields,
+    control: Arc<Control>,
+    tenant: TenantId,
+    /// The name of the session's tenant. Entries without a tenant are of the platform.
+    own: String,
+    /// The grants that permit reading entries.
+    of_entries: Vec<Grant>,
+    /// The grants that permit seeing the values of the session's tenant.
+    of_values: Vec<Grant>,
+    has_values_of_others: bool,
+    admission: Admission,
+}
+
+/// The names that fields have given up, by being renamed or retired.
+#[derive(Clone, Default)]
+pub struct FormerFields {
+    /// The names by the resource of their table, `tenants/T/tables/N`; `None` if they are not known.
+    pub names: BTreeMap<String, Option<BTreeSet<String>>>,
+    /// The time before which changes are not known, in Unix milliseconds.
+    pub known_from_ms: u64,
+}
+
+/// The parts of an entry that a session may see.
+pub struct Sight {
+    names: Fields,
+    values: Fields,
+}
+
+#[derive(PartialEq, Eq)]
+enum Fields {
+    None,
+    Named(BTreeSet<String>),
+    All,
+}
+
+/// The table that a resource is in, and the key if it is a record.
+struct Place<'a> {
+    tenant: &'a str,
+    table: &'a str,
+    key: Option<&'a str>,
+}
+
+impl EntryRights {
+    pub fn of(node: &Node, session: &Session) -> Self {
+        let (capability, tenant) = (node.capability(session), session.tenant());
+        // `ABSENT` is the id of no tenant, so only a permission for all tenants covers it.
+        let has_values_of_others = capability.permitting(Action::AuditValues, ABSENT).any(is_unlimited);
+        let of_entries = capability.permitting(Action::AuditRead, tenant).cloned().collect();
+        let of_values = capability.permitting(Action::AuditValues, tenant).cloned().collect();
+        Self {
+            former: FormerFields::default(),
+            control: node.control(),
+            tenant,
+            own: node.tenant_name(tenant).unwrap_or_default(),
+            of_entries,
+            of_values,
+            has_values_of_others,
+            admission: Admission::of(node, session),
+        }
+    }
+
+    /// Returns whether a grant is limited to some fields of a table.
+    pub fn limits_fields(&self) -> bool {
+        let limits = self.of_entries.iter().chain(&self.of_values).filter_map(|grant| grant.tables.as_ref());
+        limits.flat_map(|tables| tables.values()).any(|fields| fields.is_some())
+    }
+
+    /// Returns the visible parts of an entry, or `None` if it is left out.
+    pub fn sight(&self, event: &AuditEvent) -> Option<Sight> {
+        if self.tenant != TenantId::PLATFORM && event.tenant.as_ref() != Some(&self.own) {
+            return None;
+        }
+        let place = event.resource.as_deref().and_then(Place::of);
+        let has_key = place.as_ref().is_some_and(|place| place.key.is_some());
+        let is_of_records = has_key || event.action.as_str().starts_with("record.");
+        let names = match self.covered(&self.of_entries, place.as_ref(), event.time_ms) {
+            Fields::None if is_of_records || place.is_some() => return None,
+            Fields::Named(names) if is_of_records => {
+                if !event.fields.is_empty() && !event.fields.iter().any(|name| names.contains(name)) {
+                    return None;
+                }
+                Fields::Named(names)
+            }
+            // The `fields` of other entries are not those of a table.
+            _ => Fields::All,
+        };
+        let values = match event.tenant.as_deref().filter(|tenant| *tenant != self.own) {
+            Some(other) if self.has_values_of_others && self.admission.admits(other) => Fields::All,
+            Some(_) => Fields::None,
+            None => match self.covered(&self.of_values, place.as_ref(), event.time_ms) {
+                Fields::Named(_) if !has_key => Fields::None,
+                values => values,
+            },
+        };
+        Some(Sight { names, values })
+    }
+
+    /// Returns the fields that grants cover in the table of an entry.
+    fn covered(&self, grants: &[Grant], place: Option<&Place<'_>>, time_ms: u64) -> Fields {
+        if grants.iter().any(is_unlimited) {
+            return Fields::All;
+        }
+        let Some(place) = place.filter(|place| place.tenant == self.own) else { return Fields::None };
+        let mut masks: Vec<(&Table, FieldMask)> = Vec::new();
+        for table in self.tables_named(place.table, time_ms) {
+            let covering = grants.iter().filter(|grant| grant.cover(table.id) != Cover::None);
+            match covering.map(|grant| grant.mask(table.id)).reduce(FieldMask::union) {
+                Some(mask) => masks.push((table, mask)),
+                None => return Fields::None,
+            }
+        }
+        if masks.is_empty() {
+            return Fields::None;
+        }
+        masks.retain(|(_, mask)| !mask.is_whole());
+        let Some((first, _)) = masks.first() else { return Fields::All };
+        let is_granted = |name: &String| {
+            masks.iter().all(|(table, mask)| {
+                table.field(name).is_some_and(|field| mask.allows(field.id)) && !self.was_reused(table, name, time_ms)
+            })
+        };
+        Fields::Named(first.fields.iter().map(|field| field.name.clone()).filter(is_granted).collect())
+    }
+
+    /// Returns the tables that may have had a name at a time. A restored table stands for the one that it replaced.
+    fn tables_named(&self, name: &str, time_ms: u64) -> Vec<&Table> {
+        let (control, tenant) = (&*self.control, self.tenant);
+        let present = control.tenants.get(&tenant).and_then(|owner| owner.table(name));
+        let mut excluded: Vec<TableId> =
+            present.into_iter().flat_map(|table| control.restored_from(tenant, table.id).skip(1)).collect();
+        let gone = control.dropped_tables(tenant).filter(|(_, at_ms)| at_ms.saturating_add(DROP_DELAY_MS) < time_ms);
+        excluded.extend(gone.map(|(table, _)| table.id));
+        let is_named = |table: &&Table| self.names_of(table).contains(&name) && !excluded.contains(&table.id);
+        control.all_tables(tenant).filter(is_named).collect()
+    }
+
+    /// Returns the name of a table, and those that it had before swaps.
+    fn names_of<'a>(&'a self, table: &'a Table) -> Vec<&'a str> {
+        let former = self.control.former_names.get(&(self.tenant, table.id)).into_iter().flatten();
+        former.chain([&table.name]).map(String::as_str).collect()
+    }
+
+    /// Returns whether another field of a table may have had this name.
+    fn was_reused(&self, table: &Table, field: &str, time_ms: u64) -> bool {
+        let had_field = |name: &str| {
+            let former = self.former.names.get(&format!("tenants/{}/tables/{name}", self.own));
+            former.is_some_and(|names| names.as_ref().is_none_or(|names| names.contains(field)))
+        };
+        time_ms < self.former.known_from_ms || self.names_of(table).into_iter().any(had_field)
+    }
+}
+
+impl Sight {
+    pub const WHOLE: Self = Self { names: Fields::All, values: Fields::All };
+
+    pub fn has_values(&self) -> bool {
+        self.values != Fields::None
+    }
+
+    /// Returns whether the entry is visible as it was hashed.
+    pub fn has_leaf(&self, event: &AuditEvent) -> bool {
+        event.fields.iter().all(|name| self.names.has(name))
+    }
+
+    /// Removes the hidden names from an entry in JSON.
+    pub fn mask_event(&self, mut event: Value) -> Value {
+        if let Some(Value::Array(names)) = event.get_mut("fields") {
+            names.retain(|name| self.names.has(name.as_str().unwrap_or_default()));
+        }
+        event
+    }
+
+    /// Removes the hidden values from an entry's old and new values. With a limit on fields, lists of records are
+    /// hidden too: their keys and versions depend on all fields.
+    pub fn mask_detail(&self, mut detail: Value) -> Option<Value> {
+        if self.values == Fields::All {
+            return Some(detail);
+        }
+        let members = detail.as_object_mut().filter(|_| self.has_values())?;
+        // With the salt, hidden values could be guessed from the entry's digest.
+        members.remove("salt");
+        for side in members.values_mut() {
+            side.as_object_mut()?.retain(|name, _| self.values.has(name));
+        }
+        members.retain(|_, side| side.as_object().is_some_and(|values| !values.is_empty()));
+        Some(detail)
+    }
+}
+
+impl Fields {
+    fn has(&self, name: &str) -> bool {
+        match self {
+            Self::None => false,
+            Self::Named(names) => names.contains(name),
+            Self::All => true,
+        }
+    }
+}
+
+impl<'a> Place<'a> {
+    /// Parses `tenants/T/tables/N`, which `/records/KEY` may follow. A key may contain slashes.
+    fn of(resource: &'a str) -> Option<Self> {
+        let (tenant, rest) = resource.strip_prefix("tenants/")?.split_once('/')?;
+        let rest = rest.strip_prefix("tables/")?;
+        let (table, rest) = rest.split_once('/').unwrap_or((rest, ""));
+        Some(Self { tenant, table, key: rest.strip_prefix("records/") })
+    }
+}
+
+/// Returns whether a session may read entries about all tables. Routes that cannot leave out others need that.
+pub fn reads_all_tables(node: &Node, session: &Session) -> bool {
+    let capability = node.capability(session);
+    capability.permitting(Action::AuditRead, session.tenant()).any(is_unlimited)
+}
+
+/// Audits a page of entries for their tenants and for the one that the request names, and confirms the rights.
+///
+/// Old and new values of records count as reads. Lists of keys do not, so that these entries cause no further ones.
+pub async fn release(gate: &Gate<'_>, entries: &[AuditEntry], named: Option<String>) -> ApiResult<()> {
+    let mut tenants: BTreeSet<String> = named.into_iter().collect();
+    let (mut with_values, mut shown) = (BTreeSet::<&str>::new(), Shown::default());
+    for entry in entries {
+        let tenant = entry.event["tenant"].as_str();
+        tenants.extend(tenant.map(str::to_owned));
+        let Some(detail) = &entry.detail else { continue };
+        with_values.extend(tenant);
+        let sides = [&detail["old"], &detail["new"]].into_iter().filter_map(Value::as_object);
+        let fields: Vec<&String> = sides.flat_map(|values| values.keys()).collect();
+        let place = entry.event["resource"].as_str().and_then(Place::of).filter(|_| !fields.is_empty());
+        if let Some(Place { tenant, table, key: Some(key) }) = place {
+            shown.add((tenant, table, key), &format!("{}/{}", entry.log, entry.index), fields);
+        }
+    }
+    gate.node.viewed_tenants(gate.who, "audit", tenants).await?;
+    shown.release(gate, "audit").await?;
+    let admission = Admission::of(gate.node, &gate.who.session);
+    if with_values.into_iter().all(|tenant| admission.admits(tenant)) { Ok(()) } else { Err(rights_changed()) }
+}
+
+/// Audits a look at the leaves of a tile for their tenants. Verifying a log reads all its tiles, so a tenant gets one
+/// entry for a session as long as a table would stay open.
+pub async fn release_leaves(node: &Node, who: &Who, leaves: &[Vec<u8>]) -> ApiResult<()> {
+    let (control, now) = (node.control(), node.world.clock.monotonic());
+    let mut readers = BTreeMap::new();
+    for leaf in leaves {
+        let Some(name) = AuditEvent::decode(leaf).ok().and_then(|event| event.tenant) else { continue };
+        let Some(tenant) = control.tenant(&name) else { continue };
+        let reader = (Some(who.session.id()), tenant.id, WHOLE_LOGS);
+        if !node.data_of(tenant.id).reads.is_open(&reader, now) {
+            readers.insert(name, reader);
+        }
+    }
+    let tenants: BTreeSet<String> = readers.keys().cloned().collect();
+    node.viewed_tenants(who, "audit/files", tenants).await?;
+    for reader in readers.into_values() {
+        node.data_of(reader.1).reads.mark_open(reader, now);
+    }
+    Ok(())
+}
+
+const fn is_unlimited(grant: &Grant) -> bool {
+    grant.tables.is_none()
+}

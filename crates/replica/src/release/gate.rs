@@ -1,0 +1,81 @@
+//! The rights of a request at the moment of its response, and the consent of strict tenants to the platform's staff.
+
+use crate::auth::authorize::ABSENT;
+use crate::auth::session::Checked;
+use crate::node::Node;
+use crate::problems::RETRY_AFTER;
+use api::ApiResult;
+use api::problem::{Problem, Unavailable};
+use api::types::Who;
+use identity::Session;
+use identity::strict::Scope;
+use machine::control::Control;
+use model::TenantId;
+use std::sync::Arc;
+
+/// A request that returns values. The handler opens it first, and confirms it after it has last waited.
+pub struct Gate<'a> {
+    pub(super) node: &'a Node,
+    pub(super) who: &'a Who,
+    checked: Checked,
+}
+
+/// The tenants that admit a session to their events and audit values at one moment. It only restricts the platform's
+/// staff, and replaces no permission.
+pub struct Admission {
+    control: Arc<Control>,
+    is_staff: bool,
+    has_second_factor: bool,
+    now_ms: u64,
+}
+
+impl<'a> Gate<'a> {
+    pub fn open(node: &'a Node, who: &'a Who) -> Self {
+        Self { node, who, checked: Checked::now(node) }
+    }
+
+    /// Checks that the session still exists, and has the rights with which the response was built.
+    pub async fn confirm(&self) -> ApiResult<()> {
+        if !self.checked.is_outdated(self.node) {
+            return Ok(());
+        }
+        let session = Box::pin(self.node.verified(&self.who.caller)).await?;
+        let (before, now) = (self.who.session.account(), session.account());
+        let is_same = before.grants == now.grants
+            && (before.must_change, before.is_factor_required) == (now.must_change, now.is_factor_required);
+        if is_same { Ok(()) } else { Err(rights_changed()) }
+    }
+}
+
+impl Admission {
+    /// The way by which a tenant admits the platform's staff, for messages.
+    pub const REMEDY: &'static str = "the tenant can allow it with `holdfast strict delegate values --for 8h`, for \
+                                      sessions with a second factor";
+
+    pub fn of(node: &Node, session: &Session) -> Self {
+        Self {
+            control: node.control(),
+            is_staff: session.tenant() == TenantId::PLATFORM,
+            has_second_factor: session.second_factor(),
+            now_ms: node.world.clock.wall_ms(),
+        }
+    }
+
+    /// Returns whether a tenant admits the session. Deleted tenants keep their mode; unknown ones have the cluster's.
+    pub fn admits(&self, tenant: &str) -> bool {
+        let id = self.control.tenant_ids.get(tenant).copied().unwrap_or(ABSENT);
+        let is_guarded = self.is_staff && id != TenantId::PLATFORM && self.control.is_strict(id);
+        !is_guarded || (self.has_second_factor && self.control.admits_platform(id, Scope::Values, self.now_ms))
+    }
+
+    /// Returns the number of tenants that do not admit the session.
+    pub fn refusing(&self) -> usize {
+        self.control.tenants.values().filter(|tenant| !self.admits(&tenant.name)).count()
+    }
+}
+
+/// Returns the problem of a response that was built with rights which have changed since.
+pub fn rights_changed() -> Problem {
+    let detail = "the session's rights have changed while the response was made: retry";
+    Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER)
+}

@@ -1,0 +1,114 @@
+//! The events that a session may search, and whether it may still see a result that is fetched later.
+
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::Who;
+use archive::{Archive, Audit, Span, Tenants};
+use identity::{Action, Session};
+use model::TenantId;
+use replica::Node;
+use replica::auth::authorize::ABSENT;
+use replica::release::Admission;
+use replica::release::entries::reads_all_tables;
+use std::sync::Arc;
+
+/// The name that stands for all tenants.
+pub(super) const ALL: &str = "*";
+
+#[derive(Clone)]
+pub(super) struct Scope {
+    pub(super) tenants: Tenants,
+    /// The tenants whose audit log it sees: `whole`, or `plain`, which is without the entries that name records.
+    pub(super) audit: Audit,
+    /// The name of the searched tenant, or [`ALL`].
+    pub(super) name: String,
+    /// The number of strict tenants that a search of all leaves out.
+    left_out: usize,
+}
+
+impl Scope {
+    pub(super) async fn of(node: &Node, who: &Who, wanted: Option<&str>, archive: Option<&Archive>) -> ApiResult<Self> {
+        let own = who.session.tenant();
+        node.permit(who, Action::EventSearch, own, "events").await?;
+        let own_name = node.tenant_name(own).ok_or(Problem::not_found("tenant"))?;
+        let name = wanted.unwrap_or(&own_name);
+        if own == TenantId::PLATFORM {
+            permit_platform(node, who, name).await?;
+        } else {
+            // To this session, other tenants do not exist. The attempt is audited.
+            node.own_tenant(who, name).await?;
+        }
+        let named = if name == ALL { Tenants::All } else { Tenants::one(name) };
+        let admission = Admission::of(node, &who.session);
+        let left_out = if name == ALL { admission.refusing() } else { 0 };
+        let tenants = if left_out == 0 { named.clone() } else { admitting(node, &admission, archive) };
+        // A query cannot leave out tables or fields, so a limited auditor finds no entries about records.
+        let whole = if reads_all_tables(node, &who.session) { named } else { Tenants::none() };
+        // Sessions that handle incidents may see the audit log entries of their own tenant that do not name records.
+        let plain = if tenants.has(&own_name) { Tenants::one(&own_name) } else { Tenants::none() };
+        Ok(Self { tenants, audit: Audit { whole, plain }, name: name.to_owned(), left_out })
+    }
+
+    /// Returns whether a session may see all of these events now.
+    pub(super) fn is_open_to(&self, node: &Node, session: &Session) -> bool {
+        let (control, capability) = (node.control(), node.capability(session));
+        let admission = Admission::of(node, session);
+        let is_open = |name: &str| {
+            let id = control.tenant_ids.get(name).copied().unwrap_or(ABSENT);
+            admission.admits(name) && capability.permits(Action::EventSearch, id).is_ok()
+        };
+        let has_tenants = match &self.tenants {
+            Tenants::All => control.tenants.values().all(|tenant| is_open(tenant.name.as_str())),
+            Tenants::Only(names) => names.iter().all(|name| is_open(&**name)),
+        };
+        has_tenants && (self.audit.whole == Tenants::none() || reads_all_tables(node, session))
+    }
+
+    /// Returns the notes about events that a job leaves out, if it reads these audit logs.
+    pub(super) fn notes(&self, audit: &Audit) -> Vec<String> {
+        let (count, remedy) = (self.left_out, Admission::REMEDY);
+        let strict = format!("the events of tenants in strict mode were left out ({count}): {remedy}");
+        exclusion_note(&self.tenants, audit).into_iter().chain((count > 0).then_some(strict)).collect()
+    }
+}
+
+/// Checks that a session of the platform may search the events of a tenant, or of [`ALL`].
+async fn permit_platform(node: &Node, who: &Who, name: &str) -> ApiResult<()> {
+    let (control, resource) = (node.control(), format!("tenants/{name}/events"));
+    let tenants: Vec<TenantId> = if name == ALL {
+        control.tenants.keys().copied().collect()
+    } else {
+        vec![control.tenant(name).ok_or(Problem::not_found("tenant"))?.id]
+    };
+    for tenant in tenants {
+        node.permit(who, Action::EventSearch, tenant, &resource).await?;
+    }
+    if name == ALL || Admission::of(node, &who.session).admits(name) {
+        return Ok(());
+    }
+    let detail = format!("{name} is in strict mode, so the platform cannot search its events: {}", Admission::REMEDY);
+    Err(node.deny(who, resource, "strict mode", Problem::forbidden(detail)).await)
+}
+
+/// Returns the tenants that admit a session. The archive may have events under names that are no tenant's.
+fn admitting(node: &Node, admission: &Admission, archive: Option<&Archive>) -> Tenants {
+    let control = node.control();
+    let known = control.tenants.values().map(|tenant| Arc::<str>::from(tenant.name.as_str()));
+    let archived = archive.into_iter().flat_map(|archive| archive.tenants(Span::ALL));
+    Tenants::Only(known.chain(archived).filter(|name| admission.admits(name)).collect())
+}
+
+/// Returns a note about excluded audit log entries, whether or not there are any, so that it reveals nothing.
+fn exclusion_note(tenants: &Tenants, audit: &Audit) -> Option<String> {
+    // The cases: all is visible; one's own tenant is searched; another one is; all tenants are.
+    let what = if audit.whole == Tenants::All || audit.whole == *tenants {
+        return None;
+    } else if audit.plain == *tenants {
+        "entries of the audit log that name records"
+    } else if audit.plain == Tenants::none() {
+        "entries of the tenant's audit log"
+    } else {
+        "entries of other tenants' audit logs, and those of one's own that name records,"
+    };
+    Some(format!("{what} were left out: they are for the role auditor without a limit on tables"))
+}
