@@ -37,7 +37,8 @@ impl Search {
         };
         let sent = digest(&request, &hunt.rules);
         let details = json!({"rules": summary, "sent": sent, "from_ms": span.from_ms, "to_ms": span.to_ms});
-        self.audit_search(who, audit::Action::EventsHunt, (scope.name.as_str(), &scope.tenants), (&details, span)).await?;
+        self.audit_search(who, audit::Action::EventsHunt, (scope.name.as_str(), &scope.tenants), (&details, span))
+            .await?;
         let archive = Arc::clone(&self.worker()?.archive);
         let notes = scope.notes(&hunt.audit).into_iter().chain(self.worker()?.gap_in(span));
         let name = scope.name.clone();

@@ -65,7 +65,8 @@ impl Search {
         let (Ask::Text(text) | Ask::Sql(text) | Ask::Histogram(text, _)) = &ask;
         let text = text.clone();
         let details = serde_json::json!({at: text, "from_ms": span.from_ms, "to_ms": span.to_ms});
-        self.audit_search(who, audit::Action::EventsSearch, (scope.name.as_str(), &scope.tenants), (&details, span)).await?;
+        self.audit_search(who, audit::Action::EventsSearch, (scope.name.as_str(), &scope.tenants), (&details, span))
+            .await?;
         let archive = Arc::clone(&self.worker()?.archive);
         let notes = scope.notes(&scope.audit).into_iter().chain(self.worker()?.gap_in(span));
         let question = Question { tenants: scope.tenants.clone(), audit: scope.audit.clone(), span, ask, rows_max };
@@ -228,7 +229,8 @@ impl Search {
         }
         let own = self.node.tenant_name(who.session.tenant());
         let tenants = self.worker()?.archive.tenants(span).into_iter();
-        let others: Vec<Arc<str>> = tenants.filter(|tenant| own.as_deref() != Some(&**tenant) && searched.has(tenant)).collect();
+        let others: Vec<Arc<str>> =
+            tenants.filter(|tenant| own.as_deref() != Some(&**tenant) && searched.has(tenant)).collect();
         if others.len() > TENANTS_MAX {
             let detail = format!("more than {TENANTS_MAX} tenants have events in this span: narrow it, or name one");
             return Err(Problem::invalid("tenant", detail));

@@ -59,7 +59,7 @@ impl Scope {
         };
         let has_tenants = match &self.tenants {
             Tenants::All => control.tenants.values().all(|tenant| is_open(tenant.name.as_str())),
-            Tenants::Only(names) => names.iter().all(|name| is_open(&**name)),
+            Tenants::Only(names) => names.iter().all(|name| is_open(name)),
         };
         has_tenants && (self.audit.whole == Tenants::none() || reads_all_tables(node, session))
     }

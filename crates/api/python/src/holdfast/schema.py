@@ -152,7 +152,7 @@ class AccessView(TypedDict):
     revision: int
     """The number of the request: an edit makes a new one, and voids approvals."""
     roles: list[AccessRole]
-    """The roles that the group has now."""
+    """The roles that were signed; before the grant, those that the group has now."""
     stage: str
     """How far it has come: `draft`, `submitted`, `signed`, `approved`, `active`, `suspended`, `over`, `refused`,
     `withdrawn` or `revoked`.
@@ -167,6 +167,8 @@ class AccessView(TypedDict):
     """The time of the last use in any region, to the day."""
     waits_for_you: bool
     """Whether the next step is up to the session's user."""
+    warnings: NotRequired[list[str]]
+    """The reasons why a request cannot proceed, or why a grant gives less than was signed."""
     why: str
     """The reason."""
 
@@ -497,7 +499,9 @@ class ChangePassword(TypedDict):
     new: str
     """The new password: at least 12 characters of four classes, neither known from leaks nor an earlier one."""
     totp: NotRequired[str | None]
-    """The six-digit one-time code, for users with a second factor."""
+    """The six-digit one-time code, for users with a second factor. It is ignored if the password must be changed,
+    and the session began with a second factor in the last ten minutes.
+    """
 
 
 class ChangeSecondFactor(TypedDict):
@@ -774,6 +778,8 @@ class UserView(TypedDict):
     """The person's name at the tenant's identity provider."""
     tenant: NotRequired[str | None]
     """The name of the user's tenant; `null` for the platform."""
+    withheld: NotRequired[list[str]]
+    """The roles that do not count now, each with the reason."""
 
 
 class CreatedUser(UserView):
@@ -1232,6 +1238,19 @@ class Health(TypedDict):
     """Always `ok`."""
 
 
+class HeldRole(TypedDict):
+    """A role that an account was given."""
+
+    access: NotRequired[int | None]
+    """The number of the access that grants it; `null` if it was assigned directly."""
+    role: str
+    """The name of the role or of the custom role."""
+    tables: NotRequired[list[str] | None]
+    """The tables, such as `invoices`, or `contacts:name,city` for some of the fields; `null` for all."""
+    withheld: NotRequired[str | None]
+    """The reason why it does not count now."""
+
+
 class IncidentList(TypedDict):
     """A page of incidents."""
 
@@ -1533,11 +1552,13 @@ class LogReview(TypedDict):
     """The events to be reviewed."""
 
     cut: bool
-    """Whether the log was too long to be read to its beginning. If so, review a shorter time."""
+    """Whether the period is not read completely yet. If so, repeat the request with this `until_ms` to continue."""
     due_ms: int
     """The time at which the review is due, in Unix milliseconds."""
     from_ms: int
-    """The end of the last review, in Unix milliseconds."""
+    """The end of the last review, in Unix milliseconds. Without one, the time of the access policy or the first
+    item.
+    """
     hash: str
     """The hash of all this, which a review signs."""
     items: list[LogItem]
@@ -1545,9 +1566,13 @@ class LogReview(TypedDict):
     kind: LogKind
     """The log."""
     others: int
-    """The number of further items. If there are some, review a shorter time."""
+    """The number of further items; a lower bound from 500 on. If there are some, see `signable_until_ms`."""
+    read_percent: NotRequired[int | None]
+    """The share of the period that is read, while `cut` is true."""
     region: str
     """The region whose log it is. Each has its own."""
+    signable_until_ms: NotRequired[int | None]
+    """The end of the longest period that can be signed, if this one has too many items. Review that period first."""
     until_ms: int
     """The end of this one, in Unix milliseconds."""
 
@@ -1602,10 +1627,16 @@ class Me(TypedDict):
     """The time at which the session ends, in Unix milliseconds."""
     must_change_password: bool
     """Whether the password must be changed before anything else is allowed."""
+    needs_second_factor: NotRequired[bool]
+    """Whether the session may do nothing but enrol a second factor, or log in again with one."""
     permissions: list[str]
     """The actions that the session may take in its own tenant, such as `event.search`; those on tables if it may
     take them on at least one. Clients use them to avoid requests that would be denied.
     """
+    proposals_waiting: NotRequired[int]
+    """The number of proposals that the user can approve."""
+    roles: NotRequired[list[HeldRole]]
+    """All roles that the user was given, directly or by requests, also those that are withheld."""
     user: UserView
     """The user."""
 
@@ -1795,16 +1826,22 @@ class ProgramView(TypedDict):
     """The roles."""
     name: str
     """The name."""
+    needs_new_secret: NotRequired[bool]
+    """Whether its owner has left or was replaced after leaving, and nobody has fetched a new secret since."""
     networks: list[str]
     """The networks from which the service account connects; any if empty."""
     owner: str
     """The login of the person who is responsible for it."""
     owner_disabled: bool
     """Whether that person's account is disabled: the service account needs another owner."""
+    review_due_ms: NotRequired[int | None]
+    """The time at which its next review is due, in Unix milliseconds; `null` if it is disabled."""
     secret_expires_ms: int
     """The time at which the newest secret expires, in Unix milliseconds."""
     tenant: NotRequired[str | None]
     """The name of the service account's tenant; `null` for the platform."""
+    withheld: NotRequired[list[str]]
+    """The roles that do not count now, each with the reason."""
 
 
 class NewSecret(ProgramView):
@@ -1951,13 +1988,22 @@ class OidcOptions(TypedDict):
     """The provider's login page."""
 
 
+class OidcProviders(TypedDict):
+    """The identity providers that the console offers."""
+
+    providers: list[str]
+    """The names, in alphabetical order."""
+
+
 class OidcStart(TypedDict):
     """The beginning of a login at a provider."""
 
     provider: str
     """The provider's name in the configuration."""
     redirect_uri: str
-    """The page to which the browser comes back: a configured one, or `http://127.0.0.1:PORT/callback`."""
+    """The page to which the browser comes back: a configured one, `http://127.0.0.1:PORT/callback` or
+    `http://localhost:PORT/callback`.
+    """
 
 
 class OnCallList(TypedDict):
@@ -2036,6 +2082,7 @@ class PasskeyView(TypedDict):
 class PasswordChanged(TypedDict):
     """The result of a change of one's own password."""
 
+    session: NotRequired[LoggedIn | None]
     warnings: list[str]
     """The weaknesses of the new password, for its user. It is in force all the same."""
 
@@ -2134,6 +2181,8 @@ class ProgramChanges(TypedDict):
     """The networks from which the service account connects; any if empty."""
     owner: NotRequired[str | None]
     """The login of the person who is responsible for it."""
+    reviewed: NotRequired[bool]
+    """Confirms in a review that the service account and its roles are still needed."""
 
 
 class ProgramList(TypedDict):
@@ -2141,6 +2190,46 @@ class ProgramList(TypedDict):
 
     programs: list[ProgramView]
     """The service accounts, by name."""
+
+
+class ProposalDecision(TypedDict):
+    """A decision about a proposal."""
+
+    approve: bool
+    """Whether it is approved. Its author can only refuse it, which withdraws it."""
+    why: NotRequired[str | None]
+    """The reason."""
+
+
+class ProposalList(TypedDict):
+    """A list of proposals."""
+
+    proposals: list[ProposalView]
+    """The proposals, newest first: all open ones, and the latest of the others."""
+
+
+class ProposalView(TypedDict):
+    """A request that strict mode has put off. Once it is approved, its author repeats it."""
+
+    at_ms: int
+    """The time of the first request, in Unix milliseconds."""
+    author: str
+    """The login of its author."""
+    decided_by: NotRequired[str | None]
+    """The login of the person who approved or refused it."""
+    effects: list[str]
+    """The effects that need approval."""
+    expires_ms: int
+    """The time until which it can be approved and carried out, in Unix milliseconds."""
+    id: int
+    """The number."""
+    policy: NotRequired[ConceptView | None]
+    stage: str
+    """How far it has come: `waiting`, `approved`, `done`, `refused` or `expired`."""
+    tenant: str
+    """The name of the tenant that it acts on."""
+    waits_for_you: bool
+    """Whether the session's user can approve it now."""
 
 
 class PutBody(TypedDict):
@@ -2703,6 +2792,49 @@ class StreamStatus(TypedDict):
     """The stream: an audit log, or events received from other systems."""
 
 
+class StrictChanges(TypedDict):
+    """A change of strict mode. Exactly one member is set."""
+
+    delegate_accounts_hours: NotRequired[int | None]
+    """Lets the platform manage the tenant's accounts for this many hours; 0 ends that."""
+    delegate_values_hours: NotRequired[int | None]
+    """Lets the platform see the tenant's events and audit values for this many hours; 0 ends that."""
+    enabled: NotRequired[bool | None]
+    """Turns it on or off. Turning it off needs a second person, and opens an incident."""
+
+
+class StrictRefusal(TypedDict):
+    """Something that works only without strict mode."""
+
+    reason: str
+    """What is refused, and why."""
+    subject: str
+    """The account, group or node."""
+    tenant: str
+    """The tenant's name."""
+
+
+class StrictView(TypedDict):
+    """The strict mode of a tenant, or for the tenant `platform` of the whole cluster."""
+
+    accounts_delegated_until_ms: NotRequired[int | None]
+    """The time until which the platform may manage the tenant's accounts, in Unix milliseconds."""
+    approvers: list[str]
+    """The logins of the people who can be the second person."""
+    enabled: bool
+    """Whether the tenant's own switch is on."""
+    refusals: list[StrictRefusal]
+    """Everything that strict mode refuses, or would refuse, in the present state."""
+    set_up: bool
+    """Whether the tenant has had two approvers, so that changes of approvers and of the policy need a second person."""
+    strict: bool
+    """Whether strict mode applies, by the tenant's own switch or that of the cluster."""
+    tenant: str
+    """The tenant's name."""
+    values_delegated_until_ms: NotRequired[int | None]
+    """The time until which the platform may see the tenant's events and audit values, in Unix milliseconds."""
+
+
 class Stuck(TypedDict):
     """Something that is faulty or makes no progress."""
 
@@ -2765,7 +2897,9 @@ class TableCopy(_TableCopy):
     name: str
     """The name that it will have."""
     records: NotRequired[int | None]
-    """The number of records that it has; `null` before it begins, and outside of the tenant's home region."""
+    """The number of records that it has; `null` before it begins, outside of the tenant's home region, and for a
+    session that may not read all of them.
+    """
 
 
 class TableList(TypedDict):
