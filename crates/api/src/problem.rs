@@ -28,6 +28,8 @@ pub enum Unauthenticated {
     SessionIpMismatch,
     /// The session was ended.
     SessionRevoked,
+    /// The service account is disabled, or its secret was revoked.
+    SecretRevoked,
     /// The session began in another region, and this one is cut off.
     SessionUnconfirmed,
     /// The login or the password is wrong; the response does not tell which.

@@ -21,7 +21,7 @@ impl Unauthenticated {
             // An unconfirmed session counts as expired, because clients react to this type by logging in again.
             Self::SessionExpired | Self::SessionUnconfirmed => "session-expired",
             Self::SessionIpMismatch => "session-ip-mismatch",
-            Self::SessionRevoked => "session-revoked",
+            Self::SessionRevoked | Self::SecretRevoked => "session-revoked",
             Self::CredentialsRefused | Self::ProofRefused(_) => "credentials-refused",
             Self::MfaRequired
             | Self::PasskeyRequired
@@ -37,6 +37,9 @@ impl Unauthenticated {
             Self::SessionExpired => "the session has expired: log in again",
             Self::SessionIpMismatch => "the session is bound to another IP address: log in from this one",
             Self::SessionRevoked => "the session was revoked: log in again",
+            Self::SecretRevoked => {
+                "the service account is disabled, or needs a new owner or secret: see `holdfast service-accounts list`"
+            }
             Self::SessionUnconfirmed => "this region is cut off and cannot confirm the session: log in here",
             Self::CredentialsRefused => "the login or password is incorrect",
             Self::ProofRefused(why) => why,

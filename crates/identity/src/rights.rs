@@ -15,6 +15,9 @@ pub struct Holder<'a> {
     /// The active accesses, oldest first, each with the roles that its approvers signed.
     pub accesses: Vec<(&'a Access, &'a [GroupRole])>,
     pub is_strict: bool,
+    /// Whether the direct roles and the policy are both from a release that demanded no attestations for such roles.
+    /// They keep counting until one of them changes, so that an upgrade locks nobody out.
+    pub is_grandfathered: bool,
     /// The time, in Unix milliseconds.
     pub now_ms: u64,
 }
@@ -36,6 +39,8 @@ pub struct Held<'a> {
 pub enum Withheld {
     #[error("the attestation '{0}' is not on record, or has expired")]
     Unattested(String),
+    #[error("its owner's attestation '{0}' is not on record, or has expired")]
+    OwnerUnattested(String),
     #[error("separation of duties: nobody may be {0} and {1}")]
     Separation(String, String),
     #[error("the group no longer has this role")]
@@ -84,7 +89,7 @@ impl<'a> Holder<'a> {
         let needs_request =
             self.is_strict && self.profile.program.is_none() && !self.account.may_hold_directly(grant.role);
         // Administrators record the attestations, and reach no values. Without them a tenant would be locked out.
-        let withheld = if grant.role.is_administrator() {
+        let withheld = if grant.role.is_administrator() || self.is_grandfathered && !self.is_strict {
             None
         } else if needs_request {
             Some(Withheld::Unapproved)
@@ -114,15 +119,15 @@ impl<'a> Holder<'a> {
 
     /// Returns the reason why the account may hold no roles. In strict mode, a service account depends on its owner.
     fn disqualification(&self) -> Option<Withheld> {
-        let person = match (&self.profile.program, self.owner) {
-            (None, _) => self.profile,
-            (Some(_), _) if !self.is_strict => return None,
-            (Some(program), _) if !program.is_bound() => return Some(Withheld::Unbound),
-            (Some(_), None) => return Some(Withheld::Orphaned),
-            (Some(_), Some(owner)) => owner,
-        };
-        let missing = self.policy.needs.iter().find(|name| !person.is_attested(name, self.now_ms));
-        missing.map(|name| Withheld::Unattested(name.clone()))
+        let missing =
+            |person: &Profile| self.policy.needs.iter().find(|name| !person.is_attested(name, self.now_ms)).cloned();
+        match (&self.profile.program, self.owner) {
+            (None, _) => missing(self.profile).map(Withheld::Unattested),
+            (Some(_), _) if !self.is_strict => None,
+            (Some(program), _) if !program.is_bound() => Some(Withheld::Unbound),
+            (Some(_), None) => Some(Withheld::Orphaned),
+            (Some(_), Some(owner)) => missing(owner).map(Withheld::OwnerUnattested),
+        }
     }
 
     /// Withholds each role that conflicts with an earlier one. Direct roles of administrators come first.

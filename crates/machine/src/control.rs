@@ -9,12 +9,12 @@ mod admission;
 mod begin;
 mod command;
 mod concern;
+mod consequence;
 mod copy;
 pub mod destroy;
 pub mod erasure;
 mod evolve;
 mod load;
-mod orphan;
 pub mod platform;
 mod proposal;
 pub mod retention;
@@ -36,14 +36,14 @@ use crate::compat::{Edition, edition, needs_marker, since, stored_edition};
 use crate::draft::AuditDraft;
 use crate::entry::{EFFECTS_BYTES_MAX, Effects, Entry, OUTDATED, WRITTEN};
 use crate::evaluate::{Prepare, Prepared};
+use crate::keys;
 use crate::log_writer::AuditLogWriter;
 use crate::view::{View, invalid};
-use crate::{grant, keys};
 use admission::Admitted;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use consensus::Committed;
-use identity::Account;
+use consequence::Consequences;
 use model::cluster::Cluster;
 use model::codec::{decode, encode};
 use model::{Hlc, Quota, RegionId, Tenant, TenantId};
@@ -124,11 +124,28 @@ impl ControlMachine {
             true => admission::admit(control, view, &mut command, hlc.wall_ms()),
             false => Ok(Admitted::default()),
         };
+        let consequences = match &command {
+            ControlCommand::CreateUser { account, draft } => {
+                // The id of a new account is ignored, and 0 is that of none.
+                let account = identity::Account { id: user::FALLBACK, ..account.clone() };
+                Some(Consequences::of(control, edition, (&account, None), draft))
+            }
+            ControlCommand::UpdateUser { account, draft } => {
+                Some(Consequences::of(control, edition, (account, None), draft))
+            }
+            ControlCommand::KeepUser { account, profile, draft } => {
+                Some(Consequences::of(control, edition, (account, Some(profile)), draft))
+            }
+            _ => None,
+        };
         let mut more = Vec::new();
         let ((outcome, mut draft), admitted) = match admitted {
             Ok(admitted) => (self.dispatch(control, view, log_writer, (edition, hlc), command, &mut more), admitted),
             Err(refusal) => (*refusal, Admitted::default()),
         };
+        if let (ControlOutcome::User(user), Some(consequences)) = (&outcome, consequences) {
+            more = consequences.apply(control, view, *user, hlc.wall_ms());
+        }
         let refused = match &outcome {
             ControlOutcome::Exists => Some("exists".into()),
             ControlOutcome::Missing => Some("missing".into()),
@@ -146,7 +163,7 @@ impl ControlMachine {
     }
 
     /// Executes a command, and returns its outcome and its audit draft. `more` gets the drafts of its consequences,
-    /// such as roles that are granted, which are recorded only if it succeeds.
+    /// such as accesses that end, which are recorded only if it succeeds.
     fn dispatch(
         &self,
         control: &mut Control,
@@ -187,31 +204,16 @@ impl ControlMachine {
             }
             ControlCommand::FinishCopy { tenant, table, draft } => (copy::finish(control, view, tenant, table), draft),
             ControlCommand::SetQuota { tenant, quota, draft } => (set_quota(control, view, tenant, quota), draft),
-            ControlCommand::CreateUser { account, draft } => {
-                more.extend(grant::drafts(None, &account, &draft));
-                (user::create(control, view, account, since), draft)
-            }
-            ControlCommand::UpdateUser { account, draft } => {
-                more.extend(account_drafts(control, edition, &account, &draft));
-                (user::update(control, view, account, since), draft)
-            }
+            ControlCommand::CreateUser { account, draft } => (user::create(control, view, account, since), draft),
+            ControlCommand::UpdateUser { account, draft } => (user::update(control, view, account, since), draft),
             ControlCommand::KeepUser { account, profile, draft } => {
-                more.extend(account_drafts(control, edition, &account, &draft));
-                if edition >= since::STRICT_MODE {
-                    orphan::note_exposed(control, view, &account, &profile);
-                }
-                let outcome = user::upsert(control, view, account, profile, since);
-                if let ControlOutcome::User(user) = outcome
-                    && control.profile(user).has_left
-                {
-                    more.extend(access::end_all(control, view, user, hlc.wall_ms(), &draft));
-                }
-                (outcome, draft)
+                (user::upsert(control, view, account, profile, since), draft)
             }
             ControlCommand::SetConcept { tenant, concept, draft } => {
                 let before = control.access.concept(tenant);
                 let outcome = access::set_concept(control, view, tenant, concept);
                 if outcome == ControlOutcome::Noted && edition >= since::STRICT_MODE {
+                    access::bind(control, view, (tenant, None));
                     more.extend(access::keep_signed(control, view, (tenant, &before), hlc.wall_ms(), &draft));
                 }
                 (outcome, draft)
@@ -287,15 +289,6 @@ impl ControlMachine {
         put_tenant(control, view, tenant.clone());
         ControlOutcome::Tenant(tenant)
     }
-}
-
-/// Returns the audit drafts for the consequences of storing an account: roles, and service accounts without an owner.
-fn account_drafts(control: &Control, edition: Edition, account: &Account, cause: &AuditDraft) -> Vec<AuditDraft> {
-    let mut drafts = grant::drafts(control.users.get(&account.id).map(Arc::as_ref), account, cause);
-    if edition >= since::STRICT_MODE {
-        drafts.extend(orphan::drafts(control, account, cause));
-    }
-    drafts
 }
 
 fn set_quota(control: &mut Control, view: &mut View, tenant: TenantId, quota: Quota) -> ControlOutcome {

@@ -91,6 +91,7 @@ pub const OF_DATA: &[Kind] = &[
 const OF_CONTROL: &[Kind] = &[
     (CHANGE, b"", Backup::Rows, Erasure::Found),
     (DATA, b"a", Backup::Object, Erasure::Found),
+    (DATA, b"b", Backup::Object, Erasure::Nothing),
     (DATA, b"c", Backup::Object, Erasure::Found),
     (DATA, b"d", Backup::Object, Erasure::Found),
     (DATA, b"e", Backup::Object, Erasure::Nothing),

@@ -4,6 +4,9 @@
 //! piece is joined (merged) with the local records, so that newer local writes stay. Once all pieces are joined, this
 //! region adopts the positions that the source had when it read the first piece, and pulls the changes after them.
 //!
+//! An *origin* is an incarnation of a region, which numbers its changes; a *position* is the number of the last change
+//! of an origin that a region has. A [`Transfer`] is the progress of one snapshot.
+//!
 //! A record that a piece lacks counts as deleted if the source had seen it. So no piece is joined before it is verified.
 //!
 //! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
@@ -23,7 +26,7 @@ use model::codec::encode;
 use model::{Defect, FieldId, Origin, PartitionId, Record, RegionId, Tenant, TenantId, VersionVector};
 use piece::PIECE_ROWS;
 use replication::join::{Copy, Place, join};
-use replication::{Side, stamp};
+use replication::{Position, Side, stamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;
@@ -88,6 +91,9 @@ pub fn end_for(tenant: &Tenant, origin: Origin, here: RegionId, ends: &Ends) -> 
 /// A snapshot has only the tenants that both regions may store. For a region's own changes its snapshot is enough,
 /// since they concern only tenants that it may store. For other origins, each tenant must be in the snapshot of some
 /// region, or be here up to its [end](end_for); the tenant that is furthest behind decides.
+///
+/// For example, tenant A is in eu and us, and tenant B in eu and ap. If eu has joined a snapshot of us with ap's changes
+/// up to 90, it adopts nothing of ap, because B is not in it. After a snapshot of ap up to 70 it adopts 70.
 pub fn adoptable(
     transfers: &BTreeMap<RegionId, Transfer>,
     tenants: &[&Tenant],
@@ -95,29 +101,37 @@ pub fn adoptable(
     known: &VersionVector,
     ends: &Ends,
 ) -> Positions {
-    // Only finished transfers count, and only tenants that this region shares with another one.
-    let complete = || transfers.iter().filter(|(_, transfer)| transfer.next.is_none());
-    let needed = || tenants.iter().filter(|tenant| tenant.allows(here) && tenant.allowed_regions.len() > 1);
-    let origins: BTreeSet<Origin> = complete().flat_map(|(_, transfer)| transfer.positions.keys().copied()).collect();
-    let position = |origin: Origin| {
-        let at = |transfer: &Transfer| transfer.positions.get(&origin).copied().unwrap_or_default();
-        // The furthest position of `origin` among the snapshots of the regions that `counts` accepts.
-        let last = |counts: &dyn Fn(RegionId) -> bool| {
-            let from = complete().filter(|(region, _)| counts(**region)).map(|(_, transfer)| at(transfer));
-            from.max_by_key(|position| position.sequence).unwrap_or_default()
-        };
-        let own = last(&|region| region == origin.region);
-        // Each tenant is complete up to its best snapshot. One that has reached its end sets no limit.
-        let per_tenant = needed().filter_map(|tenant| {
-            let joined = last(&|region| tenant.allows(region));
-            let has = joined.sequence.max(known.get(origin));
-            end_for(tenant, origin, here, ends).is_none_or(|end| has < end).then_some(joined)
-        });
-        let for_all_tenants = per_tenant.min_by_key(|position| position.sequence).unwrap_or_else(|| last(&|_| true));
-        if own.sequence > for_all_tenants.sequence { own } else { for_all_tenants }
-    };
-    let found = origins.into_iter().map(|origin| (origin, position(origin)));
-    found.filter(|(origin, position)| position.sequence > known.get(*origin)).collect()
+    let finished: Vec<_> = transfers.iter().filter(|(_, transfer)| transfer.next.is_none()).collect();
+    let origins: BTreeSet<Origin> =
+        finished.iter().flat_map(|(_, transfer)| transfer.positions.keys().copied()).collect();
+    let is_shared = |tenant: &&&Tenant| tenant.allows(here) && tenant.allowed_regions.len() > 1;
+    let mut adoptable = Positions::new();
+    for origin in origins {
+        let mut limits = Vec::new();
+        for tenant in tenants.iter().filter(is_shared) {
+            let joined = furthest(&finished, origin, |region| tenant.allows(region));
+            let complete_to = joined.sequence.max(known.get(origin));
+            // A tenant that has all of its changes from this origin sets no limit.
+            if end_for(tenant, origin, here, ends).is_none_or(|end| complete_to < end) {
+                limits.push(joined);
+            }
+        }
+        let slowest = limits.into_iter().min_by_key(|position| position.sequence);
+        let of_all_tenants = slowest.unwrap_or_else(|| furthest(&finished, origin, |_| true));
+        let of_origin = furthest(&finished, origin, |region| region == origin.region);
+        let position = if of_origin.sequence > of_all_tenants.sequence { of_origin } else { of_all_tenants };
+        if position.sequence > known.get(origin) {
+            adoptable.insert(origin, position);
+        }
+    }
+    adoptable
+}
+
+/// Returns the furthest position of `origin` among the snapshots of the regions that `counts` accepts.
+fn furthest(snapshots: &[(&RegionId, &Transfer)], origin: Origin, counts: impl Fn(RegionId) -> bool) -> Position {
+    let counted = snapshots.iter().filter(|(region, _)| counts(**region));
+    let positions = counted.map(|(_, transfer)| transfer.positions.get(&origin).copied().unwrap_or_default());
+    positions.max_by_key(|position| position.sequence).unwrap_or_default()
 }
 
 impl Step<'_> {

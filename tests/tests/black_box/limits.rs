@@ -13,7 +13,8 @@ use tokio::task::JoinSet;
 
 /// Operations that end this test's sessions or begin others, that would remove its table or have its requests refused.
 /// Wrong passwords would also lock the account. The last ones need a permissions concept, a program or a password.
-const LEFT_OUT: [&str; 16] = [
+const LEFT_OUT: [&str; 17] = [
+    "change_strict_mode",
     "login",
     "oidc_options",
     "oidc_login",

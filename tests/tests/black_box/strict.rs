@@ -127,7 +127,7 @@ async fn strict_mode_needs_a_second_person_across_a_restart_and_its_end_is_an_in
     let soc = bed.client("eu-1").with(ada.token.as_deref().unwrap());
     until("turning it off is an incident", async || {
         let found = soc.get("/v1/alerts").await.is(200).json();
-        let is_it = |alert: &Value| alert["name"] == "strict_mode_disabled" && alert["incident"].is_string();
+        let is_it = |alert: &Value| alert["rule"] == "strict_mode_disabled" && alert["incident"].is_string();
         found["alerts"].as_array()?.iter().any(is_it).then_some(())
     })
     .await;

@@ -93,7 +93,8 @@ fn rules(tree: &Tree) -> Vec<String> {
 
 /// Checks that no file contains a path of somebody's machine.
 fn machines(tree: &Tree) -> Vec<String> {
-    let own = Regex::new(r"(/(root|work)/|/(home|Users)/[A-Za-z])").expect("the pattern is well formed");
+    // `/scim/v2/Users/NAME` is a route.
+    let own = Regex::new(r"(/(root|work)/|(/home|(^|[^2])/Users)/[A-Za-z])").expect("the pattern is well formed");
     let mut found = Vec::new();
     // `./dev` writes this file, which is not committed.
     let all =

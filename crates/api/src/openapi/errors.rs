@@ -17,7 +17,7 @@ enum Scope {
     Named,
     /// Operations with a body.
     Body,
-    /// Operations that change something.
+    /// Operations that change something, and queries, which may lack their index.
     Change,
     /// Operations that accept `If-Match` or `If-None-Match`, and transactions.
     Condition,
@@ -113,7 +113,7 @@ fn applies(scope: Scope, path: &str, is_change: bool, operation: &Operation) -> 
         Scope::Session => has_session || path.starts_with("/v1/sessions"),
         Scope::Named => path.contains('{') || operation.request_body.is_some() || has(ParameterIn::Query, &["tenant"]),
         Scope::Body => operation.request_body.is_some(),
-        Scope::Change => is_change,
+        Scope::Change => is_change || ["/records", "/count", "/duplicates"].iter().any(|query| path.ends_with(query)),
         Scope::Condition => has(ParameterIn::Header, &["If-Match", "If-None-Match"]) || path.ends_with("/transactions"),
         Scope::Token => has(ParameterIn::Header, &["Holdfast-Session"]),
     }

@@ -31,7 +31,7 @@ pub struct StrictRefusal {
     pub tenant: String,
     /// The account, group or node.
     pub subject: String,
-    /// What is refused, and why.
+    /// The refusal, and its reason.
     pub reason: String,
 }
 

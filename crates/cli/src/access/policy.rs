@@ -27,11 +27,30 @@ pub async fn run(remote: &Remote, client: &Client, command: Command) -> anyhow::
         Command::Show => client.get(PATH).await?,
         Command::Apply { file } => {
             let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
-            client.put(PATH, &toml::from_str::<Value>(&text).with_context(|| file.display().to_string())?).await?
+            let policy = toml::from_str::<Value>(&text).with_context(|| file.display().to_string())?;
+            let applied = client.put(PATH, &policy).await?;
+            warn_of_withheld(client).await;
+            applied
         }
     };
     let text = toml(&policy.0)?;
     remote.print(&policy, |_: Value| text)
+}
+
+/// Lists the roles that do not count under the new policy. The policy may have ended the caller's own right to ask.
+async fn warn_of_withheld(client: &Client) {
+    let mut accounts = Vec::new();
+    for (path, list, name) in [("/v1/users", "users", "login"), ("/v1/programs", "programs", "name")] {
+        let Ok(found) = client.get(path).await else { continue };
+        for account in found.0[list].as_array().into_iter().flatten().filter(|one| one["disabled"] != true) {
+            let reasons: Vec<String> = serde_json::from_value(account["withheld"].clone()).unwrap_or_default();
+            accounts.push((account[name].as_str().unwrap_or_default().to_owned(), reasons));
+        }
+    }
+    let text = crate::accounts::grants::withheld(accounts.iter().map(|(login, reasons)| (login, reasons)));
+    if !text.is_empty() {
+        eprintln!("{}", text.trim());
+    }
 }
 
 /// Returns the settings that differ, as `- KEY = OLD` and `+ KEY = NEW`. Each line has the whole key, so that it needs

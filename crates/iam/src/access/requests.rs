@@ -368,7 +368,7 @@ fn warnings(control: &Control, access: &Access, now_ms: u64) -> Vec<String> {
     if access.is_waiting() && !deciders(control, access, now_ms).iter().any(is_enabled) {
         let missing = match access.stage {
             Stage::Submitted => "a superior, set with `holdfast access users change --superior`",
-            Stage::Signed => "a CIO, a CTO or a deputy in the access policy",
+            Stage::Signed => "a CIO, a CTO or a deputy who has not asked for it or, in strict mode, signed it",
             _ => "another owner of the group, or a deputy, in the access policy",
         };
         return vec![format!("nobody can take the next step: it needs {missing}")];

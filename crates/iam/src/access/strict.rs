@@ -135,15 +135,15 @@ fn refusals(control: &Control, of: TenantId, now_ms: u64) -> Vec<StrictRefusal> 
 fn refusals_of(control: &Control, account: &Account, now_ms: u64) -> Vec<String> {
     let profile = control.profile(account.id);
     let roles = Holder { is_strict: true, ..control.holder(account, now_ms) }.roles();
-    let is_of_strict_mode = |reason: &&Withheld| match reason {
-        Withheld::Unapproved | Withheld::Unbound | Withheld::Orphaned => true,
-        Withheld::Unattested(_) => profile.program.is_some(),
-        Withheld::Separation(..) | Withheld::Removed => false,
-    };
+    let is_of_strict_mode = |reason: &&Withheld| matches!(reason, Withheld::Unapproved | Withheld::OwnerUnattested(_));
     let withheld = roles.iter().filter_map(|role| Some((role.name, role.withheld.as_ref().filter(is_of_strict_mode)?)));
     let mut reasons: Vec<String> =
         withheld.map(|(name, reason)| format!("the role {name} is withheld: {reason}")).collect();
     if let Some(program) = &profile.program {
+        // A role has one reason. Both of these are listed, so that mending the list once is enough.
+        let unbound = (!program.is_bound()).then_some(Withheld::Unbound);
+        let orphaned = control.holder(account, now_ms).owner.is_none().then_some(Withheld::Orphaned);
+        reasons.extend(unbound.into_iter().chain(orphaned).map(|reason| format!("its roles are withheld: {reason}")));
         if program.secrets.first().is_some_and(|secret| control.is_exposed(account.id, secret.session())) {
             reasons.push("its secret is refused, because a former owner may know it".into());
         }

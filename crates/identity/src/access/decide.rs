@@ -123,6 +123,11 @@ impl Access {
         if context.by != self.user {
             return Err(Refused::NotYours("only the person who needs the access can request it"));
         }
+        // An emergency is cut to the group's hours before its duration is checked.
+        let known = context.concept.groups.get(&self.wish.group);
+        if let Some(hours) = known.map(|group| group.emergency_hours).filter(|hours| is_emergency && *hours > 0) {
+            self.wish.until_ms = self.wish.until_ms.min(context.now_ms.saturating_add(u64::from(hours) * HOUR_MS));
+        }
         let group = self.group(context)?;
         if is_emergency {
             if group.emergency_hours == 0 {
@@ -131,8 +136,7 @@ impl Access {
             }
             self.check_eligible(context)?;
             self.is_emergency = true;
-            let latest_ms = context.now_ms.saturating_add(u64::from(group.emergency_hours) * HOUR_MS);
-            self.wish.until_ms = self.wish.until_ms.min(latest_ms);
+
             self.stage = Stage::Granted(context.now_ms);
         }
         Ok(None)

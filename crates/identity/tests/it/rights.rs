@@ -50,6 +50,7 @@ impl Case {
             policy: &self.policy,
             accesses: vec![(&self.access, &self.signed[..])],
             is_strict: self.is_strict,
+            is_grandfathered: false,
             now_ms: NOW_MS,
         }
     }
@@ -221,7 +222,7 @@ fn in_strict_mode_a_service_account_needs_networks_and_an_attested_owner() {
     case.profile.program = bound_to(&["10.1.0.0/16"]);
     assert_eq!(case.withheld(), [Some(Withheld::Orphaned)]);
     case.owner = Some(Profile::default());
-    assert_eq!(case.withheld(), [Some(Withheld::Unattested("nda".into()))]);
+    assert_eq!(case.withheld(), [Some(Withheld::OwnerUnattested("nda".into()))]);
     case.owner = Some(attested(None));
     assert_eq!(case.withheld(), [None]);
 }

@@ -45,6 +45,12 @@ impl AccessBook {
     pub fn concept(&self, tenant: TenantId) -> Arc<AccessPolicy> {
         self.concepts.get(&tenant).cloned().unwrap_or_default()
     }
+    /// Returns whether a tenant's policy and a person's direct roles are both from before feature version 3.
+    pub fn is_grandfathered(&self, tenant: TenantId, user: UserId) -> bool {
+        let is_bound = self.bound.contains(&(tenant, None)) || self.bound.contains(&(tenant, Some(user)));
+        !is_bound && self.concepts.contains_key(&tenant)
+    }
+
     /// Returns the roles that the approvers of an access signed, or have to sign.
     pub fn signed_roles(&self, access: &Access) -> &[GroupRole] {
         let current =
@@ -160,6 +166,12 @@ pub(super) fn set_concept(
     view.put(keys::DATA, [b"c".as_slice(), &tenant.get().to_be_bytes()].concat(), encode(&(tenant, &concept)));
     control.access.concepts.insert(tenant, Arc::new(concept));
     ControlOutcome::Noted
+}
+
+/// Makes the policy's attestations apply to the direct roles of one person, or of all people of a tenant.
+pub(super) fn bind(control: &mut Control, view: &mut View, whom: (TenantId, Option<UserId>)) {
+    view.put(keys::DATA, [b"b".as_slice(), &encode(&whom)].concat(), encode(&whom));
+    control.access.bound.insert(whom);
 }
 
 /// Follows a change of the policy from `before`: stores the signed roles of the grants whose group has other roles now,

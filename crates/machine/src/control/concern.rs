@@ -177,7 +177,11 @@ impl<'a> Review<'a> {
         let has_new_secret = before.is_none_or(|before| before.secrets.first() != program.secrets.first());
         let has_new_networks = before.is_none_or(|before| before.networks != program.networks);
         if (has_new_secret || has_new_networks) && !program.is_bound() {
-            self.add("unbound-secret", Demand::Never, "a service account needs the networks from which it connects");
+            self.add(
+                "unbound-secret",
+                Demand::Never,
+                "a service account needs the networks from which it connects, and none may be all addresses",
+            );
         }
         let has_new_owner = before.is_none_or(|before| before.owner != program.owner);
         if has_new_owner && self.control.users.get(&program.owner).is_some_and(|owner| owner.tenant != self.tenant) {
@@ -199,7 +203,7 @@ impl<'a> Review<'a> {
         for network in program.networks.iter().filter(|one| before.is_none_or(|old| !old.networks.contains(one))) {
             self.add("service-account", demand, format!("let {login} connect from {network}"));
         }
-        // Whoever gets a secret has the account's rights, its owner too.
+        // A secret gives the account's rights to anybody who sees it, its owner too.
         if has_new_secret && new.id != self.actor.id {
             let kind = if old.is_some() { "secret" } else { "service-account" };
             self.add(kind, Demand::SecondPerson, format!("show a new secret of {login} to {}", self.actor.login));
@@ -246,10 +250,10 @@ impl<'a> Review<'a> {
             StrictChange::Enable | StrictChange::Delegate(_, 0) => return,
             StrictChange::Disable => "turn strict mode off".to_owned(),
             StrictChange::Delegate(Scope::Accounts, hours) => {
-                format!("let the platform manage accounts for {hours} hours")
+                format!("let the platform manage accounts for {hours} h")
             }
             StrictChange::Delegate(Scope::Values, hours) => {
-                format!("let the platform see events and audit values for {hours} hours")
+                format!("let the platform see events and audit values for {hours} h")
             }
         };
         if self.actor.tenant == self.tenant {

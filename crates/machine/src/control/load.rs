@@ -8,6 +8,7 @@ use crate::view::stored;
 use identity::Profile;
 use identity::access::AccessPolicy;
 use identity::strict::{Proposal, StrictMode};
+use model::UserId;
 use model::cluster::Cluster;
 use model::{RegionId, TableId, TenantId, VersionVector};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,6 +63,7 @@ impl Control {
                 let (id, roles) = stored(value)?;
                 self.access.signed.insert(id, Arc::new(roles));
             }
+            Some(b'b') => self.access.bound.extend([stored::<(TenantId, Option<UserId>)>(value)?]),
             Some(b'h') => {
                 let (user, secrets) = stored(value)?;
                 self.access.exposed.insert(user, secrets);

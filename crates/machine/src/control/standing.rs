@@ -2,6 +2,7 @@
 
 use super::state::Control;
 use super::user::FALLBACK;
+use identity::access::{AccessPolicy, Stage};
 use identity::rights::{Held, Holder};
 use identity::{Account, Grant, Profile};
 use model::{SessionId, UserId};
@@ -11,7 +12,7 @@ use std::sync::{Arc, LazyLock};
 const GRANTS_MAX: usize = 64;
 
 static NO_PROFILE: LazyLock<Profile> = LazyLock::new(Profile::default);
-static NO_POLICY: LazyLock<identity::access::AccessPolicy> = LazyLock::new(Default::default);
+static NO_POLICY: LazyLock<AccessPolicy> = LazyLock::new(Default::default);
 
 impl Control {
     /// Returns the effective account at a time. Every loss of an access increases its epoch, so that sessions from
@@ -41,6 +42,20 @@ impl Control {
         Some(standing)
     }
 
+    /// Returns the next time after `now_ms` at which a standing can change by the clock alone, in Unix milliseconds.
+    pub fn standing_changes_ms(&self, standing: &Account, now_ms: u64) -> u64 {
+        let profile = self.profile_of(standing.id);
+        let owner = profile.program.as_ref().map(|program| self.profile_of(program.owner));
+        let attestations = [profile].into_iter().chain(owner).flat_map(|person| person.attested.values());
+        let accesses = self.access.of(standing.id).flat_map(|access| match access.stage {
+            Stage::Granted(from_ms) => [from_ms, access.wish.until_ms],
+            _ => [access.wish.until_ms; 2],
+        });
+        let times =
+            attestations.filter_map(|one| one.until_ms).chain(accesses).chain(self.password_expires_ms(standing));
+        times.filter(|at_ms| *at_ms > now_ms).min().unwrap_or(u64::MAX)
+    }
+
     /// Returns the roles that a stored account was given, also those that are withheld.
     pub fn roles<'a>(&'a self, account: &'a Account, now_ms: u64) -> Vec<Held<'a>> {
         self.holder(account, now_ms).roles()
@@ -59,6 +74,7 @@ impl Control {
             policy: self.access.concepts.get(&account.tenant).map_or(&*NO_POLICY, |policy| &**policy),
             accesses: active.map(|access| (&**access, self.access.signed_roles(access))).collect(),
             is_strict: self.is_strict(account.tenant),
+            is_grandfathered: self.access.is_grandfathered(account.tenant, account.id),
             now_ms,
         }
     }

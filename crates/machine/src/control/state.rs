@@ -159,8 +159,10 @@ pub struct AccessBook {
     pub accesses: BTreeMap<u64, Arc<Access>>,
     /// The roles that were signed, for the accesses whose group has had other roles since.
     pub(super) signed: BTreeMap<u64, Arc<Vec<GroupRole>>>,
-    /// The secrets that each service account had when an owner who had left was replaced.
+    /// The secrets that each service account had when it lost its owner.
     pub(super) exposed: BTreeMap<UserId, Vec<SessionId>>,
+    /// The tenants, and the people of other tenants, whose direct roles need the policy's attestations.
+    pub(super) bound: BTreeSet<(TenantId, Option<UserId>)>,
     /// The numbers of each person's accesses.
     pub(super) of_user: BTreeMap<UserId, BTreeSet<u64>>,
 }

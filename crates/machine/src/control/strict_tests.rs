@@ -288,5 +288,22 @@ fn an_older_edition_writes_none_of_the_new_rows_and_entries() {
     );
     let space = old.plane.machine.read_space();
     let rows = space.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
-    assert!(rows.iter().all(|(key, _)| !b"hmvy".contains(&key[0])));
+    assert!(rows.iter().all(|(key, _)| !b"bhmvy".contains(&key[0])));
+}
+
+#[test]
+fn direct_roles_from_before_the_upgrade_need_attestations_once_they_or_the_policy_change() {
+    let mut cluster = Cluster::new(Edition::Second);
+    let policy = |version| {
+        let concept = AccessPolicy { version, needs: ["nda".to_owned()].into(), ..AccessPolicy::default() };
+        ControlCommand::SetConcept { tenant: ACME, concept, draft: by("ada") }
+    };
+    let roles = |cluster: &Cluster, login| cluster.control().standing(cluster.user(login).id, 0).unwrap().grants.len();
+    assert_done(cluster.run(policy(1)));
+    cluster.edition = Edition::Third;
+    assert_done(cluster.create(by("ada"), person("noa", ACME, &[Role::Reader])));
+    assert_done(cluster.reset("ada", "mia"));
+    assert_eq!([roles(&cluster, "mia"), roles(&cluster, "noa")], [1, 0]);
+    assert_done(cluster.run(policy(2)));
+    assert_eq!([roles(&cluster, "mia"), roles(&cluster, "ada")], [0, 1]);
 }

@@ -253,7 +253,9 @@ fn renamed_leaver(name: &str) -> Value {
 async fn a_leaver_is_disabled_while_the_new_name_waits_for_a_second_person() {
     let acme = Acme::start().await;
     let grants = json!({"grants": [{"role": "tenant-admin"}]});
-    expect(200, &acme.alice.json("PATCH", "/v1/users/acme-dana", &[], grants).await);
+    for path in ["/v1/users/acme-dana", "/v1/users/acme-sue"] {
+        expect(200, &acme.alice.json("PATCH", path, &[], grants.clone()).await);
+    }
     acme.make_strict().await;
 
     let answer = acme.patch(DANA, renamed_leaver("gone@acme.example")).await;
@@ -265,7 +267,10 @@ async fn a_leaver_is_disabled_while_the_new_name_waits_for_a_second_person() {
     let dana = expect(200, &acme.directory.get(DANA).await);
     assert_eq!(json!([dana["userName"], dana["active"]]), json!(["dana@acme.example", false]));
 
-    expect(200, &acme.alice.of("alice").post("/v1/access/proposals/1", json!({"approve": true})).await);
+    // The directory's owner may know its secret, and so is no second person.
+    for (approver, status) in [("alice", 403), ("acme-sue", 200)] {
+        expect(status, &acme.alice.of(approver).post("/v1/access/proposals/1", json!({"approve": true})).await);
+    }
     let dana = expect(200, &acme.patch(DANA, renamed_leaver("gone@acme.example")).await);
     assert_eq!(json!([dana["userName"], dana["active"]]), json!(["gone@acme.example", false]));
 }

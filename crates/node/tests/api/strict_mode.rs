@@ -338,3 +338,13 @@ async fn in_strict_mode_a_secret_ends_when_its_owner_leaves() {
     assert_eq!(globex.read(renewed["secret"].as_str().unwrap(), "payroll").await, Some(salary()));
     assert_eq!(globex.send(&globex.billing, "GET /v1/me", Null).await.status, 401);
 }
+
+#[tokio::test(start_paused = true)]
+async fn enabling_the_owner_again_revives_no_secret() {
+    let globex = Globex::strict().await;
+    for disabled in [true, false] {
+        globex.ok("ada", "PATCH /v1/users/sam", json!({"disabled": disabled})).await;
+        assert_refused(&globex.send(&globex.billing, "GET /v1/me", Null).await, 401, "needs a new owner or secret");
+    }
+    assert_eq!(globex.program("billing").await["needs_new_secret"], true);
+}

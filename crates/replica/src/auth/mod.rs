@@ -5,6 +5,7 @@ pub mod authorize;
 pub mod confirmation;
 pub mod quota;
 pub mod session;
+mod standings;
 pub mod uses;
 
 use confirmation::Confirmation;
@@ -12,6 +13,7 @@ use identity::{Capability, Policy, SessionKeys};
 use model::UserId;
 use parking_lot::Mutex;
 use quota::Usage;
+use standings::Standings;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, OnceLock};
 use uses::Uses;
@@ -33,6 +35,8 @@ pub struct Auth {
     /// It is set from the configuration when the node starts on a real machine. While unset, no session is refused for
     /// that reason.
     pub confirmation: OnceLock<Confirmation>,
+    /// A cache of each caller's account with the roles that count now.
+    standings: Standings,
     /// A cache of each caller's permissions, so that a request need not evaluate [`POLICY`]. [`authorize`] fills it,
     /// and clears it when it is full.
     capabilities: Mutex<BTreeMap<CapabilityKey, Arc<Capability>>>,

@@ -45,7 +45,7 @@ impl Node {
             let (control, now_ms) = (self.control(), self.world.clock.wall_ms());
             let find = |name: &str| {
                 let id = control.user(name)?.id;
-                Some((control.standing(id, now_ms)?, control.profile(id)))
+                Some((self.auth.standings.get(&control, id, now_ms)?, control.profile(id)))
             };
             let session = service_account::verify(token, caller.address, now_ms, |session| !is_live(session), find)?;
             let (user, tenant) = (session.user(), session.tenant());
@@ -106,7 +106,7 @@ impl Node {
             self.platform_records(platform::REVOCATIONS, &key).is_ok_and(|found| found.records.is_empty())
         };
         let verify_user = || {
-            let account = |user| control.standing(user, now_ms);
+            let account = |user| self.auth.standings.get(&control, user, now_ms);
             keys.verify(token, caller.address, now_ms, |session| !is_live(session), account)
         };
         match self.service_account_session(caller, token, is_live).unwrap_or_else(verify_user) {
@@ -160,7 +160,11 @@ impl Node {
             ..AuditDraft::new(audit::Action::SessionRefused)
         };
         let tenant = holder.map_or(TenantId::PLATFORM, |holder| holder.tenant);
+        let is_secret = caller.bearer.as_ref().is_some_and(|token| token.starts_with(PREFIX));
         match self.record_refusal(tenant, caller.address, holder.map(|holder| holder.user), draft).await {
+            Ok(()) if is_secret && matches!(error, SessionError::Revoked(_) | SessionError::AccountDisabled(_)) => {
+                Problem::Unauthenticated(Unauthenticated::SecretRevoked)
+            }
             Ok(()) => Problem::from(*error),
             Err(unrecorded) => unrecorded,
         }

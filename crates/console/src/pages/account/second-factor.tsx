@@ -64,7 +64,9 @@ function Authenticator({ user }: { user: User }) {
         <a href={`otpauth://totp/Holdfast:${user.login}?secret=${secret}&issuer=Holdfast`}>open it there</a>:
       </p>
       <pre>{secret}</pre>
-      {hasPassword && <Input label="Password" name="current" type="password" autocomplete="current-password" required />}
+      {hasPassword && (
+        <Input label="Password" name="current" type="password" autocomplete="current-password" required />
+      )}
       <Input label="Code that the app shows" name="code" autocomplete="one-time-code" required />
       <Submit>Add the app</Submit>
     </Form>

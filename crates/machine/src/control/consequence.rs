@@ -1,0 +1,92 @@
+//! The consequences of storing an account: audit entries for its roles, the end of a leaver's accesses, and service
+//! accounts that need a new owner or a new secret. They are found before the change, and applied if it succeeds.
+
+use super::access;
+use super::state::Control;
+use crate::compat::{Edition, since};
+use crate::draft::AuditDraft;
+use crate::view::View;
+use crate::{grant, keys};
+use identity::service_account::ServiceAccountSecret;
+use identity::{Account, Profile};
+use model::codec::encode;
+use model::{SessionId, UserId};
+use std::sync::Arc;
+
+pub(super) struct Consequences {
+    /// The audit draft of the change itself.
+    cause: AuditDraft,
+    drafts: Vec<AuditDraft>,
+    /// The service accounts whose present secrets a former owner may know.
+    exposed: Vec<UserId>,
+    /// Whether the account's direct roles need attestations from now on: it gains a role, or its attestations change.
+    is_bound: bool,
+}
+
+impl Consequences {
+    /// Finds the consequences of storing an account, with its next profile if that changes too.
+    pub fn of(
+        control: &Control,
+        edition: Edition,
+        (account, next): (&Account, Option<&Profile>),
+        cause: &AuditDraft,
+    ) -> Self {
+        let old = control.users.get(&account.id).map(Arc::as_ref);
+        let drafts = grant::drafts(old, account, cause);
+        let mut found = Self { cause: cause.clone(), drafts, exposed: Vec::new(), is_bound: false };
+        if edition < since::STRICT_MODE {
+            return found;
+        }
+        let before = control.profile(account.id);
+        found.is_bound = account.grants.iter().any(|grant| old.is_none_or(|old| !old.grants.contains(grant)))
+            || next.is_some_and(|next| next.attested != before.attested);
+        if account.disabled && old.is_some_and(|old| !old.disabled) {
+            found.orphan(control, account.id);
+        }
+        let [former, owner] = [Some(&*before), next].map(|profile| Some(profile?.program.as_ref()?.owner));
+        if let Some(former) =
+            former.filter(|_| owner.is_some() && owner != former).and_then(|id| control.users.get(&id))
+        {
+            // An earlier release has noted nothing when the owner left. Strict mode trusts no owner of the platform.
+            if former.disabled || former.tenant != account.tenant && control.is_strict(account.tenant) {
+                found.exposed.push(account.id);
+            }
+        }
+        found
+    }
+
+    /// Notes the service accounts of an owner who is being disabled.
+    fn orphan(&mut self, control: &Control, owner: UserId) {
+        let is_owned = |profile: &Profile| profile.program.as_ref().is_some_and(|program| program.owner == owner);
+        let owned = control.profiles.iter().filter(|(_, profile)| is_owned(profile));
+        for orphan in owned.filter_map(|(id, _)| control.users.get(id)) {
+            self.exposed.push(orphan.id);
+            self.drafts.extend((!orphan.disabled).then(|| AuditDraft {
+                action: audit::Action::ProgramOrphaned,
+                tenant: control.tenants.get(&orphan.tenant).map(|tenant| tenant.name.clone()),
+                resource: Some(format!("programs/{}", orphan.login)),
+                values: None,
+                ..self.cause.clone()
+            }));
+        }
+    }
+
+    /// Applies them after the account was stored as `user`, and returns their audit drafts.
+    pub fn apply(mut self, control: &mut Control, view: &mut View, user: UserId, now_ms: u64) -> Vec<AuditDraft> {
+        for id in self.exposed {
+            let profile = control.profile(id);
+            let secrets = profile.program.iter().flat_map(|program| &program.secrets);
+            let secrets: Vec<SessionId> = secrets.map(ServiceAccountSecret::session).collect();
+            view.put(keys::DATA, [b"h".as_slice(), &id.get().to_be_bytes()].concat(), encode(&(id, &secrets)));
+            control.access.exposed.insert(id, secrets);
+        }
+        let tenant = control.users.get(&user).map(|account| account.tenant);
+        if let Some(tenant) = tenant.filter(|tenant| self.is_bound && control.access.is_grandfathered(*tenant, user)) {
+            access::bind(control, view, (tenant, Some(user)));
+        }
+        if control.profile(user).has_left {
+            self.drafts.extend(access::end_all(control, view, user, now_ms, &self.cause));
+        }
+        self.drafts
+    }
+}
