@@ -192,7 +192,10 @@ pub(super) fn keep_signed(
             put_signed(control, view, access.id, roles.clone());
         }
     }
-    let homeless = own.into_iter().filter(|access| !after.groups.contains_key(&access.wish.group)).collect();
+    // Earlier releases ended no access with its group, and a new group of that name must not revive one.
+    let has_group =
+        |access: &Access| [before, &*after].iter().all(|policy| policy.groups.contains_key(&access.wish.group));
+    let homeless = own.into_iter().filter(|access| !has_group(access)).collect();
     end(control, view, homeless, ("the group was removed", now_ms), cause)
 }
 

@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 /// The highest number of open proposals of one account.
 const OPEN_MAX: usize = 64;
+/// The lowest number of closed proposals that are kept of a tenant.
+pub(super) const CLOSED_KEPT: usize = 100;
 
 impl Control {
     /// Returns whether a person can approve a proposal now.
@@ -31,18 +33,29 @@ pub(super) fn find(control: &Control, act: &Proposal) -> Option<Proposal> {
 
 /// Stores a new proposal under the next number.
 pub(super) fn open(control: &mut Control, view: &mut View, act: Proposal) -> ControlOutcome {
-    let own = control.proposals.values().filter(|known| known.by == act.by);
-    let (open, closed): (Vec<_>, Vec<_>) = own.cloned().partition(|known| known.is_open(act.at_ms));
-    if open.len() >= OPEN_MAX {
+    if control.proposals.values().filter(|known| known.by == act.by && known.is_open(act.at_ms)).count() >= OPEN_MAX {
         return ControlOutcome::Forbidden(format!("you have {OPEN_MAX} open proposals: withdraw some first"));
     }
-    // Only documents are large. Those of expired proposals go here, since nothing happens at their expiry.
+    let proposal = Proposal { id: control.proposals.last_key_value().map_or(1, |(id, _)| id + 1), ..act };
+    purge(control, view, proposal.tenant, proposal.at_ms);
+    put(control, view, proposal.clone());
+    ControlOutcome::Proposed(Box::new(proposal))
+}
+
+/// Removes a tenant's older closed proposals, and the documents of expired ones. The audit log keeps both.
+fn purge(control: &mut Control, view: &mut View, tenant: TenantId, now_ms: u64) {
+    let is_closed = |known: &&Arc<Proposal>| known.tenant == tenant && !known.is_open(now_ms);
+    let mut closed: Vec<_> = control.proposals.values().rev().filter(is_closed).cloned().collect();
+    // Many are removed at once, because every node loads the whole state again after a deletion.
+    if closed.len() >= 2 * CLOSED_KEPT {
+        for old in closed.split_off(CLOSED_KEPT) {
+            view.delete(keys::DATA, key(old.id));
+            control.proposals.remove(&old.id);
+        }
+    }
     for expired in closed.into_iter().filter(|known| !known.document.is_empty()) {
         put(control, view, Proposal { document: String::new(), ..Arc::unwrap_or_clone(expired) });
     }
-    let proposal = Proposal { id: control.proposals.last_key_value().map_or(1, |(id, _)| id + 1), ..act };
-    put(control, view, proposal.clone());
-    ControlOutcome::Proposed(Box::new(proposal))
 }
 
 /// Approves or refuses a proposal. Its author can refuse it too, and an approval can be taken back until it is used.
@@ -85,6 +98,10 @@ pub(super) fn clear(control: &mut Control, view: &mut View, tenant: TenantId) {
 }
 
 fn put(control: &mut Control, view: &mut View, proposal: Proposal) {
-    view.put(keys::DATA, [b"v".as_slice(), &proposal.id.to_be_bytes()].concat(), encode(&proposal));
+    view.put(keys::DATA, key(proposal.id), encode(&proposal));
     control.proposals.insert(proposal.id, Arc::new(proposal));
+}
+
+fn key(id: u64) -> Vec<u8> {
+    [b"v".as_slice(), &id.to_be_bytes()].concat()
 }

@@ -60,7 +60,7 @@ pub struct Control {
     pub access: AccessBook,
     /// The strict mode of tenants that have or had it.
     pub strict: BTreeMap<TenantId, StrictMode>,
-    /// Every act that ever waited for a second person, by number.
+    /// The acts that wait for a second person, and the latest that did, by number.
     pub proposals: BTreeMap<u64, Arc<Proposal>>,
     /// The keys that sign sessions, the newest last.
     pub keys: Vec<SessionKey>,

@@ -103,6 +103,22 @@ fn keep_tenants_strict(control: &mut Control, view: &mut View) {
     }
 }
 
+/// Keeps a restored state at least as strict as the `latest` one: loosening needs two people, and a restore only one.
+pub(super) fn carry(control: &mut Control, view: &mut View, latest: &Control) {
+    for (tenant, later) in &latest.strict {
+        let earlier = control.strict_mode(*tenant);
+        let mode = StrictMode {
+            is_enabled: earlier.is_enabled || later.is_enabled,
+            is_set_up: earlier.is_set_up || later.is_set_up,
+            accounts_until_ms: earlier.accounts_until_ms.min(later.accounts_until_ms),
+            values_until_ms: earlier.values_until_ms.min(later.values_until_ms),
+        };
+        if control.tenants.contains_key(tenant) {
+            put(control, view, *tenant, mode);
+        }
+    }
+}
+
 /// Makes it permanent that a strict tenant is set up. Call it before any act that could remove an approver.
 pub(super) fn note_set_up(control: &mut Control, view: &mut View, tenant: TenantId) {
     let mode = control.strict_mode(tenant);

@@ -307,3 +307,13 @@ fn direct_roles_from_before_the_upgrade_need_attestations_once_they_or_the_polic
     assert_done(cluster.run(policy(2)));
     assert_eq!([roles(&cluster, "mia"), roles(&cluster, "ada")], [0, 1]);
 }
+
+#[test]
+fn closed_proposals_are_removed_and_their_numbers_are_not_used_again() {
+    let (mut cluster, kept) = (Cluster::strict(), super::proposal::CLOSED_KEPT);
+    for id in 1..=2 * kept as u64 + 1 {
+        assert_eq!(proposed(cluster.reset("ada", "bea")), id);
+        cluster.now_ms += PROPOSAL_MS;
+    }
+    assert_eq!(cluster.control().proposals.len(), kept + 1);
+}

@@ -15,7 +15,6 @@ use crate::compat::Edition;
 use crate::keys;
 use crate::view::View;
 use identity::SessionKey;
-use identity::strict::StrictChange;
 use model::cluster::Cluster;
 use model::codec::encode;
 use model::{Defect, Planted, RegionId, TableId};
@@ -90,10 +89,7 @@ pub fn begin(space: &Arc<dyn StateStore>, cluster: &Cluster, beginning: &Beginni
     view.put(keys::META, keys::META_EDITION, encode(&Edition::NEWEST));
     drop_copies(&mut control, &mut view);
     carry_holds(&mut control, &mut view, latest);
-    // Turning strict mode off needs two people, and a restore needs only one.
-    for (tenant, _) in latest.strict.iter().filter(|(_, mode)| mode.is_enabled) {
-        strict::change(&mut control, &mut view, *tenant, StrictChange::Enable, beginning.now_ms);
-    }
+    strict::carry(&mut control, &mut view, latest);
     carry_erasures(&mut control, &mut view, cluster, beginning);
     space.write(view.take_batch())?;
     Control::load(&**space, cluster)

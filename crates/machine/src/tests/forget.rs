@@ -44,6 +44,7 @@ fn expired_records_are_deleted_for_all_regions_and_their_values_are_not_recorded
     let (mut one, mut other) = (Fixture::new(1), Fixture::new(2));
     ["a", "b", "c"].iter().for_each(|key| put(&mut one, key, None));
     other.one(one.exchange());
+    // Each command advances the fixture's clock, so "b" is written again after the cutoff. "d" never existed.
     let before = Hlc::new(one.wall_ms + 5, 0);
     put(&mut one, "b", None);
     let keys = ["a", "b", "c", "d"].map(String::from).to_vec();

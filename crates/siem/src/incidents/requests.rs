@@ -70,13 +70,18 @@ impl Incidents {
         let what = resource("incidents", id);
         may_see(&self.node, who, &what).await?;
         let id = incident_id(id)?;
+        self.audit_tenants(who, id, &what).await?;
+        Ok(id)
+    }
+
+    /// Records in the log of each tenant that an incident names that the platform's staff see it.
+    async fn audit_tenants(&self, who: &Who, id: IncidentId, what: &str) -> ApiResult<()> {
         let tenants = self.cache.read_one(id, |_, incident| {
             let named = incident.entities.iter().filter(|entity| entity.kind == EntityKind::Tenant);
             Ok(BTreeSet::from_iter(named.map(|entity| entity.name.to_string()).chain([incident.tenant.to_string()])))
         });
         let tenants = tenants.await?;
-        self.node.viewed_tenants(who, &what, tenants).await?;
-        Ok(id)
+        self.node.viewed_tenants(who, what, tenants).await
     }
 
     /// Performs an action on an incident. With [`Precondition::Matches`] it is performed only if the incident has one
@@ -159,6 +164,11 @@ impl Incidents {
         };
         let time = act::time(&action);
         let (why, commands) = act::of(action, self.node.now_ms())?;
+        // The response shows the whole incident. A missing one is the command's to report.
+        match self.audit_tenants(who, incident, &resource("incidents", id)).await {
+            Ok(()) | Err(Problem::NotFound { .. }) => {}
+            Err(problem) => return Err(problem),
+        }
         let by = who.session.account().login.as_str();
         let base = self.node.draft(who, audit::Action::IncidentUpdate);
         for command in commands {

@@ -61,6 +61,8 @@ impl Ingestion {
             }))
         };
         let mut list = self.with_letters(work).await??;
+        let tenants = list.letters.iter().filter_map(|letter| letter.tenant.clone()).collect();
+        self.node.viewed_tenants(who, "pipeline/dead-letters", tenants).await?;
         gate.confirm().await?;
         let admission = Admission::of(&self.node, &who.session);
         // A reason may quote the event.
