@@ -2807,7 +2807,7 @@ class StrictRefusal(TypedDict):
     """Something that works only without strict mode."""
 
     reason: str
-    """What is refused, and why."""
+    """The refusal, and its reason."""
     subject: str
     """The account, group or node."""
     tenant: str
