@@ -148,6 +148,6 @@ mod tests {
         let objects = literals(include_str!("control/load.rs"), "Some(b'", '\'');
         let undecided: Vec<_> = objects.filter(|key| of(true, DATA, key).is_none()).collect();
         assert!(unknown.is_empty() && undecided.is_empty(), "{unknown:?} {undecided:?}");
-        assert!(of(false, DUTY, b"q").is_none() && of(true, DATA, b"b").is_none());
+        assert!(of(false, DUTY, b"q").is_none() && of(true, DATA, b"j").is_none());
     }
 }

@@ -253,6 +253,7 @@ fn renamed_leaver(name: &str) -> Value {
 async fn a_leaver_is_disabled_while_the_new_name_waits_for_a_second_person() {
     let acme = Acme::start().await;
     let grants = json!({"grants": [{"role": "tenant-admin"}]});
+    expect(201, &acme.directory.post(USERS, json!({"userName": "sue"})).await);
     for path in ["/v1/users/acme-dana", "/v1/users/acme-sue"] {
         expect(200, &acme.alice.json("PATCH", path, &[], grants.clone()).await);
     }
