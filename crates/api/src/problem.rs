@@ -98,6 +98,12 @@ pub enum Problem {
         /// The number of the proposal.
         proposal: u64,
     },
+    /// 403: the tenant's processing agreement or its register does not allow it.
+    #[error("{detail}")]
+    NotInstructed {
+        /// The missing instruction, registration or acknowledgement.
+        detail: String,
+    },
     /// 404: unknown, or of another tenant.
     #[error("there is no such {what}")]
     NotFound {

@@ -88,7 +88,7 @@ impl Problem {
         match self {
             Self::Malformed { .. } => StatusCode::BAD_REQUEST,
             Self::Unauthenticated(_) => StatusCode::UNAUTHORIZED,
-            Self::Forbidden { .. } | Self::MustChangePassword | Self::ApprovalRequired { .. } => StatusCode::FORBIDDEN,
+            Self::Forbidden { .. } | Self::MustChangePassword | Self::ApprovalRequired { .. } | Self::NotInstructed { .. } => StatusCode::FORBIDDEN,
             Self::NotFound { .. } => StatusCode::NOT_FOUND,
             Self::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
             Self::Conflict { .. } => StatusCode::CONFLICT,
@@ -114,6 +114,7 @@ impl Problem {
             Self::Forbidden { .. } => "forbidden",
             Self::MustChangePassword => "must-change-password",
             Self::ApprovalRequired { .. } => "approval-required",
+            Self::NotInstructed { .. } => "not-instructed",
             Self::NotFound { .. } => "not-found",
             Self::MethodNotAllowed => "method-not-allowed",
             Self::Conflict { .. } => "conflict",

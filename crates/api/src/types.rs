@@ -3,6 +3,7 @@
 //! The command line reads responses into these types, also those of a node of the last release. A member that is added
 //! to a response therefore is an `Option`, or has `#[serde(default)]`.
 
+mod measure;
 mod access;
 mod admin;
 mod alert;
@@ -45,6 +46,7 @@ pub use incident::*;
 pub use incident_act::*;
 pub use keys::*;
 pub use log_review::*;
+pub use measure::*;
 pub use metrics::*;
 pub use notice::*;
 pub use oidc::*;

@@ -1,5 +1,6 @@
 //! The rights of an account. Every role passes through [`Holder::roles`], whether it was assigned directly, to a
-//! service account, or granted by a request; nothing else may decide which roles count.
+//! service account, or granted by a request; nothing else adds a role. A tenant's register can narrow
+//! them further (`machine::control::{instructions, duty}`).
 
 use crate::access::{Access, AccessPolicy, GroupRole, NamedRole};
 use crate::{Account, Action, Grant, Profile, Role};
@@ -51,12 +52,19 @@ pub enum Withheld {
     Unbound,
     #[error("in strict mode a service account needs an owner in its tenant who has not left")]
     Orphaned,
+    #[error("{0}")]
+    NotInstructed(String),
+    #[error("the policy '{0}' has to be acknowledged first: `holdfast registers acknowledge policy {0}`")]
+    Unacknowledged(String),
+    #[error("{0}")]
+    Device(String),
 }
 
 impl<'a> Held<'a> {
-    /// Returns whether the role counts, or will as soon as the person's attestations are complete.
+    /// Returns whether the role counts, or will as soon as attestations, duties and instructions allow it.
     pub const fn is_given(&self) -> bool {
-        matches!(self.withheld, None | Some(Withheld::Unattested(_)))
+        use Withheld::{Device, NotInstructed, Unacknowledged, Unattested};
+        matches!(self.withheld, None | Some(Unattested(_) | NotInstructed(_) | Unacknowledged(_) | Device(_)))
     }
 
     pub const fn named(&self) -> NamedRole<'a> {

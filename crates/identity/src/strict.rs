@@ -60,6 +60,8 @@ pub struct Proposal {
     pub stage: ProposalStage,
     /// The person who approved or refused it.
     pub decided_by: Option<UserId>,
+    /// The group whose members decide on it instead of the approvers, for the sign-off of a release.
+    pub signers: Option<String>,
 }
 
 /// The state of a proposal. New variants go last.

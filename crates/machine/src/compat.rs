@@ -56,6 +56,8 @@ pub mod since {
     pub const INHERITANCE: Edition = Third;
     /// Strict mode exists, grants keep their signed roles, and acts of the platform are in the tenant's audit log.
     pub const STRICT_MODE: Edition = Third;
+    /// Tenants have registers, changes can need a second person, and probes have a tenant.
+    pub const REGISTERS: Edition = Third;
 }
 
 impl Edition {

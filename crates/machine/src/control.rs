@@ -4,6 +4,10 @@
 //! the control group is unavailable. Start at [`ControlCommand`] and `ControlMachine::execute`, which dispatches to the
 //! submodules; each changes [`Control`] in memory and writes the same change as a row, which `load` reads back.
 
+mod change;
+pub mod duty;
+pub mod instructions;
+pub mod register;
 pub mod access;
 mod admission;
 mod begin;
@@ -32,6 +36,7 @@ mod user;
 #[cfg(test)]
 mod user_tests;
 
+use register::Signatures;
 use crate::compat::{Edition, edition, needs_marker, since, stored_edition};
 use crate::draft::AuditDraft;
 use crate::entry::{EFFECTS_BYTES_MAX, Effects, Entry, OUTDATED, WRITTEN};
@@ -124,23 +129,13 @@ impl ControlMachine {
             true => admission::admit(control, view, &mut command, hlc.wall_ms()),
             false => Ok(Admitted::default()),
         };
-        let consequences = match &command {
-            ControlCommand::CreateUser { account, draft } => {
-                // The id of a new account is ignored, and 0 is that of none.
-                let account = identity::Account { id: user::FALLBACK, ..account.clone() };
-                Some(Consequences::of(control, edition, (&account, None), draft))
-            }
-            ControlCommand::UpdateUser { account, draft } => {
-                Some(Consequences::of(control, edition, (account, None), draft))
-            }
-            ControlCommand::KeepUser { account, profile, draft } => {
-                Some(Consequences::of(control, edition, (account, Some(profile)), draft))
-            }
-            _ => None,
-        };
+        let consequences = Consequences::of(control, edition, &command);
         let mut more = Vec::new();
         let ((outcome, mut draft), admitted) = match admitted {
-            Ok(admitted) => (self.dispatch(control, view, log_writer, (edition, hlc), command, &mut more), admitted),
+            Ok(admitted) => {
+                let entry = (edition, hlc, admitted.signatures);
+                (self.dispatch(control, view, log_writer, entry, command, &mut more), admitted)
+            }
             Err(refusal) => (*refusal, Admitted::default()),
         };
         if let (ControlOutcome::User(user), Some(consequences)) = (&outcome, consequences) {
@@ -169,7 +164,7 @@ impl ControlMachine {
         control: &mut Control,
         view: &mut View,
         log_writer: &mut AuditLogWriter,
-        (edition, hlc): (Edition, Hlc),
+        (edition, hlc, signatures): (Edition, Hlc, Signatures),
         command: ControlCommand,
         more: &mut Vec<AuditDraft>,
     ) -> (ControlOutcome, AuditDraft) {
@@ -233,6 +228,10 @@ impl ControlMachine {
                 (outcome, draft)
             }
             ControlCommand::Audit(draft) => (ControlOutcome::Noted, draft),
+            ControlCommand::Register { tenant, changes, draft } => {
+                (register::change(control, view, &self.cluster, (tenant, changes), (signatures, hlc.wall_ms())), draft)
+            }
+            ControlCommand::CreateProbeTenant { draft } => (self.create_probe_tenant(control, view), draft),
             ControlCommand::Retain { changes, draft } if destroy::is_late(control, &changes, hlc.wall_ms()) => {
                 let why = "the tenant is deleted and can no longer be restored, so the hold comes too late";
                 (ControlOutcome::Invalid(why.into()), draft)
@@ -257,6 +256,18 @@ impl ControlMachine {
                 (begin::begin_anew(control, view, region, described), draft)
             }
         }
+    }
+
+    /// Creates the tenant of the probes, in all regions and in strict mode.
+    fn create_probe_tenant(&self, control: &mut Control, view: &mut View) -> ControlOutcome {
+        let regions = self.cluster.regions.iter().map(|region| region.id).collect();
+        let outcome = self.create_tenant(control, view, register::PROBE_TENANT.into(), regions, 3);
+        if let ControlOutcome::Tenant(tenant) = &outcome {
+            view.put(keys::DATA, b"i", encode(&tenant.id));
+            control.probe_tenant = Some(tenant.id);
+            strict::change(control, view, tenant.id, identity::strict::StrictChange::Enable, 0);
+        }
+        outcome
     }
 
     fn create_tenant(

@@ -98,6 +98,7 @@ const OF_CONTROL: &[Kind] = &[
     (DATA, b"f", Backup::Latest, Erasure::Nothing),
     (DATA, b"g", Backup::Latest, Erasure::Nothing),
     (DATA, b"h", Backup::Object, Erasure::Nothing),
+    (DATA, b"i", Backup::Object, Erasure::Nothing),
     (DATA, b"k", Backup::Latest, Erasure::Nothing),
     (DATA, b"l", Backup::Object, Erasure::Nothing),
     (DATA, b"m", Backup::Object, Erasure::Nothing),
@@ -115,6 +116,7 @@ const OF_CONTROL: &[Kind] = &[
     (DATA, b"y", Backup::Object, Erasure::Found),
     (DATA, b"z", Backup::Latest, Erasure::Nothing),
     (DATA, b"E", Backup::Latest, Erasure::Nothing),
+    (DATA, b"R", Backup::Object, Erasure::Found),
 ];
 
 /// Returns the kind of a row of the control group or of a data group.

@@ -6,6 +6,7 @@
 //! Pure code: it computes and validates, and never uses a clock, a disk or a socket. Other crates implement the traits
 //! [`time::Clock`] and [`entropy::Entropy`].
 
+pub mod register;
 pub mod address;
 pub mod cluster;
 pub mod codec;

@@ -39,7 +39,7 @@ const ERRORS: [(u16, &str, Scope, &str); 15] = [
         403,
         "Forbidden",
         Scope::Session,
-        "The session lacks the permission: `forbidden`, `must-change-password`, `approval-required`.",
+        "The session lacks the permission: `forbidden`, `must-change-password`, `approval-required`, `not-instructed`.",
     ),
     (404, "NotFound", Scope::Named, "The resource does not exist, or belongs to another tenant: `not-found`."),
     (409, "Conflict", Scope::Change, "The request conflicts with the current state: `conflict`."),

@@ -63,6 +63,9 @@ pub struct ProposalView {
     pub author: String,
     /// The effects that need approval.
     pub effects: Vec<String>,
+    /// The hash of the act, in hexadecimal. Only a request with the same hash can use the approval.
+    #[serde(default)]
+    pub hash: String,
     /// The proposed access policy, while the proposal is open.
     pub policy: Option<super::ConceptView>,
     /// How far it has come: `waiting`, `approved`, `done`, `refused` or `expired`.

@@ -199,6 +199,20 @@ actions! {
     StrictDisable = "strict.disable",
     /// A strict tenant delegated a right to the platform for a time, or ended that.
     StrictDelegate = "strict.delegate",
+    /// Entries of a register were created or replaced.
+    RegisterPut = "register.put",
+    /// An entry of a register was closed.
+    RegisterClose = "register.close",
+    /// Evidence was added to an entry of a register.
+    RegisterAttest = "register.attest",
+    /// A person acknowledged an entry of a register.
+    RegisterAcknowledge = "register.acknowledge",
+    /// An entry of a register, or its evidence, expires soon or has expired.
+    RegisterDue = "register.due",
+    /// The tenant of the probes was created.
+    ControlSetup = "control.setup",
+    /// A probe or a node stored a finding.
+    ControlObserve = "control.observe",
     /// A role was granted.
     RoleGrant = "role.grant",
     /// A role was revoked.

@@ -106,7 +106,7 @@ fn to_approve(control: &Control, proposal: &Proposal, now_ms: u64) -> Vec<Notifi
             "commands": [format!("holdfast proposals show {id}"), format!("holdfast proposals approve {id}")]})
         .to_string(),
     };
-    let people = control.second_people(proposal.tenant, proposal.by, now_ms).into_iter();
+    let people = control.deciders(proposal, now_ms).into_iter();
     people.filter_map(|user| control.account(user)).map(|account| notice(account.login.as_str())).collect()
 }
 

@@ -122,8 +122,9 @@ impl Workflow {
         if group.emergency_hours > EMERGENCY_HOURS_MAX {
             faults.add(format!("{at}.emergency_hours"), format!("at most {EMERGENCY_HOURS_MAX}"));
         }
-        if !(1..=GRANTS_MAX).contains(&group.roles.len()) {
-            faults.add(format!("{at}.roles"), format!("1 to {GRANTS_MAX}"));
+        // A group without roles gives entry to a site, or the right to sign releases off.
+        if group.roles.len() > GRANTS_MAX {
+            faults.add(format!("{at}.roles"), format!("at most {GRANTS_MAX}"));
         }
         let mut roles = Vec::new();
         for (index, role) in group.roles.iter().enumerate() {

@@ -94,6 +94,7 @@ fn view(control: &Control, proposal: &Proposal, reader: UserId, now_ms: u64) -> 
         tenant: control.tenants.get(&proposal.tenant).map(|tenant| tenant.name.clone()).unwrap_or_default(),
         author: login(proposal.by).unwrap_or_default(),
         effects: proposal.effects.clone(),
+        hash: hex::encode(proposal.digest),
         policy: serde_json::from_str(&proposal.document).ok(),
         stage: stage.into(),
         decided_by: proposal.decided_by.and_then(login),

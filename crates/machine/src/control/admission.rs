@@ -1,8 +1,12 @@
-//! Admission of people's commands: puts each in the audit log of the tenant that it acts on, and applies strict mode.
+//! Admission of people's commands: puts each in the audit log of the tenant that it acts on, and applies strict mode
+//! and change control.
 //!
 //! It runs in the state machine, so no route can skip it, and no node decides on a stale copy of the accounts.
 //! [`admit`] runs before a command, and [`Admitted::finish`] after one that has succeeded.
 
+use model::UserId;
+use super::change::{Change, draft_of};
+use super::register::Signatures;
 use super::command::ControlCommand;
 use super::concern::{Concern, Demand, Review};
 use super::erasure::ErasureChange;
@@ -24,7 +28,11 @@ pub(super) struct Admitted {
     approval: Option<Proposal>,
     /// Further audit entries, for the case that it succeeds.
     drafts: Vec<AuditDraft>,
+    pub signatures: Signatures,
 }
+
+/// The outcome and the audit entry of a command that is refused or put off.
+type Refusal = Box<(ControlOutcome, AuditDraft)>;
 
 impl Admitted {
     /// Closes the approval that the command has used, and returns the entries to record after the command's own.
@@ -42,15 +50,14 @@ pub(super) fn admit(
     view: &mut View,
     command: &mut ControlCommand,
     now_ms: u64,
-) -> Result<Admitted, Box<(ControlOutcome, AuditDraft)>> {
-    match command {
-        ControlCommand::CreateTenant { name, draft, .. } if draft.session.is_some() => {
-            draft.tenant = Some(name.clone())
-        }
-        ControlCommand::Retain { changes, draft } => {
-            return Ok(Admitted { approval: None, drafts: retention_drafts(control, changes, draft) });
-        }
-        _ => {}
+) -> Result<Admitted, Refusal> {
+    if let ControlCommand::CreateTenant { name, draft, .. } = command
+        && draft.session.is_some()
+    {
+        draft.tenant = Some(name.clone());
+    }
+    if let Some(draft) = draft_of(command).cloned() {
+        return admit_change(control, view, command, draft, now_ms);
     }
     let Some((tenant, draft)) = subject(command) else { return Ok(Admitted::default()) };
     // The system's own commands have no session: setting a cluster up, or recovering a login on a node's machine.
@@ -64,12 +71,12 @@ pub(super) fn admit(
     let noted = |action| {
         let fields = concerns.iter().map(|one| one.kind.to_owned()).collect::<BTreeSet<_>>().into_iter().collect();
         let entry = AuditDraft { action, fields, values: None, ..draft.clone() };
-        Ok(Admitted { approval: None, drafts: Vec::from_iter((!concerns.is_empty()).then_some(entry)) })
+        Ok(Admitted { drafts: Vec::from_iter((!concerns.is_empty()).then_some(entry)), ..Admitted::default() })
     };
-    let forbidden = |why: &str| {
-        let entry = AuditDraft { action: Action::Denied, values: None, ..draft.clone() };
-        Err(Box::new((ControlOutcome::Forbidden(format!("strict mode: {why}")), entry)))
-    };
+    let forbidden = |why: &str| Err(denied(format!("strict mode: {why}"), &draft));
+    if control.probe_tenant == Some(tenant) && actor.tenant != tenant {
+        return Err(denied("the tenant of the probes is managed by the probes alone".into(), &draft));
+    }
     let demanded = |demand| concerns.iter().find(|one: &&Concern| one.demand == demand);
     if concerns.is_empty() || !control.is_strict(tenant) {
         return noted(audit::Action::AccessBypass);
@@ -84,10 +91,51 @@ pub(super) fn admit(
         return forbidden("this needs a second person, and the tenant has no other approver: appoint one first");
     }
     let effects: Vec<String> = concerns.into_iter().map(|one| one.text).collect();
-    let digest = blake3::hash(&encode(&(&effects, ids))).into();
-    let (stage, decided_by) = (ProposalStage::Waiting, None);
-    let act = Proposal { id: 0, tenant, by: actor.id, effects, document, digest, at_ms: now_ms, stage, decided_by };
-    seek_approval(control, view, act, draft)
+    let change = Change { tenant, effects, plan: ids, signers: None };
+    seek_approval(control, view, Proposal { document, ..proposed(change, actor.id, now_ms) }, draft)
+}
+
+/// Admits a command that change control may put off.
+fn admit_change(
+    control: &mut Control,
+    view: &mut View,
+    command: &ControlCommand,
+    draft: AuditDraft,
+    now_ms: u64,
+) -> Result<Admitted, Refusal> {
+    let actor = draft.session.and(draft.user.as_deref()).and_then(|login| control.user(login)).cloned();
+    let Some(actor) = actor else { return Ok(Admitted::default()) };
+    let mut admitted = match Change::of(control, actor.tenant, command) {
+        None => Admitted::default(),
+        Some(change) => {
+            strict::note_set_up(control, view, change.tenant);
+            let act = proposed(change, actor.id, now_ms);
+            if control.deciders(&act, now_ms).is_empty() {
+                let why = match act.signers {
+                    Some(_) => "nobody else may sign a release off: the safeguard `releases` names the group of signers",
+                    None => "this needs a second person, and the tenant has no other approver: appoint one first",
+                };
+                return Err(denied(why.into(), &draft));
+            }
+            let tenant = control.tenants.get(&act.tenant).map(|tenant| tenant.name.clone());
+            seek_approval(control, view, act, AuditDraft { tenant, ..draft.clone() })?
+        }
+    };
+    if let ControlCommand::Retain { changes, .. } = command {
+        admitted.drafts.extend(retention_drafts(control, changes, &draft));
+    }
+    admitted.signatures.by = Some(actor.id);
+    Ok(admitted)
+}
+
+fn proposed(Change { tenant, effects, plan, signers }: Change, by: UserId, at_ms: u64) -> Proposal {
+    let digest = blake3::hash(&encode(&(&effects, plan, &signers))).into();
+    let (stage, document) = (ProposalStage::Waiting, String::new());
+    Proposal { id: 0, tenant, by, effects, document, digest, at_ms, stage, decided_by: None, signers }
+}
+
+fn denied(why: String, draft: &AuditDraft) -> Refusal {
+    Box::new((ControlOutcome::Forbidden(why), AuditDraft { action: Action::Denied, values: None, ..draft.clone() }))
 }
 
 /// Admits an act whose proposal is approved. Otherwise opens that proposal, unless it is waiting already.
@@ -96,12 +144,14 @@ fn seek_approval(
     view: &mut View,
     act: Proposal,
     draft: AuditDraft,
-) -> Result<Admitted, Box<(ControlOutcome, AuditDraft)>> {
+) -> Result<Admitted, Refusal> {
     let entry = |action, id: u64| AuditDraft { action, resource: Some(format!("proposals/{id}")), ..draft.clone() };
     let outcome = match proposal::find(control, &act) {
         Some(known) if known.stage == ProposalStage::Approved => {
-            let done = AuditDraft { values: None, ..entry(audit::Action::ProposalDone, known.id) };
-            return Ok(Admitted { approval: Some(known), drafts: vec![done] });
+            let fields = vec![format!("blake3:{}", hex::encode(known.digest))];
+            let done = AuditDraft { fields, values: None, ..entry(audit::Action::ProposalDone, known.id) };
+            let signatures = Signatures { by: Some(known.by), approved_by: known.decided_by };
+            return Ok(Admitted { approval: Some(known), drafts: vec![done], signatures });
         }
         Some(waiting) => ControlOutcome::Proposed(Box::new(waiting)),
         None => proposal::open(control, view, act),

@@ -1,5 +1,6 @@
 //! The commands to the control plane. The `draft` of each becomes its entry in the audit log.
 
+use model::register::RegisterChange;
 use super::access::AccessOrder;
 use super::erasure::ErasureChange;
 use super::retention::RetentionChange;
@@ -165,4 +166,8 @@ pub enum ControlCommand {
     Strict { tenant: TenantId, change: StrictChange, draft: AuditDraft },
     /// Approves or refuses a proposal. Since feature version 3.
     Decide { proposal: u64, by: UserId, is_approved: bool, draft: AuditDraft },
+    /// Changes a tenant's register: all changes or none. Since feature version 3.
+    Register { tenant: TenantId, changes: Vec<RegisterChange>, draft: AuditDraft },
+    /// Creates the tenant in which probes try violations. Since feature version 3.
+    CreateProbeTenant { draft: AuditDraft },
 }

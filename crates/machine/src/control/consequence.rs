@@ -1,6 +1,7 @@
 //! The consequences of storing an account: audit entries for its roles, the end of a leaver's accesses, and service
 //! accounts that need a new owner or a new secret. They are found before the change, and applied if it succeeds.
 
+use super::command::ControlCommand;
 use super::access;
 use super::state::Control;
 use crate::compat::{Edition, since};
@@ -24,8 +25,24 @@ pub(super) struct Consequences {
 }
 
 impl Consequences {
+    /// Finds the consequences of a command, if it stores an account.
+    pub fn of(control: &Control, edition: Edition, command: &ControlCommand) -> Option<Self> {
+        match command {
+            ControlCommand::CreateUser { account, draft } => {
+                // The id of a new account is ignored, and 0 is that of none.
+                let account = Account { id: super::user::FALLBACK, ..account.clone() };
+                Some(Self::of_account(control, edition, (&account, None), draft))
+            }
+            ControlCommand::UpdateUser { account, draft } => Some(Self::of_account(control, edition, (account, None), draft)),
+            ControlCommand::KeepUser { account, profile, draft } => {
+                Some(Self::of_account(control, edition, (account, Some(profile)), draft))
+            }
+            _ => None,
+        }
+    }
+
     /// Finds the consequences of storing an account, with its next profile if that changes too.
-    pub fn of(
+    fn of_account(
         control: &Control,
         edition: Edition,
         (account, next): (&Account, Option<&Profile>),

@@ -206,6 +206,7 @@ fn clear(control: &mut Control, view: &mut View, owner: &Tenant) {
     }
     access::clear(control, view, owner.id);
     super::proposal::clear(control, view, owner.id);
+    super::register::clear(control, view, owner.id);
 }
 
 pub(super) fn put(control: &mut Control, view: &mut View, id: u64, erasure: Erasure) {

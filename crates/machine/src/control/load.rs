@@ -73,6 +73,11 @@ impl Control {
                 let proposal: Proposal = stored(value)?;
                 self.proposals.insert(proposal.id, Arc::new(proposal));
             }
+            Some(b'R') => {
+                let (tenant, entry) = stored(value)?;
+                self.insert_entry(tenant, entry);
+            }
+            Some(b'i') => self.probe_tenant = Some(stored(value)?),
             Some(b'k') => self.keys.push(stored(value)?),
             Some(b'r') => {
                 let (region, incarnation) = stored(value)?;

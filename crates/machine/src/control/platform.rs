@@ -43,6 +43,20 @@ pub const USES: TableId = TableId::new(26);
 pub const EXPOSURES: TableId = TableId::new(31);
 /// The open sessions of people, by region and session.
 pub const SESSIONS: TableId = TableId::new(27);
+/// The latest finding of each check, by check and subject.
+pub const OBSERVATIONS: TableId = TableId::new(33);
+/// The changes of the measures' states, by tenant and time.
+pub const ASSESSMENTS: TableId = TableId::new(34);
+/// The amounts of data that went to recipients, by tenant, day and recipient.
+pub const DELIVERIES: TableId = TableId::new(35);
+/// The purposes for which tables were used, by tenant, table and purpose.
+pub const PROCESSING: TableId = TableId::new(36);
+/// The badge events at sites, reconciled with the grants, by site and day.
+pub const VISITS: TableId = TableId::new(37);
+/// The business impact analysis, and the results of drills.
+pub const CONTINUITY: TableId = TableId::new(38);
+/// The checkpoints of audit logs that other regions have countersigned, by log and region.
+pub const COUNTERSIGNATURES: TableId = TableId::new(39);
 /// Saved searches, by tenant id and search id.
 pub const SEARCHES: TableId = TableId::new(32);
 

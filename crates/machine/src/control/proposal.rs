@@ -1,5 +1,6 @@
 //! Proposals: acts that strict mode has put off until a second person approves them.
 
+use std::collections::BTreeSet;
 use super::state::{Control, ControlOutcome};
 use crate::keys;
 use crate::view::View;
@@ -17,7 +18,15 @@ impl Control {
     /// Returns whether a person can approve a proposal now.
     pub fn may_approve(&self, proposal: &Proposal, by: UserId, now_ms: u64) -> bool {
         let is_waiting = proposal.stage == ProposalStage::Waiting && proposal.is_open(now_ms);
-        is_waiting && self.second_people(proposal.tenant, proposal.by, now_ms).contains(&by)
+        is_waiting && self.deciders(proposal, now_ms).contains(&by)
+    }
+
+    /// Returns the people who can decide on a proposal. Its author is never among them.
+    pub fn deciders(&self, proposal: &Proposal, now_ms: u64) -> BTreeSet<UserId> {
+        match &proposal.signers {
+            Some(group) => &self.members(proposal.tenant, group, now_ms) - &BTreeSet::from([proposal.by]),
+            None => self.second_people(proposal.tenant, proposal.by, now_ms),
+        }
     }
 }
 
@@ -25,7 +34,7 @@ impl Control {
 /// is still an approver.
 pub(super) fn find(control: &Control, act: &Proposal) -> Option<Proposal> {
     let is_same = |known: &&Arc<Proposal>| (known.tenant, known.by, known.digest) == (act.tenant, act.by, act.digest);
-    let is_backed = |by| control.second_people(act.tenant, act.by, act.at_ms).contains(&by);
+    let is_backed = |by| control.deciders(act, act.at_ms).contains(&by);
     let mut same = control.proposals.values().rev().filter(is_same);
     same.find(|known| known.is_open(act.at_ms) && known.decided_by.is_none_or(is_backed))
         .map(|known| Proposal::clone(known))
@@ -73,7 +82,7 @@ pub(super) fn decide(
         return ControlOutcome::Invalid("the proposal is decided already, or has expired".into());
     }
     let is_withdrawn = by == known.by && !is_approved;
-    if !is_withdrawn && !control.second_people(known.tenant, known.by, now_ms).contains(&by) {
+    if !is_withdrawn && !control.deciders(&known, now_ms).contains(&by) {
         return ControlOutcome::Forbidden("an approver of the tenant other than its author has to decide on it".into());
     }
     let decided = Proposal { decided_by: Some(by), ..known };

@@ -53,12 +53,18 @@ impl Control {
         });
         let times =
             attestations.filter_map(|one| one.until_ms).chain(accesses).chain(self.password_expires_ms(standing));
-        times.filter(|at_ms| *at_ms > now_ms).min().unwrap_or(u64::MAX)
+        times.chain(self.register_times(standing)).filter(|at_ms| *at_ms > now_ms).min().unwrap_or(u64::MAX)
     }
 
-    /// Returns the roles that a stored account was given, also those that are withheld.
+    /// Returns the roles that a stored account was given, also those that are withheld, as its tenant's instructions
+    /// narrow them.
     pub fn roles<'a>(&'a self, account: &'a Account, now_ms: u64) -> Vec<Held<'a>> {
-        self.holder(account, now_ms).roles()
+        let mut roles = self.instruct(account, self.holder(account, now_ms).roles(), now_ms);
+        if let Some(unmet) = self.unmet_duty(account, now_ms) {
+            let is_bound = |role: &&mut Held<'_>| role.withheld.is_none() && !role.grant.role.is_administrator();
+            roles.iter_mut().filter(is_bound).for_each(|role| role.withheld = Some(unmet.clone()));
+        }
+        roles
     }
 
     /// Returns everything that the rights of a stored account depend on.

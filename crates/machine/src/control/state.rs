@@ -1,5 +1,6 @@
 //! The state of the control plane, as every node keeps it in memory, and the outcome of a change to it.
 
+use model::register::Register;
 use crate::compat::Edition;
 use crate::keys;
 use crate::view::View;
@@ -62,6 +63,10 @@ pub struct Control {
     pub strict: BTreeMap<TenantId, StrictMode>,
     /// The acts that wait for a second person, and the latest that did, by number.
     pub proposals: BTreeMap<u64, Arc<Proposal>>,
+    /// The registers of the tenants that have entries.
+    pub registers: BTreeMap<TenantId, Arc<Register>>,
+    /// The tenant in which probes try violations, once they are set up.
+    pub probe_tenant: Option<TenantId>,
     /// The keys that sign sessions, the newest last.
     pub keys: Vec<SessionKey>,
     /// The incarnations of regions that lost all their disks.

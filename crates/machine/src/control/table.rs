@@ -188,11 +188,13 @@ pub(super) fn change(
     }
     let mut details =
         control.details(tenant, table.id).map(|details| TableDetails::clone(&details)).unwrap_or_default();
+    let before = table.clone();
     if let Err(reason) = details.change_all(table, changes) {
         return ControlOutcome::Invalid(reason);
     }
     table.version += 1;
     let table = table.clone();
+    super::register::follow_renames(control, view, tenant, &before, &table);
     put_tenant(control, view, owner);
     put_details(control, view, tenant, table.id, details);
     ControlOutcome::Table(table)

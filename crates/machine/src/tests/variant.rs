@@ -298,6 +298,7 @@ fn variants_of_restores_and_of_strict_mode_keep_their_numbers() {
     ];
     assert_eq!(commands.map(number), [23, 24, 25, 26]);
     let proposal = Proposal {
+signers: None,
         id: 1,
         tenant: TENANT,
         by,

@@ -9,7 +9,7 @@ use machine::control::rotation::{Rotation, RotationChange};
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::TenantId;
-use replica::problems::{failed_in_control, internal};
+use replica::problems::{internal};
 
 impl Rotations {
     /// Asks all nodes to replace their keys.
@@ -20,7 +20,7 @@ impl Rotations {
         let action = if request.destroy { audit::Action::KeyDestroy } else { audit::Action::KeyRotate };
         let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(who, action) };
         let command = ControlCommand::Rotate { change: RotationChange::Begin { destroys: request.destroy }, draft };
-        match self.node.propose_control(&command).await.map_err(failed_in_control)? {
+        match self.node.submit(&command).await? {
             ControlOutcome::Rotation(id) => {
                 let begun = self.node.control().rotations.get(&id).map(|begun| self.rotation_view(id, begun));
                 begun.ok_or_else(|| internal("a rotation has not been applied on this node yet", &id))

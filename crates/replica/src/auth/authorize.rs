@@ -145,6 +145,10 @@ impl Node {
                 let resource = format!("tenants/{}/tables/{}", tenant.name, found.name);
                 // Without any permission on the table, the response is the same as if it did not exist.
                 let hidden = capability.allows(Action::TableRead, found.id).is_err();
+                let (stored, now_ms) = (control.account(who.session.user()), self.world.clock.wall_ms());
+                if let Some(detail) = stored.and_then(|stored| control.why_not_instructed(stored, action, found, now_ms)) {
+                    return Err(self.deny(who, resource, "not-instructed", Problem::NotInstructed { detail }).await);
+                }
                 let problem = if hidden {
                     Problem::not_found("table")
                 } else {

@@ -113,7 +113,7 @@ impl EntryRights {
             _ => Fields::All,
         };
         let values = match event.tenant.as_deref().filter(|tenant| *tenant != self.own) {
-            Some(other) if self.has_values_of_others && self.admission.admits(other) => Fields::All,
+            Some(other) if self.has_values_of_others && self.admission.admits_values(other) => Fields::All,
             Some(_) => Fields::None,
             None => match self.covered(&self.of_values, place.as_ref(), event.time_ms) {
                 Fields::Named(_) if !has_key => Fields::None,
@@ -262,7 +262,7 @@ pub async fn release(gate: &Gate<'_>, entries: &[AuditEntry], named: Option<Stri
     gate.node.viewed_tenants(gate.who, "audit", tenants).await?;
     shown.release(gate, "audit").await?;
     let admission = Admission::of(gate.node, &gate.who.session);
-    if with_values.into_iter().all(|tenant| admission.admits(tenant)) { Ok(()) } else { Err(rights_changed()) }
+    if with_values.into_iter().all(|tenant| admission.admits_values(tenant)) { Ok(()) } else { Err(rights_changed()) }
 }
 
 /// Audits a look at the leaves of a tile for their tenants. Verifying a log reads all its tiles, so a tenant gets one

@@ -50,7 +50,7 @@ impl<'a> Gate<'a> {
 impl Admission {
     /// The way by which a tenant admits the platform's staff, for messages.
     pub const REMEDY: &'static str = "the tenant can allow it with `holdfast strict delegate values --for 8h`, for \
-                                      sessions with a second factor";
+                                      sessions with a second factor, and its agreement must name the purpose `security`";
 
     pub fn of(node: &Node, session: &Session) -> Self {
         Self {
@@ -63,9 +63,24 @@ impl Admission {
 
     /// Returns whether a tenant admits the session. Deleted tenants keep their mode; unknown ones have the cluster's.
     pub fn admits(&self, tenant: &str) -> bool {
+        self.admitted(tenant).0
+    }
+
+    /// Returns whether a tenant also admits the session to the values of its records in the audit log.
+    pub fn admits_values(&self, tenant: &str) -> bool {
+        self.admitted(tenant).1
+    }
+
+    fn admitted(&self, tenant: &str) -> (bool, bool) {
         let id = self.control.tenant_ids.get(tenant).copied().unwrap_or(ABSENT);
-        let is_guarded = self.is_staff && id != TenantId::PLATFORM && self.control.is_strict(id);
-        !is_guarded || (self.has_second_factor && self.control.admits_platform(id, Scope::Values, self.now_ms))
+        if !self.is_staff || id == TenantId::PLATFORM {
+            return (true, true);
+        }
+        let is_delegated = self.has_second_factor && self.control.admits_platform(id, Scope::Values, self.now_ms);
+        match !self.control.is_strict(id) || is_delegated {
+            true => self.control.instructs_security(id, self.now_ms),
+            false => (false, false),
+        }
     }
 
     /// Returns the number of tenants that do not admit the session.

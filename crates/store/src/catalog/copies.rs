@@ -9,7 +9,7 @@ use machine::control::{ControlCommand, ControlOutcome};
 use model::schema::check_name;
 use model::{Table, TableId, Tenant};
 use replica::audit_log::record::described;
-use replica::problems::{failed_in_control, internal};
+use replica::problems::{internal};
 
 impl Catalog {
     /// Starts to copy a table. [`super::copy_task`] copies the records.
@@ -23,7 +23,7 @@ impl Catalog {
         let draft = self.node.draft(who, audit::Action::TableCopy);
         let draft = described(draft, resource, &serde_json::json!({"name": request.name}));
         let command = ControlCommand::CopyTable { tenant: owner.id, from, name: request.name, draft };
-        match self.node.propose_control(&command).await.map_err(failed_in_control)? {
+        match self.node.submit(&command).await? {
             ControlOutcome::Table(copy) => self.copy_view(&capability, &owner, &copy, from),
             ControlOutcome::Exists => Err(Problem::conflict("a table with this name already exists")),
             ControlOutcome::Missing => Err(Problem::not_found("table")),

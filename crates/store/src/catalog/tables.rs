@@ -20,7 +20,7 @@ use model::index::INDEXES_MAX;
 use model::limit::FIELDS_MAX;
 use model::{Field, FieldId, FieldRule, Index, Table, TableId, Tenant, TenantId, Value};
 use replica::audit_log::record::described;
-use replica::problems::{failed_in_control, internal};
+use replica::problems::{internal};
 
 /// The highest number of days for which earlier versions of records are kept.
 const HISTORY_DAYS_MAX: u16 = 3650;
@@ -113,7 +113,7 @@ impl Catalog {
         let has_constraints = has_constraints && !self.node.home().machine.has(Defect::UniqueEarly);
         let (id, version, changes) = (existing.id, existing.version, self.table_changes(&owner, changes)?);
         let command = ControlCommand::ChangeTable { tenant: owner.id, table: id, version, changes, draft };
-        match self.node.propose_control(&command).await.map_err(failed_in_control)? {
+        match self.node.submit(&command).await? {
             ControlOutcome::Table(table) if has_constraints => {
                 let pending = fence::raise(&self.node, &owner, Fence::Constraints(table.id, table.version)).await;
                 let pending_regions = pending.into_iter().map(|region| self.node.region_name(region)).collect();
@@ -137,7 +137,7 @@ impl Catalog {
         let draft = self.node.draft(who, audit::Action::TableDelete);
         let draft = AuditDraft { resource: Some(resource), ..draft };
         let command = ControlCommand::DropTable { tenant: owner.id, table: existing.id, draft };
-        match self.node.propose_control(&command).await.map_err(failed_in_control)? {
+        match self.node.submit(&command).await? {
             ControlOutcome::Table(_) => Ok(()),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
             _ => Err(Problem::not_found("table")),
@@ -151,7 +151,7 @@ impl Catalog {
         let draft = self.node.draft(who, audit::Action::TableRestore);
         let draft = AuditDraft { resource: Some(resource), ..draft };
         let command = ControlCommand::RestoreTable { tenant: owner.id, name: table.to_owned(), draft };
-        match self.node.propose_control(&command).await.map_err(failed_in_control)? {
+        match self.node.submit(&command).await? {
             ControlOutcome::Table(table) => self.table_view(owner.id, &table),
             ControlOutcome::Exists => Err(Problem::conflict("another table has taken this name")),
             _ => Err(Problem::not_found("table")),

@@ -1,0 +1,115 @@
+//! The catalogue of measures, from `cluster/controls/measures/`. It is part of the program, so no cluster can weaken it.
+
+use api::types::MeasureClass;
+use serde::{Deserialize, Deserializer};
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+macro_rules! files {
+    ($($name:literal),*) => { [$(include_str!(concat!("../../../cluster/controls/measures/", $name, ".toml"))),*] };
+}
+
+const FILES: [&str; 14] = files![
+    "00-preamble", "01-physical-access", "02-storage", "03-denial-of-use", "04-data-access", "05-transmission",
+    "06-data-entry", "07-contracts", "08-availability", "09-recoverability", "10-reliability", "11-separation",
+    "12-users", "13-instructions"
+];
+
+/// The sections, in the order of the specification.
+pub static SECTIONS: LazyLock<Vec<Section>> = LazyLock::new(|| {
+    FILES.iter().map(|text| toml::from_str(text).unwrap_or_else(|error| panic!("the catalogue: {error}"))).collect()
+});
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Section {
+    pub title: String,
+    #[serde(rename = "measure")]
+    pub measures: Vec<Measure>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Measure {
+    /// The id, such as `tom-4.7.2`.
+    pub id: String,
+    pub title: String,
+    /// The demand of the specification.
+    pub text: String,
+    /// The way in which the platform carries it.
+    pub carried_by: String,
+    pub class: MeasureClass,
+    /// The part that is not enforced although it was planned to be, and the reason.
+    pub lowered: Option<String>,
+    /// The feature that does not exist yet, and without which the measure cannot be satisfied.
+    pub waits_for: Option<String>,
+    /// The office that answers for it.
+    pub owner: String,
+    /// The greatest age of a probe's result, an observation or evidence, in milliseconds.
+    #[serde(rename = "freshness", deserialize_with = "duration")]
+    pub freshness_ms: u64,
+    /// Controls of ISO/IEC 27001:2022 Annex A, such as `A.5.18`.
+    pub iso: Vec<String>,
+    /// Articles of the GDPR, such as `32(1)(b)`.
+    pub gdpr: Vec<String>,
+    /// The checks, all of which must pass.
+    pub checks: Vec<Check>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(untagged, deny_unknown_fields)]
+pub enum Check {
+    /// A probe of `cluster/controls/probes/` has tried the violation in every region, and was refused.
+    Probe { probe: String },
+    /// An observation (`replica::observation`) has passed for each subject.
+    Observed {
+        observed: String,
+        per: Subject,
+        /// The thing that holds if it passes.
+        holds: String,
+        /// The next step if it does not.
+        next: String,
+    },
+    /// A [`crate::condition::Condition`] holds now.
+    Condition { condition: String },
+    /// The open entries of a kind are valid, and there is at least one.
+    Register {
+        register: String,
+        /// The values that an entry's fields must have for it to count. Of a list, one item must be equal.
+        #[serde(default)]
+        only: BTreeMap<String, String>,
+        /// The topic on which each entry needs evidence that has passed and is young enough.
+        topic: Option<String>,
+        /// Whether every enabled person of the tenant must have acknowledged each entry.
+        #[serde(default)]
+        acknowledged: bool,
+        /// Whether it reads the register of each customer's tenant, and not that of the platform.
+        #[serde(default)]
+        of_tenants: bool,
+    },
+}
+
+/// The things of which each needs an observation. The observation's subject is the name, or `cluster`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Subject {
+    Node,
+    Region,
+    Cluster,
+}
+
+/// Returns all measures, each with its section.
+pub fn measures() -> impl Iterator<Item = (&'static Section, &'static Measure)> {
+    SECTIONS.iter().flat_map(|section| section.measures.iter().map(move |measure| (section, measure)))
+}
+
+/// Returns the measure with an id, which may lack `tom-` and be in any case.
+pub fn measure(id: &str) -> Option<&'static Measure> {
+    let id = id.trim().to_lowercase();
+    let number = id.strip_prefix("tom-").unwrap_or(&id);
+    measures().map(|(_, measure)| measure).find(|measure| measure.id.strip_prefix("tom-") == Some(number))
+}
+
+fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    model::duration::parse(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+}

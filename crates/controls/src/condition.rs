@@ -1,0 +1,56 @@
+//! Conditions: checks that read the present state of the cluster, such as whether a tenant is in strict mode.
+//!
+//! Each folder has its own in a file `conditions.rs`, and `status` looks them up by name.
+
+use api::types::CheckState;
+use machine::control::Control;
+use model::Tenant;
+use replica::Node;
+
+pub struct Condition {
+    /// The name in the catalogue.
+    pub name: &'static str,
+    /// The thing that holds if it passes.
+    pub holds: &'static str,
+    /// The next step if it does not.
+    pub next: &'static str,
+    pub test: Test,
+}
+
+pub enum Test {
+    Cluster(fn(&Facts<'_>) -> Finding),
+    /// Runs for each customer's tenant, so it must not scan the accounts or grants of all tenants.
+    Tenant(fn(&Facts<'_>, &Tenant) -> Finding),
+    /// Like `Tenant`, and also runs for the platform's own tenant.
+    TenantAndPlatform(fn(&Facts<'_>, &Tenant) -> Finding),
+}
+
+/// The state that one assessment reads.
+pub struct Facts<'a> {
+    pub node: &'a Node,
+    pub control: &'a Control,
+    /// The time, in Unix milliseconds.
+    pub now_ms: u64,
+}
+
+/// The result of a check, with the reason in words.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    pub state: CheckState,
+    pub detail: String,
+}
+
+impl Finding {
+    pub fn passed(detail: impl Into<String>) -> Self {
+        Self { state: CheckState::Passed, detail: detail.into() }
+    }
+
+    /// Nothing says whether it holds, or what does is too old.
+    pub fn missing(detail: impl Into<String>) -> Self {
+        Self { state: CheckState::Missing, detail: detail.into() }
+    }
+
+    pub fn failed(detail: impl Into<String>) -> Self {
+        Self { state: CheckState::Failed, detail: detail.into() }
+    }
+}

@@ -1,0 +1,51 @@
+//! The permissions on registers and measures. They follow from existing actions, so no role needs a new one.
+
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::Who;
+use identity::Action;
+use machine::compat::since;
+use model::{Tenant, TenantId};
+use replica::Node;
+use std::sync::Arc;
+
+/// The actions of administrators, auditors and the SOC. The first names the role in a refusal.
+const READERS: [Action; 3] = [Action::AuditRead, Action::UserManage, Action::IncidentRead];
+
+/// Checks that a session has one of the actions in its own tenant, and audits a refusal.
+pub(crate) async fn permit_any(node: &Node, who: &Who, actions: &[Action], resource: &str) -> ApiResult<()> {
+    let (capability, own) = (node.capability(&who.session), who.session.tenant());
+    let held = actions.iter().find(|action| capability.permits(**action, own).is_ok());
+    let action = held.or(actions.first()).ok_or(Problem::Internal)?;
+    node.permit(who, *action, own, resource).await.map(drop)
+}
+
+/// Checks that a session may read the registers and measures of its own tenant.
+pub(crate) async fn permit_reading(node: &Node, who: &Who, resource: &str) -> ApiResult<()> {
+    permit_any(node, who, &READERS, resource).await
+}
+
+/// Checks a read about a tenant, by default the session's own, and audits it. The platform's staff may name any tenant;
+/// `None` is returned if they name none or their own, which stands for the whole cluster.
+pub(crate) async fn scope(
+    node: &Node,
+    who: &Who,
+    named: Option<&str>,
+    resource: &str,
+) -> ApiResult<Option<Arc<Tenant>>> {
+    permit_reading(node, who, resource).await?;
+    let (control, own) = (node.control(), who.session.tenant());
+    let tenant = match named {
+        None => control.tenants.get(&own).cloned().ok_or(Problem::not_found("tenant"))?,
+        Some(name) if own == TenantId::PLATFORM => control.tenant(name).cloned().ok_or(Problem::not_found("tenant"))?,
+        Some(name) => node.own_tenant(who, name).await?,
+    };
+    let resource = if tenant.id == own { resource.to_owned() } else { format!("tenants/{}/{resource}", tenant.name) };
+    node.viewed(who, &resource).await?;
+    Ok((tenant.id != TenantId::PLATFORM).then_some(tenant))
+}
+
+/// Refuses a command that older nodes in the cluster could not apply.
+pub(crate) fn require_upgraded(node: &Node) -> ApiResult<()> {
+    if node.control().edition >= since::REGISTERS { Ok(()) } else { Err(Problem::conflict(replica::control::OLD_NODES)) }
+}

@@ -1,0 +1,155 @@
+//! Processing on instructions: a tenant's agreement narrows each role to the fields that its purpose may use.
+//!
+//! It narrows the account's standing, so every route that releases values obeys it, and a request pays nothing for it.
+
+use super::state::Control;
+use identity::rights::{Held, Withheld};
+use identity::{Account, Action, Grant, Role};
+use model::register::{Entry, Register, items, kind, safeguard};
+use model::{Field, FieldId, Table, TableId, TenantId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The category of a field that has none. It is released only if the agreement names it.
+pub const UNCLASSIFIED: &str = "unclassified";
+/// The purpose for which the platform's staff see a tenant's events and audit values.
+pub const SECURITY: &str = "security";
+
+impl Control {
+    /// Returns whether a tenant's data is processed only as an agreement instructs: it has or had one, or the platform
+    /// demands one of every tenant.
+    pub fn needs_instructions(&self, tenant: TenantId) -> bool {
+        tenant != TenantId::PLATFORM
+            && (self.agreement(tenant).is_some() || self.safeguard(TenantId::PLATFORM, safeguard::AGREEMENTS).is_some())
+    }
+
+    /// Returns a tenant's agreement, even one that has ended.
+    pub fn agreement(&self, tenant: TenantId) -> Option<&Entry> {
+        self.register(tenant).get(kind::AGREEMENT, kind::AGREEMENT_ID).map(|entry| &**entry)
+    }
+
+    /// Returns the categories of data that a purpose may use, or the reason why it is not instructed.
+    pub fn instructed(&self, tenant: TenantId, purpose: &str, now_ms: u64) -> Result<BTreeSet<&str>, String> {
+        let agreement = self.agreement(tenant).ok_or("the tenant has no processing agreement")?;
+        if !agreement.is_valid(now_ms) {
+            return Err("the tenant's processing agreement has ended".into());
+        }
+        if agreement.list("purposes").all(|named| named != purpose) {
+            return Err(format!("the processing agreement does not name the purpose '{purpose}'"));
+        }
+        // The form is `billing: contact, payment; analytics: traffic`.
+        let mut limits = agreement.field("limits").split(';').filter_map(|limit| limit.split_once(':'));
+        let limit = limits.find(|(name, _)| name.trim() == purpose).map(|(_, categories)| categories);
+        let is_within = |category: &&str| limit.is_none_or(|limit| items(limit).any(|named| named == *category));
+        Ok(agreement.list("categories").filter(is_within).collect())
+    }
+
+    /// Returns the category of a field, by the names of its table and of itself.
+    pub fn category(&self, tenant: TenantId, table: &str, field: &str) -> &str {
+        category(self.register(tenant), table, field)
+    }
+
+    /// Returns the purpose of a role: that of its grant, or for a direct role that of the account's application entry.
+    pub fn purpose<'a>(&'a self, account: &Account, role: &Held<'a>, now_ms: u64) -> Option<&'a str> {
+        let application = self.register(account.tenant).get(kind::APPLICATION, account.login.as_str());
+        let direct = application.filter(|entry| entry.is_valid(now_ms)).map(|entry| entry.field("purpose"));
+        role.access.map(|access| access.wish.purpose.as_str()).or(direct)
+    }
+
+    /// Returns whether a tenant's instructions admit the platform's staff to its events, and to all its values.
+    pub fn instructs_security(&self, tenant: TenantId, now_ms: u64) -> (bool, bool) {
+        if !self.needs_instructions(tenant) {
+            return (true, true);
+        }
+        let Ok(allowed) = self.instructed(tenant, SECURITY, now_ms) else { return (false, false) };
+        let register = self.register(tenant);
+        let is_whole = |table: &Table| table.fields.iter().all(|field| is_in(&allowed, register, table, field));
+        (true, self.all_tables(tenant).all(is_whole))
+    }
+
+    /// Returns the reason if the instructions keep an account from an action on a table that its roles would allow.
+    pub fn why_not_instructed(&self, account: &Account, action: Action, table: &Table, now_ms: u64) -> Option<String> {
+        let allows = |grant: &Grant| {
+            let is_whole = action != Action::RecordDelete || grant.cover(table.id) == identity::role::Cover::Whole;
+            let role = if matches!(action, Action::RecordRead | Action::TableRead) { Role::Reader } else { Role::Agent };
+            grant.role.includes(role) && !grant.omits(action) && is_whole && grant.cover(table.id) != identity::role::Cover::None
+        };
+        let roles = self.holder(account, now_ms).roles();
+        let role = roles.into_iter().find(|role| role.withheld.is_none() && allows(&role.grant))?;
+        if let Some(unmet) = self.unmet_duty(account, now_ms) {
+            return Some(unmet.to_string());
+        }
+        self.needs_instructions(account.tenant).then(|| match self.allowed(account, &role, now_ms) {
+            Ok(_) => format!("the table has fields of categories that the purpose of your role `{}` may not use", role.name),
+            Err(reason) => reason,
+        })
+    }
+
+    /// Narrows roles to what is instructed, and withholds those of which nothing is.
+    pub(super) fn instruct<'a>(&'a self, account: &Account, roles: Vec<Held<'a>>, now_ms: u64) -> Vec<Held<'a>> {
+        if !self.needs_instructions(account.tenant) {
+            return roles;
+        }
+        let mut instructed = Vec::with_capacity(roles.len());
+        for role in roles {
+            if role.withheld.is_some() || !role.grant.role.takes_tables() {
+                instructed.push(role);
+                continue;
+            }
+            let narrowed = self.allowed(account, &role, now_ms).and_then(|allowed| {
+                self.narrowed(account.tenant, &role.grant, &allowed).ok_or("its purpose may use none of its fields".into())
+            });
+            // An auditor checks the processing, and so keeps the entries of the log. Only their values are narrowed.
+            if role.grant.role == Role::Auditor && narrowed.as_ref() != Ok(&role.grant) {
+                let kept = Action::ALL.iter().copied().filter(|one| *one != Action::AuditValues && !role.grant.omits(*one));
+                let grant = Grant { actions: Some(kept.collect()), ..role.grant.clone() };
+                instructed.push(Held { grant, ..role.clone() });
+            }
+            instructed.push(match narrowed {
+                Ok(grant) => Held { grant, ..role },
+                Err(reason) => Held { withheld: Some(Withheld::NotInstructed(reason)), ..role },
+            });
+        }
+        instructed
+    }
+
+    fn allowed<'a>(&'a self, account: &Account, role: &Held<'a>, now_ms: u64) -> Result<BTreeSet<&'a str>, String> {
+        match self.purpose(account, role, now_ms) {
+            None if self.agreement(account.tenant).is_some() => Err(format!(
+                "the role has no purpose: an administrator runs `holdfast registers put application {} purpose=...`",
+                account.login
+            )),
+            purpose => self.instructed(account.tenant, purpose.unwrap_or_default(), now_ms),
+        }
+    }
+
+    /// Returns a grant on the fields of these categories only; `None` if it has no such field.
+    fn narrowed(&self, tenant: TenantId, grant: &Grant, allowed: &BTreeSet<&str>) -> Option<Grant> {
+        let register = self.register(tenant);
+        let mut tables: BTreeMap<TableId, Option<BTreeSet<FieldId>>> = BTreeMap::new();
+        let mut is_narrowed = false;
+        for table in self.all_tables(tenant) {
+            let permitted = table.fields.iter().filter(|field| is_in(allowed, register, table, field));
+            let permitted: BTreeSet<FieldId> = permitted.map(|field| field.id).collect();
+            is_narrowed |= permitted.len() < table.fields.len();
+            if !permitted.is_empty() {
+                tables.insert(table.id, (permitted.len() < table.fields.len()).then_some(permitted));
+            }
+        }
+        if !is_narrowed {
+            return Some(grant.clone());
+        }
+        let mut narrowed = grant.intersection(&Grant { tables: Some(tables), ..Grant::whole(grant.role) })?;
+        let limits = narrowed.tables.as_mut()?;
+        limits.retain(|_, fields| fields.as_ref().is_none_or(|fields| !fields.is_empty()));
+        (!limits.is_empty()).then_some(narrowed)
+    }
+}
+
+fn category<'a>(register: &'a Register, table: &str, field: &str) -> &'a str {
+    let fields = register.get(kind::CATEGORIES, table).filter(|entry| entry.is_open()).map(|entry| &entry.content.fields);
+    fields.and_then(|fields| fields.get(field).or_else(|| fields.get("*"))).map_or(UNCLASSIFIED, String::as_str)
+}
+
+fn is_in(allowed: &BTreeSet<&str>, register: &Register, table: &Table, field: &Field) -> bool {
+    allowed.contains(category(register, &table.name, &field.name))
+}

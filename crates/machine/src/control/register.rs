@@ -1,0 +1,164 @@
+//! The registers of all tenants: their rows, and the changes to them. The crate `controls` validates the contents.
+
+use super::state::{Control, ControlOutcome};
+use crate::keys;
+use crate::view::View;
+use model::cluster::Cluster;
+use model::codec::encode;
+use model::register::{Content, ENTRIES_MAX, EVIDENCE_KEPT, Entry, Evidence, Key, Register, RegisterChange, kind};
+use model::{Table, TenantId, UserId};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The name of the tenant in which probes try violations.
+pub const PROBE_TENANT: &str = "holdfast-probes";
+
+static NO_ENTRIES: Register = Register::EMPTY;
+
+/// The people behind a change: its author, and the second person who approved it.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Signatures {
+    pub by: Option<UserId>,
+    pub approved_by: Option<UserId>,
+}
+
+impl Control {
+    pub fn register(&self, tenant: TenantId) -> &Register {
+        self.registers.get(&tenant).map_or(&NO_ENTRIES, |register| &**register)
+    }
+
+    /// Returns the entry that turns a refusal on, one of [`model::register::safeguard`]. It does not expire.
+    pub fn safeguard(&self, tenant: TenantId, name: &str) -> Option<&Arc<Entry>> {
+        self.register(tenant).get(kind::SAFEGUARD, name).filter(|entry| entry.is_open())
+    }
+
+    pub(super) fn insert_entry(&mut self, tenant: TenantId, entry: Entry) {
+        Arc::make_mut(self.registers.entry(tenant).or_default()).insert(entry);
+    }
+}
+
+/// Makes all changes or none.
+pub(super) fn change(
+    control: &mut Control,
+    view: &mut View,
+    cluster: &Cluster,
+    (tenant, changes): (TenantId, Vec<RegisterChange>),
+    (signatures, now_ms): (Signatures, u64),
+) -> ControlOutcome {
+    let Some(owner) = control.tenants.get(&tenant).filter(|_| !control.is_deleted(tenant)) else {
+        return ControlOutcome::Missing;
+    };
+    let (register, mut changed) = (control.register(tenant), BTreeMap::<Key, Entry>::new());
+    for change in changes {
+        if let RegisterChange::Put(content) = &change
+            && let Some(region) = uninstructed_region(cluster, &owner.allowed_regions, content)
+        {
+            return ControlOutcome::Invalid(format!("the tenant's data is also in region {region}: name it"));
+        }
+        let key = (change.key().0.to_owned(), change.key().1.to_owned());
+        let before = changed.remove(&key).or_else(|| register.get(&key.0, &key.1).map(|entry| Entry::clone(entry)));
+        match applied(before, change, signatures, now_ms) {
+            Ok(entry) => drop(changed.insert(key, entry)),
+            Err(reason) => return ControlOutcome::Invalid(format!("{} {}: {reason}", key.0, key.1)),
+        }
+    }
+    changed.retain(|(kind, id), entry| register.get(kind, id).is_none_or(|stored| **stored != *entry));
+    let added = changed.keys().filter(|(kind, id)| register.get(kind, id).is_none()).count();
+    if added > 0 && register.count() + added > ENTRIES_MAX {
+        return ControlOutcome::Invalid(format!("a tenant has at most {ENTRIES_MAX} entries in its registers"));
+    }
+    changed.into_values().for_each(|entry| put(control, view, tenant, entry));
+    ControlOutcome::Noted
+}
+
+/// Returns a region with the tenant's data that an agreement leaves out. Data replicates to all of them.
+fn uninstructed_region<'a>(cluster: &'a Cluster, allowed: &[model::RegionId], content: &Content) -> Option<&'a str> {
+    let named = content.fields.get("regions").map_or("", String::as_str);
+    let mut used = allowed.iter().filter_map(|id| Some(cluster.region(*id)?.name.as_str()));
+    used.find(|region| content.kind == kind::AGREEMENT && model::register::items(named).all(|name| name != *region))
+}
+
+fn applied(
+    before: Option<Entry>,
+    change: RegisterChange,
+    Signatures { by, approved_by }: Signatures,
+    now_ms: u64,
+) -> Result<Entry, &'static str> {
+    let open = |before: Option<Entry>| before.filter(Entry::is_open).ok_or("there is no such open entry");
+    match change {
+        RegisterChange::Put(content) => {
+            let before = before.unwrap_or(Entry { created_ms: now_ms, ..Entry::default() });
+            // A new approval of the same content renews a sign-off that has become void.
+            if before.is_open() && before.content == content && approved_by.is_none() {
+                return Ok(before);
+            }
+            let (version, acknowledged) = (before.version + 1, BTreeMap::new());
+            Ok(Entry { content, version, changed_ms: now_ms, by, approved_by, closed_ms: None, acknowledged, ..before })
+        }
+        RegisterChange::Close(_) => Ok(Entry { closed_ms: Some(now_ms), ..open(before)? }),
+        RegisterChange::Attest(_, evidence) => Ok(attested(open(before)?, Evidence { arrived_ms: now_ms, ..evidence })),
+        RegisterChange::Acknowledge(_, version, user) => {
+            let mut entry = open(before)?;
+            if entry.version != version {
+                return Err("it has changed since you read it: read it again");
+            }
+            entry.acknowledged.insert(user, now_ms);
+            Ok(entry)
+        }
+    }
+}
+
+fn attested(mut entry: Entry, new: Evidence) -> Entry {
+    let is_same = |known: &Evidence| *known == Evidence { arrived_ms: known.arrived_ms, ..new.clone() };
+    if entry.evidence.iter().any(is_same) {
+        return entry;
+    }
+    let topic = new.topic.clone();
+    entry.evidence.insert(entry.evidence.partition_point(|known| known.dated_ms <= new.dated_ms), new);
+    let mut excess = entry.evidence.iter().filter(|known| known.topic == topic).count().saturating_sub(EVIDENCE_KEPT);
+    entry.evidence.retain(|known| {
+        let is_dropped = excess > 0 && known.topic == topic;
+        excess -= usize::from(is_dropped);
+        !is_dropped
+    });
+    entry
+}
+
+/// Moves the categories of renamed fields, so that no rename changes which values are released.
+pub(super) fn follow_renames(control: &mut Control, view: &mut View, tenant: TenantId, before: &Table, after: &Table) {
+    let Some(known) = control.register(tenant).get(kind::CATEGORIES, &after.name) else { return };
+    let names = before.fields.iter().filter_map(|old| Some((&old.name, &after.field_by_id(old.id)?.name)));
+    let renames: Vec<_> = names.filter(|(old, new)| old != new).collect();
+    let mut entry = Entry::clone(known);
+    entry.content.fields.retain(|name, _| renames.iter().all(|(old, new)| name != *old && name != *new));
+    let moved = renames.iter().filter_map(|(old, new)| Some(((*new).clone(), known.content.fields.get(*old)?.clone())));
+    entry.content.fields.extend(moved);
+    if entry != **known {
+        put(control, view, tenant, entry);
+    }
+}
+
+/// Keeps the restrictions of the `latest` state in a restored one, as legal holds are kept.
+pub(super) fn carry(control: &mut Control, view: &mut View, latest: &Control) {
+    for tenant in control.tenants.keys().copied().collect::<Vec<_>>() {
+        for entry in latest.register(tenant).open(kind::RESTRICTION) {
+            put(control, view, tenant, Entry::clone(entry));
+        }
+    }
+}
+
+/// Deletes the register of an erased tenant.
+pub(super) fn clear(control: &mut Control, view: &mut View, tenant: TenantId) {
+    for entry in control.registers.remove(&tenant).iter().flat_map(|register| register.entries()) {
+        view.delete(keys::DATA, key(tenant, &entry.content));
+    }
+}
+
+fn put(control: &mut Control, view: &mut View, tenant: TenantId, entry: Entry) {
+    view.put(keys::DATA, key(tenant, &entry.content), encode(&(tenant, &entry)));
+    control.insert_entry(tenant, entry);
+}
+
+fn key(tenant: TenantId, content: &Content) -> Vec<u8> {
+    [b"R".as_slice(), &tenant.get().to_be_bytes(), content.kind.as_bytes(), b"/", content.id.as_bytes()].concat()
+}

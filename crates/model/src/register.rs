@@ -1,0 +1,220 @@
+//! Registers: sites, policies, devices, suppliers, agreements and the like, all as one kind of entry.
+//!
+//! The kinds, with their fields and evidence, are data in `cluster/controls/registers.toml`. The state machine knows
+//! only those in [`kind`], because it enforces them.
+
+use crate::UserId;
+use crate::duration::DAY_MS;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The highest number of entries of a tenant, closed ones included. Every node keeps them in memory.
+pub const ENTRIES_MAX: usize = 50_000;
+/// The number of pieces of evidence that an entry keeps for each topic. The audit log has all.
+pub const EVIDENCE_KEPT: usize = 12;
+/// The time after which a person has to acknowledge an unchanged entry again.
+pub const ACKNOWLEDGEMENT_MS: u64 = 366 * DAY_MS;
+
+/// The kinds of entries that the platform enforces.
+pub mod kind {
+    /// A tenant's processing agreement, with the id [`AGREEMENT_ID`].
+    pub const AGREEMENT: &str = "agreement";
+    pub const AGREEMENT_ID: &str = "dpa";
+    /// The purpose of an account's direct roles; the id is the login.
+    pub const APPLICATION: &str = "application";
+    /// The categories of a table's fields; the id is the table, and the field `*` stands for all others.
+    pub const CATEGORIES: &str = "categories";
+    pub const DEVICE: &str = "device";
+    /// A measure that does not apply, or whose risk is accepted; the id is the measure's.
+    pub const EXCEPTION: &str = "exception";
+    /// A continuity and recovery plan.
+    pub const PLAN: &str = "plan";
+    pub const POLICY: &str = "policy";
+    pub const RECIPIENT: &str = "recipient";
+    pub const RELEASE: &str = "release";
+    /// A record whose processing is restricted.
+    pub const RESTRICTION: &str = "restriction";
+    /// A refusal that is turned on; the id is one of [`super::safeguard`].
+    pub const SAFEGUARD: &str = "safeguard";
+}
+
+/// The refusals that an entry of the kind [`kind::SAFEGUARD`] turns on.
+pub mod safeguard {
+    /// Of the platform: no tenant's records are processed without an agreement.
+    pub const AGREEMENTS: &str = "agreements";
+    /// Changes need a second person, as in strict mode.
+    pub const CHANGES: &str = "changes";
+    /// People's roles count only while their devices are encrypted and protected.
+    pub const DEVICES: &str = "devices";
+    /// Of the platform: sinks and backups must name a registered recipient.
+    pub const RECIPIENTS: &str = "recipients";
+    /// Of the platform: the members of the field `group` sign releases off, and nodes start no other program.
+    pub const RELEASES: &str = "releases";
+}
+
+/// The part of an entry that people write, and that approvals and acknowledgements cover.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Content {
+    pub kind: String,
+    /// The name, unique in its kind.
+    pub id: String,
+    pub title: String,
+    /// The login of the responsible person.
+    pub owner: String,
+    /// The values in their normal form: lists are separated by commas, flags are `yes` or `no`, dates `2027-01-31`.
+    pub fields: BTreeMap<String, String>,
+    /// The end of its validity, or its deadline, in Unix milliseconds.
+    pub expires_ms: Option<u64>,
+    /// Whether it is made up, for a sample company. Every report says so.
+    pub is_sample: bool,
+}
+
+/// A statement about an entry, such as an inspection or a scan. It is never enforcement.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Evidence {
+    /// The subject, one of its kind's topics.
+    pub topic: String,
+    pub text: String,
+    /// The SHA-256 of the document, in hexadecimal.
+    pub sha256: Option<String>,
+    /// Whether it found the subject in order.
+    pub is_passed: bool,
+    /// The time that it speaks for, in Unix milliseconds.
+    pub dated_ms: u64,
+    /// The time from which it is too old, in Unix milliseconds.
+    pub expires_ms: u64,
+    /// The time of its arrival, in Unix milliseconds. The state machine sets it.
+    pub arrived_ms: u64,
+    /// The login that submitted it.
+    pub by: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    pub content: Content,
+    /// The number of the content's version, from 1.
+    pub version: u32,
+    /// The time of the first version, in Unix milliseconds.
+    pub created_ms: u64,
+    /// The time of this version, in Unix milliseconds.
+    pub changed_ms: u64,
+    /// The author of this version; `None` for the system.
+    pub by: Option<UserId>,
+    /// The second person who approved this version.
+    pub approved_by: Option<UserId>,
+    /// The time at which it was closed: returned, mended, ended. Entries are never deleted.
+    pub closed_ms: Option<u64>,
+    /// The evidence, ordered by the time that it speaks for.
+    pub evidence: Vec<Evidence>,
+    /// The time at which each person last acknowledged this version, in Unix milliseconds.
+    pub acknowledged: BTreeMap<UserId, u64>,
+}
+
+/// The kind and the id of an entry.
+pub type Key = (String, String);
+
+/// A change of a register. New variants go last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RegisterChange {
+    /// Creates, replaces or reopens an entry. Its evidence stays; the same content changes nothing.
+    Put(Content),
+    Close(Key),
+    /// Adds evidence, unless the entry has the same already.
+    Attest(Key, Evidence),
+    /// Notes that a person has read this version.
+    Acknowledge(Key, u32, UserId),
+}
+
+/// All entries of a tenant, by kind and id.
+#[derive(Clone, Debug, Default)]
+pub struct Register(BTreeMap<String, Arc<BTreeMap<String, Arc<Entry>>>>);
+
+impl Content {
+    pub fn key(&self) -> Key {
+        (self.kind.clone(), self.id.clone())
+    }
+}
+
+impl RegisterChange {
+    /// Returns the kind and the id of the entry that it changes.
+    pub fn key(&self) -> (&str, &str) {
+        match self {
+            Self::Put(content) => (&content.kind, &content.id),
+            Self::Close((kind, id)) | Self::Attest((kind, id), _) | Self::Acknowledge((kind, id), ..) => (kind, id),
+        }
+    }
+}
+
+impl Entry {
+    /// Returns a field's value; empty if it has none.
+    pub fn field(&self, name: &str) -> &str {
+        self.content.fields.get(name).map_or("", String::as_str)
+    }
+
+    /// Returns the items of a field that is a list.
+    pub fn list(&self, name: &str) -> impl Iterator<Item = &str> + use<'_> {
+        items(self.field(name))
+    }
+
+    pub const fn is_open(&self) -> bool {
+        self.closed_ms.is_none()
+    }
+
+    /// Returns whether it is open and has not expired.
+    pub fn is_valid(&self, now_ms: u64) -> bool {
+        self.is_open() && self.content.expires_ms.is_none_or(|expires_ms| now_ms < expires_ms)
+    }
+
+    /// Returns the evidence on a topic that speaks for the latest time.
+    pub fn latest(&self, topic: &str) -> Option<&Evidence> {
+        self.evidence.iter().rfind(|evidence| evidence.topic == topic)
+    }
+
+    /// Returns whether the latest evidence on a topic has passed, and is young enough.
+    pub fn is_attested(&self, topic: &str, now_ms: u64) -> bool {
+        self.latest(topic).is_some_and(|evidence| evidence.is_passed && now_ms < evidence.expires_ms)
+    }
+
+    /// Returns the time until which a person's acknowledgement of this version counts; 0 without one.
+    pub fn acknowledged_until(&self, user: UserId) -> u64 {
+        self.acknowledged.get(&user).map_or(0, |at_ms| at_ms.saturating_add(ACKNOWLEDGEMENT_MS))
+    }
+}
+
+impl Register {
+    pub const EMPTY: Self = Self(BTreeMap::new());
+
+    /// Returns an entry, even a closed or expired one.
+    pub fn get(&self, kind: &str, id: &str) -> Option<&Arc<Entry>> {
+        self.0.get(kind)?.get(id)
+    }
+
+    /// Returns the entries of a kind by id, closed ones too.
+    pub fn of_kind(&self, kind: &str) -> impl Iterator<Item = &Arc<Entry>> + use<'_> {
+        self.0.get(kind).into_iter().flat_map(|entries| entries.values())
+    }
+
+    /// Returns the entries of a kind that are not closed, by id.
+    pub fn open(&self, kind: &str) -> impl Iterator<Item = &Arc<Entry>> + use<'_> {
+        self.of_kind(kind).filter(|entry| entry.is_open())
+    }
+
+    pub fn entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
+        self.0.values().flat_map(|entries| entries.values())
+    }
+
+    pub fn count(&self) -> usize {
+        self.0.values().map(|entries| entries.len()).sum()
+    }
+
+    pub fn insert(&mut self, entry: Entry) {
+        let entries = Arc::make_mut(self.0.entry(entry.content.kind.clone()).or_default());
+        entries.insert(entry.content.id.clone(), Arc::new(entry));
+    }
+}
+
+/// Returns the items of a list that is separated by commas.
+pub fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}

@@ -1,0 +1,59 @@
+//! Observations: what a node or a probe has last found about one check. The state of the measures is made from them.
+//!
+//! They are records of the platform, which replicate to all regions. None is stored before the probes are set up, so
+//! that a cluster which does not use them writes nothing.
+
+use crate::audit_log::record::draft;
+use crate::node::Node;
+use api::ApiResult;
+use machine::command::Condition;
+use machine::control::platform::OBSERVATIONS;
+use machine::draft::AuditDraft;
+use model::duration::HOUR_MS;
+use serde::{Deserialize, Serialize};
+
+/// The age from which an unchanged observation is stored again.
+pub const REFRESH_MS: u64 = HOUR_MS;
+const DETAIL_CHARACTERS_MAX: usize = 1_000;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Observation {
+    /// The name of the check, without a slash, such as `listeners` or `probe.other-tenant`.
+    pub name: String,
+    /// The node, region or site that it is about.
+    pub subject: String,
+    pub is_passed: bool,
+    /// The finding, in words. It has no tenant's values.
+    pub detail: String,
+    /// The time, in Unix milliseconds.
+    pub at_ms: u64,
+}
+
+impl Node {
+    /// Returns whether the probes are set up, and so observations are stored.
+    pub fn is_observed(&self) -> bool {
+        self.control().probe_tenant.is_some()
+    }
+
+    /// Stores a finding: `Ok` with what holds, or `Err` with what does not. Call it as often as you like: one that
+    /// repeats the stored finding is written only after [`REFRESH_MS`].
+    pub async fn observe(&self, name: &str, subject: &str, finding: Result<String, String>) -> ApiResult<()> {
+        let (key, at_ms) = (format!("{name}/{subject}"), self.world.clock.wall_ms());
+        let (is_passed, Ok(detail) | Err(detail)) = (finding.is_ok(), finding);
+        let detail: String = detail.chars().take(DETAIL_CHARACTERS_MAX).collect();
+        let is_known = self.json_record::<Observation>(OBSERVATIONS, &key)?.is_some_and(|(_, known)| {
+            (known.is_passed, &known.detail) == (is_passed, &detail) && at_ms < known.at_ms.saturating_add(REFRESH_MS)
+        });
+        if is_known || !self.is_observed() {
+            return Ok(());
+        }
+        let draft = AuditDraft { user: None, ..draft(self, audit::Action::ControlObserve, format!("observations/{key}")) };
+        let observation = Observation { name: name.into(), subject: subject.into(), is_passed, detail, at_ms };
+        self.keep_json(OBSERVATIONS, key, Condition::Nothing, &observation, draft).await
+    }
+
+    /// Returns the latest observation of each check and subject.
+    pub fn observations(&self) -> ApiResult<Vec<Observation>> {
+        Ok(self.json_records(OBSERVATIONS, "")?.into_iter().map(|(_, _, observation)| observation).collect())
+    }
+}
