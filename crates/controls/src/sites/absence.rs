@@ -1,0 +1,109 @@
+//! The periods in which the platform's accounts were disabled or closed.
+//!
+//! An account says only whether it is disabled now. Late events need the times, from the control plane's audit log.
+
+use identity::Account;
+use machine::command::Row;
+use machine::control::Control;
+use model::TenantId;
+use model::codec::{decode, encode};
+use replica::Node;
+use serde::{Deserialize, Serialize};
+use siem::ingest::streams;
+use siem::needs::SITES_TASK;
+use std::collections::BTreeMap;
+use std::io;
+
+const STREAM: &str = "audit/control";
+const ROW: &[u8] = b"absences";
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Absences {
+    /// The first entry of the audit log that was not read.
+    next: u64,
+    /// The beginning and the end of each period, in Unix milliseconds, by login.
+    periods: BTreeMap<String, Vec<(u64, Option<u64>)>>,
+}
+
+#[derive(Deserialize)]
+struct Leaf {
+    time_ms: u64,
+    action: String,
+    outcome: String,
+    resource: Option<String>,
+}
+
+impl Absences {
+    /// Reads the stored periods, and adds those of newer entries. Also returns the row to store, if there were any.
+    pub fn read(node: &Node, control: &Control) -> io::Result<(Self, Option<Row>)> {
+        let stored = node.home().machine.task_rows(SITES_TASK, ROW)?;
+        let mut absences: Self = stored.first().and_then(|(_, row)| decode(row).ok()).unwrap_or_default();
+        let (first, head) = (absences.next, streams::head(node, STREAM));
+        while absences.next < head {
+            let turn = streams::try_turn(node, None, STREAM, absences.next)?;
+            for taken in turn.events.iter().filter_map(|(_, taken)| taken.as_ref()) {
+                if let Ok(leaf) = serde_json::from_slice::<Leaf>(&taken.raw.bytes) {
+                    absences.note(control, &leaf);
+                }
+            }
+            absences.next = turn.last.map_or(head, |last| last + 1);
+        }
+        let row = (absences.next != first).then(|| (ROW.to_vec(), Some(encode(&absences))));
+        Ok((absences, row))
+    }
+
+    fn note(&mut self, control: &Control, leaf: &Leaf) {
+        let login = leaf.resource.as_deref().and_then(|resource| resource.rsplit('/').next()).unwrap_or_default();
+        if leaf.outcome == "success" && control.user(login).is_some_and(|account| account.tenant == TenantId::PLATFORM) {
+            match leaf.action.as_str() {
+                "user.disable" | "user.delete" => self.begin(login, leaf.time_ms),
+                "user.enable" => self.end(login, leaf.time_ms),
+                _ => {}
+            }
+        }
+    }
+
+    fn begin(&mut self, login: &str, at_ms: u64) {
+        let periods = self.periods.entry(login.to_owned()).or_default();
+        if periods.last().is_none_or(|(_, until_ms)| until_ms.is_some()) {
+            periods.push((at_ms, None));
+        }
+    }
+
+    fn end(&mut self, login: &str, at_ms: u64) {
+        if let Some((_, until_ms)) = self.periods.get_mut(login).and_then(|periods| periods.last_mut()) {
+            *until_ms = until_ms.or(Some(at_ms));
+        }
+    }
+
+    /// Returns the time since which an account was disabled at `at_ms`; 0 if the audit log no longer says.
+    pub fn since(&self, account: &Account, at_ms: u64) -> Option<u64> {
+        self.since_of(account.login.as_str(), account.disabled, at_ms)
+    }
+
+    fn since_of(&self, login: &str, is_disabled: bool, at_ms: u64) -> Option<u64> {
+        let periods = self.periods.get(login).map_or(&[][..], Vec::as_slice);
+        let covering = periods.iter().find(|(from_ms, until_ms)| {
+            *from_ms <= at_ms && until_ms.map_or(is_disabled, |until_ms| at_ms < until_ms)
+        });
+        let is_undated = is_disabled && periods.last().is_none_or(|(_, until_ms)| until_ms.is_some());
+        covering.map(|(from_ms, _)| *from_ms).or(is_undated.then_some(0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_person_is_absent_only_while_the_account_was_disabled() {
+        let mut absences = Absences::default();
+        absences.begin("ann", 10);
+        absences.end("ann", 20);
+        absences.begin("ann", 30);
+        absences.begin("ann", 40);
+        let since = [9, 10, 20, 29, 45].map(|at_ms| absences.since_of("ann", true, at_ms));
+        assert_eq!(since, [None, Some(10), None, None, Some(30)]);
+        assert_eq!([true, false].map(|is_disabled| absences.since_of("bob", is_disabled, 5)), [Some(0), None]);
+    }
+}

@@ -1,0 +1,127 @@
+//! The records about sites, in the platform's table `VISITS`. They replicate, and each write is an audit entry.
+//!
+//! | key | value |
+//! |---|---|
+//! | `visit/SITE/TIME/DIGEST` | a use of a badge; the digest is that of its content, so a repeat has the same key |
+//! | `alarm/TIME/DIGEST` | a finding that has been reported |
+//! | `reader/SITE/DOOR`, `sensor/ID`, `mismatch/SITE` | the latest event of its kind |
+
+use api::ApiResult;
+use machine::command::{Condition, OperationChange, RecordOperation, Select, Transact};
+use machine::control::platform::VISITS;
+use machine::draft::AuditDraft;
+use replica::Node;
+use replica::audit_log::record::draft;
+use replica::platform::{put, transact};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+pub(super) const ALARMS: &str = "alarm/";
+/// The stand-in for the id of a site that is not registered.
+pub(super) const NO_SITE: &str = "?";
+/// The number of records with one prefix that a round deletes. The next round continues.
+const EXPIRED_MAX: u32 = 100;
+
+/// The latest event of a reader or sensor.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Latest {
+    pub at_ms: u64,
+    pub value: Option<f64>,
+}
+
+/// The writes of one report.
+pub(super) struct Batch<'a> {
+    pub node: &'a Node,
+    writes: BTreeMap<String, Transact>,
+    latest: BTreeMap<String, Latest>,
+}
+
+pub(super) fn visits(site: &str) -> String {
+    format!("visit/{site}/")
+}
+
+pub(super) fn readers(site: &str) -> String {
+    format!("reader/{site}/")
+}
+
+pub(super) fn sensor(id: &str) -> String {
+    format!("sensor/{id}")
+}
+
+pub(super) fn mismatch(site: &str) -> String {
+    format!("mismatch/{site}")
+}
+
+/// Returns the key of something that happened at a time. Keys with one prefix are in the order of their times.
+pub(super) fn timed(prefix: &str, at_ms: u64, identity: &impl Serialize) -> String {
+    let digest = keyring::mac::sha256(&model::codec::encode(identity));
+    format!("{prefix}{at_ms:020}/{}", hex::encode(&digest[..16]))
+}
+
+pub(super) fn latest(node: &Node, key: &str) -> ApiResult<Option<Latest>> {
+    Ok(node.json_record::<Latest>(VISITS, key)?.map(|(_, latest)| latest))
+}
+
+/// Returns the draft of an entry that no account has caused.
+pub(super) fn entry(node: &Node, action: audit::Action, resource: String, fault: Option<String>) -> AuditDraft {
+    AuditDraft { user: None, refused: fault, ..draft(node, action, resource) }
+}
+
+impl<'a> Batch<'a> {
+    pub const fn new(node: &'a Node) -> Self {
+        Self { node, writes: BTreeMap::new(), latest: BTreeMap::new() }
+    }
+
+    pub fn count(&self) -> usize {
+        self.writes.len() + self.latest.len()
+    }
+
+    /// Writes a record and its audit entry, unless it exists. Returns whether it is new.
+    pub fn once(&mut self, key: String, value: &impl Serialize, draft: AuditDraft) -> ApiResult<bool> {
+        let is_stored = !self.node.platform_records(VISITS, &Select::Key(key.clone()))?.records.is_empty();
+        if is_stored || self.writes.contains_key(&key) {
+            return Ok(false);
+        }
+        let resource = draft.resource.clone().unwrap_or_default();
+        let operation = put(VISITS, key.clone(), Condition::BeAbsent, value, resource)?;
+        self.writes.insert(key, transact(vec![operation], draft));
+        Ok(true)
+    }
+
+    /// Notes an event, unless a later one is known.
+    pub fn advance(&mut self, key: String, event: Latest) -> ApiResult<()> {
+        let is_later = match self.latest.get(&key) {
+            Some(noted) => noted.at_ms <= event.at_ms,
+            None => latest(self.node, &key)?.is_none_or(|stored| stored.at_ms < event.at_ms),
+        };
+        if is_later {
+            self.latest.insert(key, event);
+        }
+        Ok(())
+    }
+
+    /// Deletes the oldest records with a prefix, if they are from before a time.
+    pub fn expire(&mut self, prefix: &str, before_ms: u64) -> ApiResult<()> {
+        let to = Some(format!("{prefix}{before_ms:020}"));
+        let select = Select::Range { from: prefix.to_owned(), to, after: None, limit: EXPIRED_MAX };
+        for (key, _) in self.node.platform_records(VISITS, &select)?.records {
+            let resource = format!("sites/{key}");
+            let draft = entry(self.node, audit::Action::SiteExpire, resource.clone(), None);
+            let (condition, change, names) = (Condition::Nothing, OperationChange::Delete, BTreeMap::new());
+            let operation =
+                RecordOperation { table: VISITS, key: key.clone(), condition, seen: None, change, resource, names };
+            self.writes.insert(key, transact(vec![operation], draft));
+        }
+        Ok(())
+    }
+
+    pub fn finish(self) -> ApiResult<Vec<Transact>> {
+        let mut writes: Vec<Transact> = self.writes.into_values().collect();
+        for (key, latest) in self.latest {
+            let resource = format!("sites/{key}");
+            let draft = entry(self.node, audit::Action::SiteStatus, resource.clone(), None);
+            writes.push(transact(vec![put(VISITS, key, Condition::Nothing, &latest, resource)?], draft));
+        }
+        Ok(writes)
+    }
+}

@@ -1,0 +1,30 @@
+//! Sites: badge events reconciled with the grants, the watch over readers, sensors and badges, and reviews.
+//!
+//! Start at [`task`]: it reads a `signal` from each event, asks the `roster` for a verdict, and stores it in the
+//! `ledger`. Nothing here opens or locks a door.
+
+mod absence;
+pub(crate) mod conditions;
+mod findings;
+mod ledger;
+mod review;
+mod roster;
+pub mod routes;
+mod signal;
+pub mod task;
+mod view;
+mod watch;
+
+use replica::Node;
+use std::sync::Arc;
+
+/// The handlers of requests about sites.
+pub struct Sites {
+    node: Arc<Node>,
+}
+
+impl Sites {
+    pub const fn new(node: Arc<Node>) -> Self {
+        Self { node }
+    }
+}

@@ -1,0 +1,164 @@
+//! The quarterly review of a site: a person reads the visits of a period and signs their hash.
+
+use super::Sites;
+use super::ledger;
+use super::roster::{self, SITE};
+use crate::permission::{permit_any, permit_reading, require_upgraded};
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{SignSiteReview, SiteReconciliation, SiteVisit, SiteVisitor, VisitVerdict, Who};
+use identity::Action;
+use identity::access::REVIEW_MS;
+use keyring::mac::sha256;
+use machine::control::ControlCommand;
+use machine::control::platform::VISITS;
+use machine::draft::AuditDraft;
+use model::TenantId;
+use model::register::{Entry, Evidence, RegisterChange};
+use replica::Node;
+use replica::audit_log::record::described;
+use replica::platform::decode_record;
+use replica::problems::internal;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The topic of the evidence that a review becomes.
+const TOPIC: &str = "entry-review";
+/// The number of visits, and of mismatches, that a response lists. The hash covers all.
+const LISTED_MAX: usize = 1_000;
+/// The time after which the visits of a moment are stored, and all clocks have passed it.
+const SETTLED_MS: u64 = 2_000;
+
+/// Returns the end of the last review, or else the time at which the site was registered.
+pub(super) fn reviewed_until(site: &Entry) -> u64 {
+    site.latest(TOPIC).map_or(site.created_ms, |review| review.dated_ms)
+}
+
+impl Sites {
+    /// Refuses, and audits, a session of a customer's tenant.
+    pub(super) async fn require_platform(&self, who: &Who, resource: &str) -> ApiResult<()> {
+        if who.session.tenant() == TenantId::PLATFORM {
+            return Ok(());
+        }
+        let why = "sites are the platform's: the state of the measures says whether they are in order";
+        Err(self.node.deny(who, resource.to_owned(), why, Problem::forbidden(why)).await)
+    }
+
+    pub(super) fn find(&self, id: &str) -> ApiResult<Arc<Entry>> {
+        let control = self.node.control();
+        roster::find(control.register(TenantId::PLATFORM), SITE, id).cloned().ok_or(Problem::not_found("site"))
+    }
+
+    /// Returns the visits of a period; by default from the last review until now.
+    pub async fn reconcile(
+        &self,
+        who: &Who,
+        id: &str,
+        from_ms: Option<u64>,
+        until_ms: Option<u64>,
+    ) -> ApiResult<SiteReconciliation> {
+        let resource = format!("sites/{id}/visits");
+        self.require_platform(who, &resource).await?;
+        permit_reading(&self.node, who, &resource).await?;
+        let site = self.find(id)?;
+        let from_ms = from_ms.unwrap_or_else(|| reviewed_until(&site));
+        if until_ms.is_some_and(|until_ms| until_ms < from_ms) {
+            return Err(Problem::invalid("until_ms", "must not be before from_ms, by default the end of the last review"));
+        }
+        let settled_ms = self.node.world.clock.wall_ms().saturating_sub(SETTLED_MS);
+        self.node.viewed(who, &resource).await?;
+        self.summarise(&site, from_ms..until_ms.unwrap_or(settled_ms).min(settled_ms).max(from_ms)).await
+    }
+
+    /// Signs the visits of a period, which becomes the site's evidence. Reviews leave no gap between them.
+    pub async fn review(&self, who: &Who, id: &str, request: SignSiteReview) -> ApiResult<SiteReconciliation> {
+        let (node, resource) = (&*self.node, format!("sites/{id}/reviews"));
+        self.require_platform(who, &resource).await?;
+        permit_any(node, who, &[Action::AuditRead, Action::UserManage], &resource).await?;
+        if node.control().profile(who.session.user()).program.is_some() {
+            let why = "a service account signs no review: ask an auditor or an administrator";
+            return Err(node.deny(who, resource, why, Problem::forbidden(why)).await);
+        }
+        require_upgraded(node)?;
+        let site = self.find(id)?;
+        let (last_ms, until_ms) = (reviewed_until(&site), request.until_ms);
+        let from_ms = request.from_ms.unwrap_or(last_ms);
+        if from_ms > last_ms {
+            return Err(Problem::invalid("from_ms", "leaves a gap after the last review: leave it out"));
+        }
+        if until_ms <= last_ms || until_ms > node.world.clock.wall_ms() {
+            return Err(Problem::invalid("until_ms", "must be after the last review, and not in the future"));
+        }
+        let seen = self.summarise(&site, from_ms..until_ms).await?;
+        let evidence = evidence(&seen, &request, who.session.account().login.as_str())?;
+        let values = serde_json::json!({"from_ms": from_ms, "until_ms": until_ms, "text": evidence.text});
+        let draft = AuditDraft {
+            fields: vec![format!("sha256:{}", seen.hash)],
+            refused: request.objects.then(|| "the reviewer objects".to_owned()),
+            ..described(node.draft(who, audit::Action::SiteReview), resource, &values)
+        };
+        let changes = vec![RegisterChange::Attest(site.content.key(), evidence)];
+        node.command(&ControlCommand::Register { tenant: TenantId::PLATFORM, changes, draft }, "site").await?;
+        Ok(seen)
+    }
+
+    async fn summarise(&self, site: &Entry, period: Range<u64>) -> ApiResult<SiteReconciliation> {
+        let (node, id) = (Arc::clone(&self.node), site.content.id.clone());
+        let joined = self.node.world.background.spawn_blocking(move || summarise(&node, id, &period)).await;
+        joined.map_err(|error| internal("the visits could not be read", &error))?
+    }
+}
+
+/// Returns the evidence of a review, if the request signs exactly these visits.
+fn evidence(seen: &SiteReconciliation, request: &SignSiteReview, by: &str) -> ApiResult<Evidence> {
+    if seen.hash != request.hash {
+        return Err(Problem::conflict("the visits of this period have another hash: read them again"));
+    }
+    if seen.mismatch_count > LISTED_MAX as u64 {
+        return Err(Problem::invalid("until_ms", "more mismatches than can be shown: review a shorter period first"));
+    }
+    let why = request.why.as_deref().unwrap_or_default().trim();
+    if why.is_empty() && (seen.mismatch_count > 0 || request.objects) {
+        return Err(Problem::invalid("why", "mismatches and objections need the reviewer's findings"));
+    }
+    let text = format!("{} visits, {} mismatches. {why}", seen.visit_count, seen.mismatch_count);
+    Ok(Evidence {
+        topic: TOPIC.to_owned(),
+        text: text.trim_end().to_owned(),
+        sha256: Some(seen.hash.clone()),
+        is_passed: !request.objects,
+        dated_ms: seen.until_ms,
+        expires_ms: seen.until_ms + REVIEW_MS,
+        arrived_ms: 0,
+        by: by.to_owned(),
+    })
+}
+
+/// Reads all visits of a site, because one that was reported late also belongs to the period of its report: its own may
+/// have been signed already.
+fn summarise(node: &Node, site: String, period: &Range<u64>) -> ApiResult<SiteReconciliation> {
+    let prefix = ledger::visits(&site);
+    let mut hash = sha256(serde_json::json!([site, period.start, period.end]).to_string().as_bytes());
+    let mut summary = SiteReconciliation { site, from_ms: period.start, until_ms: period.end, ..Default::default() };
+    let mut visitors = BTreeMap::<String, SiteVisitor>::new();
+    node.each_record(VISITS, &prefix, |key, record| {
+        let Some((_, visit)) = decode_record::<SiteVisit>(&key, &record) else { return };
+        if !period.contains(&visit.at_ms) && !period.contains(&visit.recorded_ms) {
+            return;
+        }
+        hash = sha256(&[hash.as_slice(), serde_json::json!(visit).to_string().as_bytes()].concat());
+        if let Some(user) = visit.person.clone().filter(|_| visit.verdict == VisitVerdict::Granted) {
+            let first = SiteVisitor { user: user.clone(), count: 0, first_ms: visit.at_ms, last_ms: 0 };
+            let visitor = visitors.entry(user).or_insert(first);
+            (visitor.count, visitor.last_ms) = (visitor.count + 1, visit.at_ms);
+        }
+        summary.visit_count += 1;
+        summary.mismatch_count += u64::from(visit.verdict.is_mismatch());
+        let listed = if visit.verdict.is_mismatch() { &mut summary.mismatches } else { &mut summary.visits };
+        if listed.len() < LISTED_MAX {
+            listed.push(visit);
+        }
+    })?;
+    Ok(SiteReconciliation { visitors: visitors.into_values().collect(), hash: hex::encode(hash), ..summary })
+}

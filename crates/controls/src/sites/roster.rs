@@ -1,0 +1,188 @@
+//! The people who were allowed at a site at a time: verdicts on visits, and the badges that have to be disabled.
+
+use super::absence::Absences;
+use super::signal::Swipe;
+use api::types::{BadgeRevocation, VisitVerdict};
+use identity::Account;
+use identity::access::Access;
+use machine::control::Control;
+use model::TenantId;
+use model::duration::HOUR_MS;
+use model::register::{Entry, Register};
+use std::sync::Arc;
+
+pub(super) const SITE: &str = "site";
+pub(super) const BADGE: &str = "badge";
+pub(super) const SENSOR: &str = "sensor";
+/// The only purposes for which a grant opens a server site.
+pub(super) const SERVER_PURPOSES: [&str; 2] = ["maintenance", "emergency"];
+/// The time within which a badge has to be closed after its holder's authorisation has ended.
+const REVOCATION_MS: u64 = HOUR_MS;
+
+/// The state of a grant at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tenure {
+    NotYet,
+    Held,
+    /// It ended or was suspended at this time, in Unix milliseconds.
+    Ended(u64),
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Roster<'a> {
+    pub control: &'a Control,
+    pub absences: &'a Absences,
+}
+
+/// The verdict on a visit, with the login of the person and the number of the grant.
+pub(super) type Judgement = (VisitVerdict, Option<String>, Option<u64>);
+
+pub(super) fn is_server(site: &Entry) -> bool {
+    site.field("type") == "server"
+}
+
+/// Returns whether the purpose of a grant opens a site.
+pub(super) fn is_for(site: &Entry, access: &Access) -> bool {
+    !is_server(site) || SERVER_PURPOSES.contains(&access.wish.purpose.as_str())
+}
+
+/// Returns the grants of a site's group that are active now, whatever their purpose.
+pub(super) fn active<'a>(control: &'a Control, site: &Entry, now_ms: u64) -> Vec<&'a Arc<Access>> {
+    let own = control.access.accesses.values().filter(|access| access.tenant == TenantId::PLATFORM);
+    own.filter(|access| access.wish.group == site.field("group") && access.is_active(now_ms)).collect()
+}
+
+/// Returns the entry with an id as a device spells it, in any case.
+pub(super) fn find<'a>(register: &'a Register, kind: &str, id: &str) -> Option<&'a Arc<Entry>> {
+    register.get(kind, id).or_else(|| register.of_kind(kind).find(|entry| entry.content.id.eq_ignore_ascii_case(id)))
+}
+
+/// Replays the steps of a request, since its stage says nothing of earlier times.
+fn tenure(access: &Access, at_ms: u64) -> Tenure {
+    let steps = access.steps.iter().filter(|step| step.at_ms <= at_ms);
+    let replayed = steps.fold(Tenure::NotYet, |tenure, step| match (step.act.as_str(), tenure) {
+        ("grant" | "take" | "resume", _) => Tenure::Held,
+        ("suspend" | "revoke", Tenure::Held) => Tenure::Ended(step.at_ms),
+        _ => tenure,
+    });
+    let until_ms = access.wish.until_ms;
+    if replayed == Tenure::Held && until_ms <= at_ms { Tenure::Ended(until_ms) } else { replayed }
+}
+
+impl<'a> Roster<'a> {
+    pub fn register(self) -> &'a Register {
+        self.control.register(TenantId::PLATFORM)
+    }
+
+    /// Returns the site with an id or a title, unless it was closed by then.
+    pub fn site(self, name: &str, at_ms: u64) -> Option<&'a Entry> {
+        let was_open = |site: &&Arc<Entry>| site.closed_ms.is_none_or(|closed_ms| at_ms < closed_ms);
+        let is_titled = |site: &&Arc<Entry>| !name.is_empty() && site.content.title.to_lowercase() == name.to_lowercase();
+        let titled = || self.register().of_kind(SITE).filter(was_open).find(is_titled);
+        find(self.register(), SITE, name).filter(was_open).or_else(titled).map(|site| &**site)
+    }
+
+    fn person(self, login: &str) -> Option<&'a Account> {
+        let account = self.control.user(&login.to_lowercase())?;
+        (account.tenant == TenantId::PLATFORM).then_some(&**account)
+    }
+
+    /// Compares a use of a badge with the grants as they were at `at_ms`.
+    pub fn judge(self, swipe: &Swipe, site: Option<&Entry>, at_ms: u64) -> Judgement {
+        let badge = swipe.badge.as_deref().and_then(|id| find(self.register(), BADGE, id));
+        let named = swipe.person.as_deref().and_then(|login| self.person(login));
+        // The register has only a badge's present holder. For earlier times the reader's word counts.
+        let holder = badge.and_then(|badge| {
+            let earlier = named.filter(|_| badge.version > 1 && at_ms < badge.changed_ms);
+            earlier.or_else(|| self.person(badge.field("user")))
+        });
+        let login = |account: &Account| account.login.as_str().to_owned();
+        if let Some(leaver) = holder.into_iter().chain(named).find(|one| self.absences.since(one, at_ms).is_some()) {
+            return (VisitVerdict::Leaver, Some(login(leaver)), None);
+        }
+        let is_closed = badge.is_some_and(|badge| {
+            [badge.closed_ms, badge.content.expires_ms].into_iter().flatten().any(|end_ms| end_ms <= at_ms)
+        });
+        let (verdict, grant) = match (site, if swipe.badge.is_some() { holder } else { named }) {
+            (None, _) => (VisitVerdict::UnknownSite, None),
+            (_, None) => (VisitVerdict::UnknownBadge, None),
+            _ if swipe.is_refused => (VisitVerdict::Refused, None),
+            _ if is_closed => (VisitVerdict::ClosedBadge, None),
+            (_, Some(person)) if named.is_some_and(|named| named.id != person.id) => (VisitVerdict::OtherHolder, None),
+            (Some(site), Some(person)) => self.permission(site, person, at_ms),
+        };
+        (verdict, holder.or(named).map(login), grant)
+    }
+
+    fn permission(self, site: &Entry, person: &Account, at_ms: u64) -> (VisitVerdict, Option<u64>) {
+        let own = self.control.access.of(person.id).filter(|access| access.wish.group == site.field("group"));
+        let held: Vec<_> = own.filter(|access| tenure(access, at_ms) == Tenure::Held).collect();
+        match held.iter().find(|access| is_for(site, access)) {
+            Some(access) => (VisitVerdict::Granted, Some(access.id)),
+            None if held.is_empty() => (VisitVerdict::NoGrant, None),
+            None => (VisitVerdict::WrongPurpose, None),
+        }
+    }
+
+    /// Returns whether a badge is for a site. One that names none is for all.
+    pub fn opens(badge: &Entry, site: &Entry) -> bool {
+        badge.field("site").is_empty() || badge.list("site").any(|id| id == site.content.id)
+    }
+
+    /// Returns the revocation of a badge, if its holder's authorisation has ended while the badge was open.
+    pub fn revocation(self, badge: &Entry, now_ms: u64) -> Option<BadgeRevocation> {
+        let (holder, at_ms) = (self.person(badge.field("user"))?, badge.closed_ms.unwrap_or(now_ms));
+        let sites: Vec<_> = self.register().of_kind(SITE).filter(|site| Self::opens(badge, site)).collect();
+        let (mut is_held, mut ended_ms) = (false, None);
+        for access in self.control.access.of(holder.id) {
+            if sites.iter().any(|site| site.field("group") == access.wish.group && is_for(site, access)) {
+                match tenure(access, at_ms) {
+                    Tenure::Held => is_held = true,
+                    Tenure::Ended(end_ms) => ended_ms = ended_ms.max(Some(end_ms)),
+                    Tenure::NotYet => {}
+                }
+            }
+        }
+        let left_ms = self.absences.since(holder, at_ms);
+        let since_ms = [left_ms, ended_ms.filter(|_| !is_held)].into_iter().flatten().min()?.max(badge.created_ms);
+        Some(BadgeRevocation {
+            badge: badge.content.id.clone(),
+            user: holder.login.as_str().to_owned(),
+            leaver: left_ms.is_some(),
+            since_ms,
+            due_ms: since_ms + REVOCATION_MS,
+            closed_ms: badge.closed_ms,
+            delay_ms: at_ms.saturating_sub(since_ms),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use identity::access::{AccessRequest, Act, Step};
+    use model::UserId;
+
+    fn access(steps: &[(Act, u64)]) -> Access {
+        let wish = AccessRequest { group: "g".into(), purpose: "maintenance".into(), why: String::new(), until_ms: 100 };
+        let step = |(act, at_ms): &(Act, u64)| Step {
+            act: act.name().into(),
+            by: None,
+            position: None,
+            at_ms: *at_ms,
+            hash: [0; 32],
+            why: None,
+        };
+        Access { steps: steps.iter().map(step).collect(), ..Access::new(1, TenantId::PLATFORM, UserId::new(1), wish) }
+    }
+
+    #[test]
+    fn a_grant_is_held_only_between_its_steps_and_until_its_end() {
+        use Tenure::{Ended, Held, NotYet};
+        let resumed = access(&[(Act::Request, 1), (Act::Grant, 10), (Act::Suspend, 20), (Act::Resume, 30)]);
+        let states = [9, 10, 25, 99, 100].map(|at_ms| tenure(&resumed, at_ms));
+        assert_eq!(states, [NotYet, Held, Ended(20), Held, Ended(100)]);
+        let revoked = access(&[(Act::Take, 10), (Act::Suspend, 20), (Act::Revoke, 30)]);
+        assert_eq!([15, 200].map(|at_ms| tenure(&revoked, at_ms)), [Held, Ended(20)]);
+    }
+}

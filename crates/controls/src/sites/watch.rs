@@ -1,0 +1,84 @@
+//! The state of a site's readers and sensors, from their latest events and the limits in the registers.
+
+use super::ledger::{self, Latest};
+use super::roster::{SENSOR, is_server};
+use api::ApiResult;
+use api::types::{SiteDevice, SiteDeviceState};
+use machine::control::platform::VISITS;
+use model::duration::{self, DAY_MS, HOUR_MS};
+use model::register::{Entry, Register};
+use replica::Node;
+
+/// The name of a reader whose events name no door.
+pub(super) const ANY_DOOR: &str = "any";
+const READER_SILENCE_MS: u64 = DAY_MS;
+const SENSOR_SILENCE_MS: u64 = HOUR_MS;
+
+/// Returns the readers of a site. A terminal site has none unless it states how long they may be silent.
+pub(super) fn readers(node: &Node, site: &Entry, now_ms: u64) -> ApiResult<Vec<SiteDevice>> {
+    let stated_ms = duration::parse(site.field("reader_silence")).ok();
+    let Some(silence_ms) = stated_ms.or(is_server(site).then_some(READER_SILENCE_MS)) else { return Ok(Vec::new()) };
+    let prefix = ledger::readers(&site.content.id);
+    let mut readers = Vec::new();
+    for (key, _, latest) in node.json_records::<Latest>(VISITS, &prefix)? {
+        let reader = device(&key[prefix.len()..], Some(latest), latest.at_ms.saturating_add(silence_ms), now_ms);
+        // Readers are not registered, so a removed one is forgotten with the next change of its site.
+        if site.changed_ms < reader.due_ms {
+            readers.push(reader);
+        }
+    }
+    if readers.is_empty() {
+        readers.push(device(ANY_DOOR, None, site.changed_ms.saturating_add(silence_ms), now_ms));
+    }
+    Ok(readers)
+}
+
+pub(super) fn sensors(node: &Node, register: &Register, site: &Entry, now_ms: u64) -> ApiResult<Vec<SiteDevice>> {
+    let mut sensors = Vec::new();
+    for entry in register.open(SENSOR).filter(|entry| entry.field("site") == site.content.id) {
+        let stated = [entry.field("silence"), site.field("sensor_silence")];
+        let silence_ms = stated.into_iter().find_map(|text| duration::parse(text).ok()).unwrap_or(SENSOR_SILENCE_MS);
+        let latest = ledger::latest(node, &ledger::sensor(&entry.content.id))?;
+        let due_ms = latest.map_or(entry.created_ms, |latest| latest.at_ms).saturating_add(silence_ms);
+        let mut sensor = device(&entry.content.id, latest, due_ms, now_ms);
+        sensor.quantity = Some(entry.field("quantity").to_lowercase());
+        if sensor.state == SiteDeviceState::Ok && sensor.value.is_some_and(|value| excess(entry, value).is_some()) {
+            sensor.state = SiteDeviceState::OutOfRange;
+        }
+        sensors.push(sensor);
+    }
+    Ok(sensors)
+}
+
+/// Describes a reading that is outside a sensor's range.
+pub(super) fn excess(sensor: &Entry, value: f64) -> Option<String> {
+    let limit = |name: &str| sensor.field(name).parse::<f64>().ok();
+    let below = limit("min").filter(|min| value < *min).map(|min| format!("below {min}"));
+    let beyond = below.or(limit("max").filter(|max| value > *max).map(|max| format!("above {max}")))?;
+    Some(format!("{} is {value}, {beyond}", sensor.field("quantity")))
+}
+
+fn device(name: &str, latest: Option<Latest>, due_ms: u64, now_ms: u64) -> SiteDevice {
+    let state = match latest {
+        _ if due_ms <= now_ms => SiteDeviceState::Silent,
+        None => SiteDeviceState::Waiting,
+        Some(_) => SiteDeviceState::Ok,
+    };
+    let (value, heard_ms) = (latest.and_then(|latest| latest.value), latest.map(|latest| latest.at_ms));
+    SiteDevice { name: name.to_owned(), quantity: None, value, heard_ms, due_ms, state }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limits_of_a_sensor_belong_to_its_range() {
+        let mut sensor = Entry::default();
+        let fields = [("quantity", "temperature"), ("min", "18"), ("max", "27.5")];
+        sensor.content.fields = fields.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        assert_eq!([18.0, 27.5].map(|value| excess(&sensor, value)), [None, None]);
+        assert_eq!(excess(&sensor, 31.0).unwrap(), "temperature is 31, above 27.5");
+        assert_eq!(excess(&sensor, -2.5).unwrap(), "temperature is -2.5, below 18");
+    }
+}

@@ -1,0 +1,112 @@
+//! Tests for sites: badge events are reconciled with the grants of their time, devices are watched, reviews are signed.
+
+use crate::fixture::{Client, until};
+use crate::globex::{accepted, assert_refused};
+use identity::{Grant, Role};
+use machine::control::ControlCommand;
+use machine::draft::AuditDraft;
+use model::TenantId;
+use model::duration::HOUR_MS;
+use model::register::{Content, RegisterChange};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const SITE: &str = "/v1/sites/fra1";
+
+async fn change(client: &Client, change: RegisterChange) {
+    let (changes, draft) = (vec![change], AuditDraft::new(audit::Action::RegisterPut));
+    client.node.command(&ControlCommand::Register { tenant: TenantId::PLATFORM, changes, draft }, "site").await.unwrap();
+}
+
+async fn register(client: &Client, kind: &str, id: &str, fields: &[(&str, &str)]) {
+    let fields = fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+    let content = Content { kind: kind.into(), id: id.into(), fields, ..Content::default() };
+    change(client, RegisterChange::Put(content)).await;
+}
+
+/// Returns a time that is two seconds apart from everything before and after it.
+async fn moment(client: &Client) -> u64 {
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let at_ms = client.node.world.clock.wall_ms();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    at_ms
+}
+
+async fn send(client: &Client, source: &str, events: Value) {
+    accepted(&client.post(&format!("/v1/events?source={source}"), events).await);
+}
+
+/// Returns the resources of the audit entries with an action.
+fn audited(client: &Client, action: &str) -> Vec<String> {
+    let events = siem::ingest::streams::turn(&client.node, None, "audit/eu-0", 0).events;
+    let entries = events.into_iter().map(|(_, taken)| serde_json::from_slice::<Value>(&taken.unwrap().raw.bytes).unwrap());
+    entries.filter(|entry| entry["action"] == action).map(|entry| entry["resource"].as_str().unwrap().into()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_and_repeated_visits_are_judged_once_by_the_grants_of_their_time_and_signed() {
+    let carol = Client::start("carol").await;
+    let ann = carol.add_user("ann", "platform", Grant::whole(Role::Auditor)).await;
+    let group = json!({"owner": "carol", "roles": [], "emergency_hours": 4});
+    accepted(&carol.json("PUT", "/v1/access/concept", &[], json!({"groups": {"halls": group}})).await);
+    register(&carol, "site", "fra1", &[("type", "server"), ("group", "halls")]).await;
+    register(&carol, "badge", "17", &[("user", "ann"), ("site", "fra1")]).await;
+    let mut times = vec![moment(&carol).await];
+    for purpose in ["tour", "emergency"] {
+        let until_ms = times[0] + HOUR_MS;
+        let wish = json!({"group": "halls", "purpose": purpose, "why": "INC-1", "until_ms": until_ms, "emergency": true});
+        accepted(&ann.post("/v1/access/requests", wish).await);
+        times.push(moment(&carol).await);
+    }
+    accepted(&carol.json("PATCH", "/v1/users/ann", &[], json!({"disabled": true})).await);
+    times.push(moment(&carol).await);
+    change(&carol, RegisterChange::Close(("badge".into(), "17".into()))).await;
+
+    let swipe = |site: &str, badge: &str, at_ms: u64| json!({"product": "badge", "site": site, "badge": badge, "time": at_ms});
+    let mut events: Vec<Value> = times.iter().map(|at_ms| swipe("fra1", "17", *at_ms)).collect();
+    events.extend([swipe("fra1", "99", times[3] + 1), swipe("ams1", "17", times[0])]);
+    send(&carol, "doors", json!(events)).await;
+    send(&carol, "again", json!(events)).await;
+    let mut foreign = swipe("fra1", "17", times[0] + 1);
+    foreign["metadata"] = json!({"tenant_uid": "acme"});
+    send(&carol, "doors", json!([foreign])).await;
+
+    until(async || (!audited(&carol, "badge.closed").is_empty()).then_some(())).await;
+    moment(&carol).await;
+    let seen = accepted(&carol.get(&format!("{SITE}/visits")).await);
+    let verdicts: Vec<&Value> = seen["mismatches"].as_array().unwrap().iter().map(|one| &one["verdict"]).collect();
+    assert_eq!(json!(verdicts), json!(["no-grant", "wrong-purpose", "leaver", "unknown-badge"]));
+    assert_eq!((&seen["visit_count"], &seen["visits"][0]["grant"]), (&json!(5), &json!(2)));
+    assert_eq!(audited(&carol, "site.leaver"), ["sites/fra1/badges/17"]);
+    assert_eq!(audited(&carol, "site.unknown"), ["sites/ams1/badges/17"]);
+
+    let reviews = format!("{SITE}/reviews");
+    let review = |hash: &Value, why: &str| json!({"until_ms": seen["until_ms"], "hash": hash, "why": why});
+    assert_refused(&carol.of("alice").post(&reviews, review(&seen["hash"], "fine")).await, 403, "the platform's");
+    assert_refused(&carol.post(&reviews, review(&json!("0".repeat(64)), "fine")).await, 409, "another hash");
+    assert_refused(&carol.post(&reviews, review(&seen["hash"], " ")).await, 422, "findings");
+    accepted(&carol.post(&reviews, review(&seen["hash"], "see INC-1")).await);
+    let site = accepted(&carol.get(SITE).await);
+    assert_eq!(site["attestations"][0]["text"], "5 visits, 4 mismatches. see INC-1");
+    assert_eq!(site["people"], json!([]));
+    assert!((4_000..6_000).contains(&site["revocations"][0]["delay_ms"].as_u64().unwrap()), "{site}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn silence_and_a_passing_excess_are_each_reported_once() {
+    let carol = Client::start("carol").await;
+    register(&carol, "site", "fra1", &[("type", "server"), ("reader_silence", "10s")]).await;
+    register(&carol, "sensor", "t1", &[("site", "fra1"), ("quantity", "temperature"), ("max", "27")]).await;
+    let at_ms = moment(&carol).await;
+    let reading = |value: u64| json!({"product": "sensor", "sensor": "t1", "value": value, "time": at_ms - value});
+    let heartbeat = json!({"product": "badge", "site": "fra1", "door": "D1", "time": at_ms});
+    send(&carol, "hall", json!([reading(31), reading(30), reading(22), heartbeat])).await;
+
+    until(async || (!audited(&carol, "site.silence").is_empty()).then_some(())).await;
+    let site = accepted(&carol.get(SITE).await);
+    assert_eq!((&site["sensors"][0]["state"], &site["sensors"][0]["value"]), (&json!("ok"), &json!(22.0)));
+    send(&carol, "again", json!([reading(31), reading(1)])).await;
+    until(async || (audited(&carol, "site.status").len() == 3).then_some(())).await;
+    assert_eq!(audited(&carol, "site.silence"), ["sites/fra1/readers/D1"]);
+    assert_eq!(audited(&carol, "site.range"), ["sites/fra1/sensors/t1"]);
+}
