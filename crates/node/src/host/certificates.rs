@@ -5,12 +5,13 @@ use anyhow::Context;
 use arc_swap::ArcSwap;
 use machine::command::Command;
 use machine::draft::AuditDraft;
+use model::address::Host;
 use model::duration::DAY_MS;
 use replica::Node;
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, RootCertStore, ServerConfig};
@@ -40,6 +41,18 @@ impl ResolvesServerCert for ApiCertificate {
 impl ApiCertificate {
     pub(crate) fn read(tls: &Tls) -> anyhow::Result<Arc<Self>> {
         Ok(Arc::new(Self(ArcSwap::from_pointee(load_api_key(tls)?))))
+    }
+
+    /// Returns whether a client that connects to this host finds its name in the certificate.
+    fn names(&self, host: &Host) -> bool {
+        let key = self.0.load_full();
+        let (Some(own), Ok(name)) = (key.cert.first(), ServerName::try_from(host.to_string())) else { return false };
+        ParsedCertificate::try_from(own).and_then(|own| verify_server_name(&own, &name)).is_ok()
+    }
+
+    /// Returns the kind of its key, such as `ECDSA`.
+    pub(crate) fn algorithm(&self) -> String {
+        format!("{:?}", self.0.load().key.algorithm())
     }
 
     /// Returns the TLS configuration of the API.
@@ -72,6 +85,25 @@ pub(crate) fn concerns(tls: &Tls, now_ms: u64) -> Vec<String> {
         (mode & 0o007 != 0).then(|| format!("{}: everybody may read this key: chmod 600", path.display()))
     });
     expiring.chain(open).collect()
+}
+
+/// Finds out whether clients and other nodes can verify this node, whose API is described with this host.
+pub(crate) fn finding(tls: &Tls, api: &ApiCertificate, host: &Host, now_ms: u64) -> Result<String, String> {
+    let read = |path: &Path| std::fs::read_to_string(path).unwrap_or_default();
+    for (purpose, path) in certificate_files(tls) {
+        match transport::expires_ms(read(path).as_bytes()) {
+            None => return Err(format!("the {purpose} certificate cannot be read")),
+            Some(expires_ms) if expires_ms <= now_ms => return Err(format!("the {purpose} certificate has expired")),
+            Some(_) => {}
+        }
+    }
+    if !is_signed(&read(&tls.certificate), &read(&tls.authority), now_ms) {
+        return Err("the cluster's authority did not sign the link certificate".into());
+    }
+    if !api.names(host) {
+        return Err("the api certificate does not name the node's address in cluster.toml".into());
+    }
+    Ok("no certificate has expired, the authority signed that of the link, and that of the API names the node".into())
 }
 
 /// Returns whether one of the authorities signed a certificate, whether or not it has expired. All are PEM.
@@ -228,6 +260,33 @@ mod tests {
         assert!(is_signed(own.certificate_pem(), 0) && is_signed(own.certificate_pem(), 1_000), "expired or not");
         assert!(!is_signed(same_name.certificate_pem(), 0) && !is_signed(other.certificate_pem(), 0));
         assert!(is_signed(&[other.certificate_pem(), own.certificate_pem()].concat(), 0), "both are trusted");
+    }
+
+    #[test]
+    fn a_node_can_be_verified_only_under_its_name_and_until_a_certificate_expires() {
+        let (folder, entropy, now_ms) = (tempfile::tempdir().unwrap(), SystemEntropy, 400 * DAY_MS);
+        let [own, other] = [(); 2].map(|()| Authority::create("mesh", now_ms, &entropy).unwrap());
+        let name = "spiffe://mesh/env/qa/region/1-eu/node/1-eu-1/zone/protected".parse().unwrap();
+        let link = own.issue_node(&name, now_ms, &entropy).unwrap();
+        let api = own.issue_api_server(&["eu-1.example"], &[], now_ms, &entropy).unwrap();
+        let file = |name: &str, text: &str| {
+            std::fs::write(folder.path().join(name), text).unwrap();
+            folder.path().join(name)
+        };
+        let tls = Tls {
+            authority: file("ca.pem", own.certificate_pem()),
+            certificate: file("node.pem", &link.certificate_pem),
+            key: file("node.key", &link.key_pem),
+            api_certificate: file("api.pem", &api.certificate_pem),
+            api_key: file("api.key", &api.key_pem),
+        };
+        let api = ApiCertificate::read(&tls).unwrap();
+        let find = |host: &str, days: u64| finding(&tls, &api, &Host::Name(host.into()), now_ms + days * DAY_MS);
+        assert!(find("eu-1.example", 0).is_ok());
+        assert!(find("us-1.example", 0).unwrap_err().contains("does not name"));
+        assert_eq!(find("eu-1.example", 400).unwrap_err(), "the link certificate has expired");
+        file("ca.pem", other.certificate_pem());
+        assert!(find("eu-1.example", 0).unwrap_err().contains("did not sign"));
     }
 
     #[test]

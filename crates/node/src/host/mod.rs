@@ -1,13 +1,16 @@
 //! A node on a real machine: its data folder, certificates, sockets, signals and logs. Start at [`run()`].
 
+mod census;
 mod certificates;
 pub mod data_folder;
 pub(crate) mod exposure;
 mod files;
+mod handshakes;
 mod journals;
 mod label;
 mod metrics_server;
 mod monitor;
+mod observer;
 mod pipeline_metrics;
 pub mod prepared;
 pub mod restore;

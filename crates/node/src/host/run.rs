@@ -4,6 +4,7 @@ use super::data_folder::{FolderState, StartMode};
 use super::journals::DiskJournals;
 use super::label::{Found, Label};
 use super::metrics_server::MetricsServer;
+use super::observer::Observer;
 use super::pipeline_metrics::PipelineMetrics;
 use super::prepared::{Prepared, open_error};
 use super::scrapers::Scrapers;
@@ -162,6 +163,15 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle) -> anyhow
     if let Some(first) = prepared.bootstrap {
         tasks.spawn(bootstrap::set_up_strict(Arc::clone(&node), first));
     }
+    let observer = Observer {
+        node: Arc::clone(&node),
+        config: config.clone(),
+        link: Arc::clone(&link),
+        api: api.local_addr().with_context(api_context)?,
+        certificate: Arc::clone(&certificate),
+        has_key: files.key().is_some(),
+        exposures: prepared.exposures.len(),
+    };
     tasks.spawn(exposure::run(Arc::clone(&node), gate, prepared.exposures));
     tasks.spawn(FolderState::delete_secrets(config.data.clone(), Arc::clone(&node)));
     let origins = api::Origins::parse(&config.api.origins).map_err(anyhow::Error::msg)?;
@@ -175,6 +185,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle) -> anyhow
         router,
         until(stopped.clone()),
     ));
+    tasks.spawn(observer.run());
     tasks.spawn(certificates::watch(Arc::clone(&node), link, certificate, config.tls.clone()));
     tasks.spawn(replica::auth::session::confirm(Arc::clone(&node)));
     tasks.spawn(uses::run(Arc::clone(&node)));

@@ -88,30 +88,41 @@ pub(super) fn configurations(
     clock: Arc<dyn Clock>,
 ) -> Result<(QuicClientConfig, QuicServerConfig), QuicError> {
     let provider = Arc::new(aws_lc_rs::default_provider());
-    let time: Arc<dyn TimeProvider> = Arc::new(Time(clock));
     let roots = Arc::new(read_roots(roots_pem)?);
-
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
-        .build()
-        .map_err(|_| QuicError::Roots)?;
-    let mut server = rustls::ServerConfig::builder_with_details(provider.clone(), time.clone())
+    let verifier =
+        WebPkiClientVerifier::builder_with_provider(roots, provider.clone()).build().map_err(|_| QuicError::Roots)?;
+    let mut server = rustls::ServerConfig::builder_with_details(provider, Arc::new(Time(clock.clone())))
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(credentials.clone());
     server.alpn_protocols = vec![ALPN.to_vec()];
     server.send_tls13_tickets = 0;
     server.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
+    Ok((dialling(Some(credentials), roots_pem, clock)?, server.try_into().map_err(|_| unfit())?))
+}
 
-    let mut client = rustls::ClientConfig::builder_with_details(provider.clone(), time)
+/// Creates the TLS configuration of the dialling side. Only a trial has no credentials.
+pub(super) fn dialling(
+    credentials: Option<&Arc<Credentials>>,
+    roots_pem: &str,
+    clock: Arc<dyn Clock>,
+) -> Result<QuicClientConfig, QuicError> {
+    let (provider, roots) = (Arc::new(aws_lc_rs::default_provider()), Arc::new(read_roots(roots_pem)?));
+    let builder = rustls::ClientConfig::builder_with_details(provider.clone(), Arc::new(Time(clock)))
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(ChainVerifier { roots, provider }))
-        .with_client_cert_resolver(credentials.clone());
+        .with_custom_certificate_verifier(Arc::new(ChainVerifier { roots, provider }));
+    let mut client = match credentials {
+        Some(credentials) => builder.with_client_cert_resolver(credentials.clone()),
+        None => builder.with_no_client_auth(),
+    };
     client.alpn_protocols = vec![ALPN.to_vec()];
     client.resumption = Resumption::disabled();
+    client.try_into().map_err(|_| unfit())
+}
 
-    let unfit = |_| QuicError::Tls(rustls::Error::General("no cipher suite for QUIC".into()));
-    Ok((client.try_into().map_err(unfit)?, server.try_into().map_err(unfit)?))
+fn unfit() -> QuicError {
+    QuicError::Tls(rustls::Error::General("no cipher suite for QUIC".into()))
 }
 
 /// Gives rustls the node's clock, against which it checks the validity of certificates.

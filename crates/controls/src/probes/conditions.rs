@@ -1,0 +1,289 @@
+//! Conditions under which the refusals that the probes try also bind real tenants and their accounts.
+//!
+//! Findings count accounts and never name one, because the platform's staff and its customers read each other's.
+
+use crate::condition::{Condition, Facts, Finding, Test};
+use identity::Account;
+use identity::access::LogKind;
+use identity::profile::CRITICAL_PASSWORD_MS_MAX;
+use machine::control::Control;
+use model::duration::DAY_MS;
+use model::register::safeguard;
+use model::{RegionId, Tenant, TenantId, UserId};
+use std::collections::BTreeSet;
+
+/// The times for which the review of a log, and of a grant, can be due before it is missed. Reminders wait as long.
+const LOG_GRACE_MS: u64 = 3 * DAY_MS;
+const GRANT_GRACE_MS: u64 = 14 * DAY_MS;
+
+pub(crate) const ALL: &[Condition] = &[
+    Condition {
+        name: "strict",
+        holds: "The platform and each tenant are in strict mode, and have had two approvers.",
+        next: "Mend what `holdfast strict show --cluster` lists, run `holdfast strict enable --cluster`, and appoint a \
+               second administrator in each tenant.",
+        test: Test::TenantAndPlatform(|facts, tenant| strict(facts.control, tenant.id)),
+    },
+    Condition {
+        name: "changes",
+        holds: "Changes of tables, keys and retention need a second person, in the platform and in each tenant.",
+        next: "Turn strict mode on and appoint a second administrator, or run \
+               `holdfast registers put safeguard changes`.",
+        test: Test::TenantAndPlatform(|facts, tenant| match facts.control.controls_changes(tenant.id) {
+            true => Finding::passed("changes need a second person"),
+            false => Finding::failed("one person can make changes"),
+        }),
+    },
+    Condition {
+        name: "devices-required",
+        holds: "People's roles count only while their devices are encrypted and protected.",
+        next: "Register everybody's devices, then run `holdfast registers put safeguard devices` in each tenant.",
+        test: Test::TenantAndPlatform(devices_required),
+    },
+    Condition {
+        name: "access-policy",
+        holds: "The platform and each tenant have an access policy with groups, their owners, and a CIO or CTO.",
+        next: "Write the groups and offices into a file, and run `holdfast access policy apply FILE`.",
+        test: Test::TenantAndPlatform(|facts, tenant| access_policy(facts.control, tenant.id, facts.now_ms)),
+    },
+    Condition {
+        name: "identity-needed",
+        holds: "No role counts before the person's identity is attested.",
+        next: "Add \"identity\" to `needs` in the access policy, and record each check with \
+               `holdfast access users change LOGIN --attest identity=HOW`.",
+        test: Test::TenantAndPlatform(|facts, tenant| needs(facts.control, tenant.id, "identity")),
+    },
+    Condition {
+        name: "nda-needed",
+        holds: "No role counts before the person has signed a non-disclosure agreement.",
+        next: "Record each agreement with `holdfast access users change LOGIN --attest nda=HOW`, and add \"nda\" to \
+               `needs` in the access policy.",
+        test: Test::TenantAndPlatform(|facts, tenant| needs(facts.control, tenant.id, "nda")),
+    },
+    Condition {
+        name: "everybody-in-a-group",
+        holds: "Each enabled person is a member of a group, has requested that, or is an administrator or approver.",
+        next: "Find the people without roles in `holdfast users list`: they run `holdfast access request`, or you run \
+               `holdfast users disable`.",
+        test: Test::TenantAndPlatform(everybody_in_a_group),
+    },
+    Condition {
+        name: "personal-accounts",
+        holds: "No enabled account of a person has a login that names a function.",
+        next: "Replace accounts such as `acme-admin` in `holdfast users list` with personal ones, and delete them.",
+        test: Test::TenantAndPlatform(|facts, tenant| {
+            let shared = people(facts.control, tenant.id).filter(|one| one.login.names_function_in(&tenant.name));
+            none_of(shared.count(), "logins that name a function")
+        }),
+    },
+    Condition {
+        name: "grants-reviewed",
+        holds: "No review of a grant, an emergency or a service account is overdue.",
+        next: "Run `holdfast access reviews list`, and keep or revoke each item.",
+        test: Test::TenantAndPlatform(grants_reviewed),
+    },
+    Condition {
+        name: "failed-logins-reviewed",
+        holds: "An auditor of the platform has signed the failed logins of all tenants each week, in each region.",
+        next: "Run `holdfast access logs failed-logins` in each region, and sign it with `--sign`.",
+        test: Test::Cluster(|facts| platform_log_reviewed(facts, LogKind::FailedLogins)),
+    },
+    Condition {
+        name: "password-ages",
+        holds: "No password opens anything but its change after 180 days, or that of an administrator after 90.",
+        next: "Passwords from the first release expire only once their account is changed: have them changed with \
+               `holdfast account change-password`.",
+        test: Test::TenantAndPlatform(password_ages),
+    },
+    Condition {
+        name: "generated-password-changed",
+        holds: "The first administrator has replaced the password that `holdfast init` generated.",
+        next: "Log in as the first administrator, and run `holdfast account change-password`.",
+        test: Test::Cluster(generated_password_changed),
+    },
+];
+
+fn strict(control: &Control, tenant: TenantId) -> Finding {
+    if !control.is_strict(tenant) {
+        Finding::failed("strict mode is off")
+    } else if control.is_set_up(tenant) {
+        Finding::passed("strict mode is on, and set up")
+    } else {
+        Finding::missing("strict mode is on, but there has never been a second approver")
+    }
+}
+
+fn devices_required(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
+    match facts.control.safeguard(tenant.id, safeguard::DEVICES) {
+        Some(_) => Finding::passed("the safeguard `devices` is on"),
+        None => Finding::missing("the safeguard `devices` is off, so an unencrypted device keeps nobody from the data"),
+    }
+}
+
+fn access_policy(control: &Control, tenant: TenantId, now_ms: u64) -> Finding {
+    let Some(policy) = control.access.concepts.get(&tenant).filter(|policy| !policy.groups.is_empty()) else {
+        return Finding::missing("there is no access policy with groups");
+    };
+    let is_enabled = |user: UserId| control.account(user).is_some_and(|account| !account.disabled);
+    if !policy.offices.values().flatten().any(|term| term.covers(now_ms) && is_enabled(term.holder)) {
+        return Finding::failed("nobody holds the office of CIO or CTO");
+    }
+    match policy.groups.values().filter(|group| !is_enabled(group.owner)).count() {
+        0 => Finding::passed("each group has an owner, and a CIO or CTO is in office"),
+        count => Finding::failed(format!("groups whose owner is disabled or has left: {count}")),
+    }
+}
+
+fn needs(control: &Control, tenant: TenantId, attestation: &str) -> Finding {
+    match control.access.concepts.get(&tenant) {
+        None => Finding::missing("there is no access policy"),
+        Some(policy) if policy.needs.contains(attestation) => {
+            Finding::passed(format!("the access policy needs '{attestation}'"))
+        }
+        Some(_) => Finding::failed(format!("the access policy does not need '{attestation}'")),
+    }
+}
+
+/// People without a group are no incident: each newcomer is one until the first request, and reaches nothing.
+fn everybody_in_a_group(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
+    let Facts { control, now_ms, .. } = *facts;
+    let superiors = people(control, tenant.id).filter_map(|account| control.profiles.get(&account.id)?.superior);
+    let mut approvers: BTreeSet<UserId> = superiors.collect();
+    approvers.extend(control.access.concepts.get(&tenant.id).into_iter().flat_map(|one| one.approvers(Some(now_ms))));
+    let has_group = |account: &Account| {
+        account.grants.iter().any(|grant| grant.role.is_administrator())
+            || approvers.contains(&account.id)
+            || control.access.of(account.id).any(|access| access.is_active(now_ms) || access.is_waiting())
+    };
+    match people(control, tenant.id).filter(|account| !has_group(account)).count() {
+        0 => Finding::passed("nobody is without a group"),
+        count => Finding::missing(format!("people without a group: {count}")),
+    }
+}
+
+fn grants_reviewed(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
+    let Facts { control, now_ms, .. } = *facts;
+    let mut overdue = 0;
+    for account in control.accounts_in(tenant.id) {
+        let grants = control.access.of(account.id).filter_map(|access| {
+            let grace_ms = if access.is_emergency { DAY_MS } else { GRANT_GRACE_MS };
+            Some(access.review_due_ms(now_ms)?.saturating_add(grace_ms))
+        });
+        let service = control.profiles.get(&account.id).filter(|profile| {
+            !account.disabled && profile.program.as_ref().is_some_and(|program| now_ms < program.expires_ms)
+        });
+        let service = service.map(|profile| profile.review_due_ms().saturating_add(GRANT_GRACE_MS));
+        overdue += grants.chain(service).filter(|latest_ms| *latest_ms <= now_ms).count();
+    }
+    none_of(overdue, "overdue reviews")
+}
+
+fn platform_log_reviewed(facts: &Facts<'_>, kind: LogKind) -> Finding {
+    let regions: Vec<_> = facts.node.cluster.regions.iter().map(|region| (region.id, region.name.as_str())).collect();
+    log_reviewed(facts.control, kind, &regions, facts.now_ms)
+}
+
+fn log_reviewed(control: &Control, kind: LogKind, regions: &[(RegionId, &str)], now_ms: u64) -> Finding {
+    let (mut never, mut late) = (Vec::new(), Vec::new());
+    for &(region, name) in regions {
+        match control.access.reviewed.get(&(TenantId::PLATFORM, kind, region)) {
+            None => never.push(name),
+            Some(until_ms) if until_ms.saturating_add(kind.every_ms() + LOG_GRACE_MS) <= now_ms => late.push(name),
+            Some(_) => {}
+        }
+    }
+    if !late.is_empty() {
+        Finding::failed(format!("the review is overdue in {}", late.join(", ")))
+    } else if !never.is_empty() {
+        Finding::missing(format!("no review was ever signed in {}", never.join(", ")))
+    } else {
+        Finding::passed("the review of each region is signed, and the next is not overdue")
+    }
+}
+
+/// Compares the age of each password with the account as requests see it.
+fn password_ages(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
+    let Facts { control, now_ms, .. } = *facts;
+    let is_too_old = |account: &Account| {
+        let profile = control.profile(account.id);
+        // Computing a standing costs more than the rest, so only old passwords get one.
+        profile.password_ms.saturating_add(CRITICAL_PASSWORD_MS_MAX) <= now_ms
+            && control
+                .standing(account.id, now_ms)
+                .is_some_and(|standing| !standing.must_change && profile.password_expires_ms(&standing) <= now_ms)
+    };
+    let old = people(control, tenant.id).filter(|account| !account.password.is_none() && is_too_old(account));
+    none_of(old.count(), "passwords that work beyond their age")
+}
+
+fn generated_password_changed(facts: &Facts<'_>) -> Finding {
+    if people(facts.control, TenantId::PLATFORM).any(|account| facts.control.has_generated_password(account)) {
+        Finding::failed("the first administrator still has the generated password")
+    } else {
+        Finding::passed("no enabled account has the generated password")
+    }
+}
+
+/// Returns a tenant's enabled accounts, without service accounts.
+fn people(control: &Control, tenant: TenantId) -> impl Iterator<Item = &Account> {
+    let is_service = move |id: UserId| control.profiles.get(&id).is_some_and(|profile| profile.program.is_some());
+    let accounts = control.accounts_in(tenant).map(|account| &**account);
+    accounts.filter(move |account| !account.disabled && !is_service(account.id))
+}
+
+fn none_of(count: usize, things: &str) -> Finding {
+    match count {
+        0 => Finding::passed(format!("there are no {things}")),
+        count => Finding::failed(format!("{things}: {count}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use api::types::CheckState::{Failed, Missing, Passed};
+    use identity::access::{AccessPolicy, Group};
+    use identity::strict::StrictMode;
+    use std::sync::Arc;
+
+    const ACME: TenantId = TenantId::new(5);
+
+    #[test]
+    fn strict_mode_counts_only_once_a_tenant_is_set_up() {
+        let mut control = Control::default();
+        assert_eq!(strict(&control, ACME).state, Failed);
+        control.strict.insert(TenantId::PLATFORM, StrictMode { is_enabled: true, ..StrictMode::default() });
+        assert_eq!(strict(&control, ACME).state, Missing);
+        control.strict.insert(ACME, StrictMode { is_set_up: true, ..StrictMode::default() });
+        assert_eq!(strict(&control, ACME).state, Passed);
+    }
+
+    #[test]
+    fn a_policy_needs_an_office_and_names_its_attestations() {
+        let mut control = Control::default();
+        assert_eq!([access_policy(&control, ACME, 0).state, needs(&control, ACME, "nda").state], [Missing; 2]);
+        let group = Group {
+            owner: UserId::new(1),
+            roles: Vec::new(),
+            purposes: BTreeSet::new(),
+            days_max: 1,
+            is_automatic: false,
+            emergency_hours: 0,
+        };
+        let (groups, needed) = ([("calls".to_owned(), group)].into(), ["identity".to_owned()].into());
+        control.access.concepts.insert(ACME, Arc::new(AccessPolicy { groups, needs: needed, ..Default::default() }));
+        assert_eq!(access_policy(&control, ACME, 0), Finding::failed("nobody holds the office of CIO or CTO"));
+        assert_eq!(["identity", "nda"].map(|name| needs(&control, ACME, name).state), [Passed, Failed]);
+    }
+
+    #[test]
+    fn a_log_is_reviewed_only_while_each_region_has_a_recent_signature() {
+        let (mut control, kind) = (Control::default(), LogKind::FailedLogins);
+        let regions = [(RegionId::new(1), "eu"), (RegionId::new(2), "us")];
+        control.access.reviewed.insert((TenantId::PLATFORM, kind, regions[0].0), DAY_MS);
+        assert_eq!(log_reviewed(&control, kind, &regions, DAY_MS), Finding::missing("no review was ever signed in us"));
+        control.access.reviewed.insert((TenantId::PLATFORM, kind, regions[1].0), 2 * DAY_MS);
+        assert_eq!(log_reviewed(&control, kind, &regions, 11 * DAY_MS - 1).state, Passed);
+        assert_eq!(log_reviewed(&control, kind, &regions, 11 * DAY_MS), Finding::failed("the review is overdue in eu"));
+    }
+}

@@ -1,0 +1,136 @@
+//! A census of the data folder: reads both ends of each file that has data, to see whether it really is encrypted.
+//!
+//! Its findings never have the path of a file, because that of an archived file may name a tenant.
+
+use encryption::head::{MARKER, is_marked};
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+/// The folders with data: Raft logs, state, past events, reads that are not audited yet, and buffers.
+const FOLDERS: [&str; 5] = ["log", "spaces", "archive", "reads", "pipeline"];
+/// The highest number of files that are read in one of them. The finding says so if there are more.
+const FILES_MAX: usize = 100_000;
+/// The part of a buffer's segment in which its first record is looked for, in bytes.
+const SEGMENT_BYTES_MAX: u64 = 256 * 1024;
+/// The last bytes of a plain table of RocksDB (`kBlockBasedTableMagicNumber`), and of a plain Parquet file.
+const PLAIN_ENDS: [&[u8]; 2] = [&0x88e2_41b7_85f4_cff7_u64.to_le_bytes(), b"PAR1"];
+
+#[derive(Default)]
+struct Count {
+    encrypted: usize,
+    plain: usize,
+    /// Whether files were left unread.
+    is_cut: bool,
+}
+
+/// Returns the finding about a data folder. Blocks.
+///
+/// # Errors
+/// A file or a folder cannot be read, or there is no file with data.
+pub(super) fn take(data: &Path) -> io::Result<Result<String, String>> {
+    let (mut plain, mut encrypted, mut is_cut) = (Vec::new(), 0, false);
+    for folder in FOLDERS {
+        let count = count(&data.join(folder))?;
+        plain.extend((count.plain > 0).then(|| format!("{folder}/")));
+        encrypted += count.encrypted;
+        is_cut |= count.is_cut;
+    }
+    if !plain.is_empty() {
+        return Ok(Err(format!("there are files that are not encrypted in {}", plain.join(", "))));
+    }
+    if encrypted == 0 {
+        return Err(io::Error::other("there is no file with data"));
+    }
+    let rest = if is_cut { format!("; at most {FILES_MAX} were read in each folder") } else { String::new() };
+    Ok(Ok(format!("{encrypted} files of logs, state, archive and buffers were read, and all are encrypted{rest}")))
+}
+
+fn count(top: &Path) -> io::Result<Count> {
+    let (mut count, mut folders) = (Count::default(), vec![top.to_owned()]);
+    while let Some(folder) = folders.pop() {
+        for entry in unless_gone(std::fs::read_dir(folder))?.into_iter().flatten() {
+            let Some(entry) = unless_gone(entry)? else { break };
+            if count.encrypted + count.plain == FILES_MAX {
+                return Ok(Count { is_cut: true, ..count });
+            }
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                folders.push(entry.path());
+                continue;
+            }
+            match unless_gone(is_encrypted(&entry.path()))?.flatten() {
+                Some(true) => count.encrypted += 1,
+                Some(false) => count.plain += 1,
+                None => {}
+            }
+        }
+    }
+    Ok(count)
+}
+
+/// Returns `None` for a file without data, such as a lock, or one that is just being created.
+fn is_encrypted(path: &Path) -> io::Result<Option<bool>> {
+    match path.extension().and_then(|extension| extension.to_str()) {
+        Some("sst" | "log" | "blob" | "parquet") => {}
+        Some("segment") => {
+            let mut start = Vec::new();
+            File::open(path)?.take(SEGMENT_BYTES_MAX).read_to_end(&mut start)?;
+            return Ok(pipeline::buffer::is_sealed(&start));
+        }
+        _ if path.ends_with("commit.json") => {}
+        _ => return Ok(None),
+    }
+    let (file, mut start, mut end) = (File::open(path)?, [0; MARKER.len()], [0; MARKER.len()]);
+    let Some(last) = file.metadata()?.len().checked_sub(MARKER.len() as u64) else { return Ok(None) };
+    file.read_exact_at(&mut start, 0)?;
+    file.read_exact_at(&mut end, last)?;
+    let has_plain_end = PLAIN_ENDS.iter().any(|plain| end.ends_with(plain));
+    Ok((start != [0; MARKER.len()]).then_some(is_marked(&start) && !has_plain_end))
+}
+
+/// Turns the error for a file that was removed or shortened meanwhile into `None`. The node keeps working.
+fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use encryption::Files;
+    use encryption::suite::encrypted;
+    use pipeline::buffer::{Buffer, BufferConfig, Sync, WhenFull};
+
+    fn write(data: &Path, name: &str, bytes: &[u8]) {
+        let path = data.join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, bytes).unwrap();
+    }
+
+    fn journal(folder: &Path, files: &Files) {
+        let config = BufferConfig { max_bytes: 1 << 20, when_full: WhenFull::Block, sync: Sync::System };
+        Buffer::open_with(folder, config, files).unwrap().append(&[b"a read".to_vec()]).unwrap();
+    }
+
+    #[test]
+    fn files_count_by_their_bytes_and_no_path_is_named() {
+        let folder = tempfile::tempdir().unwrap();
+        let data = folder.path();
+        write(data, "log/LOG", b"messages of the database");
+        write(data, "log/000004.log", b"");
+        assert!(take(data).is_err(), "nothing passes on silence");
+
+        write(data, "spaces/control/generation-1/000007.sst", &encrypted(1).seal(b"rows".to_vec()));
+        journal(&data.join("reads/0"), &encrypted(1));
+        assert!(take(data).unwrap().unwrap().starts_with("2 files "));
+
+        write(data, "log/000009.sst", &[MARKER.as_slice(), b"rows behind a marker", PLAIN_ENDS[0]].concat());
+        write(data, "archive/tenant=acme/1.parquet", b"PAR1 events PAR1");
+        journal(&data.join("reads/1"), &Files::plain());
+        let found = take(data).unwrap().unwrap_err();
+        assert_eq!(found, "there are files that are not encrypted in log/, archive/, reads/");
+    }
+}

@@ -1,0 +1,176 @@
+//! Observations of this node's real machine, for the measures on encryption and authentication.
+//!
+//! It connects only to the node's own sockets. Tenants read the findings, so they name no path, address or sink.
+//! A check without a result stores nothing: its last finding ages, and the measure then lacks evidence.
+
+use super::certificates::{self, ApiCertificate};
+use super::{census, handshakes};
+use crate::config::{self, Config};
+use crate::keys::data_keys::blocking;
+use replica::Node;
+use replica::observation::REFRESH_MS;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use transport::QuicLink;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The thing that holds, or the thing that does not.
+type Finding = Result<String, String>;
+
+#[derive(Clone, Copy)]
+enum Check {
+    Encryption,
+    Exposure,
+    ApiTls,
+    LinkTls,
+    Certificates,
+    Algorithms,
+}
+
+impl Check {
+    const ALL: [Self; 6] =
+        [Self::Encryption, Self::Exposure, Self::ApiTls, Self::LinkTls, Self::Certificates, Self::Algorithms];
+
+    /// Returns the name of the observation in the catalogue.
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Encryption => "encryption-at-rest",
+            Self::Exposure => "no-exposure",
+            Self::ApiTls => "api-tls",
+            Self::LinkTls => "link-tls",
+            Self::Certificates => "certificates",
+            Self::Algorithms => "algorithms",
+        }
+    }
+
+    /// Returns the time for which it rests after it has passed. Only certificates change without a restart.
+    const fn rest(self) -> Duration {
+        match self {
+            Self::Certificates => Duration::ZERO,
+            _ => Duration::from_millis(REFRESH_MS),
+        }
+    }
+}
+
+/// The parts of a running node that are observed.
+pub(super) struct Observer {
+    pub node: Arc<Node>,
+    pub config: Config,
+    pub link: Arc<QuicLink>,
+    /// The address to which the API is bound.
+    pub api: SocketAddr,
+    pub certificate: Arc<ApiCertificate>,
+    /// Whether the node has a store key.
+    pub has_key: bool,
+    /// The number of listeners and sinks that lack TLS or authentication.
+    pub exposures: usize,
+}
+
+impl Observer {
+    /// Waits until the probes are set up, and then observes until the node stops.
+    pub(super) async fn run(self) {
+        let mut changes = self.node.control.machine.changes();
+        let mut due = Check::ALL.map(|check| (check, Instant::now()));
+        loop {
+            while !self.node.is_observed() {
+                if changes.changed().await.is_err() {
+                    return;
+                }
+            }
+            for (check, at) in &mut due {
+                if *at > Instant::now() {
+                    continue;
+                }
+                match self.observe(*check).await {
+                    Ok(true) => *at = Instant::now() + check.rest(),
+                    Ok(false) => {}
+                    Err(error) => tracing::warn!(check = check.name(), %error, "an observation has no result"),
+                }
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Runs a check and stores its finding. Returns whether it has passed.
+    async fn observe(&self, check: Check) -> anyhow::Result<bool> {
+        let (tls, now_ms) = (&self.config.tls, self.node.world.clock.wall_ms());
+        let finding = match check {
+            Check::Encryption => self.encryption().await?,
+            Check::Exposure => self.exposure(),
+            Check::ApiTls => {
+                let api = model::address::loopback_if_any(self.api);
+                let accepted = handshakes::try_weak(api, &self.config.api.proxies).await?;
+                refused(&accepted, "the API refused plain text, TLS 1.1, and ciphers without forward secrecy or AEAD")
+            }
+            Check::LinkTls => {
+                let (roots, clock) = (config::read(&tls.authority)?, Arc::clone(&self.node.world.clock));
+                let accepted = self.link.try_strangers(&roots, clock).await.map_err(anyhow::Error::msg)?;
+                let holds = "the link refused a client without a certificate, and both ends of another authority";
+                refused(&accepted, holds)
+            }
+            Check::Certificates => certificates::finding(tls, &self.certificate, &self.node.local.api.host, now_ms),
+            Check::Algorithms => self.algorithms()?,
+        };
+        let is_passed = finding.is_ok();
+        self.node.observe(check.name(), &self.node.local.name, finding).await?;
+        Ok(is_passed)
+    }
+
+    async fn encryption(&self) -> anyhow::Result<Finding> {
+        if !self.has_key {
+            return Ok(Err("the node has no root key, so its data is not encrypted".into()));
+        }
+        let data = self.config.data.clone();
+        Ok(blocking(move || census::take(&data)).await??)
+    }
+
+    fn exposure(&self) -> Finding {
+        match self.exposures {
+            0 => Ok("each listener and sink has TLS and authentication, or stays on the machine".into()),
+            count => Err(format!("listeners or sinks beyond the machine without TLS or authentication: {count}")),
+        }
+    }
+
+    /// Lists the algorithms in use. Those of TLS are read from the configuration that the API serves with.
+    fn algorithms(&self) -> anyhow::Result<Finding> {
+        let config = self.certificate.config()?;
+        let provider = config.crypto_provider();
+        let suites: Vec<_> = provider.cipher_suites.iter().map(|suite| format!("{:?}", suite.suite())).collect();
+        let groups: Vec<_> = provider.kx_groups.iter().map(|group| format!("{:?}", group.name())).collect();
+        let at_rest = if self.has_key { "AES-256-GCM, database files AES-256-CTR" } else { "none" };
+        let inventory = format!(
+            "at rest: {at_rest}; passwords: Argon2id; second factors: TOTP, WebAuthn; sessions: HMAC-SHA256; \
+             audit log: SHA-256, Ed25519; key of the API: {}; TLS key exchange: {}; TLS ciphers: {}",
+            self.certificate.algorithm(),
+            groups.join(", "),
+            suites.join(", ")
+        );
+        let is_sound = self.has_key && suites.iter().all(|suite| is_current(suite));
+        Ok(if is_sound { Ok(inventory) } else { Err(inventory) })
+    }
+}
+
+fn refused(accepted: &[&str], holds: &str) -> Finding {
+    if accepted.is_empty() { Ok(holds.into()) } else { Err(format!("the node accepted {}", accepted.join(", "))) }
+}
+
+/// Returns whether a cipher suite has forward secrecy and authenticated encryption.
+fn is_current(suite: &str) -> bool {
+    let has_forward_secrecy = suite.starts_with("TLS13_") || suite.starts_with("TLS_ECDHE_");
+    has_forward_secrecy && (suite.contains("_GCM_") || suite.contains("_CHACHA20_POLY1305_"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_suites_of_the_tls_library_are_current_and_older_ones_are_not() {
+        let suites = rustls::crypto::aws_lc_rs::default_provider().cipher_suites;
+        assert!(suites.iter().all(|suite| is_current(&format!("{:?}", suite.suite()))));
+        assert!(!is_current("TLS_RSA_WITH_AES_128_GCM_SHA256") && !is_current("TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA"));
+    }
+}
