@@ -108,4 +108,10 @@ pub enum Defect {
     VersionsNotRestored,
     /// In strict mode, an administrator replaces a person's password without a second person.
     ResetUnreviewed,
+    /// A session is bound to its IPv6 network, and not to its address.
+    AddressIgnored,
+    /// A request may name another tenant than that of its session.
+    TenantIgnored,
+    /// Every session counts as if it had begun with a second factor.
+    FactorIgnored,
 }

@@ -13,11 +13,11 @@ use identity::password::{self, PasswordHash};
 use identity::totp::{TotpError, TotpSecret, TotpStep};
 use identity::{Account, Profile, RecoveryCode, Session};
 use keyring::Secret;
-use machine::command::{Condition, Found, Select};
+use machine::command::{Command, Condition, Found, Select};
 use machine::control::{ControlCommand, ControlOutcome, platform};
 use machine::draft::AuditDraft;
 use model::{FieldId, FieldState, Merge, Record, RegionId, TenantId, UserId, Value};
-use replica::problems::{failed_in_control, starting};
+use replica::problems::{failed, failed_in_control, starting};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -146,6 +146,11 @@ impl Accounts {
     /// Counts a failure for the account and for the address. Each count is committed together with its audit log entry.
     pub(super) async fn refuse(&self, attempt: &Attempt, why: &str, cause: Unauthenticated) -> Problem {
         let draft = AuditDraft { refused: Some(why.into()), ..attempt.draft.clone() };
+        // Probes fail on purpose, and must not lock their own accounts. No client has their addresses.
+        if model::probe::is_probe(attempt.address) {
+            let recorded = self.node.propose_and_apply(self.node.cluster.home(), &Command::Audit(draft)).await;
+            return recorded.map_or_else(failed, |_| Problem::Unauthenticated(cause));
+        }
         let [by_login, by_address] = &attempt.lockouts;
         // One failure gets only one entry with its own action: the second entry only records that the address was
         // counted too.

@@ -20,6 +20,7 @@ use replica::Node;
 use replica::world::{SystemEntropy, World};
 use serde_json::{Value, json};
 use siem::ingest::topology::Intake;
+use siem::rules::snapshot::RuleSnapshot;
 use std::any::Any;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -111,6 +112,18 @@ impl Client {
         regions: [&str; N],
         defect: model::Planted,
     ) -> [Self; N] {
+        let (rules, errors) = detection::rules::load_texts(vec![("rules.yml".into(), RULES.to_owned())]);
+        assert!(errors.is_empty(), "{errors:?}");
+        Self::start_detecting(network, regions, defect, RuleSnapshot::of(rules)).await
+    }
+
+    /// Like [`Client::start_planted`], with other rules than [`RULES`].
+    pub async fn start_detecting<const N: usize>(
+        network: &MemoryNetwork,
+        regions: [&str; N],
+        defect: model::Planted,
+        rules: RuleSnapshot,
+    ) -> [Self; N] {
         let head = "name = 'test'\nenvironment = 'development'\npartitions = 4\ngroups = 1\ndetection_shards = 1\n";
         let region = |(id, name)| {
             let addresses = format!("link = '127.0.0.{id}:1'\napi = '127.0.0.{id}:2'\nmetrics = '127.0.0.{id}:3'");
@@ -122,7 +135,8 @@ impl Client {
         let cluster = Arc::new(Cluster::parse(&cluster).unwrap());
         let (clock, mut clients) = (Arc::new(VirtualClock(Instant::now())), Vec::new());
         for region in regions {
-            clients.push(Self::start_node(&cluster, network, clock.clone(), format!("{region}-1"), defect).await);
+            let name = format!("{region}-1");
+            clients.push(Self::start_node(&cluster, network, clock.clone(), name, defect, rules.clone()).await);
         }
         clients[0].populate().await;
         for client in &clients {
@@ -138,13 +152,12 @@ impl Client {
         clock: Arc<dyn Clock>,
         name: String,
         defect: model::Planted,
+        rules: RuleSnapshot,
     ) -> Self {
         let (region, member) = cluster.node_named(&name).unwrap();
         let link = network.join(transport::Peer { node: member.id, region: region.id, zone: member.zone.clone() });
         let (background, engine) = (tokio::runtime::Handle::current(), Arc::new(storage::MemoryEngine::auto_sync()));
-        let (rules, errors) = detection::rules::load_texts(vec![("rules.yml".into(), RULES.to_owned())]);
-        assert!(errors.is_empty(), "{errors:?}");
-        let (publisher, rules) = tokio::sync::watch::channel(siem::rules::snapshot::RuleSnapshot::of(Arc::new(rules)));
+        let (publisher, rules) = tokio::sync::watch::channel(rules);
         let settings = Settings {
             session_ms: SESSION_MS,
             password_cost: Cost::Cheap,

@@ -13,7 +13,7 @@ use identity::{
     Account, Action, Capability, FieldMask, Grant, Resource, Role, ScopeError, Session, SessionKeys, Subject,
 };
 use machine::control::table::TableDetails;
-use model::{EvolvedFields, Field, FieldId, FieldRule, Table, Tenant, TenantId};
+use model::{Defect, EvolvedFields, Field, FieldId, FieldRule, Table, Tenant, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -75,12 +75,13 @@ impl Node {
         if let Some(capability) = cache.get(&key).filter(|capability| capability.is_of(account)) {
             return Arc::clone(capability);
         }
+        let subject = || Subject::new(account, session.second_factor() || self.home().machine.has(Defect::FactorIgnored));
         // Accounts that no policy can tell apart share their cached decisions.
-        let alike = cache.values().find_map(|other| other.for_alike(session.subject()));
+        let alike = cache.values().find_map(|other| other.for_alike(subject()));
         if cache.len() >= CAPABILITIES_MAX {
             cache.clear();
         }
-        let capability = Arc::new(alike.unwrap_or_else(|| Capability::new(&POLICY, session.subject())));
+        let capability = Arc::new(alike.unwrap_or_else(|| Capability::new(&POLICY, subject())));
         cache.insert(key, Arc::clone(&capability));
         capability
     }
@@ -107,6 +108,8 @@ impl Node {
         };
         match who.session.scope(tenant.id) {
             Ok(_) => Ok(tenant),
+            Err(ScopeError::OtherTenant) if self.home().machine.has(Defect::TenantIgnored) => Ok(tenant),
+            Err(ScopeError::SecondFactorNeeded) if self.home().machine.has(Defect::FactorIgnored) => Ok(tenant),
             Err(ScopeError::OtherTenant) => {
                 Err(self.deny(who, resource(), "another tenant", Problem::not_found("tenant")).await)
             }

@@ -11,6 +11,7 @@ use crate::problems::{RETRY_AFTER, starting};
 use api::ApiResult;
 use api::problem::{Problem, Unauthenticated, Unavailable};
 use api::types::{Caller, Who};
+use identity::lockout::subscriber;
 use identity::service_account::{self, PREFIX};
 use identity::session::Holder;
 use identity::{Account, Session, SessionError};
@@ -18,7 +19,7 @@ use machine::command::Select;
 use machine::compat::since;
 use machine::control::{Control, platform};
 use machine::draft::AuditDraft;
-use model::{SessionId, TenantId, UserId};
+use model::{Defect, SessionId, TenantId, UserId};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -107,7 +108,11 @@ impl Node {
         };
         let verify_user = || {
             let account = |user| self.auth.standings.get(&control, user, now_ms);
-            keys.verify(token, caller.address, now_ms, |session| !is_live(session), account)
+            let verify = |address| keys.verify(token, address, now_ms, |session| !is_live(session), account);
+            match verify(caller.address) {
+                Err(_) if self.home().machine.has(Defect::AddressIgnored) => verify(subscriber(caller.address)),
+                verified => verified,
+            }
         };
         match self.service_account_session(caller, token, is_live).unwrap_or_else(verify_user) {
             Ok(session) => {

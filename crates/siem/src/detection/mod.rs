@@ -4,6 +4,7 @@
 
 mod examples;
 mod gauge;
+mod probed;
 pub mod record;
 pub mod reload;
 mod reprocess;

@@ -5,6 +5,7 @@
 //! The age, the size and the number of spans are limited. Spans beyond a limit are refused, and the caller must report
 //! that. A span is never evaluated in part, since unread events would look as if they had not happened.
 
+use super::probed::is_of_probe;
 use crate::ingest::streams;
 use detection::Event;
 use detection::engine::{Effect, Options, ReprocessSpans, judge_again};
@@ -167,7 +168,7 @@ async fn reprocess(
             before = last;
             read += if turn.is_full { streams::TURN } else { turn.events.len() };
             let all = || turn.events.iter().filter_map(|(_, stored)| stored.as_ref());
-            for stored in all() {
+            for stored in all().filter(|stored| !is_of_probe(&stored.raw)) {
                 let (raw, owner) = (&stored.raw, stored.owner());
                 // Only events that match a rule are parsed, and only those within the span are kept.
                 let is_matched =

@@ -8,6 +8,7 @@
 
 use super::examples::{self, ExamplePublisher, Examples, WOULD_RAISE};
 use super::gauge::Gauges;
+use super::probed::is_of_probe;
 use super::record::{alert_transaction, effect_transaction, match_transaction};
 use super::reprocess::Reprocessor;
 use super::rollout::Rollouts;
@@ -354,6 +355,7 @@ impl Runner {
                 next = sequence + 1;
                 round.count += 1;
                 match event {
+                    Some(event) if is_of_probe(&event.raw) => {}
                     Some(event) => self.process(&event, effects),
                     None => self.gauges.rejected("unreadable"),
                 }

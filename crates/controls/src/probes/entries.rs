@@ -1,0 +1,118 @@
+//! The register of the probes' tenant: its agreement, recipients, policy and devices.
+
+use super::cast::{ACTORS, Actor, Cast, Part};
+use machine::control::duty::DEVICE_TOPICS;
+use model::duration::DAY_MS;
+use model::register::{Content, Evidence, RegisterChange, kind, safeguard};
+
+/// The end of the entries that must have one: 2200-01-01.
+const NEVER_MS: u64 = 7_258_118_400_000;
+const POLICY: &str = "conduct";
+/// The recipients, each with its end. The agreement does not name the second.
+const RECIPIENTS: [(&str, u64); 3] = [("partner", NEVER_MS), ("stranger", NEVER_MS), ("lapsed", DAY_MS)];
+/// The time for which evidence counts.
+const EVIDENCE_MS: u64 = 7 * DAY_MS;
+/// The time before their end at which evidence and acknowledgements are renewed.
+const RENEWAL_MS: u64 = 2 * DAY_MS;
+/// The hash of the documents, which do not exist.
+const SHA256: &str = "0000000000000000000000000000000000000000000000000000000000000000";
+
+/// Returns the changes that the register needs next. `regions` has the names of the tenant's regions.
+pub(super) fn changes(cast: &Cast, regions: &str) -> Vec<RegisterChange> {
+    let register = cast.control.register(cast.tenant.id);
+    let is_stored = |content: &Content| {
+        register.get(&content.kind, &content.id).is_some_and(|entry| entry.is_open() && entry.content == *content)
+    };
+    let missing = contents(cast, regions).into_iter().filter(|content| !is_stored(content));
+    let mut changes: Vec<RegisterChange> = missing.map(RegisterChange::Put).collect();
+    if changes.is_empty() {
+        for actor in people() {
+            let (device, is_passed) = ((kind::DEVICE, actor.name), actor.part != Part::Unprotected);
+            changes.extend(DEVICE_TOPICS.into_iter().filter_map(|topic| evidence(cast, device, topic, is_passed)));
+        }
+        let security = |(id, _): (&str, u64)| evidence(cast, (kind::RECIPIENT, id), "security", true);
+        changes.extend(RECIPIENTS.into_iter().filter_map(security));
+        changes.extend(acknowledgements(cast).unwrap_or_default());
+    }
+    changes
+}
+
+fn people() -> impl Iterator<Item = &'static Actor> {
+    ACTORS.iter().filter(|actor| actor.part != Part::Service)
+}
+
+fn contents(cast: &Cast, regions: &str) -> Vec<Content> {
+    let entry = |kind: &str, id: &str, fields: &[(&str, &str)]| Content {
+        kind: kind.into(),
+        id: id.into(),
+        title: format!("The {kind} {id} of the probes"),
+        owner: cast.login("owner"),
+        fields: fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+        ..Content::default()
+    };
+    let terms = [
+        ("controller", "The probes"),
+        ("sha256", SHA256),
+        ("purposes", "support,billing,audit,security"),
+        ("categories", "traffic,payment"),
+        ("limits", "support: traffic"),
+        ("regions", regions),
+        ("recipients", "partner,lapsed"),
+    ];
+    let recipient =
+        [("role", "recipient"), ("country", "DE"), ("purpose", "support"), ("categories", "traffic"), ("nda", "all")];
+    let mut contents = vec![
+        entry(kind::SAFEGUARD, safeguard::CHANGES, &[]),
+        entry(kind::SAFEGUARD, safeguard::DEVICES, &[]),
+        Content { expires_ms: Some(NEVER_MS), ..entry(kind::AGREEMENT, kind::AGREEMENT_ID, &terms) },
+        entry(kind::CATEGORIES, "calls", &[("*", "traffic"), ("card", "payment")]),
+        entry(kind::CATEGORIES, "secrets", &[("*", "payment")]),
+        entry(kind::APPLICATION, &cast.login("service"), &[("purpose", "support")]),
+        entry(kind::POLICY, POLICY, &[("subject", "security"), ("required", "yes"), ("sha256", SHA256)]),
+        entry("nda", "all", &[("party", "All recipients"), ("categories", "traffic"), ("sha256", SHA256)]),
+    ];
+    for (id, expires_ms) in RECIPIENTS {
+        contents.push(Content { expires_ms: Some(expires_ms), ..entry(kind::RECIPIENT, id, &recipient) });
+    }
+    for actor in people() {
+        contents.push(entry(kind::DEVICE, actor.name, &[("user", cast.login(actor.name).as_str())]));
+    }
+    contents
+}
+
+/// Returns the evidence that an entry needs on a topic. Evidence cannot be removed, so a failed check overrides any
+/// that the entry must not have.
+fn evidence(cast: &Cast, (kind, id): (&str, &str), topic: &str, is_passed: bool) -> Option<RegisterChange> {
+    let entry = cast.control.register(cast.tenant.id).get(kind, id)?;
+    let at_ms = if is_passed { cast.now_ms + RENEWAL_MS } else { cast.now_ms };
+    if entry.is_attested(topic, at_ms) == is_passed {
+        return None;
+    }
+    let evidence = Evidence {
+        topic: topic.into(),
+        text: "Made up for the probes.".into(),
+        is_passed,
+        // The latest evidence counts, also if the clock that dated it was ahead.
+        dated_ms: entry.latest(topic).map_or(0, |latest| latest.dated_ms).max(cast.now_ms),
+        expires_ms: cast.now_ms + EVIDENCE_MS,
+        ..Evidence::default()
+    };
+    Some(RegisterChange::Attest(entry.content.key(), evidence))
+}
+
+fn acknowledgements(cast: &Cast) -> Option<Vec<RegisterChange>> {
+    let policy = cast.control.register(cast.tenant.id).get(kind::POLICY, POLICY)?;
+    let mut changes = Vec::new();
+    for actor in people() {
+        let user = cast.id(actor.name)?;
+        let until_ms = policy.acknowledged_until(user);
+        if actor.part == Part::Unacknowledged && until_ms > 0 {
+            // Only a new version voids an acknowledgement.
+            return Some(vec![RegisterChange::Close(policy.content.key()), RegisterChange::Put(policy.content.clone())]);
+        }
+        if actor.part != Part::Unacknowledged && until_ms < cast.now_ms + RENEWAL_MS {
+            changes.push(RegisterChange::Acknowledge(policy.content.key(), policy.version, user));
+        }
+    }
+    Some(changes)
+}

@@ -1,0 +1,340 @@
+//! The upkeep of the probes' tenant: finds its first difference from what the probes expect, mends it, and looks again.
+//!
+//! Every command follows from the state alone, and those that replace something compare its version. So the upkeep can
+//! stop anywhere, and two regions can do it at once. The commands have no session, and the address of the probes.
+
+use super::cast::{ACTORS, Actor, Cast, Part};
+use super::entries;
+use api::problem::Unavailable;
+use api::{ApiResult, Problem};
+use audit::Action;
+use identity::access::{
+    Access, AccessPolicy, AccessRequest, Act, Attestation, Group, GroupRole, Office, Stage, Term,
+};
+use identity::password::{self, Cost, PasswordHash};
+use identity::strict::StrictChange;
+use identity::{Account, Grant, Login, Profile, Role};
+use machine::control::access::AccessOrder;
+use machine::control::{ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+use model::duration::DAY_MS;
+use model::{FieldKind, Merge, UserId};
+use replica::Node;
+use replica::problems::failed_in_control;
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The highest number of commands of one upkeep. A new tenant needs about eighty.
+const COMMANDS_MAX: usize = 400;
+/// The highest number of refusals of the same mend in a row. Another region that does it first causes one or two.
+const REFUSALS_MAX: u32 = 5;
+/// The age at which credentials are replaced, and the time before its end at which a grant is renewed.
+const RENEWAL_MS: u64 = 30 * DAY_MS;
+const GRANT_DAYS: u16 = 365;
+/// The reason in the fixture's own requests for access, which tells them from those of probes.
+const WHY: &str = "The probes need it.";
+/// The numbers of an actor's newest open proposals and requests that stay: a probe in another region may use them.
+const PROPOSALS_KEPT: usize = 32;
+const REQUESTS_KEPT: usize = 4;
+const NEEDS: [&str; 2] = ["identity", "nda"];
+const TABLES: [(&str, &[(&str, FieldKind)]); 2] = [
+    (
+        "calls",
+        &[
+            ("number", FieldKind::Text),
+            ("note", FieldKind::Text),
+            ("card", FieldKind::Text),
+            ("seconds", FieldKind::Int),
+        ],
+    ),
+    ("secrets", &[("value", FieldKind::Text)]),
+];
+
+pub(super) fn not_set_up() -> Problem {
+    Problem::conflict("the probes have no tenant yet: a platform administrator runs `holdfast controls setup`")
+}
+
+/// Brings the tenant's accounts, tables, grants and register into the state that the probes expect.
+pub(super) async fn keep_up(node: &Node) -> ApiResult<()> {
+    if node.confirmed_now().await.is_none() {
+        let detail = "no majority of all nodes confirms the accounts of the probes; nothing was tried";
+        return Err(Problem::unavailable(Unavailable::NoQuorum, detail, Duration::from_secs(1)));
+    }
+    let (mut last, mut refusals) = (String::new(), 0);
+    for _ in 0..COMMANDS_MAX {
+        let fixture = Fixture { node, cast: Cast::of(node).ok_or_else(not_set_up)? };
+        let Some(Mend { name, command }) = fixture.next() else { return Ok(()) };
+        let outcome = node.propose_control(&command).await.map_err(failed_in_control)?;
+        let is_refused = matches!(
+            outcome,
+            ControlOutcome::Exists | ControlOutcome::Missing | ControlOutcome::Invalid(_) | ControlOutcome::Forbidden(_)
+        );
+        refusals = if is_refused && name == last { refusals + 1 } else { u32::from(is_refused) };
+        if refusals == REFUSALS_MAX {
+            return Err(Problem::conflict(format!("the tenant of the probes cannot be mended: {name}: {outcome:?}")));
+        }
+        last = name;
+    }
+    Err(Problem::conflict(format!("the tenant of the probes keeps changing, last by {last}: try again")))
+}
+
+/// A command, with its action and resource in words.
+struct Mend {
+    name: String,
+    command: ControlCommand,
+}
+
+struct Fixture<'a> {
+    node: &'a Node,
+    cast: Cast,
+}
+
+impl Fixture<'_> {
+    fn next(&self) -> Option<Mend> {
+        self.strict_mode()
+            .or_else(|| self.table())
+            .or_else(|| ACTORS.iter().find_map(|actor| self.account(actor)))
+            .or_else(|| self.policy())
+            .or_else(|| ACTORS.iter().find_map(|actor| self.grant(actor)))
+            .or_else(|| self.register())
+            .or_else(|| ACTORS.iter().find_map(|actor| self.leftover(self.cast.id(actor.name)?)))
+    }
+
+    fn mend(&self, action: Action, resource: String, command: impl FnOnce(AuditDraft) -> ControlCommand) -> Mend {
+        let name = format!("{} {resource}", action.as_str());
+        let draft = AuditDraft {
+            tenant: Some(self.cast.tenant.name.clone()),
+            address: Some(model::probe::ADDRESS.to_string()),
+            resource: Some(resource),
+            node: self.node.local.id,
+            ..AuditDraft::new(action)
+        };
+        Mend { name, command: command(draft) }
+    }
+
+    fn strict_mode(&self) -> Option<Mend> {
+        let Cast { control, tenant, .. } = &self.cast;
+        let command = |draft| ControlCommand::Strict { tenant: tenant.id, change: StrictChange::Enable, draft };
+        let is_off = !control.strict_mode(tenant.id).is_enabled;
+        is_off.then(|| self.mend(Action::StrictEnable, format!("tenants/{}/strict", tenant.name), command))
+    }
+
+    fn table(&self) -> Option<Mend> {
+        let tenant = &self.cast.tenant;
+        let (name, fields) = TABLES.into_iter().find(|(name, _)| tenant.table(name).is_none())?;
+        let fields = fields.iter().map(|(name, kind)| ((*name).to_owned(), *kind, Merge::Lww)).collect();
+        let command = |draft| ControlCommand::CreateTable { tenant: tenant.id, name: name.into(), fields, draft };
+        Some(self.mend(Action::TableCreate, format!("tenants/{}/tables/{name}", tenant.name), command))
+    }
+
+    fn account(&self, actor: &Actor) -> Option<Mend> {
+        let stored = self.cast.account(actor.name);
+        if stored.is_some_and(|stored| self.is_in_order(actor, stored)) {
+            return None;
+        }
+        // The id 0 creates the account.
+        let (id, epoch) = stored.map_or((UserId::new(0), 0), |stored| (stored.id, stored.epoch));
+        let (mut account, mut profile) = self.wanted(actor, id, epoch + 1)?;
+        profile.version = self.cast.control.profile(id).version + 1;
+        if actor.part != Part::Service {
+            // The password has 256 bits that nobody can guess, so a costly hash would add nothing.
+            account.password = PasswordHash::new(&self.cast.password(&account), Cost::Cheap, &*self.node.world.entropy);
+        }
+        let action = if stored.is_some() { Action::UserUpdate } else { Action::UserCreate };
+        let resource = format!("users/{}", account.login);
+        Some(self.mend(action, resource, |draft| ControlCommand::KeepUser { account, profile, draft }))
+    }
+
+    fn is_in_order(&self, actor: &Actor, stored: &Account) -> bool {
+        let Some((account, profile)) = self.wanted(actor, stored.id, stored.epoch) else { return false };
+        let known = self.cast.control.profile(stored.id);
+        let secret = |profile: &Profile| {
+            let service = profile.program.as_ref()?;
+            Some((service.owner, service.networks.clone(), service.secrets.first()?.session()))
+        };
+        let has_password = || password::verify(&self.cast.password(stored), Some(&stored.password), Cost::Cheap);
+        Account { password: stored.password.clone(), ..account } == *stored
+            && known.superior == profile.superior
+            && NEEDS.into_iter().all(|name| known.attested.get(name) == profile.attested.get(name))
+            && secret(&known) == secret(&profile)
+            && known.reviewed_ms.is_some_and(|renewed_ms| self.cast.now_ms < renewed_ms + RENEWAL_MS)
+            && (actor.part == Part::Service || has_password())
+    }
+
+    /// Returns an actor's account, without a password, and its profile.
+    fn wanted(&self, actor: &Actor, id: UserId, epoch: u32) -> Option<(Account, Profile)> {
+        let account = Account {
+            id,
+            login: Login::parse(&self.cast.login(actor.name)).ok()?,
+            person: format!("Probe {}", actor.name),
+            tenant: self.cast.tenant.id,
+            grants: actor.role().map(Grant::whole).into_iter().collect(),
+            password: PasswordHash::none(),
+            totp: None,
+            totp_last: None,
+            is_factor_required: false,
+            must_change: actor.part == Part::FirstLogin,
+            disabled: actor.part == Part::Leaver,
+            epoch,
+        };
+        let mut profile = Profile { reviewed_ms: Some(self.cast.now_ms), ..Profile::default() };
+        if actor.part == Part::Service {
+            profile.program = Some(self.cast.service(&account)?.0);
+            return Some((account, profile));
+        }
+        profile.superior = self.cast.id("superior").filter(|superior| *superior != id);
+        for name in NEEDS.into_iter().filter(|name| actor.part != Part::Unverified || *name != "identity") {
+            // A grant needs the NDA, which therefore expires only afterwards.
+            let has_expired = actor.part == Part::NoNda && name == "nda" && self.is_granted(actor);
+            let (how, until_ms) = ("Made up for the probes.".to_owned(), has_expired.then_some(DAY_MS));
+            profile.attested.insert(name.to_owned(), Attestation { how, until_ms });
+        }
+        Some((account, profile))
+    }
+
+    fn policy(&self) -> Option<Mend> {
+        let Cast { control, tenant, now_ms, .. } = &self.cast;
+        let (owner, cto, calls) = (self.cast.id("owner")?, self.cast.id("cto")?, tenant.table("calls")?);
+        let number = BTreeMap::from([(calls.id, Some(BTreeSet::from([calls.field("number")?.id])))]);
+        let groups = [
+            ("agents", Some(Grant::whole(Role::Agent)), json!([{"role": "agent"}])),
+            (
+                "readers",
+                Some(Grant { tables: Some(number), ..Grant::whole(Role::Reader) }),
+                json!([{"role": "reader", "tables": ["calls:number"]}]),
+            ),
+            ("auditors", Some(Grant::whole(Role::Auditor)), json!([{"role": "auditor"}])),
+            ("signers", None, json!([])),
+        ];
+        let stored = control.access.concept(tenant.id);
+        let mut concept = AccessPolicy {
+            version: stored.version,
+            since_ms: if stored.version == 0 { *now_ms } else { stored.since_ms },
+            apart: vec![BTreeSet::from(["agent", "auditor"].map(String::from))],
+            offices: BTreeMap::from([
+                (Office::Cio, Vec::new()),
+                (Office::Cto, vec![Term { holder: cto, from_ms: 0, until_ms: None }]),
+            ]),
+            needs: BTreeSet::from(NEEDS.map(String::from)),
+            ..AccessPolicy::default()
+        };
+        let mut document = json!({"needs": NEEDS, "apart": [["agent", "auditor"]], "groups": {},
+            "offices": {"cto": [{"holder": self.cast.login("cto")}]}});
+        for (name, grant, written) in groups {
+            let role = |grant: Grant| GroupRole { name: grant.role.name().into(), grant, actions: None };
+            let (roles, purposes) = (grant.map(role).into_iter().collect(), BTreeSet::new());
+            let group = Group { owner, roles, purposes, days_max: GRANT_DAYS, is_automatic: false, emergency_hours: 0 };
+            concept.groups.insert(name.to_owned(), group);
+            document["groups"][name] = json!({"owner": self.cast.login("owner"), "roles": written});
+        }
+        concept.document = document.to_string();
+        if concept == *stored {
+            return None;
+        }
+        concept.version += 1;
+        let command = |draft| ControlCommand::SetConcept { tenant: tenant.id, concept, draft };
+        Some(self.mend(Action::AccessConcept, "access/concept".into(), command))
+    }
+
+    /// Returns the fixture's own requests for an actor, oldest first.
+    fn accesses(&self, actor: &Actor) -> Vec<&Access> {
+        let all = self.cast.id(actor.name).into_iter().flat_map(|user| self.cast.control.access.of(user));
+        all.map(|access| &**access).filter(|access| access.wish.why == WHY).collect()
+    }
+
+    fn lasts(&self, access: &Access) -> bool {
+        self.cast.now_ms + RENEWAL_MS < access.wish.until_ms
+    }
+
+    fn is_granted(&self, actor: &Actor) -> bool {
+        let book = &self.cast.control.access;
+        let policy = book.concept(self.cast.tenant.id);
+        self.accesses(actor).into_iter().any(|access| match access.stage {
+            Stage::Revoked(_) => actor.part == Part::Revoked,
+            Stage::Granted(_) => {
+                let group = policy.groups.get(&access.wish.group);
+                self.lasts(access) && group.is_some_and(|group| group.roles.as_slice() == book.signed_roles(access))
+            }
+            _ => false,
+        })
+    }
+
+    /// Returns the next act of the access workflow on the way to an actor's grant, or to the stage at which it waits.
+    fn grant(&self, actor: &Actor) -> Option<Mend> {
+        let ((group, purpose), user) = (actor.access?, self.cast.id(actor.name)?);
+        let (own, stage) = (self.accesses(actor), actor.waits_at());
+        let must_lack_grant = actor.part == Part::Revoked || stage.is_some();
+        if let Some(access) = own.iter().find(|access| must_lack_grant && self.is_in_force(access)) {
+            return Some(self.act(access, Act::Revoke, self.cast.id("owner")?));
+        }
+        let waiting = own.iter().find(|access| Some(access.stage) == stage && self.lasts(access)).map(|one| one.id);
+        let is_done = waiting.is_some() || self.is_granted(actor);
+        let Some(access) = own.iter().find(|access| access.is_open() && Some(access.id) != waiting) else {
+            // A day less than the group allows, because the leader's clock may be behind.
+            let until_ms = self.cast.now_ms + u64::from(GRANT_DAYS - 1) * DAY_MS;
+            let wish = AccessRequest { group: group.into(), purpose: purpose.into(), why: WHY.into(), until_ms };
+            let new = Access::new(0, self.cast.tenant.id, user, wish);
+            return (!is_done).then(|| self.act(&new, Act::Request, user));
+        };
+        let (act, by) = match access.stage {
+            // Two regions have each made a request, or one was left half-way long ago.
+            _ if is_done || !self.lasts(access) => (Act::Refuse, actor.name),
+            Stage::Submitted => (Act::Approve, "superior"),
+            Stage::Signed => (Act::Approve, "cto"),
+            _ => (Act::Grant, "owner"),
+        };
+        Some(self.act(access, act, self.cast.id(by)?))
+    }
+
+    /// Unlike [`Access::is_active`], this holds at once, also if the leader's clock is ahead of this node's.
+    fn is_in_force(&self, access: &Access) -> bool {
+        matches!(access.stage, Stage::Granted(_)) && !access.is_over(self.cast.now_ms)
+    }
+
+    fn act(&self, access: &Access, act: Act, by: UserId) -> Mend {
+        let action = match act {
+            Act::Request => Action::AccessRequest,
+            Act::Approve => Action::AccessApprove,
+            Act::Grant => Action::AccessGrant,
+            Act::Revoke => Action::AccessRevoke,
+            _ => Action::AccessRefuse,
+        };
+        let is_new = act == Act::Request;
+        let order = AccessOrder {
+            tenant: access.tenant,
+            id: (!is_new).then_some(access.id),
+            wish: is_new.then(|| access.wish.clone()),
+            act,
+            by,
+            is_manager: false,
+            seen: Some(access.hash(&self.cast.control.access.policy_of(access))),
+            why: None,
+        };
+        self.mend(action, format!("access/{}", access.id), |draft| ControlCommand::Access { order, draft })
+    }
+
+    fn register(&self) -> Option<Mend> {
+        let tenant = &self.cast.tenant;
+        let regions: Vec<String> = tenant.allowed_regions.iter().map(|id| self.node.region_name(*id)).collect();
+        let changes = Some(entries::changes(&self.cast, &regions.join(","))).filter(|changes| !changes.is_empty())?;
+        let command = |draft| ControlCommand::Register { tenant: tenant.id, changes, draft };
+        Some(self.mend(Action::RegisterPut, "registers".into(), command))
+    }
+
+    /// Ends a grant that a failed probe has left, or withdraws one of too many requests or proposals.
+    fn leftover(&self, user: UserId) -> Option<Mend> {
+        let Cast { control, now_ms, .. } = &self.cast;
+        let of_probes: Vec<_> = control.access.of(user).filter(|access| access.wish.why != WHY).collect();
+        if let Some(access) = of_probes.iter().find(|access| self.is_in_force(access)) {
+            return Some(self.act(access, Act::Revoke, user));
+        }
+        if let Some(access) = of_probes.iter().rev().filter(|access| access.is_open()).nth(REQUESTS_KEPT) {
+            return Some(self.act(access, Act::Refuse, user));
+        }
+        let mut open = control.proposals.values().rev().filter(|one| one.by == user && one.is_open(*now_ms));
+        let proposal = open.nth(PROPOSALS_KEPT)?.id;
+        let command = |draft| ControlCommand::Decide { proposal, by: user, is_approved: false, draft };
+        Some(self.mend(Action::ProposalRefuse, format!("proposals/{proposal}"), command))
+    }
+}

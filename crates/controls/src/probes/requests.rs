@@ -1,0 +1,138 @@
+//! Setting the probes up, running them, and storing their findings.
+
+use super::Prober;
+use super::attempt::Attempt;
+use super::fixture::{keep_up, not_set_up};
+use super::probe::{Probe, all, find};
+use crate::catalogue::{self, Check};
+use crate::condition::Finding;
+use crate::permission::{permit_reading, require_upgraded};
+use api::types::{CheckState, ProbeNames, ProbeResult, ProbeRun, ProbeTenant, Who};
+use api::{ApiResult, Problem, Router};
+use identity::Action;
+use machine::control::register::PROBE_TENANT;
+use machine::control::{ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+use model::TenantId;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const RESOURCE: &str = "controls/probes";
+/// The time limit of a probe. One that takes longer has no result.
+const PROBE_TIME_MAX: Duration = Duration::from_secs(10);
+/// The time after which a request begins no further probe, so that it ends within the limit of all requests.
+const RUN_TIME_MAX: Duration = Duration::from_secs(10);
+const NAMES_MAX: usize = 1_000;
+
+impl Prober {
+    /// Creates the probes' tenant unless it exists, and everything in it.
+    pub(super) async fn set_up(&self, who: &Who) -> ApiResult<ProbeTenant> {
+        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        require_upgraded(&self.node)?;
+        let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(who, audit::Action::ControlSetup) };
+        let mut created = false;
+        if self.node.is_observed() {
+            self.node.record(TenantId::PLATFORM, draft).await?;
+        } else {
+            let command = ControlCommand::CreateProbeTenant { draft };
+            created = matches!(self.node.submit(&command).await?, ControlOutcome::Tenant(_));
+            if !created && !self.node.is_observed() {
+                return Err(Problem::conflict(format!("the probes need the name {PROBE_TENANT}, which a tenant has")));
+            }
+        }
+        self.prepare().await?;
+        Ok(ProbeTenant { tenant: PROBE_TENANT.into(), created })
+    }
+
+    /// Runs probes in this region, as many as the time limit of a request allows.
+    pub(super) async fn run_named(&self, who: &Who, request: &ProbeNames) -> ApiResult<ProbeRun> {
+        if who.session.tenant() != TenantId::PLATFORM {
+            let problem = Problem::forbidden("only administrators, auditors and the SOC of the platform run probes");
+            return Err(self.node.deny(who, RESOURCE.into(), "not of the platform", problem).await);
+        }
+        permit_reading(&self.node, who, RESOURCE).await?;
+        let (probes, began) = (named(&request.names)?, self.node.world.clock.monotonic());
+        if !self.node.is_observed() {
+            return Err(not_set_up());
+        }
+        let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(who, audit::Action::ControlProbe) };
+        let fields = probes.iter().map(|probe| probe.name.clone()).collect();
+        self.node.record(TenantId::PLATFORM, AuditDraft { fields, ..draft }).await?;
+        let router = self.prepare().await?;
+        let mut run = ProbeRun { region: self.node.region.name.clone(), results: Vec::new(), remaining: Vec::new() };
+        for probe in probes {
+            if !run.results.is_empty() && self.node.world.clock.monotonic() > began + RUN_TIME_MAX {
+                run.remaining.push(probe.name.clone());
+                continue;
+            }
+            let Finding { state, detail } = self.observe(router.clone(), probe).await?;
+            run.results.push(ProbeResult { name: probe.name.clone(), tries: probe.tries.clone(), state, detail });
+        }
+        Ok(run)
+    }
+
+    /// Tries a probe on the tenant as it is, without mending it first, and stores nothing.
+    pub async fn attempt(&self, probe: &Probe) -> ApiResult<Finding> {
+        Ok(self.attempt_through(self.router()?, probe).await)
+    }
+
+    /// Brings the tenant into the state that probes expect, and returns the router for them.
+    pub(super) async fn prepare(&self) -> ApiResult<Router> {
+        let router = self.router()?;
+        keep_up(&self.node).await?;
+        Attempt::new(&self.node, router.clone()).write_records().await;
+        Ok(router)
+    }
+
+    /// Tries a probe, and stores its result. Without one, the last result stays until it is too old.
+    pub(super) async fn observe(&self, router: Router, probe: &Probe) -> ApiResult<Finding> {
+        let finding = self.attempt_through(router, probe).await;
+        let result = match finding.state {
+            CheckState::Passed => Ok(finding.detail.clone()),
+            CheckState::Failed => Err(finding.detail.clone()),
+            CheckState::Missing => return Ok(finding),
+        };
+        self.node.observe(&observation_of(probe), &self.node.region.name, result).await?;
+        Ok(finding)
+    }
+
+    async fn attempt_through(&self, router: Router, probe: &Probe) -> Finding {
+        let _turn = self.turn.lock().await;
+        let finding = tokio::time::timeout(PROBE_TIME_MAX, Attempt::new(&self.node, router).run(probe)).await;
+        finding.unwrap_or_else(|_| Finding::missing(format!("it took more than {} s", PROBE_TIME_MAX.as_secs())))
+    }
+}
+
+/// Returns the name under which a probe's results are stored.
+pub(super) fn observation_of(probe: &Probe) -> String {
+    format!("probe.{}", probe.name)
+}
+
+/// Returns the probes with these names, and those of the measures with these ids; all if there is no name.
+fn named(names: &[String]) -> ApiResult<Vec<&'static Probe>> {
+    if names.len() > NAMES_MAX {
+        return Err(Problem::invalid("names", format!("at most {NAMES_MAX}")));
+    }
+    let mut wanted: BTreeSet<&str> = BTreeSet::new();
+    for (index, name) in names.iter().enumerate() {
+        let invalid = |reason: String| Problem::invalid(format!("names[{index}]"), reason);
+        if let Some(probe) = find(name) {
+            wanted.insert(&probe.name);
+            continue;
+        }
+        let shown: String = name.chars().take(model::limit::NAME_BYTES_MAX).collect();
+        let unknown = || invalid(format!("there is no probe or measure {shown:?}: see `holdfast controls status`"));
+        let measure = catalogue::measure(name).ok_or_else(unknown)?;
+        let mut has_probe = false;
+        for check in &measure.checks {
+            if let Check::Probe { probe } = check {
+                wanted.insert(probe);
+                has_probe = true;
+            }
+        }
+        if !has_probe {
+            return Err(invalid(format!("{0} has no probe: see `holdfast controls explain {0}`", measure.id)));
+        }
+    }
+    Ok(all().iter().filter(|probe| names.is_empty() || wanted.contains(probe.name.as_str())).collect())
+}

@@ -1,0 +1,71 @@
+//! The leased task that runs each probe once an hour in each region.
+
+use super::Prober;
+use super::probe::{Probe, all};
+use super::requests::observation_of;
+use api::ApiResult;
+use api::types::CheckState;
+use async_trait::async_trait;
+use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
+use replica::observation::REFRESH_MS;
+use std::sync::Arc;
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+/// The pause after a round in which a probe had no result.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
+
+pub fn tasks(prober: &Arc<Prober>) -> Vec<Arc<dyn LeasedTask>> {
+    vec![Arc::clone(prober) as Arc<dyn LeasedTask>]
+}
+
+#[async_trait]
+impl LeasedTask for Prober {
+    fn task(&self) -> String {
+        "probes".into()
+    }
+
+    async fn work(&self, _lease: LeaseHandle) -> LeaseLost {
+        let mut pause = POLL_INTERVAL;
+        loop {
+            tokio::time::sleep(pause).await;
+            pause = match self.run_due().await {
+                Ok(true) => POLL_INTERVAL,
+                Ok(false) => RETRY_INTERVAL,
+                Err(problem) => {
+                    tracing::warn!(%problem, "the probes could not be run; retrying");
+                    RETRY_INTERVAL
+                }
+            };
+        }
+    }
+}
+
+impl Prober {
+    /// Runs the probes without a recent result in this region. Returns whether all have one now.
+    async fn run_due(&self) -> ApiResult<bool> {
+        let due = if self.node.is_observed() { self.due()? } else { Vec::new() };
+        if due.is_empty() {
+            return Ok(true);
+        }
+        let (router, mut is_complete) = (self.prepare().await?, true);
+        for probe in due {
+            let finding = self.observe(router.clone(), probe).await?;
+            if finding.state != CheckState::Passed {
+                tracing::warn!(probe = %probe.name, detail = %finding.detail, "a probe has not passed");
+            }
+            is_complete &= finding.state != CheckState::Missing;
+        }
+        Ok(is_complete)
+    }
+
+    fn due(&self) -> ApiResult<Vec<&'static Probe>> {
+        let (mut recent, now_ms) = (self.node.observations()?, self.node.world.clock.wall_ms());
+        recent.retain(|one| one.subject == self.node.region.name && now_ms < one.at_ms.saturating_add(REFRESH_MS));
+        let is_due = |probe: &&Probe| {
+            let name = observation_of(probe);
+            recent.iter().all(|one| one.name != name)
+        };
+        Ok(all().iter().filter(is_due).collect())
+    }
+}

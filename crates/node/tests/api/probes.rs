@@ -1,0 +1,206 @@
+//! Tests for the probes: they pass on a sound node, turn red with their guard off, and disturb nobody.
+
+use crate::fixture::{Client, until};
+use crate::globex::{GIVEN, accepted, assert_refused};
+use api::types::{CheckState, ProbeResult, ProbeRun};
+use controls::probes::{all, find};
+use identity::strict::StrictChange;
+use identity::{Grant, Role};
+use machine::control::ControlCommand;
+use machine::draft::AuditDraft;
+use model::duration::DAY_MS;
+use model::register::{RegisterChange, kind, safeguard};
+use model::{Defect, Planted, TenantId};
+use serde_json::{Value, json};
+use siem::rules::snapshot::RuleSnapshot;
+use transport::MemoryNetwork;
+
+const SETUP: &str = "/v1/controls/setup";
+const PROBES: &str = "/v1/controls/probes";
+
+async fn set_up(client: &Client) -> Value {
+    accepted(&client.of("carol").send("POST", SETUP, &[], "").await)
+}
+
+async fn start(defect: Planted) -> Client {
+    let [client] = Client::start_planted(&MemoryNetwork::new(7), ["eu"], defect).await;
+    set_up(&client).await;
+    client
+}
+
+async fn run(client: &Client, names: &[&str]) -> Vec<ProbeResult> {
+    let (carol, mut names, mut results) = (client.of("carol"), json!(names), Vec::new());
+    loop {
+        let response = carol.post(PROBES, json!({"names": names})).await;
+        let run: ProbeRun = serde_json::from_value(accepted(&response)).unwrap();
+        results.extend(run.results);
+        if run.remaining.is_empty() {
+            return results;
+        }
+        names = json!(run.remaining);
+    }
+}
+
+async fn assert_pass(client: &Client, names: &[&str]) {
+    let results = run(client, names).await;
+    let unpassed = results.iter().filter(|result| result.state != CheckState::Passed);
+    let unpassed: Vec<_> = unpassed.map(|one| format!("{} is {:?}: {}", one.name, one.state, one.detail)).collect();
+    assert!(unpassed.is_empty(), "\n{}", unpassed.join("\n"));
+    assert_eq!(results.len(), if names.is_empty() { all().len() } else { names.len() });
+}
+
+fn tenant(client: &Client) -> TenantId {
+    client.node.control().probe_tenant.unwrap()
+}
+
+/// Returns the numbers of the things that probes must not pile up.
+fn sizes(client: &Client) -> [usize; 4] {
+    let control = client.node.control();
+    let entries = control.register(tenant(client)).count();
+    [control.users.len(), control.access.accesses.len(), control.proposals.len(), entries]
+}
+
+fn stored(client: &Client, probe: &str) -> Option<bool> {
+    let observations = client.node.observations().unwrap();
+    let own = observations.iter().filter(|one| one.subject == client.node.region.name);
+    own.filter(|one| one.name.strip_prefix("probe.") == Some(probe)).map(|one| one.is_passed).next()
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_probes_pass_twice_and_only_a_real_attack_on_their_accounts_raises_an_alert() {
+    let (rules, errors) = detection::rules::load_dir("../../cluster/rules".as_ref());
+    assert!(errors.is_empty(), "{errors:?}");
+    let [client] = Client::start_detecting(&MemoryNetwork::new(7), ["eu"], Planted::NONE, RuleSnapshot::of(rules)).await;
+    assert_eq!(set_up(&client).await, json!({"tenant": "holdfast-probes", "created": true}));
+    assert_pass(&client, &[]).await;
+    let before = sizes(&client);
+    assert_pass(&client, &[]).await;
+    assert_eq!(sizes(&client), before);
+    assert!(all().iter().all(|probe| stored(&client, &probe.name) == Some(true)));
+
+    for _ in 0..5 {
+        let login = json!({"login": "probe-candidate", "password": GIVEN});
+        assert_eq!(client.anonymous().post("/v1/sessions", login).await.status, 401);
+    }
+    let carol = client.of("carol");
+    let alerts = until(async || {
+        let list = carol.get("/v1/alerts?limit=500").await.json();
+        list.to_string().contains("api_brute_force").then(|| list["alerts"].as_array().unwrap().clone())
+    })
+    .await;
+    for alert in alerts.iter().map(Value::to_string).filter(|alert| !alert.contains("api_brute_force")) {
+        assert!(!["100::", "holdfast-probes"].iter().any(|mark| alert.contains(mark)), "{alert}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_regions_set_up_at_once_around_a_taken_login_and_each_runs_its_probes_unasked() {
+    let [eu, us] = Client::start_regions(&MemoryNetwork::new(7), ["eu", "us"]).await;
+    let customer = eu.add_user("probe-agent", "acme", Grant::whole(Role::Reader)).await;
+    let (first, second) = tokio::join!(set_up(&eu), set_up(&us));
+    assert_ne!(first["created"], second["created"]);
+    for region in [&eu, &us] {
+        until(async || stored(region, "uninstructed-purpose").filter(|is_passed| *is_passed)).await;
+    }
+    let me = accepted(&customer.get("/v1/me").await);
+    assert_eq!(me["user"]["tenant"], "acme", "the customer's account and its session are untouched");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_probe_fails_without_the_state_that_guards_and_passes_once_the_tenant_is_mended() {
+    let client = start(Planted::NONE).await;
+    let (tenant, draft) = (tenant(&client), || AuditDraft::new(audit::Action::ConfigUpdate));
+    let register = |change| ControlCommand::Register { tenant, changes: vec![change], draft: draft() };
+    let close = |kind: &str, id: &str| register(RegisterChange::Close((kind.into(), id.into())));
+    let agreement = |field: &str, value: &str| {
+        let mut content = client.node.control().agreement(tenant).unwrap().content.clone();
+        content.fields.insert(field.into(), value.into());
+        register(RegisterChange::Put(content))
+    };
+    for (command, probe) in [
+        (ControlCommand::Strict { tenant, change: StrictChange::Disable, draft: draft() }, "password-alone"),
+        (agreement("purposes", "support,billing,marketing"), "uninstructed-purpose"),
+        (agreement("limits", ""), "uninstructed-category"),
+        (close(kind::POLICY, "conduct"), "read-before-acknowledging"),
+        (close(kind::SAFEGUARD, safeguard::DEVICES), "read-on-unencrypted-device"),
+    ] {
+        client.node.propose_control(&command).await.unwrap();
+        let finding = client.topics.prober.attempt(find(probe).unwrap()).await.unwrap();
+        assert_eq!(finding.state, CheckState::Failed, "{probe}: {}", finding.detail);
+        assert_pass(&client, &[probe]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_probe_fails_on_a_node_whose_guard_is_defective_and_that_is_stored() {
+    for (defect, probe) in [
+        (Defect::AddressIgnored, "other-address"),
+        (Defect::TenantIgnored, "other-tenant"),
+        (Defect::FactorIgnored, "password-alone"),
+    ] {
+        let client = start(Planted::from(defect)).await;
+        let result = run(&client, &[probe]).await.remove(0);
+        assert!(result.detail.ends_with("it got through with 200"), "{defect:?}: {}", result.detail);
+        assert_eq!((result.state, stored(&client, probe)), (CheckState::Failed, Some(false)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn probes_do_not_lock_their_accounts_and_have_no_result_while_somebody_else_has() {
+    let client = start(Planted::NONE).await;
+    let attempt = async || client.topics.prober.attempt(find("wrong-password").unwrap()).await.unwrap().state;
+    for _ in 0..11 {
+        assert_eq!(attempt().await, CheckState::Passed);
+    }
+    for _ in 0..10 {
+        client.anonymous().post("/v1/sessions", json!({"login": "probe-newcomer", "password": GIVEN})).await;
+    }
+    let result = run(&client, &["wrong-password"]).await.remove(0);
+    assert!(result.detail.contains("429"), "{}", result.detail);
+    assert_eq!((result.state, stored(&client, "wrong-password")), (CheckState::Missing, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_tenant_of_the_probes_reaches_no_other_and_the_platform_cannot_take_it() {
+    let client = start(Planted::NONE).await;
+    for login in ["probe-admin", "probe-agent"] {
+        assert_refused(&client.of(login).get("/v1/tenants/acme/tables").await, 404, "no such tenant");
+        assert_eq!(client.of(login).post(PROBES, json!({})).await.status, 403);
+    }
+    let (carol, before) = (client.of("carol"), client.node.control());
+    let user = json!({"login": "mole", "person": "Mo", "tenant": "holdfast-probes", "password": GIVEN, "grants": []});
+    assert_eq!(carol.post("/v1/users", user).await.status, 403);
+    assert_eq!(carol.json("PATCH", "/v1/users/probe-admin", &[], json!({"password": GIVEN})).await.status, 403);
+    assert_eq!(set_up(&client).await["created"], false);
+    assert_eq!(client.node.control().users, before.users);
+}
+
+#[tokio::test(start_paused = true)]
+async fn credentials_that_are_a_month_old_are_replaced() {
+    let client = start(Planted::NONE).await;
+    let control = client.node.control();
+    let account = identity::Account::clone(control.user("probe-service").unwrap());
+    let mut profile = identity::Profile::clone(&control.profile(account.id));
+    (profile.version, profile.reviewed_ms) = (profile.version + 1, Some(client.node.now_ms() - 31 * DAY_MS));
+    let (id, old, draft) = (account.id, profile.program.clone(), AuditDraft::new(audit::Action::UserUpdate));
+    client.node.propose_control(&ControlCommand::KeepUser { account, profile, draft }).await.unwrap();
+    assert_pass(&client, &["uninstructed-category"]).await;
+    let secret = |service: Option<identity::service_account::ServiceAccount>| service.unwrap().secrets[0].session();
+    assert_ne!(secret(client.node.control().profile(id).program.clone()), secret(old));
+}
+
+#[tokio::test(start_paused = true)]
+async fn setting_up_needs_the_platforms_second_person_and_wrong_requests_are_told() {
+    let carol = Client::start("carol").await;
+    assert_refused(&carol.post(PROBES, json!({})).await, 409, "holdfast controls setup");
+    assert_refused(&carol.post(PROBES, json!({"names": ["nothing"]})).await, 422, "no probe or measure");
+    assert_eq!(carol.of("alice").send("POST", SETUP, &[], "").await.status, 403);
+    let dave = carol.add_user("dave", "platform", Grant::whole(Role::PlatformAdmin)).await;
+    let proposed = carol.send("POST", SETUP, &[], "").await;
+    assert_eq!((proposed.kind().as_str(), carol.node.is_observed()), ("approval-required", false));
+    let proposal = format!("/v1/access/proposals/{}", proposed.json()["proposal"]);
+    accepted(&dave.post(&proposal, json!({"approve": true})).await);
+    assert_eq!(set_up(&carol).await["created"], true);
+    let names: Vec<String> = run(&carol, &["5.3"]).await.into_iter().map(|result| result.name).collect();
+    assert_eq!(names, ["read-before-acknowledging"]);
+}

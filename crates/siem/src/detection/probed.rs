@@ -1,0 +1,41 @@
+//! The audit log entries of probes, which rules never see: probes try violations every hour, and expect the refusals.
+//!
+//! Only the address marks them, and never the tenant or the account, so that an attack on the probes' accounts is
+//! detected like any other. The entries stay in the audit log and the archive.
+
+use detection::{RawEvent, SourceKind};
+
+/// The beginning of the member with an address of [`model::probe`]. No text can imitate it: JSON escapes quotes.
+const MEMBER: &str = r#","address":"100::"#;
+
+pub(super) fn is_of_probe(event: &RawEvent) -> bool {
+    // Most entries lack the member, and `contains` is the fastest search.
+    let leaf = || str::from_utf8(&event.bytes).ok().filter(|leaf| leaf.contains(MEMBER));
+    let is_probe = |leaf: &str| {
+        let address = leaf.split_once(r#","address":""#).and_then(|(_, rest)| rest.split('"').next()?.parse().ok());
+        address.is_some_and(model::probe::is_probe)
+    };
+    event.source == SourceKind::Audit && leaf().is_some_and(is_probe)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::probe::{ADDRESS, OTHER_ADDRESS};
+    use serde_json::Value;
+
+    fn event(source: SourceKind, user: &str, address: &str) -> RawEvent {
+        let bytes = format!(r#"{{"v":1,"user":{},"address":"{address}"}}"#, Value::from(user));
+        RawEvent { source, received_ms: 0, position: None, bytes: bytes.into() }
+    }
+
+    #[test]
+    fn only_the_own_addresses_in_the_own_log_hide_an_event() {
+        for address in [ADDRESS, OTHER_ADDRESS] {
+            assert!(is_of_probe(&event(SourceKind::Audit, "ann", &address.to_string())));
+            assert!(!is_of_probe(&event(SourceKind::Tuple, "ann", &address.to_string())));
+        }
+        assert!(!is_of_probe(&event(SourceKind::Audit, "ann", "100::2")));
+        assert!(!is_of_probe(&event(SourceKind::Audit, r#"a","address":"100::"#, "192.0.2.1")));
+    }
+}
