@@ -2,8 +2,10 @@
 //!
 //! [`Checkpoint::open`] is the only reader, so every checkpoint that it returns has a verified signature.
 
+mod cosignature;
 mod note;
 
+pub use cosignature::{CosignerKey, cosign};
 pub use note::{NOTE_SIZE_BYTES_MAX, Note, NoteError, NoteKey, NoteSignature, NoteSigner};
 
 use crate::merkle::Hash;

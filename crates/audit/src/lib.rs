@@ -6,11 +6,13 @@
 //! The crate only computes and validates. It must never touch a clock, a disk or a socket; it reads hashes and entries
 //! through closures.
 //!
-//! Sources: RFC 6962 (hashing), RFC 9162 (proofs), C2SP tlog-tiles, tlog-checkpoint and signed-note (formats).
+//! Sources: RFC 6962 (hashing), RFC 9162 (proofs), C2SP tlog-tiles, tlog-checkpoint, tlog-cosignature and signed-note
+//! (formats).
 
 pub mod event;
 
 pub mod checkpoint;
+pub mod evidence;
 pub mod merkle;
 pub mod proof;
 pub mod tile;

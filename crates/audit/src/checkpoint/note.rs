@@ -77,9 +77,14 @@ impl Note {
 
     /// Adds a signature.
     #[must_use]
-    pub fn signed_by(mut self, signer: &NoteSigner) -> Self {
+    pub fn signed_by(self, signer: &NoteSigner) -> Self {
         let signature = signer.key.sign(self.text.as_bytes()).as_bytes().to_vec();
-        self.signatures.push(NoteSignature { name: signer.name.clone(), id: signer.key().id(), signature });
+        self.with_signature(&signer.key(), ED25519, signature)
+    }
+
+    /// Adds the line of a signature of a type.
+    pub(super) fn with_signature(mut self, key: &NoteKey, kind: u8, signature: Vec<u8>) -> Self {
+        self.signatures.push(NoteSignature { name: key.name.clone(), id: key.id(kind), signature });
         self
     }
 
@@ -110,14 +115,18 @@ impl Note {
 
     /// Checks that exactly one signature is by the key, and that it verifies.
     pub fn verify(&self, key: &NoteKey) -> Result<(), NoteError> {
-        let id = key.id();
+        key.check(&self.text, self.signature_of(key, ED25519)?)
+    }
+
+    /// Returns the only signature of a type by the key, which is not verified.
+    pub(super) fn signature_of(&self, key: &NoteKey, kind: u8) -> Result<&[u8], NoteError> {
+        let id = key.id(kind);
         let mut of_key = self.signatures.iter().filter(|line| line.name == key.name && line.id == id);
         let line = of_key.next().ok_or(NoteError::NotSigned)?;
         if of_key.next().is_some() {
             return Err(NoteError::BadSignature);
         }
-        let signature = Signature::from_slice(&line.signature).map_err(|_| NoteError::BadSignature)?;
-        key.key.verify(self.text.as_bytes(), &signature).map_err(|_| NoteError::BadSignature)
+        Ok(&line.signature)
     }
 }
 
@@ -163,11 +172,38 @@ impl NoteKey {
         &self.name
     }
 
+    pub(super) fn public(&self) -> &VerifyingKey {
+        &self.key
+    }
+
+    pub(super) fn check(&self, message: &str, signature: &[u8]) -> Result<(), NoteError> {
+        let signature = Signature::from_slice(signature).map_err(|_| NoteError::BadSignature)?;
+        self.key.verify(message.as_bytes(), &signature).map_err(|_| NoteError::BadSignature)
+    }
+
+    /// Returns the text form for signatures of a type.
+    pub(super) fn to_text(&self, kind: u8) -> String {
+        let typed = [&[kind], self.key.as_bytes().as_slice()].concat();
+        format!("{}+{}+{}", self.name, hex::encode(self.id(kind)), STANDARD.encode(typed))
+    }
+
+    /// Parses the text form for signatures of a type.
+    pub(super) fn parse(text: &str, kind: u8) -> Result<Self, NoteError> {
+        let mut parts = text.trim_end().splitn(3, '+');
+        let (Some(name), Some(id), Some(typed)) = (parts.next(), parts.next(), parts.next()) else {
+            return Err(NoteError::BadKey);
+        };
+        let typed = STANDARD.decode(typed).map_err(|_| NoteError::BadKey)?;
+        let key = typed.strip_prefix(&[kind]).ok_or(NoteError::BadKey)?;
+        let key = Self::new(name, VerifyingKey::from_slice(key).map_err(|_| NoteError::BadKey)?)?;
+        if hex::encode(key.id(kind)) == id { Ok(key) } else { Err(NoteError::BadKey) }
+    }
+
     /// Returns the first four bytes of SHA-256 over name, line feed, type and key.
-    fn id(&self) -> [u8; ID_SIZE_BYTES] {
+    fn id(&self, kind: u8) -> [u8; ID_SIZE_BYTES] {
         let mut hasher = Sha256::new();
         hasher.update(self.name.as_bytes());
-        hasher.update([b'\n', ED25519]);
+        hasher.update([b'\n', kind]);
         hasher.update(self.key.as_bytes());
         let [a, b, c, d, ..] = <[u8; 32]>::from(hasher.finalize());
         [a, b, c, d]
@@ -176,8 +212,7 @@ impl NoteKey {
 
 impl fmt::Display for NoteKey {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let typed = [&[ED25519], self.key.as_bytes().as_slice()].concat();
-        write!(formatter, "{}+{}+{}", self.name, hex::encode(self.id()), STANDARD.encode(typed))
+        formatter.write_str(&self.to_text(ED25519))
     }
 }
 
@@ -185,14 +220,7 @@ impl FromStr for NoteKey {
     type Err = NoteError;
 
     fn from_str(text: &str) -> Result<Self, NoteError> {
-        let mut parts = text.trim_end().splitn(3, '+');
-        let (Some(name), Some(id), Some(typed)) = (parts.next(), parts.next(), parts.next()) else {
-            return Err(NoteError::BadKey);
-        };
-        let typed = STANDARD.decode(typed).map_err(|_| NoteError::BadKey)?;
-        let Some((&ED25519, key)) = typed.split_first() else { return Err(NoteError::BadKey) };
-        let key = Self::new(name, VerifyingKey::from_slice(key).map_err(|_| NoteError::BadKey)?)?;
-        if hex::encode(key.id()) == id { Ok(key) } else { Err(NoteError::BadKey) }
+        Self::parse(text, ED25519)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Reading (`read`) and verifying (`verify`) the audit log. It is written by `machine` and `replica::audit_log`.
 
 pub(crate) mod read;
-pub(crate) mod reader;
+pub mod reader;
 mod renames;
 pub mod routes;
 mod verification;

@@ -5,11 +5,9 @@ use super::reader::LogReader;
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{AuditEntry, AuditFilter, AuditList, AuditLogView, AuditLogs, AuditProof, LogFile, Who};
-use audit::checkpoint::NoteSigner;
-use audit::{AuditEvent, Hash, proof, tile};
+use audit::{AuditEvent, Hash, tile};
 use bytes::Bytes;
 use identity::Action;
-use machine::log_writer::first_entry;
 use machine::page::PAGE_BYTES;
 use model::{GroupId, TenantId};
 use replica::audit_log::reads;
@@ -21,7 +19,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::StateStore;
 
 /// The highest number of entries examined for one page, so that filters without matches end too.
 const SCANNED_MAX: usize = 20_000;
@@ -62,7 +59,7 @@ impl Auditor {
     pub async fn audit_logs(&self, who: &Who) -> ApiResult<AuditLogs> {
         self.may_audit_platform(who, "audit/logs").await?;
         let view = |reader: LogReader| {
-            let signer = self.signer(&reader.origin)?;
+            let signer = reader.signer(&self.node.audit_key)?;
             Ok(AuditLogView {
                 name: reader.name,
                 origin: reader.origin,
@@ -82,7 +79,7 @@ impl Auditor {
         let reader = readers.iter().find(|reader| reader.name == log).ok_or(Problem::not_found("log"))?;
         let failed = |error: io::Error| internal("the audit log cannot be read", &error);
         match file {
-            LogFile::Checkpoint => Ok(reader.checkpoint(&self.signer(&reader.origin)?)?.into()),
+            LogFile::Checkpoint => Ok(reader.signed(&self.node.audit_key)?.into()),
             LogFile::Tile(tile) => {
                 let (first, width) = (tile.first(), usize::from(tile.width()));
                 let height = match tile.kind() {
@@ -124,10 +121,8 @@ impl Auditor {
         }
         self.node.viewed_tenants(who, &what, BTreeSet::from_iter(event.tenant)).await?;
         gate.confirm().await?;
-        let path =
-            proof::inclusion(index, reader.size, |span| reader.hashes(span.level, span.first, span.count.into()));
-        let path = path.map_err(|error| internal("a proof cannot be made", &error))?;
-        let signer = self.signer(&reader.origin)?;
+        let path = reader.inclusion(index)?;
+        let signer = reader.signer(&self.node.audit_key)?;
         Ok(AuditProof {
             leaf: String::from_utf8_lossy(&leaf).into_owned(),
             index,
@@ -139,27 +134,8 @@ impl Auditor {
 
     /// Returns readers for all logs on this node: one for each data group, and the control plane's.
     pub(crate) fn audit_readers(&self) -> Vec<LogReader> {
-        let cluster = &self.node.cluster.name;
-        let first = |space: &dyn StateStore| first_entry(space).unwrap_or(0);
-        let data = self.node.data.iter().map(|(group, data)| {
-            let (size, root) = data.machine.audit_head();
-            let name = format!("{}-{}", self.node.region.name, group.get());
-            let origin = format!("holdfast/{cluster}/{}/{}", self.node.region.name, group.get());
-            let space = data.machine.read_space();
-            LogReader { name, origin, first: first(&*space), space, size, root }
-        });
-        let machine = &self.node.control.machine;
-        let (size, root) = machine.audit_head();
-        let space = machine.read_space();
-        let control = LogReader {
-            name: "control-65535".into(),
-            origin: format!("holdfast/{cluster}/control/{}", GroupId::CONTROL.get()),
-            first: first(&*space),
-            space,
-            size,
-            root,
-        };
-        data.chain([control]).collect()
+        let groups = self.node.data.keys().copied().chain([GroupId::CONTROL]);
+        groups.map(|group| LogReader::open(&self.node, group)).collect()
     }
 
     async fn entry_rights(&self, who: &Who) -> ApiResult<EntryRights> {
@@ -177,11 +153,6 @@ impl Auditor {
             rights.former = aside(read).await??;
         }
         Ok(rights)
-    }
-
-    fn signer(&self, origin: &str) -> ApiResult<NoteSigner> {
-        NoteSigner::new(origin, self.node.audit_key.as_ref().clone())
-            .map_err(|error| internal("the audit log's name cannot be signed for", &error))
     }
 
     /// Checks and audits access to entries. Returns the only tenant whose entries the session may see, if it has one.

@@ -1,0 +1,97 @@
+//! C2SP tlog-cosignature with Ed25519 (type 0x04): a witness's statement that at some time a checkpoint continued the
+//! last one that it had signed.
+//!
+//! The signed message has a header of its own, so a cosignature never passes for the signature of a log.
+
+use std::fmt;
+use std::str::FromStr;
+
+use keyring::{SigningKey, VerifyingKey};
+
+use super::note::{Note, NoteError, NoteKey};
+
+const COSIGNATURE: u8 = 4;
+
+/// The public audit key of a region, named `holdfast/<cluster>/<region>`. It verifies the region's cosignatures, and
+/// the checkpoints of its own logs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CosignerKey(NoteKey);
+
+/// Adds a cosignature with a time in Unix seconds. `named` is the public part of `key`.
+pub fn cosign(note: Note, named: &CosignerKey, key: &SigningKey, time_seconds: u64) -> Note {
+    let signature = key.sign(message(&note, time_seconds).as_bytes());
+    let timed = [time_seconds.to_be_bytes().as_slice(), signature.as_bytes().as_slice()].concat();
+    note.with_signature(&named.0, COSIGNATURE, timed)
+}
+
+impl CosignerKey {
+    pub fn new(cluster: &str, region: &str, key: VerifyingKey) -> Result<Self, NoteError> {
+        NoteKey::new(format!("holdfast/{cluster}/{region}"), key).map(Self)
+    }
+
+    pub fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    /// Returns whether both have the same key, under whatever names.
+    pub fn is_same_key(&self, other: &Self) -> bool {
+        self.0.public() == other.0.public()
+    }
+
+    /// Returns the same key under the name of a log.
+    pub fn of_log(&self, origin: &str) -> Result<NoteKey, NoteError> {
+        NoteKey::new(origin, *self.0.public())
+    }
+
+    /// Verifies the key's cosignature of a note, and returns its time in Unix seconds.
+    pub fn verify(&self, note: &Note) -> Result<u64, NoteError> {
+        let timed = note.signature_of(&self.0, COSIGNATURE)?;
+        let (time, signature) = timed.split_first_chunk::<8>().ok_or(NoteError::BadSignature)?;
+        let time_seconds = u64::from_be_bytes(*time);
+        self.0.check(&message(note, time_seconds), signature).map(|()| time_seconds)
+    }
+}
+
+impl fmt::Display for CosignerKey {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.0.to_text(COSIGNATURE))
+    }
+}
+
+impl FromStr for CosignerKey {
+    type Err = NoteError;
+
+    fn from_str(text: &str) -> Result<Self, NoteError> {
+        NoteKey::parse(text, COSIGNATURE).map(Self)
+    }
+}
+
+fn message(note: &Note, time_seconds: u64) -> String {
+    format!("cosignature/v1\ntime {time_seconds}\n{}", note.text())
+}
+
+#[cfg(test)]
+mod tests {
+    use keyring::Secret;
+
+    use super::*;
+
+    /// Made by the specification with Python's `cryptography`, from the seed of 32 bytes 7.
+    const KEY: &str = "holdfast/c/us+5f5fc780+BOpKbGPinFIKvvVQexMuxfmVR3auvr57kkIe6mkURtIs";
+    const LINE: &str =
+        "X1/HgAAAAABkGFDLyImO/kkLKIZua7YPYkJItWFqp1+UZfqQEot7MQVhGDjMVFKD8HnSzdkSK9k+k0RhhPySCFP6osY2kqLbEBEqBw==";
+
+    #[test]
+    fn a_cosignature_is_that_of_another_program_and_no_signature_of_a_log() {
+        let key = SigningKey::from_seed(Secret::from_bytes([7; 32]));
+        let named = CosignerKey::new("c", "us", key.verifying_key()).unwrap();
+        assert_eq!(named.to_string(), KEY);
+        assert_eq!(KEY.parse::<CosignerKey>().unwrap(), named);
+        let text = cosign(Note::new("log\n1\n".into()).unwrap(), &named, &key, 1_679_315_147).to_string();
+        assert_eq!(text, format!("log\n1\n\n— holdfast/c/us {LINE}\n"));
+        let note = Note::parse(&text).unwrap();
+        assert_eq!(named.verify(&note), Ok(1_679_315_147));
+        assert_eq!(note.verify(&named.of_log(named.name()).unwrap()), Err(NoteError::NotSigned));
+        assert_eq!(named.verify(&Note::parse(&text.replacen('1', "2", 1)).unwrap()), Err(NoteError::BadSignature));
+    }
+}

@@ -1,0 +1,5 @@
+//! The conditions of reports. There are none: countersignatures are an observation.
+
+use crate::condition::Condition;
+
+pub(crate) const ALL: &[Condition] = &[];

@@ -1,0 +1,163 @@
+//! Has the other regions countersign the checkpoints of this region's audit logs, and observes whether they do.
+//!
+//! A countersignature is itself an entry of the witness's log. Such entries are never a reason for another one, or two
+//! idle regions would sign each other's for ever; they are covered with the next entry that is.
+
+use super::witness::{Countersigned, Request, Response, history, own_key, row};
+use api::ApiResult;
+use audit::{Action, AuditEvent};
+use iam::audit::reader::LogReader;
+use machine::control::platform::COUNTERSIGNATURES;
+use model::GroupId;
+use model::cluster::Region;
+use model::codec::decode;
+use model::duration::{HOUR_MS, MINUTE_MS};
+use replica::Node;
+use std::sync::Arc;
+use std::time::Duration;
+use transport::Service;
+
+/// The name of the observation.
+const OBSERVED: &str = "countersigned";
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+/// The age at which an entry is countersigned, with all later ones.
+const DELAY_MS: u64 = 10 * MINUTE_MS;
+/// The age of an entry without a countersignature at which the observation fails.
+const OVERDUE_MS: u64 = HOUR_MS;
+const RESPONSE_WAIT: Duration = Duration::from_secs(3);
+/// The number of requests to one node of a witness, which may have signed a later checkpoint meanwhile.
+const ATTEMPTS_MAX: usize = 3;
+/// The number of entries that are searched for one that needs a countersignature. More of any kind need one.
+const SEARCHED_MAX: u64 = 4_096;
+
+pub(super) enum Failure {
+    /// The witness, or a group of this node, does not respond.
+    Unavailable,
+    Refused(String),
+}
+
+/// Runs until the node stops. Acts only while this node leads the home group, and the probes are set up.
+pub async fn run(node: Arc<Node>) {
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if node.is_observed()
+            && node.home().group.is_leader()
+            && let Some(finding) = round(&node, DELAY_MS).await
+            && let Err(error) = node.observe(OBSERVED, &node.region.name, finding).await
+        {
+            tracing::warn!(%error, "the state of countersignatures could not be stored; retrying in a minute");
+        }
+    }
+}
+
+/// Has each log countersigned that has entries of an age without it. Returns the finding; `None` if there is no other
+/// region, or one is unavailable and nothing is overdue yet.
+pub async fn round(node: &Node, delay_ms: u64) -> Option<Result<String, String>> {
+    let (mut current, mut faults, mut is_open) = (Vec::new(), Vec::new(), false);
+    for witness in witnesses(node) {
+        match bring_up_to_date(node, witness, delay_ms).await {
+            Ok(true) => current.push(witness.name.as_str()),
+            Ok(false) => is_open = true,
+            Err(fault) => faults.push(fault),
+        }
+    }
+    if !faults.is_empty() {
+        return Some(Err(faults.join("; ")));
+    }
+    (!is_open && !current.is_empty()).then(|| Ok(format!("its audit logs are countersigned by {}", current.join(", "))))
+}
+
+pub(super) fn witnesses(node: &Node) -> Vec<&Region> {
+    node.cluster.regions.iter().filter(|region| region.id != node.region.id).collect()
+}
+
+/// Returns whether a witness has countersigned all that is due, or else the fault if it refuses or is overdue.
+async fn bring_up_to_date(node: &Node, witness: &Region, delay_ms: u64) -> Result<bool, String> {
+    let (now_ms, name) = (node.world.clock.wall_ms(), &witness.name);
+    let groups: Vec<GroupId> = node.data.keys().copied().chain([GroupId::CONTROL]).collect();
+    let mut is_available = true;
+    for group in groups {
+        let age_ms = match last_signed(node, group, witness) {
+            // A log that was never countersigned is due at once, and has no evidence until then.
+            None => delay_ms,
+            Some(last) => match waiting_since(&LogReader::open(node, group), &last) {
+                Ok(Some(since_ms)) => now_ms.saturating_sub(since_ms),
+                Ok(None) => continue,
+                Err(_) => return Err("an audit log cannot be read".into()),
+            },
+        };
+        if is_available && age_ms >= delay_ms {
+            match obtain(node, group, witness).await {
+                Ok(_) => continue,
+                Err(Failure::Unavailable) => is_available = false,
+                Err(Failure::Refused(why)) => return Err(format!("{name} refuses log {}: {why}", group.get())),
+            }
+        }
+        if age_ms >= OVERDUE_MS {
+            return Err(format!("{name} cannot be reached, and a countersignature is overdue"));
+        }
+    }
+    Ok(is_available)
+}
+
+/// Returns the checkpoint that a witness has signed last in the present history, as far as this node knows.
+fn last_signed(node: &Node, group: GroupId, witness: &Region) -> Option<Countersigned> {
+    let found = node.json_record::<Countersigned>(COUNTERSIGNATURES, &row(&node.region, group, witness));
+    found.ok().flatten().map(|(_, last)| last).filter(|last| last.history == history(node, &node.region))
+}
+
+/// Returns the time of the oldest entry that needs a countersignature; 0 if the log differs from what was signed.
+fn waiting_since(log: &LogReader, last: &Countersigned) -> ApiResult<Option<u64>> {
+    if last.is_disputed || !log.begins_with(last.size, &last.root) {
+        return Ok(Some(0));
+    }
+    let (limit, own) = (last.size.max(log.first) + SEARCHED_MAX, format!("observations/{OBSERVED}/"));
+    log.find_map(last.size..limit + 1, |index, leaf| {
+        let Ok(entry) = AuditEvent::decode(leaf) else { return Some(0) };
+        let is_own = matches!(entry.action, Action::AuditCountersign | Action::AuditAnchor)
+            || entry.action == Action::ControlObserve && entry.resource.is_some_and(|name| name.starts_with(&own));
+        (!is_own || index == limit).then_some(entry.time_ms)
+    })
+}
+
+/// Opens a log with all entries that its group has committed by now.
+pub(super) async fn open_current(node: &Node, group: GroupId) -> Option<LogReader> {
+    let raft = node.data.get(&group).map_or(&node.control.group, |data| &data.group);
+    let applied = async { raft.wait_applied(raft.read_index().await?).await.ok() };
+    tokio::time::timeout(RESPONSE_WAIT, applied).await.ok().flatten()?;
+    Some(LogReader::open(node, group))
+}
+
+/// Has a witness countersign a log's present checkpoint. Returns the log at that size, and the note.
+pub(super) async fn obtain(node: &Node, group: GroupId, witness: &Region) -> Result<(LogReader, String), Failure> {
+    // A node that has not heard of its region's restore yet would present the restored log as a fork.
+    node.confirmed_now().await.ok_or(Failure::Unavailable)?;
+    let mut earlier = last_signed(node, group, witness).map_or(0, |last| last.size);
+    for member in &witness.nodes {
+        for _ in 0..ATTEMPTS_MAX {
+            // Opened after `earlier` is known, so that a replica that lags is not taken for a rollback.
+            let log = open_current(node, group).await.ok_or(Failure::Unavailable)?;
+            let request = request(node, group, &log, earlier).map_err(|_| Failure::Unavailable)?.to_bytes();
+            let response = node.world.link.call(member.id, Service::Status, request.into(), RESPONSE_WAIT).await;
+            match response.ok().and_then(|response| decode::<Response>(&response).ok()) {
+                Some(Response::Signed(note)) => return Ok((log, note)),
+                Some(Response::Earlier(size)) => earlier = size,
+                Some(Response::Refused(why)) => return Err(Failure::Refused(why)),
+                None => break,
+            }
+        }
+    }
+    Err(Failure::Unavailable)
+}
+
+fn request(node: &Node, group: GroupId, log: &LogReader, earlier: u64) -> ApiResult<Request> {
+    Ok(Request {
+        group,
+        history: history(node, &node.region),
+        key: own_key(node)?.to_string(),
+        checkpoint: log.signed(&node.audit_key)?,
+        earlier,
+        // A log that has shrunk has no proof. It is presented all the same, so that the witness raises the alert.
+        proof: if earlier <= log.size { log.consistency(earlier)? } else { Vec::new() },
+    })
+}

@@ -1,0 +1,93 @@
+//! The facts about a period that the report, the assessment results and the evidence have in common.
+
+use super::reviews::{self, MissedReview};
+use crate::status::Assessor;
+use api::ApiResult;
+use api::types::{Assessment, MeasureGap};
+use machine::control::Control;
+use model::register::{Entry, kind};
+use model::{Tenant, TenantId};
+use replica::Node;
+use std::ops::Range;
+use std::sync::Arc;
+
+pub(super) struct Dossier {
+    /// The state at the time of the export.
+    pub assessment: Assessment,
+    pub period_ms: Range<u64>,
+    /// Whether the cluster records changes of the measures' states. Without that, no gap is known.
+    pub is_recorded: bool,
+    pub gaps: Vec<MeasureGap>,
+    pub missed_reviews: Vec<MissedReview>,
+    /// The sub-processors and the certificates that were in the registers during the period.
+    pub sub_processors: Vec<Arc<Entry>>,
+    pub certificates: Vec<Arc<Entry>>,
+}
+
+impl Dossier {
+    pub(super) fn gather(
+        node: &Node,
+        assessor: &Assessor,
+        tenant: Option<&Tenant>,
+        period_ms: Range<u64>,
+    ) -> ApiResult<Self> {
+        let (control, mut assessment) = (node.control(), assessor.assess(tenant)?);
+        let of_kind = |kind: &str| {
+            let owners = [TenantId::PLATFORM].into_iter().chain(tenant.map(|tenant| tenant.id));
+            let mut found = Vec::new();
+            for entry in owners.flat_map(|owner| control.register(owner).of_kind(kind)) {
+                if entry.created_ms < period_ms.end && entry.closed_ms.is_none_or(|at_ms| at_ms >= period_ms.start) {
+                    found.push(Arc::clone(entry));
+                }
+            }
+            found
+        };
+        let (mut sub_processors, certificates) = (of_kind(kind::RECIPIENT), of_kind("certificate"));
+        sub_processors.retain(|recipient| recipient.field("role") == "sub-processor");
+        assessment.sample |= sub_processors.iter().chain(&certificates).any(|entry| entry.content.is_sample);
+        Ok(Self {
+            assessment,
+            is_recorded: node.is_observed(),
+            gaps: assessor.gaps(tenant, period_ms.clone())?,
+            missed_reviews: reviews::missed(node, tenant, &period_ms)?,
+            sub_processors,
+            certificates,
+            period_ms,
+        })
+    }
+}
+
+/// Returns whether an open entry of a sample company is in the registers of the platform, and of a tenant or of all.
+pub(super) fn has_samples(control: &Control, tenant: Option<&Tenant>) -> bool {
+    let counts = |owner: TenantId| match tenant {
+        Some(tenant) => owner == tenant.id || owner == TenantId::PLATFORM,
+        None => Some(owner) != control.probe_tenant,
+    };
+    let mut registers = control.registers.iter().filter(|(owner, _)| counts(**owner));
+    registers.any(|(_, register)| register.entries().any(|entry| entry.is_open() && entry.content.is_sample))
+}
+
+/// Returns a dossier with one measure, in which every text that people write is `text`.
+#[cfg(test)]
+pub(super) fn sample(text: &str) -> Dossier {
+    let check = serde_json::json!({"name": "site", "kind": "attestation", "holds": text, "state": "failed",
+        "detail": text, "at_ms": 0, "next": text, "sample": true});
+    let measure = serde_json::json!({"id": "tom-1.5", "section": "Sites", "title": text, "text": text,
+        "carried_by": text, "class": "enforced", "lowered": text, "owner": "ciso", "freshness_ms": 1, "iso": ["A.7.2"],
+        "gdpr": [], "state": "risk-accepted", "next": text, "checks": [check],
+        "exception": {"reason": text, "author": text, "approver": text, "until_ms": 86_400_000}});
+    let assessment = serde_json::json!({"cluster": "c", "at_ms": 0, "sample": true, "measures": [measure]});
+    let gap = serde_json::json!({"id": "tom-1.5", "state": "failed", "from_ms": 60_000, "detail": text});
+    let mut entry = Entry::default();
+    entry.content.title = text.into();
+    let (tenant, subject, detail) = (text.to_owned(), text.to_owned(), text.to_owned());
+    Dossier {
+        assessment: serde_json::from_value(assessment).unwrap(),
+        period_ms: 0..180_000,
+        is_recorded: true,
+        gaps: vec![serde_json::from_value(gap).unwrap()],
+        missed_reviews: vec![MissedReview { tenant, subject, from_ms: 0, until_ms: 1, is_open: true, detail }],
+        sub_processors: vec![Arc::new(entry.clone())],
+        certificates: vec![Arc::new(entry)],
+    }
+}

@@ -1,0 +1,118 @@
+//! Makes bundles of evidence: writes the content, commits to it in the audit log, and has that countersigned.
+//!
+//! `audit::evidence` has the format and its verification.
+
+use super::countersign::{obtain, open_current, witnesses};
+use super::dossier::Dossier;
+use crate::permission::require_upgraded;
+use api::ApiResult;
+use api::problem::{Problem, Unavailable};
+use api::types::Who;
+use audit::AuditEvent;
+use audit::evidence::{Bundle, FORMAT, Proof, Subject, commitment};
+use iam::audit::reader::LogReader;
+use machine::control::Control;
+use machine::draft::AuditDraft;
+use model::register::Entry;
+use model::{GroupId, Tenant, TenantId, UserId};
+use replica::Node;
+use replica::problems::{RETRY_AFTER, internal};
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The kinds of entries that identify data subjects. A bundle is handed on, so it has none of them.
+const OF_SUBJECTS: [&str; 2] = ["request", model::register::kind::RESTRICTION];
+/// The time that an export waits for a witness. After it, the bundle lacks that countersignature.
+const WITNESS_WAIT: Duration = Duration::from_secs(12);
+
+/// Returns the JSON that is hashed. Of the platform's register, a tenant's bundle has only what its report shows.
+pub(super) fn content(node: &Node, tenant: Option<&Tenant>, dossier: &Dossier) -> ApiResult<String> {
+    let control = node.control();
+    let register = control.register(tenant.map_or(TenantId::PLATFORM, |tenant| tenant.id));
+    let own: Vec<&Arc<Entry>> =
+        register.entries().filter(|entry| !OF_SUBJECTS.contains(&entry.content.kind.as_str())).collect();
+    let subject = Subject {
+        cluster: node.cluster.name.clone(),
+        regions: node.cluster.regions.iter().map(|region| region.name.clone()).collect(),
+        tenant: tenant.map(|tenant| tenant.name.clone()),
+        from_ms: dossier.period_ms.start,
+        until_ms: dossier.period_ms.end,
+        sample: dossier.assessment.sample || own.iter().any(|entry| entry.is_open() && entry.content.is_sample),
+    };
+    let shown = |entries: &[Arc<Entry>], names: &[&str]| -> Vec<Value> {
+        let one = |entry: &Arc<Entry>| {
+            let fields: Value = names.iter().map(|name| (*name, entry.field(name))).collect();
+            json!({"title": entry.content.title, "fields": fields, "expires_ms": entry.content.expires_ms,
+                "closed_ms": entry.closed_ms, "sample": entry.content.is_sample})
+        };
+        entries.iter().map(one).collect()
+    };
+    let sub_processors = shown(&dossier.sub_processors, &["purpose", "categories", "country", "transfer_tool"]);
+    let certificates = shown(&dossier.certificates, &["standard", "issuer"]);
+    let entries: Vec<Value> = own.into_iter().map(|one| entry(&control, one)).collect();
+    let observations = node.observations()?;
+    let content = json!({"subject": subject, "assessment": dossier.assessment, "gaps": dossier.gaps,
+        "gaps_are_recorded": dossier.is_recorded, "missed_reviews": dossier.missed_reviews,
+        "sub_processors": sub_processors, "certificates": certificates, "entries": entries,
+        "observations": observations});
+    Ok(format!("{content:#}"))
+}
+
+fn entry(control: &Control, entry: &Entry) -> Value {
+    let login = |user: Option<UserId>| control.users.get(&user?).map(|account| account.login.as_str().to_owned());
+    let acknowledged: Value =
+        entry.acknowledged.iter().filter_map(|(user, at_ms)| Some((login(Some(*user))?, *at_ms))).collect();
+    json!({"content": entry.content, "version": entry.version, "created_ms": entry.created_ms,
+        "changed_ms": entry.changed_ms, "closed_ms": entry.closed_ms, "by": login(entry.by),
+        "approved_by": login(entry.approved_by), "evidence": entry.evidence, "acknowledged_ms": acknowledged})
+}
+
+/// Writes the hash of the content to the audit log, and returns the bundle.
+pub(super) async fn seal(node: &Node, who: &Who, tenant: Option<&Tenant>, content: String) -> ApiResult<Vec<u8>> {
+    require_upgraded(node)?;
+    let content = RawValue::from_string(content).map_err(|error| internal("the content is not JSON", &error))?;
+    let (own, hash) = (who.session.tenant(), commitment(&content));
+    let group = node.cluster.group(own);
+    let size_before = LogReader::open(node, group).size;
+    let mut draft = AuditDraft {
+        resource: Some("controls/exports/evidence".into()),
+        fields: vec![hash.clone()],
+        ..node.draft(who, audit::Action::AuditEvidence)
+    };
+    if let Some(tenant) = tenant {
+        draft.tenant = Some(tenant.name.clone());
+    }
+    let request_id = draft.request_id.clone();
+    node.record(own, draft).await?;
+    let lags = || Problem::unavailable(Unavailable::Timeout, "this node lags behind its region: retry", RETRY_AFTER);
+    let log = open_current(node, group).await.ok_or_else(lags)?;
+    let found = log.find_map(size_before..log.size, |index, leaf| {
+        let text = std::str::from_utf8(leaf).ok().filter(|text| text.contains(&hash))?;
+        let entry = AuditEvent::decode(leaf).ok()?;
+        (entry.action == audit::Action::AuditEvidence && entry.request_id == request_id)
+            .then(|| (index, text.to_owned()))
+    });
+    let (index, leaf) = found?.ok_or_else(lags)?;
+    let mut proofs = countersigned(node, group, index).await?;
+    if proofs.is_empty() {
+        proofs.push(Proof { checkpoint: log.signed(&node.audit_key)?, hashes: log.inclusion(index)? });
+    }
+    Ok(Bundle { format: FORMAT.into(), content, leaf, index, proofs }.encode())
+}
+
+/// Returns a proof of an entry for each witness that signs in time.
+async fn countersigned(node: &Node, group: GroupId, index: u64) -> ApiResult<Vec<Proof>> {
+    let mut requests = Vec::new();
+    for witness in witnesses(node) {
+        requests.push(tokio::time::timeout(WITNESS_WAIT, obtain(node, group, witness)));
+    }
+    let mut proofs = Vec::new();
+    for response in futures::future::join_all(requests).await {
+        if let Ok(Ok((log, checkpoint))) = response {
+            proofs.push(Proof { checkpoint, hashes: log.inclusion(index)? });
+        }
+    }
+    Ok(proofs)
+}

@@ -1,0 +1,63 @@
+//! Writes CSV (RFC 4180) for spreadsheet programs. No cell may ever be run as a formula.
+
+use super::words::SAMPLE;
+
+/// The characters that begin a formula, also in the full-width forms that some locales accept.
+const FORMULA: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
+/// The characters after which a program that expects another separator than the comma begins a cell.
+const SEPARATORS: [char; 2] = [';', '\n'];
+
+/// Returns the file. The rows of a sample company get a column that says so.
+pub(super) fn write(columns: &[&str], rows: Vec<Vec<String>>, is_sample: bool) -> String {
+    // Without the byte order mark, Excel reads the file in a legacy encoding.
+    let mut file = String::from("\u{feff}");
+    file.push_str(&line(columns.iter().copied().chain(is_sample.then_some("sample"))));
+    for row in &rows {
+        file.push_str(&line(row.iter().map(String::as_str).chain(is_sample.then_some(SAMPLE))));
+    }
+    file
+}
+
+fn line<'a>(cells: impl Iterator<Item = &'a str>) -> String {
+    cells.map(cell).collect::<Vec<_>>().join(",") + "\r\n"
+}
+
+/// Quotes a text, and puts an apostrophe before each character that could begin a formula.
+fn cell(text: &str) -> String {
+    let (mut cell, mut is_start) = (String::from("\""), true);
+    for letter in text.chars().map(|letter| if letter.is_control() && letter != '\n' { ' ' } else { letter }) {
+        if is_start && FORMULA.contains(&letter) {
+            cell.push('\'');
+        } else if letter == '"' {
+            cell.push('"');
+        }
+        cell.push(letter);
+        is_start = SEPARATORS.contains(&letter) || is_start && (letter.is_whitespace() || letter == '"');
+    }
+    cell + "\""
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_stays_text() {
+        for (text, wanted) in [
+            ("Müller, \"A\"\nB-C", "\"Müller, \"\"A\"\"\nB-C\""),
+            ("=1+1", "\"'=1+1\""),
+            ("\t@SUM(A1)", "\" '@SUM(A1)\""),
+            ("a;-1\n＋2", "\"a;'-1\n'＋2\""),
+            ("\u{1b}[2J", "\" [2J\""),
+        ] {
+            assert_eq!(cell(text), wanted);
+        }
+    }
+
+    #[test]
+    fn each_row_of_a_sample_company_says_so() {
+        let rows = || vec![vec!["1".to_owned()]];
+        assert_eq!(write(&["a"], rows(), false), "\u{feff}\"a\"\r\n\"1\"\r\n");
+        assert_eq!(write(&["a"], rows(), true), format!("\u{feff}\"a\",\"sample\"\r\n\"1\",\"{SAMPLE}\"\r\n"));
+    }
+}

@@ -1,0 +1,106 @@
+//! The statement of applicability: each control of ISO/IEC 27001:2022 Annex A, with the measures that serve it.
+//!
+//! It has ids only, because the standard's titles are under copyright. It must never claim a control without a measure.
+
+use super::{sheet, words};
+use api::types::{Assessment, MeasureState, MeasureView};
+use std::collections::BTreeSet;
+
+/// The clauses of Annex A, each with its theme and its number of controls.
+const THEMES: [(u8, &str, u8); 4] =
+    [(5, "organisational", 37), (6, "people", 8), (7, "physical", 14), (8, "technological", 34)];
+const COLUMNS: [&str; 9] = [
+    "control",
+    "theme",
+    "applicable",
+    "state of its measures",
+    "measures",
+    "justification",
+    "owners",
+    "scope",
+    "assessed (UTC)",
+];
+/// The states in the order in which one measure decides the state of a control.
+const WORST_FIRST: [MeasureState; 6] = [
+    MeasureState::Failed,
+    MeasureState::NoEvidence,
+    MeasureState::Waiting,
+    MeasureState::RiskAccepted,
+    MeasureState::Satisfied,
+    MeasureState::NotApplicable,
+];
+const UNCOVERED: &str = "No measure of the platform covers this control. The company has to decide whether it \
+                         applies, and show it by other means.";
+
+pub(super) fn write(assessment: &Assessment) -> String {
+    let rows = controls().map(|(id, theme)| row(assessment, id, theme));
+    sheet::write(&COLUMNS, rows.collect(), assessment.sample)
+}
+
+/// Returns the id and the theme of each control.
+fn controls() -> impl Iterator<Item = (String, &'static str)> {
+    THEMES.into_iter().flat_map(|(clause, theme, count)| (1..=count).map(move |at| (format!("A.{clause}.{at}"), theme)))
+}
+
+fn row(assessment: &Assessment, id: String, theme: &str) -> Vec<String> {
+    let measures: Vec<&MeasureView> = assessment.measures.iter().filter(|measure| measure.iso.contains(&id)).collect();
+    let worst = WORST_FIRST.into_iter().find(|state| measures.iter().any(|measure| measure.state == *state));
+    let applicable = match worst {
+        None => "not decided",
+        Some(MeasureState::NotApplicable) => "no",
+        Some(_) => "yes",
+    };
+    let each = |line: fn(&MeasureView) -> String| measures.iter().copied().map(line).collect::<Vec<_>>().join("\n");
+    let owners: BTreeSet<&str> = measures.iter().map(|measure| measure.owner.as_str()).collect();
+    vec![
+        id,
+        theme.to_owned(),
+        applicable.to_owned(),
+        worst.map_or("not covered", words::state).to_owned(),
+        each(|measure| format!("{} ({}): {}", measure.id, words::class(measure), words::state(measure.state))),
+        if measures.is_empty() { UNCOVERED.to_owned() } else { each(justification) },
+        Vec::from_iter(owners).join(", "),
+        words::scope(assessment),
+        words::minute(assessment.at_ms),
+    ]
+}
+
+fn justification(measure: &MeasureView) -> String {
+    let mut parts = vec![format!("{}: {}.", measure.id, measure.title.trim_end_matches('.'))];
+    if !measure.gdpr.is_empty() {
+        parts.push(format!("GDPR {}.", measure.gdpr.join(", ")));
+    }
+    parts.extend(measure.lowered.as_ref().map(|why| format!("Not enforced: {why}")));
+    parts.extend(measure.waits_for.as_ref().map(|feature| format!("Waits for: {feature}")));
+    parts.extend(measure.exception.as_ref().map(|exception| {
+        let until = words::day(exception.until_ms);
+        format!("Exception until {until}, approved by {}: {}", exception.approver, exception.reason)
+    }));
+    parts.join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::reports::dossier::sample;
+
+    #[test]
+    fn the_catalogue_names_only_the_93_controls() {
+        let ids: BTreeSet<String> = controls().map(|(id, _)| id).collect();
+        assert_eq!(ids.len(), 93);
+        for (_, measure) in crate::catalogue::measures() {
+            assert!(measure.iso.iter().all(|id| ids.contains(id)), "{}: {:?}", measure.id, measure.iso);
+        }
+    }
+
+    #[test]
+    fn a_control_has_the_worst_state_of_its_measures_and_none_without_one() {
+        let mut assessment = sample("Doors").assessment;
+        assessment.measures.push(MeasureView { state: MeasureState::Satisfied, ..assessment.measures[0].clone() });
+        let covered = row(&assessment, "A.7.2".into(), "physical");
+        assert_eq!(covered[2..4], ["yes", "risk accepted"]);
+        assert_eq!(covered[4], "tom-1.5 (attested): risk accepted\ntom-1.5 (attested): satisfied");
+        assert!(covered[5].contains("Exception until 1970-01-02, approved by Doors"), "{}", covered[5]);
+        assert_eq!(row(&assessment, "A.7.3".into(), "physical")[2..6], ["not decided", "not covered", "", UNCOVERED]);
+    }
+}

@@ -1,0 +1,172 @@
+//! A region as the witness of the other regions' audit logs, in the manner of C2SP tlog-witness.
+//!
+//! It must never countersign a checkpoint that does not continue the last one that it signed, unless the control plane
+//! knows that the log's region has begun a new history.
+
+use api::ApiResult;
+use audit::checkpoint::{CosignerKey, Note, cosign};
+use audit::proof::verify_consistency;
+use audit::{Checkpoint, Hash};
+use iam::audit::reader::origin;
+use machine::command::Condition;
+use machine::compat::since;
+use machine::control::platform::COUNTERSIGNATURES;
+use machine::draft::AuditDraft;
+use model::cluster::Region;
+use model::codec::{decode, encode};
+use model::duration::SECOND_MS;
+use model::{GroupId, RegionId, TenantId};
+use replica::Node;
+use replica::audit_log::record::draft;
+use replica::problems::internal;
+use serde::{Deserialize, Serialize};
+
+/// The first value of a request, which tells it from the others of its service.
+const TAG: &str = "countersign";
+
+/// The timeline of the cluster and the incarnation of a region. A restore or a new start changes one of them.
+pub(super) type History = (u64, u16);
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Request {
+    pub group: GroupId,
+    pub history: History,
+    /// The public audit key of the sender, whose certificate says which region it is of.
+    pub key: String,
+    pub checkpoint: String,
+    /// The size that the witness is believed to have signed last.
+    pub earlier: u64,
+    /// The proof that the checkpoint continues that size.
+    pub proof: Vec<Hash>,
+}
+
+/// New variants go last.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Response {
+    /// The checkpoint with the countersignature.
+    Signed(String),
+    /// The witness has signed this size last, and needs a proof from it.
+    Earlier(u64),
+    /// The witness will not sign, for this reason.
+    Refused(String),
+}
+
+/// The checkpoint of a log that a witness has signed last. Only that witness writes it; all regions have it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Countersigned {
+    pub history: History,
+    pub size: u64,
+    pub root: Hash,
+    /// The checkpoint with both signatures.
+    pub note: String,
+    /// Whether a later checkpoint was refused, and the alert is raised.
+    pub is_disputed: bool,
+}
+
+impl Request {
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        encode(&(TAG, self))
+    }
+}
+
+pub(super) fn history(node: &Node, region: &Region) -> History {
+    let control = node.control();
+    (control.timeline.id(), control.incarnation(region))
+}
+
+/// Returns the key of a [`Countersigned`].
+pub(super) fn row(region: &Region, group: GroupId, witness: &Region) -> String {
+    format!("{}-{}/{}", region.name, group.get(), witness.name)
+}
+
+/// Returns the public audit key of this node's region.
+pub(super) fn own_key(node: &Node) -> ApiResult<CosignerKey> {
+    CosignerKey::new(&node.cluster.name, &node.region.name, node.audit_key.verifying_key())
+        .map_err(|error| internal("the region's name cannot be signed for", &error))
+}
+
+/// Returns whether a call of another node asks for a countersignature.
+pub fn is_request(request: &[u8]) -> bool {
+    request.starts_with(&encode(&TAG))
+}
+
+/// Responds to the request of another region. Returns `None` if it is malformed, or cannot be decided at present.
+pub async fn answer(node: &Node, from: RegionId, request: &[u8]) -> Option<Vec<u8>> {
+    let (_, request): (String, Request) = decode(request).ok()?;
+    let region = node.cluster.region(from).filter(|region| region.id != node.region.id)?;
+    let is_log = request.group == GroupId::CONTROL || node.data.contains_key(&request.group);
+    if !is_log || node.control().edition < since::REGISTERS || request.history != history(node, region) {
+        return None;
+    }
+    let key: CosignerKey = request.key.parse().ok()?;
+    if key.is_same_key(&own_key(node).ok()?) {
+        return Some(encode(&Response::Refused("both regions have the same audit key".into())));
+    }
+    let of_log = key.of_log(&origin(&node.cluster.name, &region.name, request.group)).ok()?;
+    let checkpoint = Checkpoint::open(&request.checkpoint, &of_log).ok()?;
+    Some(encode(&decide(node, region, &request, &checkpoint).await.ok()?))
+}
+
+async fn decide(node: &Node, region: &Region, request: &Request, checkpoint: &Checkpoint) -> ApiResult<Response> {
+    let key = row(region, request.group, &node.region);
+    let (version, last) = node.json_record::<Countersigned>(COUNTERSIGNATURES, &key)?.unzip();
+    // With this precondition, two nodes of the region cannot sign two continuations of one checkpoint.
+    let unchanged = version.map_or(Condition::BeAbsent, |version| Condition::BeAt(vec![version]));
+    let resource = format!("audit/{}-{}", region.name, request.group.get());
+    let entry = |action| AuditDraft { user: None, ..draft(node, action, resource.clone()) };
+    let last = last.filter(|last| last.history == request.history);
+    let signed_size = last.as_ref().map_or(0, |last| last.size);
+    if request.earlier != signed_size {
+        return Ok(Response::Earlier(signed_size));
+    }
+    if let Some(last) = last
+        && let Some(why) = objection(&last, checkpoint, &request.proof)
+    {
+        if !last.is_disputed {
+            // The alert comes first: it may be raised twice, but never be lost.
+            let alert = AuditDraft { refused: Some(why.clone()), ..entry(audit::Action::AuditVerify) };
+            node.record(TenantId::PLATFORM, alert).await?;
+            let disputed = Countersigned { is_disputed: true, ..last };
+            let refusal = AuditDraft { refused: Some(why.clone()), ..entry(audit::Action::AuditCountersign) };
+            node.keep_json(COUNTERSIGNATURES, key, unchanged, &disputed, refusal).await?;
+        }
+        return Ok(Response::Refused(why));
+    }
+    let note = Note::parse(&request.checkpoint).map_err(|error| internal("it was opened before", &error))?;
+    let note = cosign(note, &own_key(node)?, &node.audit_key, node.world.clock.wall_ms() / SECOND_MS).to_string();
+    let (history, size, root) = (request.history, checkpoint.size, checkpoint.root);
+    let signed = Countersigned { history, size, root, note, is_disputed: false };
+    node.keep_json(COUNTERSIGNATURES, key, unchanged, &signed, entry(audit::Action::AuditCountersign)).await?;
+    Ok(Response::Signed(signed.note))
+}
+
+/// Returns the reason why a checkpoint does not continue the last one that was signed.
+fn objection(last: &Countersigned, checkpoint: &Checkpoint, proof: &[Hash]) -> Option<String> {
+    let Countersigned { size, root, .. } = last;
+    if checkpoint.size < *size {
+        return Some(format!("rollback: the log has fewer than the {size} entries that were countersigned"));
+    }
+    let is_continued = verify_consistency(*size, root, checkpoint.size, &checkpoint.root, proof).is_ok();
+    (!is_continued).then(|| format!("fork: the log does not begin with the {size} entries that were countersigned"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use audit::merkle::{leaf_hash, node_hash};
+
+    #[test]
+    fn only_a_continuation_is_signed() {
+        let [first, second, other] = [b"a", b"b", b"c"].map(|leaf| leaf_hash(leaf));
+        let last = Countersigned { history: (0, 0), size: 1, root: first, note: String::new(), is_disputed: false };
+        let reason = |size, root, proof: &[Hash]| {
+            let why = objection(&last, &Checkpoint::new("log", size, root), proof);
+            why.map(|why| why.split(':').next().unwrap().to_owned())
+        };
+        assert_eq!(reason(1, first, &[]), None);
+        assert_eq!(reason(2, node_hash(&first, &second), &[second]), None);
+        assert_eq!(reason(2, node_hash(&other, &second), &[second]).as_deref(), Some("fork"));
+        assert_eq!(reason(1, other, &[]).as_deref(), Some("fork"));
+        assert_eq!(reason(0, other, &[]).as_deref(), Some("rollback"));
+    }
+}

@@ -1,0 +1,68 @@
+//! The words for states, kinds of checks and times, which all documents share.
+
+use api::types::{Assessment, CheckKind, CheckState, MeasureClass, MeasureState, MeasureView};
+
+/// The mark of documents that rest on a sample company.
+pub(super) const SAMPLE: &str = "SAMPLE COMPANY: made-up entries, no evidence about a real one";
+
+pub(super) const fn state(state: MeasureState) -> &'static str {
+    match state {
+        MeasureState::Satisfied => "satisfied",
+        MeasureState::NoEvidence => "no evidence",
+        MeasureState::Failed => "failed",
+        MeasureState::Waiting => "waiting",
+        MeasureState::NotApplicable => "not applicable",
+        MeasureState::RiskAccepted => "risk accepted",
+    }
+}
+
+pub(super) const fn result(state: CheckState) -> &'static str {
+    match state {
+        CheckState::Passed => "passed",
+        CheckState::Missing => "no result",
+        CheckState::Failed => "failed",
+    }
+}
+
+pub(super) const fn method(kind: CheckKind) -> &'static str {
+    match kind {
+        CheckKind::Probe => "violation tried",
+        CheckKind::Observation => "observed",
+        CheckKind::Attestation => "attested, not enforced",
+    }
+}
+
+/// Returns the way in which a measure is carried. One that has only attestations is never called enforced.
+pub(super) fn class(measure: &MeasureView) -> &'static str {
+    match measure.class {
+        MeasureClass::Organisational => "organisational",
+        MeasureClass::Evidenced => "evidenced",
+        MeasureClass::Enforced if measure.checks.iter().all(|check| check.kind == CheckKind::Attestation) => "attested",
+        MeasureClass::Enforced if measure.lowered.is_some() => "enforced in part",
+        MeasureClass::Enforced => "enforced",
+    }
+}
+
+/// Returns the tenant or the cluster that an assessment is about.
+pub(super) fn scope(assessment: &Assessment) -> String {
+    match &assessment.tenant {
+        Some(tenant) => format!("tenant {tenant} of cluster {}", assessment.cluster),
+        None => format!("cluster {}", assessment.cluster),
+    }
+}
+
+/// Formats Unix milliseconds as RFC 3339, to the second. A time that the calendar lacks is the end of the year 9999.
+pub(super) fn instant(ms: u64) -> String {
+    let time = jiff::Timestamp::from_second((ms / 1_000).cast_signed());
+    time.map_or_else(|_| "9999-12-31T23:59:59Z".to_owned(), |time| time.to_string())
+}
+
+/// Formats Unix milliseconds as `2026-03-02`, in UTC.
+pub(super) fn day(ms: u64) -> String {
+    instant(ms).chars().take("2026-03-02".len()).collect()
+}
+
+/// Formats Unix milliseconds as `2026-03-02 09:00`, in UTC.
+pub(super) fn minute(ms: u64) -> String {
+    instant(ms).replace('T', " ").chars().take("2026-03-02 09:00".len()).collect()
+}

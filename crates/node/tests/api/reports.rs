@@ -1,0 +1,143 @@
+//! Tests of the documents for auditors, and of the countersignatures between regions.
+
+use crate::fixture::{Answer, Client, until};
+use audit::checkpoint::CosignerKey;
+use audit::evidence::{Fault, verify};
+use controls::reports::countersign::round;
+use machine::command::Condition;
+use machine::control::ControlCommand;
+use machine::control::platform::COUNTERSIGNATURES;
+use machine::draft::AuditDraft;
+use model::register::{Content, RegisterChange};
+use serde_json::{Value, json};
+use std::process::Command;
+use transport::MemoryNetwork;
+
+async fn export(client: &Client, format: &str) -> Answer {
+    let answer = client.get(&format!("/v1/controls/exports/{format}")).await;
+    assert_eq!(answer.status, 200, "{format}: {}", answer.text());
+    answer
+}
+
+/// Registers a sub-processor of a tenant.
+async fn add_sub_processor(client: &Client, tenant: &str, title: &str) {
+    let fields = [("role".to_owned(), "sub-processor".to_owned())].into();
+    let content = Content { kind: "recipient".into(), id: "r".into(), title: title.into(), fields, ..Content::default() };
+    let (tenant, draft) = (client.node.control().tenant(tenant).unwrap().id, AuditDraft::new(audit::Action::RegisterPut));
+    let command = ControlCommand::Register { tenant, changes: vec![RegisterChange::Put(content)], draft };
+    client.node.propose_control(&command).await.unwrap();
+}
+
+/// Starts two regions, and returns the platform's auditor in each, with their keys.
+async fn two_regions(network: &MemoryNetwork) -> ([Client; 2], Vec<CosignerKey>) {
+    let clients = Client::start_regions(network, ["eu", "us"]).await.map(|client| client.of("carol"));
+    let mut keys = Vec::new();
+    for client in &clients {
+        keys.push(export(client, "key").await.text().parse().unwrap());
+    }
+    (clients, keys)
+}
+
+/// Lets two regions countersign until a round of both writes nothing.
+async fn settle(eu: &Client, us: &Client) {
+    let sizes = || [eu, us].map(|client| client.node.home().machine.audit_head().0);
+    until(async || {
+        let before = sizes();
+        let findings = [round(&eu.node, 0).await, round(&us.node, 0).await];
+        (findings.iter().all(|finding| matches!(finding, Some(Ok(_)))) && sizes() == before).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_documents_of_a_tenant_name_no_other() {
+    let alice = Client::start("alice").await;
+    let carol = alice.of("carol");
+    assert_eq!(carol.post("/v1/tenants", json!({"name": "globex", "continuity_class": 3})).await.status, 201);
+    add_sub_processor(&carol, "acme", "<Müller & Co>").await;
+    add_sub_processor(&carol, "globex", "Archive of globex").await;
+    for format in ["report", "soa", "article-30", "oscal-assessment-results", "evidence"] {
+        for text in [export(&alice, format).await.text(), export(&carol, &format!("{format}?tenant=acme")).await.text()] {
+            assert!(text.contains("acme") && !text.contains("globex"), "{format}");
+        }
+    }
+    assert!(export(&alice, "report").await.text().contains("&lt;Müller &amp; Co&gt;"));
+    assert_eq!(export(&alice, "soa").await.text().matches("\r\n\"A.").count(), 93);
+    assert!(export(&carol, "article-30").await.text().contains("globex"));
+    assert_eq!(alice.get("/v1/controls/exports/report?tenant=globex").await.status, 404);
+    assert_eq!(alice.of("bob").get("/v1/controls/exports/report").await.status, 403);
+}
+
+#[tokio::test(start_paused = true)]
+async fn trestle_accepts_the_oscal_documents_and_rejects_a_planted_fault() {
+    let (carol, folder) = (Client::start("carol").await, tempfile::tempdir().unwrap());
+    let trestle = |arguments: &[&str]| {
+        let program = std::env::var_os("HOLDFAST_TRESTLE").unwrap_or("trestle".into());
+        let output = Command::new(program).args(arguments).current_dir(folder.path()).output();
+        let output = output.expect("./dev test installs compliance-trestle, and names it by HOLDFAST_TRESTLE");
+        (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    };
+    assert!(trestle(&["init", "--local"]).0);
+    let file = |models: &str, model: &str| folder.path().join(format!("{models}/holdfast/{model}.json"));
+    for (models, model) in [
+        ("catalogs", "catalog"),
+        ("component-definitions", "component-definition"),
+        ("assessment-results", "assessment-results"),
+    ] {
+        std::fs::create_dir_all(file(models, model).parent().unwrap()).unwrap();
+        std::fs::write(file(models, model), export(&carol, &format!("oscal-{model}")).await.bytes).unwrap();
+    }
+    let (is_valid, said) = trestle(&["validate", "--all"]);
+    assert!(is_valid && said.matches("VALID: Model").count() == 3, "{said}");
+    let results = file("assessment-results", "assessment-results");
+    let planted = std::fs::read_to_string(&results).unwrap().replacen("\"not-satisfied\"", "\"green\"", 1);
+    std::fs::write(&results, planted).unwrap();
+    assert!(!trestle(&["validate", "--all"]).0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn evidence_is_countersigned_once_the_other_region_is_reachable() {
+    let network = MemoryNetwork::new(7);
+    let ([eu, us], keys) = two_regions(&network).await;
+    let verdict = verify(&export(&eu, "evidence").await.bytes, &keys);
+    assert_eq!(verdict.faults, []);
+    assert_eq!(verdict.countersigned.into_keys().collect::<Vec<_>>(), ["holdfast/test/us"]);
+    assert_eq!(verdict.entry.unwrap().user.as_deref(), Some("carol"));
+    network.partition(&[eu.node.local.id], &[us.node.local.id]);
+    let faults = verify(&export(&eu, "evidence").await.bytes, &keys).faults;
+    assert_eq!(faults, [Fault::NotCountersigned("holdfast/test/us".into())]);
+    network.heal_all();
+    let finding = until(async || round(&eu.node, 0).await).await;
+    assert_eq!(finding, Ok("its audit logs are countersigned by us".to_owned()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_regions_stop_countersigning_and_a_new_entry_is_countersigned() {
+    let ([eu, us], _) = two_regions(&MemoryNetwork::new(7)).await;
+    settle(&eu, &us).await;
+    export(&eu, "key").await;
+    let size = eu.node.home().machine.audit_head().0;
+    settle(&eu, &us).await;
+    let (_, signed) = us.node.json_record::<Value>(COUNTERSIGNATURES, "eu-0/us").unwrap().unwrap();
+    assert!(signed["size"].as_u64().unwrap() >= size, "{signed}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fork_is_refused_and_reported_once_unless_the_region_has_begun_anew() {
+    let ([eu, us], keys) = two_regions(&MemoryNetwork::new(7)).await;
+    export(&eu, "evidence").await;
+    // The witness now remembers another log of that size, as if the region had rewritten its own.
+    let (_, mut signed) = us.node.json_record::<Value>(COUNTERSIGNATURES, "eu-0/us").unwrap().unwrap();
+    signed["root"] = json!(audit::merkle::leaf_hash(b"another history"));
+    let draft = || AuditDraft::new(audit::Action::AuditCountersign);
+    us.node.keep_json(COUNTERSIGNATURES, "eu-0/us".into(), Condition::Nothing, &signed, draft()).await.unwrap();
+    let faults = verify(&export(&eu, "evidence").await.bytes, &keys).faults;
+    assert_eq!(faults, [Fault::NotCountersigned("holdfast/test/us".into())]);
+    assert!(until(async || round(&eu.node, 0).await).await.unwrap_err().starts_with("us refuses log 0: fork"));
+    let alerts = us.get("/v1/audit/entries?action=audit.verify").await.json();
+    assert_eq!(alerts["entries"].as_array().unwrap().len(), 1, "{alerts}");
+    assert_eq!(alerts["entries"][0]["event"]["outcome"], "failure");
+    let anew = ControlCommand::BeginAnew { region: eu.node.region.id, described: 0, draft: draft() };
+    eu.node.propose_control(&anew).await.unwrap();
+    until(async || round(&eu.node, 0).await?.ok()).await;
+}
