@@ -106,7 +106,7 @@ pub struct MeasureView {
     pub waits_for: Option<String>,
     /// The office that answers for it.
     pub owner: String,
-    /// The greatest age of a result, in milliseconds.
+    /// The greatest age of evidence, in milliseconds. Results of probes and observations count for a day at most.
     pub freshness_ms: u64,
     /// Controls of ISO/IEC 27001:2022 Annex A.
     pub iso: Vec<String>,
@@ -134,6 +134,27 @@ pub struct Assessment {
     pub sample: bool,
     /// The measures, in the order of the specification.
     pub measures: Vec<MeasureView>,
+}
+
+/// One measure, with the steps of its probes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MeasureDetail {
+    /// The tenant that it is about; absent for the whole cluster.
+    pub tenant: Option<String>,
+    /// Whether the registers have entries of a sample company.
+    pub sample: bool,
+    pub measure: MeasureView,
+    /// The probes among its checks.
+    pub probes: Vec<MeasureProbe>,
+}
+
+/// The requests of a probe.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MeasureProbe {
+    /// The name.
+    pub name: String,
+    /// The steps in words, in order.
+    pub steps: Vec<String>,
 }
 
 /// A time in which a measure was not satisfied.

@@ -82,6 +82,8 @@ pub struct Metrics {
     pub certificates: IntGaugeVec,
     /// The transport between nodes: the number of other nodes, and of refused connections.
     pub transport: GaugeVec,
+    /// The measures of the specification, by state; set on the node that assesses them.
+    pub measures: IntGaugeVec,
 }
 
 impl Metrics {
@@ -219,6 +221,7 @@ impl Metrics {
                 &["certificate"],
             ),
             transport: gauge("holdfast_transport", "Links between nodes, by what is counted.", &["what"]),
+            measures: int_gauge("holdfast_measures", "Measures of the specification, by state.", &["state"]),
             registry,
         };
         metrics.register();
@@ -270,6 +273,7 @@ impl Metrics {
             Box::new(self.events_repeated.clone()),
             Box::new(self.certificates.clone()),
             Box::new(self.transport.clone()),
+            Box::new(self.measures.clone()),
         ];
         for instrument in instruments {
             self.registry.register(instrument).expect("every name is registered once");

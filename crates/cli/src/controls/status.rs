@@ -1,0 +1,183 @@
+//! `holdfast controls status` and `explain`: the state of the measures, and the checks behind one.
+
+use crate::connection::{Remote, query};
+use crate::terminal::show::{self, list, span, text, time, when};
+use anyhow::{Result, ensure};
+use api::types::{Assessment, CheckKind, CheckView, MeasureClass, MeasureDetail, MeasureState, MeasureView};
+use clap::Args;
+use holdfast_client::encode;
+
+const STATES: [MeasureState; 6] = [
+    MeasureState::Satisfied,
+    MeasureState::NoEvidence,
+    MeasureState::Failed,
+    MeasureState::Waiting,
+    MeasureState::NotApplicable,
+    MeasureState::RiskAccepted,
+];
+const SAMPLE: &str = "SAMPLE: the registers have made-up entries, so this proves nothing about a real company.";
+
+#[derive(Args)]
+pub struct Status {
+    /// The tenant. Default: your own, which for the platform's accounts is the whole cluster.
+    #[arg(long)]
+    tenant: Option<String>,
+    /// List only the measures in this state: satisfied, no-evidence, failed, waiting, not-applicable or risk-accepted.
+    #[arg(long, value_parser = show::word::<MeasureState>)]
+    state: Option<MeasureState>,
+    /// Exit with status 1 if any measure has failed or lacks evidence.
+    #[arg(long)]
+    check: bool,
+}
+
+#[derive(Args)]
+pub struct Explain {
+    /// The id of the measure, such as tom-4.7.2.
+    id: String,
+    /// The tenant. Default: your own, which for the platform's accounts is the whole cluster.
+    #[arg(long)]
+    tenant: Option<String>,
+}
+
+pub async fn status(remote: &Remote, Status { tenant, state, check }: Status) -> Result<()> {
+    let mut response = remote.connect().await?.get(&query("/v1/controls", [("tenant", tenant)])).await?;
+    let all: Assessment = response.read()?;
+    if let Some((state, measures)) = state.zip(response.0["measures"].as_array_mut()) {
+        measures.retain(|measure| measure["state"] == text(&state));
+    }
+    remote.print(&response, |shown: Assessment| format!("{}\n\n{}", listing(&shown), counts(&all)))?;
+    let open = count(&all, MeasureState::Failed) + count(&all, MeasureState::NoEvidence);
+    ensure!(!check || open == 0, "{open} measures have failed or lack evidence");
+    Ok(())
+}
+
+pub async fn explain(remote: &Remote, Explain { id, tenant }: Explain) -> Result<()> {
+    let path = query(&format!("/v1/controls/{}", encode(&id)), [("tenant", tenant)]);
+    remote.print(&remote.connect().await?.get(&path).await?, |detail: MeasureDetail| explanation(&detail))
+}
+
+/// Returns the line with the number of measures in each state.
+pub fn counts(all: &Assessment) -> String {
+    let counts = STATES.map(|state| format!("{} {}", count(all, state), text(&state)));
+    format!("{} measures: {}{}", all.measures.len(), counts.join(", "), when(all.sample, " (SAMPLE)"))
+}
+
+fn count(all: &Assessment, state: MeasureState) -> usize {
+    all.measures.iter().filter(|measure| measure.state == state).count()
+}
+
+fn listing(shown: &Assessment) -> String {
+    let of = shown.tenant.as_ref().map(|tenant| format!("the tenant {tenant} in ")).unwrap_or_default();
+    let mut lines = vec![format!("The measures of {of}the cluster {}, at {}", shown.cluster, time(shown.at_ms))];
+    lines.extend(shown.sample.then(|| SAMPLE.to_owned()));
+    for section in shown.measures.chunk_by(|one, other| one.section == other.section) {
+        lines.extend([String::new(), section[0].section.clone()]);
+        for measure in section {
+            let (id, state, class) = (&measure.id, text(&measure.state), class(measure));
+            let sample = when(measure.checks.iter().any(|check| check.sample), " [SAMPLE]");
+            lines.push(format!("  {id:<10} {state:<14} {class:<25} {}{sample}", measure.title));
+            lines.extend(reason(measure).map(|reason| format!("{:13}why:  {reason}", "")));
+            lines.extend(measure.next.as_ref().map(|next| format!("{:13}next: {next}", "")));
+        }
+    }
+    show::lines(lines)
+}
+
+/// Returns the class, and whether the measure rests on statements alone, or is enforced only in part.
+fn class(measure: &MeasureView) -> String {
+    let is_attested = |check: &CheckView| check.kind == CheckKind::Attestation;
+    let note = if !measure.checks.is_empty() && measure.checks.iter().all(is_attested) {
+        " (attested)"
+    } else {
+        when(measure.class == MeasureClass::Enforced && measure.lowered.is_some(), " (in part)")
+    };
+    format!("{}{note}", text(&measure.class))
+}
+
+/// Returns the reason of the exception, or the finding of the first of the worst checks.
+fn reason(measure: &MeasureView) -> Option<String> {
+    if let Some(exception) = &measure.exception {
+        let (reason, author, approver) = (&exception.reason, &exception.author, &exception.approver);
+        return Some(format!("{reason} (asked by {author}, approved by {approver})"));
+    }
+    let worst = measure.checks.iter().rev().max_by_key(|check| check.state)?;
+    let is_open = matches!(measure.state, MeasureState::Failed | MeasureState::NoEvidence);
+    is_open.then(|| format!("{}: {}", worst.name, worst.detail))
+}
+
+fn explanation(MeasureDetail { tenant, sample, measure, probes }: &MeasureDetail) -> String {
+    let mut lines = vec![format!("{} {}", measure.id, measure.title), measure.text.clone(), String::new()];
+    lines.extend(sample.then(|| SAMPLE.to_owned()));
+    let facts = [
+        ("tenant", tenant.clone()),
+        ("state", Some(text(&measure.state))),
+        ("why", reason(measure)),
+        ("next", measure.next.clone()),
+        ("class", Some(class(measure))),
+        ("carried by", Some(measure.carried_by.clone())),
+        ("not enforced", measure.lowered.clone()),
+        ("waits for", measure.waits_for.clone()),
+        ("owner", Some(measure.owner.clone())),
+        ("freshness", Some(span(measure.freshness_ms))),
+        ("ISO 27001", Some(list(&measure.iso))),
+        ("GDPR", Some(list(&measure.gdpr)).filter(|articles| !articles.is_empty())),
+    ];
+    lines.extend(facts.into_iter().filter_map(|(name, value)| Some(format!("{name:<13}{}", value?))));
+    for check in &measure.checks {
+        let (kind, verb) = match check.kind {
+            CheckKind::Probe => ("probe", "tries"),
+            CheckKind::Observation => ("observation", "holds"),
+            CheckKind::Attestation => ("attestation, not enforcement:", "holds"),
+        };
+        let head = format!("{}: {kind} {}{}", text(&check.state), check.name, when(check.sample, " [SAMPLE]"));
+        lines.extend([String::new(), head, format!("  {verb}  {}", check.holds)]);
+        let steps = probes.iter().filter(|probe| check.kind == CheckKind::Probe && probe.name == check.name);
+        lines.extend(steps.flat_map(|probe| &probe.steps).map(|step| format!("         - {step}")));
+        lines.push(format!("  found  {}", check.detail));
+        lines.extend(check.at_ms.map(|at_ms| format!("  as of  {}", time(at_ms))));
+        lines.extend(check.next.as_ref().map(|next| format!("  next   {next}")));
+    }
+    show::lines(lines)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn assessment() -> Assessment {
+        let check = json!({"name": "site/fire", "kind": "attestation", "holds": "It is inspected.", "state": "missing",
+            "detail": "bern:\u{1b} too old", "next": "Inspect it.", "sample": true});
+        let measure = json!({"id": "tom-8.3.1", "section": "Availability", "title": "Fire detection", "text": "",
+            "carried_by": "", "class": "evidenced", "owner": "facilities", "freshness_ms": 1, "iso": [], "gdpr": [],
+            "state": "no-evidence", "next": "Inspect it.", "checks": [check]});
+        serde_json::from_value(json!({"cluster": "main", "at_ms": 0, "sample": true, "measures": [measure]})).unwrap()
+    }
+
+    #[test]
+    fn a_measure_is_listed_with_its_class_its_reason_and_the_next_step() {
+        let listed = listing(&assessment());
+        assert_eq!(
+            listed.lines().skip(1).collect::<Vec<_>>(),
+            [
+                SAMPLE,
+                "",
+                "Availability",
+                "  tom-8.3.1  no-evidence    evidenced (attested)      Fire detection [SAMPLE]",
+                "             why:  site/fire: bern:  too old",
+                "             next: Inspect it.",
+            ]
+        );
+        assert_eq!(
+            counts(&assessment()),
+            "1 measures: 0 satisfied, 1 no-evidence, 0 failed, 0 waiting, 0 not-applicable, 0 risk-accepted (SAMPLE)"
+        );
+    }
+
+    #[test]
+    fn an_attestation_is_not_explained_as_enforcement() {
+        let measure = assessment().measures.remove(0);
+        let explained = explanation(&MeasureDetail { tenant: None, sample: false, measure, probes: Vec::new() });
+        assert!(explained.contains("missing: attestation, not enforcement: site/fire [SAMPLE]"), "{explained}");
+    }
+}

@@ -1,0 +1,102 @@
+//! Conditions on the audit log, retention, redundancy, and the assessment itself.
+
+use super::heartbeat;
+use super::outcome::date;
+use crate::condition::{Condition, Facts, Finding, Test};
+use identity::access::LogKind;
+use machine::control::retention::Kept;
+use model::duration::DAY_MS;
+use model::{Tenant, TenantId};
+
+pub(crate) const ALL: &[Condition] = &[
+    Condition {
+        name: "audit-retention",
+        holds: "Entries of the audit log are kept for at least three years.",
+        next: "Run `holdfast retention change audit-log=1096d`.",
+        test: Test::Cluster(|facts| kept(facts, Kept::AuditLog)),
+    },
+    Condition {
+        name: "undo-periods",
+        holds: "Dropped tables and deleted tenants can be restored for at least a day.",
+        next: "Run `holdfast retention change dropped-tables=30d deleted-tenants=30d`.",
+        test: Test::Cluster(undo_periods),
+    },
+    Condition {
+        name: "retention-periods",
+        holds: "Each table of a tenant has a retention period, or the tenant's agreement states one.",
+        next: "Run `holdfast retention change TENANT/TABLE=365d`, or fill in the field `retention` of the agreement.",
+        test: Test::Tenant(retention_periods),
+    },
+    Condition {
+        name: "access-log-review",
+        holds: "In each region of a tenant, an auditor has signed a review of the access log within the last quarter.",
+        next: "An auditor of the tenant or of the platform runs `holdfast access logs access-log` in each region, and \
+               signs it.",
+        test: Test::Tenant(access_log_review),
+    },
+    Condition {
+        name: "several-regions",
+        holds: "Each tenant's data is in at least two regions, each of which accepts writes.",
+        next: "Create tenants with two or more regions. For one that must stay in one, register an exception.",
+        test: Test::Tenant(|_, tenant| match tenant.allowed_regions.len() {
+            0 | 1 => Finding::failed("the data is in one region only"),
+            count => Finding::passed(format!("the data is in {count} regions")),
+        }),
+    },
+    Condition {
+        name: "assessed",
+        holds: "All measures are assessed every minute for each tenant, and every change is stored.",
+        next: "Run `holdfast controls setup`; then `holdfast cluster status` must show the first region as running.",
+        test: Test::Cluster(assessed),
+    },
+];
+
+/// Compares a retention period with its minimum, which a cluster for development lets people go below.
+fn kept(facts: &Facts<'_>, kind: Kept) -> Finding {
+    let time_ms = facts.control.retention.time_ms(kind);
+    let detail = format!("`{}` is kept for {} days", kind.name(), time_ms / DAY_MS);
+    if time_ms >= kind.least_ms() { Finding::passed(detail) } else { Finding::failed(detail) }
+}
+
+fn undo_periods(facts: &Facts<'_>) -> Finding {
+    let (tables, tenants) = (kept(facts, Kept::DroppedTables), kept(facts, Kept::DeletedTenants));
+    Finding { state: tables.state.max(tenants.state), detail: format!("{}, {}", tables.detail, tenants.detail) }
+}
+
+fn retention_periods(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
+    let agreement = facts.control.agreement(tenant.id).filter(|agreement| agreement.is_valid(facts.now_ms));
+    let periods = &facts.control.retention.tables;
+    match tenant.tables.iter().filter(|table| !periods.contains_key(&(tenant.id, table.id))).count() {
+        0 => Finding::passed("no table lacks a retention period"),
+        _ if agreement.is_some_and(|agreement| !agreement.field("retention").is_empty()) => {
+            Finding::passed("the agreement states the retention")
+        }
+        count => Finding::missing(format!("tables without a retention period: {count}")),
+    }
+}
+
+/// Checks the reviews of a tenant's regions. One by the platform's auditor covers the entries of all tenants.
+fn access_log_review(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
+    let mut oldest_ms = facts.now_ms;
+    for region in &tenant.allowed_regions {
+        let reviewed = |by: TenantId| facts.control.access.reviewed.get(&(by, LogKind::AccessLog, *region)).copied();
+        let Some(until_ms) = reviewed(tenant.id).max(reviewed(TenantId::PLATFORM)) else {
+            return Finding::missing(format!("never reviewed in {}", facts.node.region_name(*region)));
+        };
+        oldest_ms = oldest_ms.min(until_ms);
+    }
+    match facts.now_ms < oldest_ms.saturating_add(LogKind::AccessLog.every_ms()) {
+        true => Finding::passed(format!("reviewed until {}", date(oldest_ms))),
+        false => Finding::failed(format!("not reviewed since {}", date(oldest_ms))),
+    }
+}
+
+fn assessed(facts: &Facts<'_>) -> Finding {
+    match heartbeat::last_ms(facts.node).ok().flatten() {
+        Some(last_ms) if heartbeat::is_silent(last_ms, facts.now_ms) => {
+            Finding::missing(format!("the assessments stopped on {}", date(last_ms)))
+        }
+        Some(_) => Finding::passed("the assessments are running"),
+        None => Finding::missing("no assessment is stored"),
+    }
+}

@@ -1,0 +1,106 @@
+//! Checks of registers. Evidence counts by the time that it speaks for, never by that of its arrival.
+
+use super::outcome::{NAMED_MAX, Outcome, Tally, date};
+use crate::condition::Finding;
+use identity::Account;
+use model::register::{Entry, Register};
+use std::collections::BTreeMap;
+
+/// The demands on the open entries of a kind.
+pub(super) struct Demand<'a> {
+    pub kind: &'a str,
+    /// The values of the entries that count.
+    pub only: &'a BTreeMap<String, String>,
+    pub topic: Option<&'a str>,
+    /// The people who must have acknowledged each entry, if any must.
+    pub readers: Option<&'a [&'a Account]>,
+    pub freshness_ms: u64,
+}
+
+impl Demand<'_> {
+    pub fn check(&self, register: &Register, now_ms: u64) -> Outcome {
+        let mut tally = Tally::default();
+        for entry in register.open(self.kind).filter(|entry| self.selects(entry)) {
+            let evidence = self.topic.and_then(|topic| entry.latest(topic));
+            let at_ms = Some(evidence.map_or(entry.changed_ms, |evidence| evidence.dated_ms));
+            let finding = self.finding(entry, now_ms);
+            tally.add(&entry.content.id, &Outcome { at_ms, is_sample: entry.content.is_sample, ..finding.into() });
+        }
+        tally.outcome("entries", "the register has no such entry")
+    }
+
+    fn selects(&self, entry: &Entry) -> bool {
+        let has = |field: &str, value: &str| entry.field(field) == value || entry.list(field).any(|item| item == value);
+        self.only.iter().all(|(field, value)| has(field, value))
+    }
+
+    fn finding(&self, entry: &Entry, now_ms: u64) -> Finding {
+        if let Some(expires_ms) = entry.content.expires_ms.filter(|expires_ms| *expires_ms <= now_ms) {
+            return Finding::failed(format!("expired on {}", date(expires_ms)));
+        }
+        if let Some(topic) = self.topic {
+            let Some(evidence) = entry.latest(topic) else { return Finding::missing(format!("no evidence of {topic}")) };
+            if !evidence.is_passed {
+                return Finding::failed(format!("the evidence of {} found a fault", date(evidence.dated_ms)));
+            }
+            if now_ms >= evidence.expires_ms.min(evidence.dated_ms.saturating_add(self.freshness_ms)) {
+                return Finding::missing(format!("the evidence of {} is too old", date(evidence.dated_ms)));
+            }
+        }
+        self.readers.map_or_else(|| Finding::passed(""), |readers| acknowledgements(entry, readers, now_ms))
+    }
+}
+
+fn acknowledgements(entry: &Entry, readers: &[&Account], now_ms: u64) -> Finding {
+    let lacking = readers.iter().filter(|reader| entry.acknowledged_until(reader.id) <= now_ms);
+    let logins: Vec<&str> = lacking.map(|reader| reader.login.as_str()).collect();
+    let named = logins[..logins.len().min(NAMED_MAX)].join(", ");
+    match logins.len() {
+        0 if readers.is_empty() => Finding::missing("there is nobody to acknowledge it"),
+        0 => Finding::passed(""),
+        count if count <= NAMED_MAX => Finding::missing(format!("not acknowledged by {named}")),
+        count => Finding::missing(format!("not acknowledged by {named} and {} more", count - NAMED_MAX)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use api::types::CheckState::{self, Failed, Missing, Passed};
+    use model::register::{Content, Evidence};
+
+    fn site(evidence: Evidence) -> Entry {
+        let fields = BTreeMap::from([("regions".to_owned(), "eu,us".to_owned())]);
+        let content = Content { kind: "site".into(), id: "bern".into(), fields, ..Content::default() };
+        Entry { content, evidence: vec![evidence], ..Entry::default() }
+    }
+
+    fn inspection() -> Evidence {
+        let (dated_ms, arrived_ms, expires_ms) = (1_000, 1_090, 9_000);
+        Evidence { topic: "fire".into(), is_passed: true, dated_ms, arrived_ms, expires_ms, ..Evidence::default() }
+    }
+
+    fn state(entry: Entry, region: &str, now_ms: u64) -> CheckState {
+        let (mut register, only) = (Register::EMPTY, BTreeMap::from([("regions".to_owned(), region.to_owned())]));
+        register.insert(entry);
+        let demand = Demand { kind: "site", only: &only, topic: Some("fire"), readers: None, freshness_ms: 100 };
+        demand.check(&register, now_ms).state
+    }
+
+    #[test]
+    fn evidence_ages_from_the_time_that_it_speaks_for() {
+        assert_eq!([1_099, 1_100].map(|now_ms| state(site(inspection()), "us", now_ms)), [Passed, Missing]);
+        assert_eq!(state(site(Evidence { expires_ms: 1_050, ..inspection() }), "us", 1_050), Missing);
+    }
+
+    #[test]
+    fn faults_and_expired_entries_fail_and_other_entries_do_not_count() {
+        assert_eq!(state(site(Evidence { is_passed: false, ..inspection() }), "eu", 5_000), Failed);
+        let mut expired = site(inspection());
+        expired.content.expires_ms = Some(1_010);
+        assert_eq!(state(expired, "eu", 1_010), Failed);
+        assert_eq!(state(site(Evidence { topic: "water".into(), ..inspection() }), "eu", 1_010), Missing);
+        assert_eq!(state(Entry { closed_ms: Some(1), ..site(inspection()) }, "eu", 1_010), Missing);
+        assert_eq!(state(site(inspection()), "ap", 1_010), Missing);
+    }
+}

@@ -1,0 +1,131 @@
+//! The outcome of a check, and the state of a measure that follows from those of its checks.
+
+use crate::catalogue::Measure;
+use crate::condition::Finding;
+use api::types::{CheckState, MeasureState};
+
+/// The number of tenants, entries or nodes that a finding names. The others are counted.
+pub(super) const NAMED_MAX: usize = 3;
+
+#[derive(Clone, Debug)]
+pub(super) struct Outcome {
+    pub state: CheckState,
+    pub detail: String,
+    /// The finding without names, if the detail has some that other tenants must not see.
+    pub summary: Option<String>,
+    /// The time that the oldest part of the finding speaks for, in Unix milliseconds.
+    pub at_ms: Option<u64>,
+    pub is_sample: bool,
+}
+
+impl From<Finding> for Outcome {
+    fn from(Finding { state, detail }: Finding) -> Self {
+        Self { state, detail, summary: None, at_ms: None, is_sample: false }
+    }
+}
+
+impl Outcome {
+    /// Returns the outcome as every tenant may see it.
+    pub fn public(self) -> Self {
+        Self { detail: self.summary.unwrap_or(self.detail), summary: None, ..self }
+    }
+
+    /// Combines two parts of a check: the worse one decides.
+    pub fn and(self, other: Self) -> Self {
+        let (at_ms, is_sample) = (oldest(self.at_ms, other.at_ms), self.is_sample || other.is_sample);
+        let state = self.state.max(other.state);
+        let details: Vec<String> =
+            [self, other].into_iter().filter(|part| part.state == state).map(|part| part.detail).collect();
+        Self { state, detail: details.join("; "), summary: None, at_ms, is_sample }
+    }
+}
+
+/// The outcomes of one check for many things of a kind.
+#[derive(Default)]
+pub(super) struct Tally {
+    count: usize,
+    /// The number of those that have not passed.
+    lacking: usize,
+    /// The worst of them, each with its name and finding.
+    named: Vec<(CheckState, String)>,
+    at_ms: Option<u64>,
+    is_sample: bool,
+}
+
+impl Tally {
+    pub fn add(&mut self, name: &str, outcome: &Outcome) {
+        self.count += 1;
+        self.at_ms = oldest(self.at_ms, outcome.at_ms);
+        self.is_sample |= outcome.is_sample;
+        if outcome.state == CheckState::Passed {
+            return;
+        }
+        self.lacking += 1;
+        let place = self.named.partition_point(|(state, _)| *state >= outcome.state);
+        if place < NAMED_MAX {
+            self.named.insert(place, (outcome.state, format!("{name}: {}", outcome.detail)));
+            self.named.truncate(NAMED_MAX);
+        }
+    }
+
+    /// Returns the worst outcome. `things` is their name in the plural, and `none` the finding if there are none.
+    pub fn outcome(self, things: &str, none: &str) -> Outcome {
+        let Self { count, lacking, named, at_ms, is_sample } = self;
+        let Some(state) = named.first().map(|(state, _)| *state) else {
+            let finding = match count {
+                0 => Finding::missing(none),
+                _ => Finding::passed(format!("it holds for {count} of {count} {things}")),
+            };
+            return Outcome { at_ms, is_sample, ..finding.into() };
+        };
+        let summary = format!("it is not shown to hold for {lacking} of {count} {things}");
+        let more = if lacking > named.len() { "; …" } else { "" };
+        let named: Vec<String> = named.into_iter().map(|(_, text)| text).collect();
+        let detail = format!("{summary} ({}{more})", named.join("; "));
+        Outcome { state, detail, summary: Some(summary), at_ms, is_sample }
+    }
+}
+
+/// Returns the state of a measure without an exception, given the worst of its checks. Waiting hides no failure.
+pub(super) fn state(measure: &Measure, worst: CheckState) -> MeasureState {
+    match worst {
+        CheckState::Failed => MeasureState::Failed,
+        _ if measure.waits_for.is_some() => MeasureState::Waiting,
+        CheckState::Missing => MeasureState::NoEvidence,
+        CheckState::Passed => MeasureState::Satisfied,
+    }
+}
+
+/// Formats Unix milliseconds as a date in UTC.
+pub(super) fn date(ms: u64) -> String {
+    let time = i64::try_from(ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    time.map_or_else(|| ms.to_string(), |time| time.strftime("%Y-%m-%d").to_string())
+}
+
+fn oldest(one: Option<u64>, other: Option<u64>) -> Option<u64> {
+    one.into_iter().chain(other).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tally_names_the_worst_few_and_its_summary_nobody() {
+        let mut tally = Tally::default();
+        for name in ["a", "b", "c"] {
+            tally.add(name, &Finding::missing("old").into());
+        }
+        tally.add("d", &Finding::failed("broken").into());
+        tally.add("e", &Finding::passed("fine").into());
+        let outcome = tally.outcome("tenants", "none");
+        assert_eq!(outcome.state, CheckState::Failed);
+        assert_eq!(outcome.detail, "it is not shown to hold for 4 of 5 tenants (d: broken; a: old; b: old; …)");
+        assert_eq!(outcome.public().detail, "it is not shown to hold for 4 of 5 tenants");
+    }
+
+    #[test]
+    fn a_tally_of_nothing_has_not_passed() {
+        assert_eq!(Tally::default().outcome("tenants", "none").state, CheckState::Missing);
+    }
+}

@@ -1,0 +1,199 @@
+//! The observations of a region: its groups, replication, backups, detection and incidents.
+//!
+//! Tenants read them, so they have no paths, addresses or names of people. A finding is stored again when its text
+//! changes, so it has no number that changes often.
+
+use super::Assessor;
+use super::outcome::date;
+use api::ApiResult;
+use backup::Catalog;
+use backup::rehearsal::{Outcome, Rehearsal};
+use backup::schedule::destination::Destination;
+use backup::schedule::status::Status;
+use model::duration::{DAY_MS, HOUR_MS, MINUTE_MS};
+use replica::Node;
+use replica::problems::internal;
+use std::io::{self, Read as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The thing that holds, or the thing that does not.
+type Found = Result<String, String>;
+
+/// The age of a change that another region lacks, or that detection has not read, from which either is behind.
+const REPLICATION_LAG_MS_MAX: u64 = MINUTE_MS;
+const DETECTION_LAG_MS_MAX: u64 = 5 * MINUTE_MS;
+/// The greatest age of the last backup while attempts fail.
+const FAILING_MS_MAX: u64 = 5 * MINUTE_MS;
+/// The greatest age of the last backup. Observations are written every hour, and the longest interval is an hour.
+const BACKUP_AGE_MS_MAX: u64 = 3 * HOUR_MS;
+/// The greatest age of a test restore, after which `backup.overdue` is written too.
+const RESTORE_AGE_MS_MAX: u64 = 8 * DAY_MS;
+/// The longest wait for the destination of backups. Without its response, the earlier observations grow old.
+const DESTINATION_WAIT: Duration = Duration::from_secs(15);
+const AGE_HEADER: &[u8] = b"age-encryption.org/v1\n";
+const NO_BACKUPS: &str = "the region has no destination for backups";
+/// The rules for break-ins, disclosure, loss, disasters and broken measures.
+const RULES: [&str; 7] = [
+    "api_brute_force_succeeded",
+    "cross_tenant_probe",
+    "bulk_export",
+    "tenant_deleted",
+    "backup_overdue",
+    "replication_silence",
+    "measure_broken",
+];
+
+impl Assessor {
+    pub(super) async fn observe_region(&self) -> ApiResult<()> {
+        let (node, to) = (&*self.node, self.backups.destination());
+        let status = Status::of(node).map_err(|error| internal("the state of backups cannot be read", &error))?;
+        let now_ms = node.world.clock.wall_ms();
+        let configured = to.ok_or_else(|| NO_BACKUPS.to_owned());
+        let overdue = self.incidents.overdue_reports(now_ms).await?;
+        let mut found = vec![
+            ("quorum", quorum(node)),
+            ("replication", replication(node)),
+            ("detection", self.detection_progress()?),
+            ("detection-rules", self.incidents.check_rules(&RULES)),
+            ("escalation", self.incidents.check_escalation()?),
+            ("reporting-deadlines", deadlines(overdue)),
+            ("backup-schedule", configured.clone().and_then(|_| schedule(&status, now_ms))),
+            ("backup-destination", configured.and_then(|to| destination(to))),
+        ];
+        let (encryption, restore) = match to {
+            Some(to) => read_destination(node, to, status.number, now_ms).await.unzip(),
+            None => (Some(Err(NO_BACKUPS.to_owned())), Some(Err(NO_BACKUPS.to_owned()))),
+        };
+        found.extend(encryption.map(|finding| ("backup-encryption", finding)));
+        found.extend(restore.map(|finding| ("test-restore", finding)));
+        for (name, finding) in found {
+            node.observe(name, &node.region.name, finding).await?;
+        }
+        Ok(())
+    }
+
+    fn detection_progress(&self) -> ApiResult<Found> {
+        let shards = self.detection.detection_status()?.shards;
+        let has_rules = shards.iter().filter_map(|shard| shard.report.as_ref()).any(|report| report.rules > 0);
+        let lag_ms = shards.iter().flat_map(|shard| &shard.streams).filter_map(|stream| stream.behind_ms).max();
+        Ok(if !has_rules || shards.iter().any(|shard| shard.report.is_none()) {
+            Err("detection does not run, or has no rules".into())
+        } else if lag_ms.is_some_and(|lag_ms| lag_ms > DETECTION_LAG_MS_MAX) {
+            Err("detection is more than five minutes behind".into())
+        } else {
+            Ok("all shards of detection run, and are less than five minutes behind".into())
+        })
+    }
+}
+
+fn quorum(node: &Node) -> Found {
+    let mut groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
+    match groups.find(|group| !group.is_led()) {
+        Some(group) => Err(format!("the group {} has no leader with a majority", group.id().name())),
+        None => Ok(format!("each group has a leader with a majority; nodes: {}", node.region.nodes.len())),
+    }
+}
+
+fn replication(node: &Node) -> Found {
+    let mut exposures = node.data.values().flat_map(|data| node.exposure_ms(data));
+    match exposures.find(|(_, age_ms)| *age_ms > REPLICATION_LAG_MS_MAX) {
+        Some((region, _)) => Err(format!("{} lacks changes that are older than a minute", node.region_name(region))),
+        None if node.cluster.regions.len() < 2 => Err("the cluster has only one region".into()),
+        None => Ok("the other regions have confirmed all changes that are older than a minute".into()),
+    }
+}
+
+fn deadlines(overdue: usize) -> Found {
+    match overdue {
+        0 => Ok("no report of a breach is overdue".into()),
+        count => Err(format!("overdue reports of breaches: {count}")),
+    }
+}
+
+fn schedule(status: &Status, now_ms: u64) -> Found {
+    let age_ms = now_ms.saturating_sub(status.moment_ms);
+    if status.number == 0 {
+        Err("no backup has been made".into())
+    } else if age_ms > BACKUP_AGE_MS_MAX || (status.failed.is_some() && age_ms > FAILING_MS_MAX) {
+        Err(format!("backups have stopped; the last one is of {}", date(status.moment_ms)))
+    } else {
+        Ok(format!("backups follow their schedule; the last full one is of {}", date(status.full_ms)))
+    }
+}
+
+fn destination(to: &Destination) -> Found {
+    match to.concerns.is_empty() {
+        true => Ok("the destination is not on the data's disk or at its site, and no connection lacks TLS".into()),
+        false => Err(to.concerns.join("; ")),
+    }
+}
+
+/// Returns the findings about the encryption of a backup and about test restores, unless the destination fails.
+async fn read_destination(node: &Node, to: &Arc<Destination>, number: u64, now_ms: u64) -> Option<(Found, Found)> {
+    let zone = to.zone;
+    let read = move |all: Catalog| -> io::Result<(Found, Found)> {
+        let restore = match (zone, Rehearsal::names(&*all.store, &all.cluster, &all.region)?.pop()) {
+            (None, _) => Err("backup.zone names no backup zone".to_owned()),
+            (Some(_), None) => Err("the backup zone has reported no test restore".to_owned()),
+            (Some(zone), Some(name)) => test_restore(Rehearsal::read(&*all.store, &name, &zone)?, now_ms),
+        };
+        Ok((encryption(&all, number)?, restore))
+    };
+    let read = tokio::time::timeout(DESTINATION_WAIT, to.with(node, read)).await.ok()?;
+    read.inspect_err(|error| tracing::warn!(%error, "the backups could not be observed; retrying")).ok()
+}
+
+/// Reads the beginning of each file of a backup at its destination.
+fn encryption(all: &Catalog, number: u64) -> io::Result<Found> {
+    if number == 0 {
+        return Ok(Err("no backup has been made".into()));
+    }
+    let manifest = all.manifest(number).map_err(io::Error::other)?;
+    for segment in manifest.segments() {
+        let mut header = Vec::new();
+        all.store.open(&segment.file, None)?.take(AGE_HEADER.len() as u64).read_to_end(&mut header)?;
+        if header != AGE_HEADER {
+            return Ok(Err("a file of the last backup is not encrypted with age".into()));
+        }
+    }
+    Ok(Ok("each file of the last backup is encrypted with age, for a public key".into()))
+}
+
+fn test_restore(report: Option<Rehearsal>, now_ms: u64) -> Found {
+    let report = report.ok_or("the latest report is damaged, or not signed by the backup zone")?;
+    let (day, is_old) = (date(report.at_ms), now_ms > report.at_ms.saturating_add(RESTORE_AGE_MS_MAX));
+    match report.outcome {
+        Outcome::Failed(_) => Err(format!("the test restore of {day} has failed")),
+        Outcome::Restored { .. } if is_old => Err(format!("the last test restore is of {day}")),
+        Outcome::Restored { number, files, restore_ms, .. } => {
+            Ok(format!("on {day} the zone checked {files} files, and restored backup {number} in {restore_ms} ms"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backups_that_never_began_fail_or_have_stopped_do_not_pass() {
+        let made = Status { number: 1, moment_ms: DAY_MS, ..Status::default() };
+        let failing = Status { failed: Some((DAY_MS, "full".into())), ..made.clone() };
+        assert!(schedule(&Status::default(), 0).is_err());
+        assert!(schedule(&made, DAY_MS + HOUR_MS).is_ok() && schedule(&made, 2 * DAY_MS).is_err());
+        assert!(schedule(&failing, DAY_MS + MINUTE_MS).is_ok() && schedule(&failing, DAY_MS + HOUR_MS).is_err());
+    }
+
+    #[test]
+    fn only_a_recent_signed_success_is_a_test_restore() {
+        let report = |outcome| Some(Rehearsal { cluster: "main".into(), region: "eu".into(), at_ms: 0, outcome });
+        let restored = Outcome::Restored { number: 4, manifest_blake3: String::new(), files: 9, restore_ms: 70 };
+        assert_eq!(
+            test_restore(report(restored.clone()), DAY_MS).unwrap(),
+            "on 1970-01-01 the zone checked 9 files, and restored backup 4 in 70 ms"
+        );
+        assert!(test_restore(report(restored), 9 * DAY_MS).is_err());
+        assert!(test_restore(report(Outcome::Failed("damaged".into())), 0).is_err() && test_restore(None, 0).is_err());
+    }
+}

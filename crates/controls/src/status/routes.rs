@@ -1,0 +1,67 @@
+//! Routes for the state of the measures.
+
+use super::Assessor;
+use crate::catalogue::{self, Check};
+use crate::permission::scope;
+use crate::probes;
+use api::ApiResult;
+use api::extract::{Path, Query, State};
+use api::problem::Problem;
+use api::response::json;
+use api::types::{Assessment, MeasureDetail, MeasureProbe, Who};
+use axum::response::Response;
+use http::StatusCode;
+use replica::wait::aside;
+use serde::Deserialize;
+use std::sync::Arc;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub fn router() -> OpenApiRouter<Arc<Assessor>> {
+    OpenApiRouter::new().routes(routes!(assess_measures)).routes(routes!(explain_measure))
+}
+
+/// The parameters of an assessment.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct AssessmentQuery {
+    /// The name of the tenant. Default: the session's own, which for the platform's staff is the whole cluster.
+    tenant: Option<String>,
+}
+
+/// Get the state of all measures
+#[utoipa::path(get, path = "/v1/controls", tag = "controls", params(AssessmentQuery),
+    responses((status = 200, body = Assessment)))]
+async fn assess_measures(topic: State<Assessor>, who: Who, Query(query): Query<AssessmentQuery>) -> ApiResult<Response> {
+    json(StatusCode::OK, &assessed(&topic, &who, &query, "controls").await?)
+}
+
+/// Get one measure, with the steps of its probes
+#[utoipa::path(get, path = "/v1/controls/{id}", tag = "controls",
+    params(("id" = String, Path, description = "The id of the measure, such as `tom-4.7.2`."), AssessmentQuery),
+    responses((status = 200, body = MeasureDetail)))]
+async fn explain_measure(
+    topic: State<Assessor>,
+    who: Who,
+    Path(id): Path<String>,
+    Query(query): Query<AssessmentQuery>,
+) -> ApiResult<Response> {
+    let known = catalogue::measure(&id).ok_or(Problem::not_found("measure"))?;
+    let Assessment { tenant, sample, measures, .. } =
+        assessed(&topic, &who, &query, &format!("controls/{}", known.id)).await?;
+    let measure = measures.into_iter().find(|measure| measure.id == known.id).ok_or(Problem::Internal)?;
+    let described = |check: &Check| {
+        let Check::Probe { probe } = check else { return None };
+        Some(MeasureProbe { name: probe.clone(), steps: probes::find(probe)?.describe() })
+    };
+    let probes = known.checks.iter().filter_map(described).collect();
+    json(StatusCode::OK, &MeasureDetail { tenant, sample, measure, probes })
+}
+
+async fn assessed(topic: &Arc<Assessor>, who: &Who, query: &AssessmentQuery, resource: &str) -> ApiResult<Assessment> {
+    let tenant = scope(&topic.node, who, query.tenant.as_deref(), resource).await?;
+    let topic = Arc::clone(topic);
+    aside(move || topic.assess(tenant.as_deref())).await?
+}

@@ -1,0 +1,124 @@
+//! Measures the cost of a processing agreement to reads, and the time to assess 10,000 tenants. The node is in memory,
+//! where a read costs least, and requests pass its router.
+
+#[allow(dead_code, clippy::unwrap_used, reason = "the tests use the rest of their fixture")]
+#[path = "../tests/api/fixture.rs"]
+mod fixture;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use fixture::Client;
+use futures::future::try_join_all;
+use identity::strict::StrictChange;
+use identity::{Account, Grant, Login, Role};
+use machine::control::{ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+use model::TenantId;
+use model::duration::DAY_MS;
+use model::register::{Content, RegisterChange, kind};
+use replica::Node;
+use rustix::time::{ClockId, clock_gettime};
+use serde_json::json;
+
+const TENANTS: usize = 10_000;
+const TENANTS_AT_ONCE: usize = 250;
+/// The number of batches of reads for each tenant, and of reads in a batch.
+const BATCHES: usize = 201;
+const READS: u32 = 100;
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<()> {
+    let client = Client::start("carol").await;
+    compare_reads(&client).await?;
+    let alice = client.node.control().user("alice").cloned().context("the fixture has alice")?;
+    for first in (0..TENANTS).step_by(TENANTS_AT_ONCE) {
+        try_join_all((first..first + TENANTS_AT_ONCE).map(|number| customer(&client.node, number, &alice))).await?;
+    }
+    time_status(&client, "/v1/controls", "the cluster").await?;
+    time_status(&client, "/v1/controls?tenant=customer-0", "one tenant").await?;
+    let (tenant, change) = (TenantId::PLATFORM, StrictChange::Enable);
+    client.node.propose_control(&ControlCommand::Strict { tenant, change, draft: draft() }).await?;
+    time_status(&client.of("carol"), "/v1/controls", "the cluster in strict mode").await
+}
+
+/// Reads the same record of a tenant without an agreement and of one with it, in batches that take turns.
+async fn compare_reads(carol: &Client) -> Result<()> {
+    ensure!(carol.post("/v1/tenants", json!({"name": "bolt", "continuity_class": 3})).await.status == 201);
+    let admin = carol.add_user("bert", "bolt", Grant::whole(Role::TenantAdmin)).await;
+    let fields = json!([{"name": "a", "kind": "int", "merge": "counter"}, {"name": "b", "kind": "text"}]);
+    ensure!(admin.post("/v1/tenants/bolt/tables", json!({"name": "calls", "fields": fields})).await.status == 201);
+    carol.add_user("bea", "bolt", Grant::whole(Role::Agent)).await;
+    instruct(&carol.node, carol.node.control().tenant("bolt").context("it was created")?.id, "bea").await?;
+    let readers = [(carol.of("bob"), fixture::RECORD), (carol.of("bea"), "/v1/tenants/bolt/tables/calls/records/k")];
+    for (reader, path) in &readers {
+        ensure!(reader.put(path, &[]).await.status == 201, "{path} cannot be written");
+    }
+    let mut costs_us = [Vec::new(), Vec::new()];
+    for batch in 0..BATCHES {
+        for side in [batch % 2, 1 - batch % 2] {
+            let ((reader, path), before_us) = (&readers[side], now_us(ClockId::ProcessCPUTime));
+            for _ in 0..READS {
+                ensure!(reader.get(path).await.status == 200, "{path} cannot be read");
+            }
+            costs_us[side].push((now_us(ClockId::ProcessCPUTime) - before_us) / f64::from(READS));
+        }
+    }
+    let [without, with] = costs_us.map(median);
+    let percent = (with / without - 1.0) * 100.0;
+    println!("read without an agreement: {without:.1} µs, with one: {with:.1} µs ({percent:+.1} %)");
+    Ok(())
+}
+
+/// Creates a tenant with an administrator, who is a copy of `template`, and an agreement.
+async fn customer(node: &Node, number: usize, template: &Account) -> Result<()> {
+    let (name, allowed_regions) = (format!("customer-{number}"), vec![node.region.id]);
+    let create = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 3, draft: draft() };
+    let ControlOutcome::Tenant(tenant) = node.propose_control(&create).await? else { bail!("a tenant was refused") };
+    let login = format!("ann-{number}");
+    let account = Account { login: Login::parse(&login)?, person: login.clone(), tenant: tenant.id, ..template.clone() };
+    let created = node.propose_control(&ControlCommand::CreateUser { account, draft: draft() }).await?;
+    ensure!(matches!(created, ControlOutcome::User(_)), "{login}: {created:?}");
+    instruct(node, tenant.id, &login).await
+}
+
+/// Registers an agreement, the categories of the table `calls`, and the purpose of an account.
+async fn instruct(node: &Node, tenant: TenantId, login: &str) -> Result<()> {
+    let put = |kind: &str, id: &str, fields: &[(&str, &str)]| {
+        let fields = fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        let expires_ms = Some(node.now_ms() + 365 * DAY_MS);
+        RegisterChange::Put(Content { kind: kind.into(), id: id.into(), fields, expires_ms, ..Content::default() })
+    };
+    let changes = vec![
+        put(kind::AGREEMENT, kind::AGREEMENT_ID, &[("purposes", "support"), ("categories", "traffic"), ("regions", "eu")]),
+        put(kind::CATEGORIES, "calls", &[("*", "traffic")]),
+        put(kind::APPLICATION, login, &[("purpose", "support")]),
+    ];
+    let outcome = node.propose_control(&ControlCommand::Register { tenant, changes, draft: draft() }).await?;
+    ensure!(outcome == ControlOutcome::Noted, "the agreement was refused: {outcome:?}");
+    Ok(())
+}
+
+async fn time_status(client: &Client, path: &str, subject: &str) -> Result<()> {
+    let mut times_us = Vec::new();
+    for _ in 0..5 {
+        let before_us = now_us(ClockId::Monotonic);
+        let answer = client.get(path).await;
+        times_us.push(now_us(ClockId::Monotonic) - before_us);
+        ensure!(answer.status == 200, "{}", answer.text());
+    }
+    println!("status of {subject}, with {TENANTS} tenants: {:.0} ms", median(times_us) / 1_000.0);
+    Ok(())
+}
+
+fn draft() -> AuditDraft {
+    AuditDraft::new(audit::Action::ConfigUpdate)
+}
+
+fn now_us(clock: ClockId) -> f64 {
+    let time = clock_gettime(clock);
+    time.tv_sec as f64 * 1e6 + time.tv_nsec as f64 / 1e3
+}
+
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
