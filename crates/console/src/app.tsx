@@ -11,6 +11,7 @@ import { Navigation } from "./navigation";
 import { PAGES } from "./pages";
 import { FirstPassword, Login } from "./pages/account/login";
 import { FirstFactor, RecoveryCodes, recoveryCodes } from "./pages/account/second-factor";
+import { Withheld } from "./pages/account/withheld";
 import { Dialogs } from "./ui/dialog";
 import { Empty, Failure, Heading } from "./ui/parts";
 import { Toasts } from "./ui/toast";
@@ -69,6 +70,7 @@ const NoPage = () => (
   <>
     <Heading title="No such page" />
     <Empty>It does not exist, or your roles do not include it.</Empty>
+    <Withheld />
   </>
 );
 

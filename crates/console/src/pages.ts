@@ -13,6 +13,7 @@ import { Events } from "./pages/events/events";
 import { Alerts } from "./pages/incidents/alerts";
 import { Incident } from "./pages/incidents/incident";
 import { Queue } from "./pages/incidents/queue";
+import { Measures } from "./pages/measures/measures";
 
 interface Page {
   name: string;
@@ -35,6 +36,12 @@ export const PAGES: Page[] = [
   { name: "data", View: Data, menu: ["Data", "d"], isFor: ({ may }) => may("table.read") },
   { name: "audit", View: Audit, menu: ["Audit", "u"], isFor: ({ may }) => may("audit.read") },
   { name: "access", View: Access, menu: ["Access", "a"], isFor: () => true },
+  {
+    name: "measures",
+    View: Measures,
+    menu: ["Measures", "m"],
+    isFor: ({ may }) => may("audit.read") || may("user.manage") || may("incident.read"),
+  },
   { name: "account", View: Account, isFor: () => true },
   { name: "incident", View: Incident, isFor: ({ seesIncidents }) => seesIncidents },
   { name: "entity", View: EntityPage, isFor: ({ may }) => may("event.search") || may("incident.read") },

@@ -127,6 +127,7 @@ test("a tenant's analyst gets neither the revision nor the events of the platfor
     "Data",
     "Audit",
     "Access",
+    "Measures",
   ]);
   await expectAccessible(page);
   await expect(page.getByRole("main")).not.toContainText("SSH");

@@ -153,6 +153,12 @@ test("data, audit and access", async ({ open, world }) => {
   await shoot(await open(world.olga, "account"), "account", 480);
 });
 
+test("measures", async ({ open, world }) => {
+  const page = await open(world.sam, "measures");
+  await page.locator("summary").first().click();
+  await shoot(page, "measures", 900);
+});
+
 test("login", async ({ open }) => {
   const times = [];
   for (let round = 0; round < ROUNDS; round++) {

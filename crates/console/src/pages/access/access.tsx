@@ -9,6 +9,7 @@ import { go, link, type Params } from "../../lib/route";
 import { Button, Check, oneOf } from "../../ui/form";
 import { Card, Empty, Heading, Loaded, Tabs } from "../../ui/parts";
 import { forEach, toast } from "../../ui/toast";
+import { Withheld } from "../account/withheld";
 import { Proposals } from "./proposals";
 import { decide, nextAct, Request } from "./request";
 import { showRequestDialog } from "./request-dialog";
@@ -53,6 +54,7 @@ export function Access({ params }: { params: Params }) {
       {of === "mine" && (
         <Card title="My current roles">
           <p>{rolesOf(me.user.grants) || "None."}</p>
+          <Withheld />
         </Card>
       )}
       {of === "proposals" ? <Proposals /> : <Requests key={of + requested} of={of} />}

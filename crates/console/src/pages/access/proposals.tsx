@@ -1,4 +1,4 @@
-// Proposals: requests that strict mode has put off until a second person approves them.
+// Proposals: requests that strict mode or change control has put off until a second person approves them.
 
 import { api, body, type Schema } from "../../api/client";
 import { useSession } from "../../api/session";
@@ -25,7 +25,7 @@ export function Proposals() {
         proposals.length ? (
           proposals.map((proposal) => <Proposal key={proposal.id} proposal={proposal} done={done} />)
         ) : (
-          <Empty>There are no proposals. In strict mode, a change that needs a second person opens one.</Empty>
+          <Empty>There are no proposals. A change that needs a second person opens one.</Empty>
         )
       }
     </Loaded>
@@ -82,6 +82,7 @@ function Proposal({ proposal, done }: { proposal: Schema<"ProposalView">; done: 
           Expires: isOpen && <Time ms={proposal.expires_ms} />,
           "Decided by": decided_by,
           Next: stage === "approved" && `${author} repeats the request`,
+          Hash: proposal.hash && <code title={proposal.hash}>{proposal.hash.slice(0, 16)}</code>,
           "Proposed policy": proposal.policy && <pre>{JSON.stringify(proposal.policy, null, 2)}</pre>,
         }}
       />

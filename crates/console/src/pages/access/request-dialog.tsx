@@ -35,7 +35,7 @@ function Fields({ groups }: { groups: Record<string, Schema<"AccessGroup">> }) {
     <>
       <Select label="Group" name="group" options={Object.keys(groups)} onChange={setName} />
       <p class="muted">
-        {groupRoles(roles)}; owned by {owner}
+        {groupRoles(roles) || "No roles, only membership"}; owned by {owner}
       </p>
       {purposes.length ? (
         <Select key={name} label="Purpose" name="purpose" options={purposes} />

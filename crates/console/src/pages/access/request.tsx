@@ -60,7 +60,7 @@ export function Request({ children, ...props }: Parent & Props) {
       <div class="halves">
         <Facts
           of={{
-            Roles: groupRoles(access.roles),
+            Roles: groupRoles(access.roles) || "none, only membership of the group",
             Reason: <span class="verbatim">{access.why}</span>,
             Purpose: access.purpose,
             Until: <Time ms={access.until_ms} />,
