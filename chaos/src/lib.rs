@@ -13,6 +13,7 @@ pub mod demo;
 pub mod doors;
 pub mod drill;
 pub mod fault;
+pub mod firewall;
 pub mod history;
 pub mod lock;
 pub mod measure;

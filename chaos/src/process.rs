@@ -36,6 +36,8 @@ pub struct NodeProcess {
     pub arguments: Vec<String>,
     /// Further environment variables of each start.
     pub environment: Vec<(&'static str, String)>,
+    /// The network namespace that it runs in, if not in this program's.
+    pub namespace: Option<String>,
 }
 
 impl NodeProcess {
@@ -51,6 +53,7 @@ impl NodeProcess {
             child: None,
             arguments: Vec::new(),
             environment: Vec::new(),
+            namespace: None,
         }
     }
 
@@ -61,6 +64,11 @@ impl NodeProcess {
         let log = File::options().create(true).append(true).open(&self.log);
         let log = log.with_context(|| format!("{}: cannot be opened", self.log.display()))?;
         let mut command = Command::new(&self.binary);
+        if let Some(namespace) = &self.namespace {
+            // `ip` replaces itself by the program, so the child is the node.
+            command = Command::new("ip");
+            command.args(["netns", "exec"]).arg(namespace).arg(&self.binary);
+        }
         command.arg("start").arg("--config").arg(&self.config).args(&self.arguments).envs(self.environment.clone());
         match birth {
             Birth::First(bootstrap) => drop(command.arg("--first").arg("--bootstrap").arg(bootstrap)),

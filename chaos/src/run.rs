@@ -1,6 +1,7 @@
 //! The command line.
 
 use crate::demo::{self, Options};
+use crate::firewall::{self, Firewall};
 use crate::lock::MachineLock;
 use crate::report::Report;
 use crate::scenario::{self, Scenario};
@@ -34,6 +35,7 @@ const USAGE: &str =
        chaos [--binary PATH] model [--from SEED] [--seconds N] [--plant NAME:CHECK] [--verbose]
        chaos [--binary PATH] takeovers [--kills N] [--keep] [--report FILE]
        chaos [--binary PATH] upgrade --from PATH [--transfers] [--keep]
+       chaos [--binary PATH] firewall [--keep]
        chaos [--binary PATH] demo [--keep] [--log FILE] [--report FILE]
        chaos list";
 
@@ -61,6 +63,8 @@ enum Order {
     Takeovers(Takeovers),
     /// Replace the nodes of a region one by one by another version under load; check that no request fails
     Upgrade(Upgrade),
+    /// Run a cluster in network namespaces under the rules of `holdfast bia firewall`; check that only the flows pass
+    Firewall(Firewall),
     /// A scenario's name, or a file that ends with .toml
     #[command(external_subcommand)]
     Scenario(Vec<String>),
@@ -127,6 +131,7 @@ pub async fn run(line: Line) -> Result<ExitCode> {
             let is_good = upgrade::run(&binary, &options).await?;
             Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
+        Order::Firewall(options) => firewall::run(&place::binary(line.binary.as_deref())?, &options).await,
         Order::Scenario(words) => {
             let options = Drill::try_parse_from(words).unwrap_or_else(|error| error.exit());
             let binary = place::binary(options.binary.as_deref().or(line.binary.as_deref()))?;

@@ -5,6 +5,9 @@ use crate::{GroupId, NodeId, Origin, PartitionId, RegionId, TenantId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
+/// The security zone of the nodes, unless their description names another.
+pub const PROTECTED_ZONE: &str = "protected";
+
 /// The kind of environment. Part of the cluster's identity; chaos drills refuse to run in production.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -92,7 +95,7 @@ fn default_detection_shards() -> u16 {
     2
 }
 fn default_zone() -> String {
-    "protected".to_owned()
+    PROTECTED_ZONE.to_owned()
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

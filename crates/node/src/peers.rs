@@ -1,12 +1,15 @@
-//! Routes requests from other nodes. The peer's region decides which groups it may access: the control group, and the
-//! data groups of its own region. After this node has lost its disk, [`Gates`] also holds back Raft messages until it
-//! has rejoined. Returning `None` refuses a call; `running()` is `None` until the node has started.
+//! Routes requests from other nodes. The peer's zone decides whether it may call a service ([`Zones`]), and its region
+//! which groups it may access: the control group, and the data groups of its own region.
+//!
+//! After this node has lost its disk, [`Gates`] also holds back Raft messages until it has rejoined. Returning `None`
+//! refuses a call; `running()` is `None` until the node has started.
 
 use crate::cluster::sampler;
 use crate::health::Report;
 use crate::rejoin;
 use crate::rejoin::gates::Gates;
 use crate::topics::Topics;
+use crate::zones::{self, Zones};
 use async_trait::async_trait;
 use backup::schedule::status;
 use bytes::Bytes;
@@ -14,6 +17,7 @@ use model::GroupId;
 use replica::Node;
 use replica::raft::proposer::Forwarded;
 use siem::search::copy;
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use store::replication::{home, serve, snapshot};
 use transport::{FrameStream, Handler, Peer, Service};
@@ -21,6 +25,7 @@ use transport::{FrameStream, Handler, Peer, Service};
 /// The handler of the connections from other nodes.
 pub(crate) struct Router {
     pub(crate) gates: Arc<Gates>,
+    pub(crate) zones: Zones,
     /// Set once the node has started.
     pub(crate) topics: OnceLock<Weak<Topics>>,
 }
@@ -28,6 +33,21 @@ pub(crate) struct Router {
 impl Router {
     fn running(&self) -> Option<Arc<Topics>> {
         self.topics.get()?.upgrade()
+    }
+
+    /// Tries its own services as a peer of another zone, until the node stops.
+    pub(crate) async fn observe_zones(self: Arc<Self>, node: Arc<Node>) {
+        self.zones.observe(&node, &*self).await;
+    }
+
+    /// Returns whether a peer's zone may call a service, or without one connect. Audits a refusal.
+    async fn admits(&self, peer: &Peer, service: Option<Service>, address: Option<IpAddr>) -> bool {
+        let is_admitted = self.zones.admit(peer);
+        if !is_admitted && let Some(topics) = self.running() {
+            // Boxed, because every Raft message passes here, and almost none is refused.
+            Box::pin(zones::record(&topics.node, peer, service, address)).await;
+        }
+        is_admitted
     }
 
     /// Returns the health of this node. Until it has rejoined all groups, it counts as starting.
@@ -41,6 +61,7 @@ impl Router {
 #[async_trait]
 impl Handler for Router {
     async fn call(&self, peer: &Peer, service: Service, request: Bytes) -> Option<Bytes> {
+        self.admits(peer, Some(service), None).await.then_some(())?;
         match service {
             Service::Raft => {
                 let id = consensus::group_of(&request)
@@ -82,6 +103,9 @@ impl Handler for Router {
     }
 
     async fn stream(&self, peer: &Peer, service: Service, mut stream: Box<dyn FrameStream>) {
+        if !self.admits(peer, Some(service), None).await {
+            return;
+        }
         match service {
             Service::Snapshot => {
                 let Ok(Some(first)) = stream.receive().await else { return };
@@ -104,5 +128,10 @@ impl Handler for Router {
             }
             Service::Raft | Service::Propose | Service::Home => {}
         }
+    }
+
+    async fn undescribed(&self, peer: &Peer, address: IpAddr) {
+        // The connection is refused already; this audits it if the zone is a reason.
+        self.admits(peer, None, Some(address)).await;
     }
 }

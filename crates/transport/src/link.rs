@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use model::{NodeId, RegionId};
 use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -109,4 +110,7 @@ pub trait Handler: Send + Sync + 'static {
     async fn call(&self, peer: &Peer, service: Service, request: Bytes) -> Option<Bytes>;
     /// Serves a stream until it ends.
     async fn stream(&self, peer: &Peer, service: Service, stream: Box<dyn FrameStream>);
+    /// Learns of a refused connection: the cluster's authority has signed the certificate of a peer that the cluster's
+    /// description does not have in that region and zone.
+    async fn undescribed(&self, _peer: &Peer, _address: IpAddr) {}
 }

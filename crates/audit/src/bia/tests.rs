@@ -1,6 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use model::cluster::Cluster;
 
 const REAL: &str = include_str!("../../../../cluster/bia.toml");
 
@@ -80,6 +81,106 @@ fn an_oversized_file_is_refused_unread() {
     assert_eq!(Bia::parse(&"#".repeat(TEXT_SIZE_BYTES_MAX + 1)).unwrap_err().rule, Rule::Size);
 }
 
+/// Returns the faults of the real analysis after replacements, each as the start of its line and its rule.
+fn faults(edits: &[(&str, &str)]) -> Vec<(String, Rule)> {
+    let text = edits.iter().fold(REAL.to_owned(), |text, (from, to)| text.replacen(from, to, 1));
+    let errors = lint(&text, |id| id.starts_with("tom-")).err().unwrap_or_default();
+    let start = |line: usize| text.lines().nth(line - 1).unwrap().chars().take(16).collect::<String>();
+    errors.into_iter().map(|error| (start(error.line), error.rule)).collect()
+}
+
+#[test]
+fn an_analysis_of_an_earlier_release_parses_and_is_incomplete() {
+    let classes_and_assets = &REAL[REAL.find("[[class]]").unwrap()..REAL.find("[[zone]]").unwrap()];
+    let lines: Vec<&str> = classes_and_assets.lines().filter(|line| !line.starts_with("covers")).collect();
+    let released = lines.join("\n");
+    assert_eq!(Bia::parse(&released).unwrap().recovery_points()[1], [5_000, 5_000]);
+    let rules: Vec<Rule> = lint(&released, |_| true).unwrap_err().into_iter().map(|error| error.rule).collect();
+    assert_eq!(rules[..2], [Rule::Lacks("a [scope] with a description"), Rule::Lacks("a [[flow]]")]);
+    assert!(rules.contains(&Rule::NoThreat("orders".into())));
+    assert!(rules.contains(&Rule::NoMeasure("presence".into(), Property::Availability)));
+    assert!(!rules.contains(&Rule::NoMeasure("presence".into(), Property::Integrity)));
+}
+
+#[test]
+fn lint_names_every_fault_with_its_line() {
+    assert_eq!(faults(&[]), []);
+    let found = faults(&[
+        ("percent = 95", "percent = 0"),
+        ("\"*/orders\"", "\"orders\""),
+        ("from = \"applications\"", "from = \"aplications\""),
+        ("port = \"tcp/22\"", ""),
+        ("controls = [\"tom-2.1\"", "controls = [\"tim-2.1\""),
+    ]);
+    let expected = [
+        ("mbco = { percent", Rule::Minimum("routing-state".into())),
+        ("covers = { table", Rule::TablePattern("orders".into())),
+        ("from = \"aplicati", Rule::Unknown("zone", "aplications".into())),
+        ("name = \"ssh\"", Rule::NoPort("ssh".into())),
+        ("controls = [\"tim", Rule::MeasureUnknown("tim-2.1".into())),
+    ];
+    assert_eq!(found, expected.map(|(start, rule)| (start.to_owned(), rule)));
+}
+
+#[test]
+fn only_nodes_may_be_given_the_link() {
+    let found = faults(&[("from = \"protected\"", "from = \"management\"")]);
+    assert_eq!(found, [("name = \"replicat".to_owned(), Rule::LinkZone("replication".into()))]);
+}
+
+#[test]
+fn differences_are_found_in_both_directions() {
+    let listener = |service: &str, port: &str| {
+        ("eu-1".to_owned(), Listener { service: service.into(), port: port.to_owned().try_into().unwrap() })
+    };
+    let own = ["revocations", "failures", "factors", "alerts", "incidents", "mutes", "policies", "escalations"];
+    let tables = own.iter().map(|table| format!("platform/{table}"));
+    let real = Inventory {
+        nodes: ["eu-1".to_owned()].into(),
+        tables: tables.chain(["acme/orders", "acme/recordings", "acme/leads"].map(String::from)).collect(),
+        listeners: vec![listener("link", "udp/1"), listener("api", "tcp/2"), listener("sources.x", "udp/514")],
+    };
+    let found = diff(&Bia::parse(REAL).unwrap(), &real);
+    let found: Vec<String> = found.iter().map(|one| format!("{:?} {}: {}", one.subject, one.name, one.detail)).collect();
+    let expected = [
+        "Table platform/tickets: does not exist, and asset 'alerts' covers it",
+        "Table acme/leads: exists, and no asset covers it",
+        "Table acme/recordings: exists, and its asset 'call-recordings' is only planned",
+        "Listener metrics: does not exist, and asset 'metrics' covers it",
+        "Listener sources.x: exists, and no asset covers it",
+        "Flow sources.x: node eu-1 listens on udp/514, and no existing flow leads there",
+        "Flow metrics: flow 'monitoring' leads there, and no node listens",
+    ];
+    assert_eq!(found, expected);
+}
+
+#[test]
+fn the_firewall_passes_existing_flows_and_drops_the_rest() {
+    let mut text = "name = 'a'\nenvironment = 'qa'\n[[regions]]\nid = 1\nname = 'eu'\n".to_owned();
+    for (id, host) in [(1, "10.1.0.1"), (2, "[2001:db8::2]"), (3, "n3.example")] {
+        text += &format!("[[regions.nodes]]\nid = {id}\nname = 'n{id}'\nlink = '{host}:{id}0'\n");
+        text += &format!("api = '{host}:{id}1'\nmetrics = '{host}:{id}2'\n");
+    }
+    let cluster = Cluster::parse(&text).unwrap();
+    let rules = firewall(&Bia::parse(REAL).unwrap(), &cluster, cluster.node_named("n1").unwrap().1);
+    let passed = rules.lines().filter_map(|line| Some(line.trim().split_once(" accept comment")?.0));
+    let expected = [
+        "ip6 saddr 2001:db8::2 udp dport 10",
+        "ip saddr \"n3.example\" udp dport 10",
+        "ip saddr 10.20.0.0/16 tcp dport 11",
+        "ip saddr 10.30.0.0/16 tcp dport 11",
+        "ip saddr 10.30.0.0/16 tcp dport 12",
+        "ip saddr 10.30.0.0/16 tcp dport 22",
+        "ip6 daddr 2001:db8::2 udp dport 20",
+        "ip daddr \"n3.example\" udp dport 30",
+        "ip daddr 10.40.0.0/16 tcp dport 443",
+        "ip daddr 10.40.0.0/16 udp dport 53",
+        "ip daddr 10.40.0.0/16 udp dport 123",
+    ];
+    assert_eq!(passed.collect::<Vec<_>>(), expected);
+    assert_eq!(rules.matches("policy drop;").count(), 3);
+}
+
 proptest! {
     #[test]
     fn damaged_files_never_panic(at in any::<usize>(), with in ".{0,3}", length in 0_usize..20) {
@@ -87,7 +188,7 @@ proptest! {
         let start = bound(at % REAL.len());
         let end = bound((start + length).min(REAL.len())).max(start);
         let text = format!("{}{with}{}", &REAL[..start], &REAL[end..]);
-        if let Err(error) = Bia::parse(&text) {
+        for error in lint(&text, |_| true).err().unwrap_or_default() {
             prop_assert!(error.line <= 1 + text.matches('\n').count());
         }
     }

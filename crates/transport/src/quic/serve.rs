@@ -84,7 +84,16 @@ async fn welcome(shared: &Shared, incoming: Incoming) -> Option<(Arc<Slot>, Peer
         refuse(&connection, &why);
         shared.count_refusal(address, why);
     };
-    let identity = shared.authenticate(&connection).map_err(|error| refused(error.to_string())).ok()?;
+    let identity = match shared.authenticate(&connection) {
+        Ok(identity) => identity,
+        Err(error) => {
+            refused(error.to_string());
+            if let (IdentityError::NotDescribed { node, region, zone }, Some(handler)) = (error, shared.handler.get()) {
+                handler.undescribed(&Peer { node, region, zone }, address.ip()).await;
+            }
+            return None;
+        }
+    };
     let received = match connection.accept_bi().await {
         Ok((send, mut receive)) => read_hello(&mut receive).await.map(|hello| (send, hello)),
         Err(_) => None,

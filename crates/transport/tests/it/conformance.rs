@@ -3,7 +3,8 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use model::{NodeId, RegionId};
-use std::sync::Arc;
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
@@ -18,10 +19,15 @@ pub struct Echo {
     pub streamed: AtomicUsize,
     pub proceed: Notify,
     pub ended: Option<mpsc::UnboundedSender<Option<LinkError>>>,
+    pub undescribed: OnceLock<(Peer, IpAddr)>,
 }
 
 #[async_trait]
 impl Handler for Echo {
+    async fn undescribed(&self, peer: &Peer, address: IpAddr) {
+        self.undescribed.get_or_init(|| (peer.clone(), address));
+    }
+
     async fn call(&self, peer: &Peer, service: Service, request: Bytes) -> Option<Bytes> {
         match service {
             Service::Status => None,

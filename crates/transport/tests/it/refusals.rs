@@ -69,6 +69,19 @@ async fn another_region_is_refused() {
 }
 
 #[tokio::test]
+async fn the_handler_learns_the_zone_and_the_address_of_a_refused_peer() {
+    let mesh = Mesh::new();
+    let (good, echo) = (mesh.node(1, &[]), Arc::new(Echo::default()));
+    good.serve(echo.clone());
+    let stranger = changed(&mesh, |identity| identity.zone = "edge".into());
+    let bad = QuicLink::bind(mesh.options(stranger, &[(1, address(&good))])).expect("binds");
+    bad.serve(Arc::new(Echo::default()));
+    assert_eq!(bad.call(ONE, Service::Raft, body(1), DEADLINE).await, Err(LinkError::Unreachable(ONE)));
+    let (peer, from) = eventually(|| echo.undescribed.get().cloned()).await;
+    assert_eq!((peer.node, peer.zone.as_str(), from), (TWO, "edge", address(&bad).ip()));
+}
+
+#[tokio::test]
 async fn another_zone_is_refused() {
     let mesh = Mesh::new();
     let stranger = changed(&mesh, |identity| identity.zone = "edge".into());

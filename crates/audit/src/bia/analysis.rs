@@ -1,0 +1,99 @@
+//! An analysis and its assets.
+
+use super::entries::{Covers, DerivedMeasure, Flow, Scope, Status, Threat, Zone};
+use super::terms::{Class, Disruption, Impacts, Minimum, Target};
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// An asset that the business needs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Asset {
+    /// The unique name, in lower case.
+    pub name: String,
+    pub description: String,
+    /// The role that is responsible for the asset.
+    pub owner: String,
+    pub status: Status,
+    pub covers: Covers,
+    pub class: Class,
+    pub impacts: Impacts,
+    /// Maximum tolerable period of disruption, in milliseconds.
+    pub mtpd_ms: u64,
+    /// The least service during a disruption.
+    pub mbco: Minimum,
+    /// The assets that this one needs, each at least as urgent.
+    pub depends_on: Vec<String>,
+    /// The asset's own targets, which are stricter than those of its class.
+    pub(super) targets: BTreeMap<Disruption, Target>,
+    /// The byte offset of its name in the file.
+    #[serde(skip)]
+    pub(super) offset: usize,
+}
+
+/// An analysis that contradicts itself nowhere. One of an earlier release has only classes and assets.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Bia {
+    #[serde(skip)]
+    pub(super) sha256: String,
+    pub(super) class_names: [String; Class::COUNT],
+    #[serde(skip)]
+    pub(super) targets: BTreeMap<(Class, Disruption), Target>,
+    pub(super) scope: Scope,
+    pub(super) assets: Vec<Asset>,
+    pub(super) zones: Vec<Zone>,
+    pub(super) flows: Vec<Flow>,
+    pub(super) threats: Vec<Threat>,
+    pub(super) measures: Vec<DerivedMeasure>,
+}
+
+impl Bia {
+    /// Returns the SHA-256 of the file, in hexadecimal.
+    pub fn sha256(&self) -> &str {
+        &self.sha256
+    }
+
+    pub fn target(&self, class: Class, disruption: Disruption) -> Target {
+        self.targets[&(class, disruption)]
+    }
+
+    /// Returns the target of an asset for a disruption: its own, or else that of its class.
+    pub fn asset_target(&self, asset: &Asset, disruption: Disruption) -> Target {
+        asset.targets.get(&disruption).copied().unwrap_or_else(|| self.target(asset.class, disruption))
+    }
+
+    /// Returns all that a node takes from an analysis: for each class, the recovery points in milliseconds from which
+    /// the schedule of backups and the target of replication follow.
+    pub fn recovery_points(&self) -> [[u64; 2]; Class::COUNT] {
+        let used = [Disruption::LogicalCorruption, Disruption::RegionDestroyed];
+        Class::ALL.map(|class| used.map(|disruption| self.target(class, disruption).rpo_ms))
+    }
+
+    pub fn class_name(&self, class: Class) -> &str {
+        &self.class_names[usize::from(class.number())]
+    }
+
+    pub fn scope(&self) -> &Scope {
+        &self.scope
+    }
+
+    /// Returns all assets, in the order of the file.
+    pub fn assets(&self) -> &[Asset] {
+        &self.assets
+    }
+
+    pub fn asset(&self, name: &str) -> Option<&Asset> {
+        self.assets.iter().find(|asset| asset.name == name)
+    }
+
+    pub fn flows(&self) -> &[Flow] {
+        &self.flows
+    }
+
+    pub fn threats(&self) -> &[Threat] {
+        &self.threats
+    }
+
+    pub fn measures(&self) -> &[DerivedMeasure] {
+        &self.measures
+    }
+}

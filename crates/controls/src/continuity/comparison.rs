@@ -1,0 +1,46 @@
+//! Compares the applied analysis with this cluster: its nodes, tables and listeners, and the recovery points in use.
+
+use super::stored::{self, NodeReport};
+use api::ApiResult;
+use api::types::BiaInUse;
+use audit::bia::{Bia, Difference, Inventory, Subject};
+use replica::Node;
+
+const SILENT: &str = "has not reported its listeners; a node that runs does so within a minute";
+
+/// Returns all differences. A node that has not reported is one, so that silence hides nothing.
+pub(super) fn differences(node: &Node, bia: &Bia, now_ms: u64) -> ApiResult<Vec<Difference>> {
+    let (control, mut real, mut silent) = (node.control(), Inventory::default(), Vec::new());
+    for tenant in control.tenants.values() {
+        if !control.is_deleted(tenant.id) && control.probe_tenant != Some(tenant.id) {
+            real.tables.extend(tenant.tables.iter().map(|table| format!("{}/{}", tenant.name, table.name)));
+        }
+    }
+    for (name, report) in stored::reports(node, now_ms)? {
+        real.nodes.insert(name.clone());
+        match report {
+            Some(report) => real.listeners.extend(report.listeners.into_iter().map(|one| (name.clone(), one))),
+            None => silent.push(Difference { subject: Subject::Node, name, detail: SILENT.to_owned() }),
+        }
+    }
+    let mut found = audit::bia::diff(bia, &real);
+    // Without any report, every listener would seem to be missing.
+    found.retain(|one| !real.listeners.is_empty() || matches!(one.subject, Subject::Node | Subject::Table));
+    silent.extend(found);
+    Ok(silent)
+}
+
+/// Returns whether a difference only says that a node has not reported.
+pub(super) fn is_silence(difference: &Difference) -> bool {
+    difference.detail == SILENT
+}
+
+/// Returns the analysis that drives each node's backups and target of replication.
+pub(super) fn in_use(node: &Node, bia: &Bia, now_ms: u64) -> ApiResult<Vec<BiaInUse>> {
+    let view = |(node, report): (String, Option<NodeReport>)| BiaInUse {
+        node,
+        agrees: report.as_ref().is_some_and(|report| report.recovery_points == bia.recovery_points()),
+        sha256: report.map(|report| report.sha256),
+    };
+    Ok(stored::reports(node, now_ms)?.into_iter().map(view).collect())
+}

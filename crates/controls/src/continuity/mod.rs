@@ -1,0 +1,29 @@
+//! Continuity: the cluster's business impact analysis, its comparison with what runs, the plan, and the drills.
+//!
+//! The rules of an analysis are in `audit::bia`. Applying one changes no behaviour: a node takes its recovery points
+//! from its own configuration, and reports them here.
+
+mod comparison;
+pub(crate) mod conditions;
+mod drill;
+mod requests;
+pub mod routes;
+mod stored;
+
+pub use api::types::DrillReport;
+pub use drill::parse_drill_report;
+pub use stored::{check_plan, is_wanted, lint, publish};
+
+use replica::Node;
+use std::sync::Arc;
+
+/// The handlers of the routes below `/v1/bia`.
+pub struct Continuity {
+    node: Arc<Node>,
+}
+
+impl Continuity {
+    pub fn new(node: Arc<Node>) -> Self {
+        Self { node }
+    }
+}

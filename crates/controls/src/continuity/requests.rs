@@ -1,0 +1,155 @@
+//! Requests about the business impact analysis and its drills. Only the platform's staff may make them.
+
+use super::stored::{self, ANALYSIS, Applied, DRILLS};
+use super::{Continuity, comparison, drill};
+use crate::permission::require_upgraded;
+use api::ApiResult;
+use api::problem::{Problem, Violation};
+use api::types::{BiaDiff, BiaDifference, BiaFirewalls, BiaView, DrillList, DrillReport, NewBia, NewDrills, Who};
+use audit::bia::{Bia, BiaError, Difference, Disruption, Subject};
+use identity::Action;
+use machine::command::Condition;
+use machine::control::platform::CONTINUITY;
+use machine::draft::AuditDraft;
+use model::TenantId;
+use model::duration::HOUR_MS;
+use model::limit::VALUE_BYTES_MAX;
+use replica::platform::{put, word};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The number of faults in a refusal. `holdfast bia lint` lists all.
+const FAULTS_MAX: usize = 100;
+/// The number of differences in a response.
+const DIFFERENCES_MAX: usize = 1_000;
+/// The number of scenarios whose drills are kept. Further ones are refused.
+const SCENARIOS_MAX: usize = 100;
+/// The time by which the clock of a drill's machine may be ahead.
+const AHEAD_MS_MAX: u64 = HOUR_MS;
+
+impl Continuity {
+    /// Replaces the analysis by a complete one.
+    pub(super) async fn apply(&self, who: &Who, request: NewBia) -> ApiResult<BiaView> {
+        let node = &self.node;
+        node.permit(who, Action::ClusterManage, TenantId::PLATFORM, "bia").await?;
+        require_upgraded(node)?;
+        let by = who.session.account().login.as_str().to_owned();
+        let applied = Applied { text: request.text, at_ms: node.world.clock.wall_ms(), by };
+        let bia = node.audit_refusal(who, audit::Action::BiaApply, "bia".into(), checked(&applied)).await?;
+        let resource = Some(format!("bia/{}", bia.sha256()));
+        let draft = AuditDraft { resource, ..node.draft(who, audit::Action::BiaApply) };
+        node.keep_json(CONTINUITY, ANALYSIS.into(), Condition::Nothing, &applied, draft).await?;
+        self.view(applied, &bia)
+    }
+
+    pub(super) async fn show(&self, who: &Who) -> ApiResult<BiaView> {
+        let (applied, bia) = self.read(who, "bia").await?.ok_or(Problem::not_found("analysis"))?;
+        self.view(applied, &bia)
+    }
+
+    pub(super) async fn diff(&self, who: &Who) -> ApiResult<BiaDiff> {
+        let (_, bia) = self.read(who, "bia/diff").await?.ok_or(Problem::not_found("analysis"))?;
+        let mut all = comparison::differences(&self.node, &bia, self.node.world.clock.wall_ms())?;
+        let total = all.len() as u64;
+        all.truncate(DIFFERENCES_MAX);
+        self.node.viewed_tenants(who, "tables", tenants_of(&all)).await?;
+        let view = |one: Difference| BiaDifference { subject: word(&one.subject), name: one.name, detail: one.detail };
+        Ok(BiaDiff { differences: all.into_iter().map(view).collect(), total })
+    }
+
+    pub(super) async fn firewalls(&self, who: &Who) -> ApiResult<BiaFirewalls> {
+        let (_, bia) = self.read(who, "bia/firewalls").await?.ok_or(Problem::not_found("analysis"))?;
+        let cluster = &self.node.cluster;
+        let nodes = cluster.nodes().map(|(_, node)| (node.name.clone(), audit::bia::firewall(&bia, cluster, node)));
+        Ok(BiaFirewalls { nodes: nodes.collect() })
+    }
+
+    pub(super) async fn drills(&self, who: &Who) -> ApiResult<DrillList> {
+        let applied = self.read(who, "bia/drills").await?;
+        self.drill_list(applied.as_ref().map(|(_, bia)| bia))
+    }
+
+    /// Keeps the reports that are later than the stored ones of their scenarios.
+    pub(super) async fn import(&self, who: &Who, request: NewDrills) -> ApiResult<DrillList> {
+        let (node, action) = (&self.node, audit::Action::DrillImport);
+        node.permit(who, Action::ClusterManage, TenantId::PLATFORM, "bia/drills").await?;
+        require_upgraded(node)?;
+        let newer = newer(&request.reports, stored::drills(node)?, node.world.clock.wall_ms());
+        let newer = node.audit_refusal(who, action.clone(), "bia/drills".into(), newer).await?;
+        let mut operations = Vec::new();
+        for (scenario, report) in &newer {
+            let key = format!("{DRILLS}{scenario}");
+            operations.push(put(CONTINUITY, key.clone(), Condition::Nothing, report, format!("bia/{key}"))?);
+        }
+        if operations.is_empty() {
+            node.viewed(who, "bia/drills").await?;
+        } else {
+            let draft = AuditDraft { resource: Some("bia/drills".into()), ..node.draft(who, action) };
+            node.keep_all(operations, draft).await?;
+        }
+        self.drill_list(stored::applied(node)?.as_ref().map(|(_, bia)| bia))
+    }
+
+    /// Checks and audits a read, and returns the applied analysis.
+    async fn read(&self, who: &Who, resource: &str) -> ApiResult<Option<(Applied, Bia)>> {
+        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, resource).await?;
+        self.node.viewed(who, resource).await?;
+        stored::applied(&self.node)
+    }
+
+    fn view(&self, applied: Applied, bia: &Bia) -> ApiResult<BiaView> {
+        let now_ms = self.node.world.clock.wall_ms();
+        Ok(BiaView {
+            sha256: bia.sha256().to_owned(),
+            applied_ms: applied.at_ms,
+            applied_by: applied.by,
+            text: applied.text,
+            analysis: serde_json::to_value(bia).map_err(|_| Problem::Internal)?,
+            plans: stored::plans(&self.node, bia, now_ms),
+            nodes: comparison::in_use(&self.node, bia, now_ms)?,
+        })
+    }
+
+    fn drill_list(&self, bia: Option<&Bia>) -> ApiResult<DrillList> {
+        let reports = stored::drills(&self.node)?;
+        let mut untried: Vec<String> = Disruption::ALL.iter().map(Disruption::to_string).collect();
+        untried.retain(|disruption| reports.iter().all(|report| report.disruption != *disruption));
+        Ok(DrillList { drills: reports.into_iter().map(|report| drill::judged(report, bia)).collect(), untried })
+    }
+}
+
+fn checked(applied: &Applied) -> ApiResult<Bia> {
+    let size_bytes = serde_json::to_vec(applied).map_err(|_| Problem::Internal)?.len();
+    if size_bytes > VALUE_BYTES_MAX {
+        let why = format!("it takes {size_bytes} bytes, and at most {VALUE_BYTES_MAX} are kept: shorten its texts");
+        return Err(Problem::invalid("text", why));
+    }
+    let violation = |error: BiaError| Violation { at: "text".into(), message: error.to_string() };
+    stored::lint(&applied.text)
+        .map_err(|errors| Problem::Invalid { violations: errors.into_iter().take(FAULTS_MAX).map(violation).collect() })
+}
+
+/// Returns the latest of the given reports by scenario, without those that are stored or older than the stored one.
+fn newer(texts: &[String], stored: Vec<DrillReport>, now_ms: u64) -> ApiResult<BTreeMap<String, DrillReport>> {
+    let mut latest: BTreeMap<String, u64> = stored.into_iter().map(|report| (report.scenario, report.at_ms)).collect();
+    let mut newer = BTreeMap::new();
+    for (index, text) in texts.iter().enumerate() {
+        let invalid = |why: String| Problem::invalid(format!("reports[{index}]"), why);
+        let report = drill::parse_drill_report(text.as_bytes()).map_err(invalid)?;
+        if report.at_ms > now_ms + AHEAD_MS_MAX {
+            return Err(invalid("time_s is in the future: check the clock of the drill's machine".into()));
+        }
+        if latest.get(&report.scenario).is_none_or(|at_ms| *at_ms < report.at_ms) {
+            latest.insert(report.scenario.clone(), report.at_ms);
+            newer.insert(report.scenario.clone(), report);
+        }
+        if latest.len() > SCENARIOS_MAX {
+            return Err(invalid(format!("drills of at most {SCENARIOS_MAX} scenarios are kept: reuse a name")));
+        }
+    }
+    Ok(newer)
+}
+
+fn tenants_of(differences: &[Difference]) -> BTreeSet<String> {
+    let tables = differences.iter().filter(|one| one.subject == Subject::Table);
+    tables.filter_map(|one| Some(one.name.split_once('/')?.0.to_owned())).collect()
+}

@@ -1,0 +1,67 @@
+//! Routes for the business impact analysis and its drills.
+
+use super::Continuity;
+use api::ApiResult;
+use api::extract::{Json, NoQuery, State};
+use api::response::json;
+use api::types::{BiaDiff, BiaFirewalls, BiaView, DrillList, NewBia, NewDrills, Who};
+use axum::response::Response;
+use http::StatusCode;
+use std::sync::Arc;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub fn router() -> OpenApiRouter<Arc<Continuity>> {
+    OpenApiRouter::new()
+        .routes(routes!(apply_bia, show_bia))
+        .routes(routes!(diff_bia))
+        .routes(routes!(bia_firewalls))
+        .routes(routes!(import_drills, list_drills))
+}
+
+/// Apply a business impact analysis
+///
+/// It must be complete; a refusal names the faults with their lines. Nodes keep the recovery points of their own
+/// configuration.
+#[utoipa::path(put, path = "/v1/bia", tag = "controls", request_body = NewBia,
+    responses((status = 200, body = BiaView)))]
+async fn apply_bia(topic: State<Continuity>, who: Who, _: NoQuery, request: Json<NewBia>) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.apply(&who, request.value).await?)
+}
+
+/// Show the business impact analysis
+#[utoipa::path(get, path = "/v1/bia", tag = "controls", responses((status = 200, body = BiaView)))]
+async fn show_bia(topic: State<Continuity>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.show(&who).await?)
+}
+
+/// Compare the analysis with the cluster
+///
+/// Lists the nodes, tables, listeners and flows that only one of them has.
+#[utoipa::path(get, path = "/v1/bia/diff", tag = "controls", responses((status = 200, body = BiaDiff)))]
+async fn diff_bia(topic: State<Continuity>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.diff(&who).await?)
+}
+
+/// Show the firewall rules of all nodes
+///
+/// They pass the existing flows of the analysis, and drop everything else.
+#[utoipa::path(get, path = "/v1/bia/firewalls", tag = "controls", responses((status = 200, body = BiaFirewalls)))]
+async fn bia_firewalls(topic: State<Continuity>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.firewalls(&who).await?)
+}
+
+/// Import reports of drills
+///
+/// The latest report of each scenario is kept, whether it has passed or not.
+#[utoipa::path(post, path = "/v1/bia/drills", tag = "controls", request_body = NewDrills,
+    responses((status = 200, body = DrillList)))]
+async fn import_drills(topic: State<Continuity>, who: Who, _: NoQuery, body: Json<NewDrills>) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.import(&who, body.value).await?)
+}
+
+/// List drills beside their targets
+#[utoipa::path(get, path = "/v1/bia/drills", tag = "controls", responses((status = 200, body = DrillList)))]
+async fn list_drills(topic: State<Continuity>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.drills(&who).await?)
+}

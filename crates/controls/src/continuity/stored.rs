@@ -1,0 +1,113 @@
+//! The records of continuity: the applied analysis, the report of each node, and the latest drill of each scenario.
+
+use crate::catalogue;
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::DrillReport;
+use audit::bia::{Bia, BiaError, Class, Listener};
+use machine::command::Condition;
+use machine::control::platform::CONTINUITY;
+use machine::draft::AuditDraft;
+use model::TenantId;
+use model::duration::DAY_MS;
+use model::register::{Content, kind};
+use replica::Node;
+use replica::audit_log::record::draft;
+use replica::observation::REFRESH_MS;
+use replica::problems::internal;
+use serde::{Deserialize, Serialize};
+
+pub(super) const ANALYSIS: &str = "analysis";
+pub(super) const DRILLS: &str = "drills/";
+/// The age from which a node's report no longer counts.
+const REPORT_MS_MAX: u64 = DAY_MS;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Applied {
+    pub text: String,
+    pub at_ms: u64,
+    pub by: String,
+}
+
+/// The facts that only a node itself knows.
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(super) struct NodeReport {
+    pub listeners: Vec<Listener>,
+    /// The SHA-256 of the analysis in its configuration.
+    pub sha256: String,
+    pub recovery_points: [[u64; 2]; Class::COUNT],
+    pub at_ms: u64,
+}
+
+/// Parses an analysis that must be complete, and name only measures of the catalogue.
+///
+/// # Errors
+/// All faults, by line.
+pub fn lint(text: &str) -> Result<Bia, Vec<BiaError>> {
+    audit::bia::lint(text, |id| catalogue::measure(id).is_some())
+}
+
+pub(super) fn applied(node: &Node) -> ApiResult<Option<(Applied, Bia)>> {
+    let Some((_, applied)) = node.json_record::<Applied>(CONTINUITY, ANALYSIS)? else { return Ok(None) };
+    let bia = Bia::parse(&applied.text).map_err(|error| internal("the applied analysis cannot be read", &error))?;
+    Ok(Some((applied, bia)))
+}
+
+/// Returns the ids of the approved and valid plans that name an analysis.
+pub(super) fn plans(node: &Node, bia: &Bia, now_ms: u64) -> Vec<String> {
+    let control = node.control();
+    let valid = control.register(TenantId::PLATFORM).open(kind::PLAN).filter(|plan| plan.is_valid(now_ms));
+    let based = valid.filter(|plan| plan.approved_by.is_some() && plan.field("bia").eq_ignore_ascii_case(bia.sha256()));
+    based.map(|plan| plan.content.id.clone()).collect()
+}
+
+/// Refuses a plan that does not name the applied analysis. Entries of other kinds pass.
+pub fn check_plan(node: &Node, content: &Content) -> ApiResult<()> {
+    if content.kind != kind::PLAN {
+        return Ok(());
+    }
+    let named = content.fields.get("bia").map_or("", String::as_str);
+    let why = match applied(node)? {
+        Some((_, bia)) if named.eq_ignore_ascii_case(bia.sha256()) => return Ok(()),
+        Some((_, bia)) => format!("a plan is based on the applied business impact analysis: write {}", bia.sha256()),
+        None => "a plan is based on a business impact analysis: run `holdfast bia apply FILE` first".to_owned(),
+    };
+    Err(Problem::invalid("fields.bia", why))
+}
+
+pub(super) fn drills(node: &Node) -> ApiResult<Vec<DrillReport>> {
+    Ok(node.json_records::<DrillReport>(CONTINUITY, DRILLS)?.into_iter().map(|(_, _, report)| report).collect())
+}
+
+/// Returns the name of each node, with its report if that is young enough.
+pub(super) fn reports(node: &Node, now_ms: u64) -> ApiResult<Vec<(String, Option<NodeReport>)>> {
+    let mut all = Vec::new();
+    for (_, member) in node.cluster.nodes() {
+        let report = report_of(node, &member.name)?;
+        all.push((member.name.clone(), report.filter(|report| now_ms.saturating_sub(report.at_ms) < REPORT_MS_MAX)));
+    }
+    Ok(all)
+}
+
+/// Returns whether anything reads the reports of nodes. Until then they write none.
+pub fn is_wanted(node: &Node) -> bool {
+    node.is_observed() || matches!(node.json_record::<serde::de::IgnoredAny>(CONTINUITY, ANALYSIS), Ok(Some(_)))
+}
+
+/// Stores this node's listeners and the analysis of its configuration, unless the same were stored a short time ago.
+pub async fn publish(node: &Node, listeners: Vec<Listener>, bia: &Bia) -> ApiResult<()> {
+    let (name, at_ms) = (&node.local.name, node.world.clock.wall_ms());
+    let (sha256, recovery_points) = (bia.sha256().to_owned(), bia.recovery_points());
+    let report = NodeReport { listeners, sha256, recovery_points, at_ms };
+    let recent = report_of(node, name)?.filter(|known| at_ms.abs_diff(known.at_ms) < REFRESH_MS);
+    if recent.is_some_and(|known| NodeReport { at_ms, ..known } == report) {
+        return Ok(());
+    }
+    let draft = draft(node, audit::Action::ControlObserve, format!("nodes/{name}/listeners"));
+    let draft = AuditDraft { user: None, ..draft };
+    node.keep_json(CONTINUITY, format!("nodes/{name}"), Condition::Nothing, &report, draft).await
+}
+
+fn report_of(node: &Node, name: &str) -> ApiResult<Option<NodeReport>> {
+    Ok(node.json_record::<NodeReport>(CONTINUITY, &format!("nodes/{name}"))?.map(|(_, report)| report))
+}

@@ -1,0 +1,205 @@
+//! Compares the sockets on which this process listens with its configuration, and publishes them for `holdfast bia`.
+//!
+//! The sockets are read from the kernel, so a port that a library has opened is found too.
+
+use crate::config::{Config, Sockets};
+use audit::bia::{Bia, Listener, Port, Protocol};
+use backup::schedule::destination::{CONTINUITY, Destination};
+use controls::continuity;
+use model::TenantId;
+use pipeline::resource::Resource;
+use replica::Node;
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+/// The kernel's tables of sockets, each with the state of one that listens: `TCP_LISTEN`, and for UDP `TCP_CLOSE`,
+/// which means that it is not connected.
+const TABLES: [(&str, Protocol, &str); 4] = [
+    ("tcp", Protocol::Tcp, "0A"),
+    ("tcp6", Protocol::Tcp, "0A"),
+    ("udp", Protocol::Udp, "07"),
+    ("udp6", Protocol::Udp, "07"),
+];
+
+type Socket = (Protocol, SocketAddr);
+
+/// A listener of the configuration.
+pub(crate) struct Configured {
+    service: String,
+    socket: Socket,
+    /// Whether strict mode closes it.
+    is_exposed: bool,
+}
+
+impl Configured {
+    /// Port 0 stands for any free one.
+    fn is(&self, (protocol, address): &Socket) -> bool {
+        let (own_protocol, own) = self.socket;
+        own_protocol == *protocol && own.ip() == address.ip() && [0, address.port()].contains(&own.port())
+    }
+}
+
+/// Returns the listeners of a configuration.
+pub(crate) fn configured(config: &Config, sockets: Sockets) -> anyhow::Result<Vec<Configured>> {
+    let own = |service: &str, socket: Socket| Configured { service: service.to_owned(), socket, is_exposed: false };
+    let mut all = vec![
+        own("link", (Protocol::Udp, sockets.link)),
+        own("api", (Protocol::Tcp, sockets.api)),
+        own("metrics", (Protocol::Tcp, sockets.metrics)),
+    ];
+    let topology = siem::ingest::topology::topology(&config.detection)?;
+    for source in &topology.sources {
+        let is_exposed = pipeline::exposure::of_source(&source.config).is_some();
+        for resource in source.config.resources() {
+            let socket = match resource {
+                Resource::Tcp(address) => (Protocol::Tcp, address),
+                Resource::Udp(address) => (Protocol::Udp, address),
+                Resource::Folder(_) => continue,
+            };
+            all.push(Configured { service: format!("sources.{}", source.name), socket, is_exposed });
+        }
+    }
+    Ok(all)
+}
+
+/// Stores the observation `listeners`, and publishes the listeners with the analysis that this node's backups follow.
+/// Runs until the node stops.
+pub(crate) async fn run(node: Arc<Node>, configured: Vec<Configured>, backup: Option<Arc<Destination>>) {
+    let built_in = || Bia::parse(CONTINUITY).expect("the built-in analysis is tested");
+    let bia = backup.map_or_else(built_in, |destination| destination.bia.clone());
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if !continuity::is_wanted(&node) {
+            continue;
+        }
+        let real = tokio::task::spawn_blocking(listening).await.unwrap_or_else(|error| Err(io::Error::other(error)));
+        let is_strict = node.control().is_strict(TenantId::PLATFORM);
+        let finding = match real {
+            Ok(real) => {
+                // The next round repeats a write that has failed.
+                let _ = continuity::publish(&node, named(&configured, &real), &bia).await;
+                compare(&configured, &real, is_strict)
+            }
+            Err(error) => Err(format!("the sockets cannot be read from /proc/self: {error}")),
+        };
+        let _ = node.observe("listeners", &node.local.name, finding).await;
+    }
+}
+
+fn port((protocol, address): &Socket) -> Port {
+    Port { protocol: *protocol, number: address.port() }
+}
+
+fn named(configured: &[Configured], real: &BTreeSet<Socket>) -> Vec<Listener> {
+    let listener = |socket: &Socket| {
+        let service = configured.iter().find(|one| one.is(socket)).map_or("unknown", |one| one.service.as_str());
+        Listener { service: service.to_owned(), port: port(socket) }
+    };
+    real.iter().map(listener).collect()
+}
+
+/// Tenants see the finding, so it has ports and no addresses.
+fn compare(configured: &[Configured], real: &BTreeSet<Socket>, is_strict: bool) -> Result<String, String> {
+    let wanted: Vec<&Configured> = configured.iter().filter(|one| !(one.is_exposed && is_strict)).collect();
+    let extra = real.iter().filter(|socket| !wanted.iter().any(|one| one.is(socket)));
+    let mut faults: Vec<String> = extra.map(|socket| format!("{} is open and should not be", port(socket))).collect();
+    let absent = wanted.iter().filter(|one| !real.iter().any(|socket| one.is(socket)));
+    faults.extend(absent.map(|one| format!("{} does not listen on {}", one.service, port(&one.socket))));
+    if !faults.is_empty() {
+        return Err(faults.join("; "));
+    }
+    let all: Vec<String> = named(configured, real).iter().map(|one| format!("{} {}", one.service, one.port)).collect();
+    Ok(format!("listens only as configured: {}", all.join(", ")))
+}
+
+/// Returns the sockets on which this process listens.
+fn listening() -> io::Result<BTreeSet<Socket>> {
+    let mut inodes = BTreeSet::new();
+    for entry in std::fs::read_dir("/proc/self/fd")? {
+        // A descriptor may have been closed meanwhile.
+        let target = std::fs::read_link(entry?.path()).unwrap_or_default();
+        let inode = target.to_str().and_then(|target| target.strip_prefix("socket:[")?.strip_suffix(']'));
+        inodes.extend(inode.map(str::to_owned));
+    }
+    let mut found = BTreeSet::new();
+    for (name, protocol, state) in TABLES {
+        let table = match std::fs::read_to_string(format!("/proc/self/net/{name}")) {
+            // The kernel may lack IPv6.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && name.ends_with('6') => continue,
+            table => table?,
+        };
+        let addresses = table.lines().filter_map(|line| own_address(line, state, &inodes));
+        found.extend(addresses.map(|address| (protocol, address)));
+    }
+    Ok(found)
+}
+
+/// Returns the local address in a line of a table, if the socket is in this state and has one of the inodes.
+fn own_address(line: &str, state: &str, inodes: &BTreeSet<String>) -> Option<SocketAddr> {
+    let columns: Vec<&str> = line.split_whitespace().take(10).collect();
+    let &[_, local, _, found, _, _, _, _, _, inode] = columns.as_slice() else { return None };
+    if found != state || !inodes.contains(inode) {
+        return None;
+    }
+    let (ip, port) = local.split_once(':')?;
+    // The kernel prints each four bytes of the address as a number in the machine's byte order.
+    let mut bytes = hex::decode(ip).ok()?;
+    if cfg!(target_endian = "little") {
+        bytes.chunks_mut(4).for_each(<[u8]>::reverse);
+    }
+    let ip = match <[u8; 4]>::try_from(bytes.as_slice()) {
+        Ok(four) => IpAddr::from(four),
+        Err(_) => IpAddr::from(<[u8; 16]>::try_from(bytes.as_slice()).ok()?),
+    };
+    Some(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use std::net::{TcpListener, TcpStream, UdpSocket};
+
+    #[test]
+    fn the_listening_sockets_of_this_process_are_found_and_no_connection() {
+        let (tcp, udp) = (TcpListener::bind("127.0.0.1:0").unwrap(), UdpSocket::bind("127.0.0.1:0").unwrap());
+        let client = TcpStream::connect(tcp.local_addr().unwrap()).unwrap();
+        let real = listening().unwrap();
+        assert!(real.contains(&(Protocol::Tcp, tcp.local_addr().unwrap())));
+        assert!(real.contains(&(Protocol::Udp, udp.local_addr().unwrap())));
+        assert!(!real.contains(&(Protocol::Tcp, client.local_addr().unwrap())));
+        // The machine may lack IPv6.
+        if let Ok(six) = TcpListener::bind("[::1]:0") {
+            assert!(listening().unwrap().contains(&(Protocol::Tcp, six.local_addr().unwrap())));
+        }
+    }
+
+    #[test]
+    fn a_socket_too_many_or_too_few_fails() {
+        let tcp = |address: &str| (Protocol::Tcp, address.parse::<SocketAddr>().unwrap());
+        let configured = [
+            Configured { service: "api".into(), socket: tcp("10.0.0.1:7401"), is_exposed: false },
+            Configured { service: "sources.a".into(), socket: tcp("0.0.0.0:514"), is_exposed: true },
+        ];
+        let check = |real: &[&str], is_strict: bool| {
+            compare(&configured, &real.iter().map(|address| tcp(address)).collect(), is_strict)
+        };
+        assert_eq!(check(&["10.0.0.1:7401"], true).unwrap(), "listens only as configured: api tcp/7401");
+        assert_eq!(check(&["10.0.0.1:7401"], false).unwrap_err(), "sources.a does not listen on tcp/514");
+        let both = ["10.0.0.1:7401", "0.0.0.0:514"];
+        assert!(check(&both, false).is_ok());
+        assert_eq!(check(&both, true).unwrap_err(), "tcp/514 is open and should not be");
+        assert!(check(&["0.0.0.0:7401"], true).unwrap_err().starts_with("tcp/7401 is open"));
+    }
+
+    proptest! {
+        #[test]
+        fn arbitrary_addresses_never_panic(local in "[0-9A-F:]{0,40}|\\PC{0,40}") {
+            let _ = own_address(&format!("0: {local} 0:0 0A 0:0 0:0 0 0 0 7"), "0A", &["7".to_owned()].into());
+        }
+    }
+}

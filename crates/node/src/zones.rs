@@ -1,0 +1,90 @@
+//! Security zones: the zone in a peer's certificate decides whether it may call this node's services.
+//!
+//! Every service between nodes carries tenants' data or changes a group, so all are for the protected zone only. Other
+//! zones use the Core API. Every described node is a voter and holds data, so its zone is protected whatever its name.
+
+use bytes::Bytes;
+use machine::compat::since;
+use machine::draft::AuditDraft;
+use model::TenantId;
+use model::cluster::{Cluster, PROTECTED_ZONE};
+use replica::Node;
+use replica::audit_log::record::draft;
+use replica::observation::REFRESH_MS;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use transport::{Handler, Peer, Service};
+
+/// The zone from which a node tries its own services. No certificate can have it, because it is not a name.
+pub(crate) const TRIAL_ZONE: &str = "(trial)";
+const SERVICES: [Service; 6] =
+    [Service::Raft, Service::Snapshot, Service::Propose, Service::Home, Service::Pull, Service::Status];
+/// The interval at which a node looks whether observations are wanted, and repeats one that was not stored.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(crate) struct Zones {
+    protected: BTreeSet<String>,
+    refusals: AtomicU64,
+}
+
+impl Zones {
+    pub(crate) fn of(cluster: &Cluster) -> Self {
+        let protected = cluster.nodes().map(|(_, node)| node.zone.clone()).chain([PROTECTED_ZONE.to_owned()]);
+        Self { protected: protected.collect(), refusals: AtomicU64::new(0) }
+    }
+
+    /// Returns whether a peer is in the protected zone, and counts it if not.
+    pub(crate) fn admit(&self, peer: &Peer) -> bool {
+        let is_protected = self.protected.contains(&peer.zone);
+        if !is_protected {
+            self.refusals.fetch_add(1, Ordering::Relaxed);
+        }
+        is_protected
+    }
+
+    /// Calls each service of a handler as a peer of another zone. A service also refuses an empty request, so only a
+    /// refusal that was counted here shows that the zone was the reason.
+    pub(crate) async fn trial(&self, node: &Node, handler: &dyn Handler) -> Result<String, String> {
+        let peer = Peer { node: node.local.id, region: node.region.id, zone: TRIAL_ZONE.to_owned() };
+        for service in SERVICES {
+            let before = self.refusals.load(Ordering::Relaxed);
+            let response = handler.call(&peer, service, Bytes::new()).await;
+            if response.is_some() || self.refusals.load(Ordering::Relaxed) == before {
+                return Err(format!("a peer of another zone reached the service {service:?}"));
+            }
+        }
+        Ok(format!("a peer of another zone was refused by all {} services", SERVICES.len()))
+    }
+
+    /// Stores the result of a trial as the observation `zones`, once an hour, until the node stops.
+    pub(crate) async fn observe(&self, node: &Node, handler: &dyn Handler) {
+        let mut pause = POLL_INTERVAL;
+        loop {
+            tokio::time::sleep(pause).await;
+            if node.is_observed() {
+                let finding = self.trial(node, handler).await;
+                let is_stored = node.observe("zones", &node.local.name, finding).await.is_ok();
+                pause = if is_stored { Duration::from_millis(REFRESH_MS) } else { POLL_INTERVAL };
+            }
+        }
+    }
+}
+
+/// Audits that a peer was refused a service, or without one the connection. Repeats within a minute are counted.
+pub(crate) async fn record(node: &Node, peer: &Peer, service: Option<Service>, address: Option<IpAddr>) {
+    if node.control().edition < since::REGISTERS {
+        return;
+    }
+    let service = service.map_or_else(|| "link".to_owned(), |service| format!("{service:?}").to_lowercase());
+    let draft = AuditDraft {
+        user: None,
+        refused: Some(format!("zone-denied: node {} is in the zone {}", peer.node, peer.zone)),
+        address: address.map(|address| address.to_canonical().to_string()),
+        ..draft(node, audit::Action::ZoneDenied, format!("nodes/{}/services/{service}", node.local.name))
+    };
+    let address = address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+    // A refusal that cannot be written now is counted, and written later.
+    let _ = node.record_refusal(TenantId::PLATFORM, address, None, draft).await;
+}

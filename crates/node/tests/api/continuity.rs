@@ -1,0 +1,102 @@
+//! Tests of the business impact analysis, its drills and the zones.
+
+use crate::fixture::{Client, until};
+use crate::globex::{accepted, assert_refused};
+use audit::bia::{Bia, Listener};
+use model::{NodeId, RegionId};
+use serde_json::{Value, json};
+use std::time::Duration;
+use transport::{Link as _, LinkError, MemoryNetwork, Peer, Service};
+
+const BIA: &str = include_str!("../../../../cluster/bia.toml");
+const DRILL: &str = include_str!("../../../controls/tests/drills/region-kill.json");
+
+async fn apply(client: &Client, text: &str) -> crate::fixture::Answer {
+    client.json("PUT", "/v1/bia", &[], json!({"text": text})).await
+}
+
+/// Publishes what a node on a real machine would.
+async fn publish(client: &Client, bia: &str) {
+    let listener = |(service, port): (&str, &str)| Listener {
+        service: service.into(),
+        port: port.to_owned().try_into().unwrap(),
+    };
+    let listeners = [("link", "udp/1"), ("api", "tcp/2"), ("metrics", "tcp/3")].map(listener).to_vec();
+    controls::continuity::publish(&client.node, listeners, &Bia::parse(bia).unwrap()).await.unwrap();
+}
+
+async fn differences(client: &Client) -> Vec<String> {
+    let diff = accepted(&client.get("/v1/bia/diff").await);
+    diff["differences"].as_array().unwrap().iter().map(|one| one["name"].as_str().unwrap().to_owned()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_complete_analysis_of_the_platform_s_staff_is_kept() {
+    let carol = Client::start("carol").await;
+    assert_eq!(apply(&carol.of("alice"), BIA).await.status, 403);
+    assert_refused(&apply(&carol, &BIA.replace("tom-2.1\"", "tom-99\"")).await, 422, "there is no measure 'tom-99'");
+    assert_eq!(carol.get("/v1/bia").await.status, 404);
+
+    accepted(&apply(&carol, BIA).await);
+    let view = accepted(&carol.get("/v1/bia").await);
+    assert_eq!(view["sha256"], hex::encode(keyring::mac::sha256(BIA.as_bytes())));
+    assert_eq!(view["analysis"]["threats"][0]["source"], "outsider");
+    assert_eq!(carol.of("alice").get("/v1/bia").await.status, 403);
+    let rules = accepted(&carol.get("/v1/bia/firewalls").await);
+    assert!(rules["nodes"]["eu-1"].as_str().unwrap().contains("ip saddr 10.20.0.0/16 tcp dport 2 accept"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_node_a_new_table_and_other_recovery_points_are_noticed() {
+    let carol = Client::start("carol").await;
+    accepted(&apply(&carol, BIA).await);
+    assert_eq!(differences(&carol).await, ["eu-1"]);
+    publish(&carol, BIA).await;
+    assert_eq!(differences(&carol).await, [""; 0]);
+    carol.of("alice").create_table("leads").await;
+    assert_eq!(differences(&carol).await, ["acme/leads"]);
+
+    let reworded = accepted(&apply(&carol, &BIA.replace("head of finance", "treasurer")).await);
+    assert_eq!(reworded["nodes"][0]["agrees"], true);
+    let stricter = accepted(&apply(&carol, &BIA.replace("rpo = \"1 h\"", "rpo = \"30 min\"")).await);
+    assert_eq!(stricter["nodes"][0]["agrees"], false);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_older_drill_does_not_hide_a_missed_target_and_a_faulty_report_changes_nothing() {
+    let carol = Client::start("carol").await;
+    accepted(&apply(&carol, BIA).await);
+    let report = |age_s: u64, outage_ms: u64| {
+        let mut report: Value = serde_json::from_str(DRILL).unwrap();
+        report["time_s"] = (carol.node.world.clock.wall_ms() / 1_000 - age_s).into();
+        report["runs"][0]["recovery"]["outage_ms"] = outage_ms.into();
+        report.to_string()
+    };
+    let import = async |reports: Vec<String>| carol.post("/v1/bia/drills", json!({"reports": reports})).await;
+    assert_refused(&import(vec![report(60, 900), "{}".into()]).await, 422, "reports[1]");
+    assert_eq!(accepted(&carol.get("/v1/bia/drills").await)["drills"], json!([]));
+
+    accepted(&import(vec![report(60, 16_000)]).await);
+    let drill = accepted(&import(vec![report(600, 900)]).await)["drills"][0].clone();
+    assert_eq!(json!([drill["report"]["rto_ms"], drill["rto_target_ms"], drill["is_met"]]), json!([16_000, 15_000, false]));
+    assert_eq!(accepted(&import(vec![report(0, 900)]).await)["drills"][0]["is_met"], true);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_of_another_zone_is_refused_and_audited() {
+    let network = MemoryNetwork::new(7);
+    let [client] = Client::start_regions(&network, ["eu"]).await;
+    let carol = client.of("carol");
+    for (id, zone) in [(8, "protected"), (9, "edge")] {
+        let link = network.join(Peer { node: NodeId::new(id), region: RegionId::new(1), zone: zone.into() });
+        let response = link.call(NodeId::new(1), Service::Propose, Default::default(), Duration::from_secs(5)).await;
+        assert_eq!(response, Err(LinkError::Refused(NodeId::new(1))));
+    }
+    let entries = until(async || {
+        let list = accepted(&carol.get("/v1/audit/entries?action=zone.denied").await);
+        list["entries"].as_array().filter(|entries| !entries.is_empty()).cloned()
+    })
+    .await;
+    assert_eq!(entries.len(), 1);
+    assert!(entries[0].to_string().contains("is in the zone edge"), "{}", entries[0]);
+}
