@@ -9,6 +9,8 @@ use events::source::text::line;
 use std::io::{self, Read};
 use text::{RawRecord, Text};
 
+pub use events::source::text::document;
+
 /// An iterator over the rows of a CSV file.
 pub struct Sheet {
     names: Vec<String>,

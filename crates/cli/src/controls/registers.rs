@@ -1,0 +1,297 @@
+//! `holdfast registers`: sites, policies, devices, suppliers, vulnerabilities and the like, with their evidence.
+
+use crate::connection::{Client, Remote, query};
+use crate::terminal::show::{self, cells, left, now_ms, pair, span, time, when, word};
+use anyhow::{Context as _, Result, ensure};
+use api::limit::BODY_BYTES_MAX;
+use api::types::{
+    DateOrder, RegisterAcknowledgement, RegisterDueList, RegisterEntryInput, RegisterEntryList, RegisterEntryView,
+    RegisterEvidenceInput, RegisterFieldView, RegisterImported, RegisterKindList, RegisterKindView,
+};
+use clap::{Args, Subcommand};
+use holdfast_client::{Method, encode};
+use std::path::{Path, PathBuf};
+
+#[derive(Subcommand)]
+#[command(after_help = "Examples:\n  \
+    holdfast registers put policy workplace subject=workplace required=yes\n  \
+    holdfast registers attest site berlin fire --file inspection.pdf --dated 2026-11-30\n  \
+    holdfast registers import vulnerability scan.sarif --server eu-1")]
+pub enum Command {
+    /// List the kinds of registers, with their fields and topics of evidence.
+    Kinds,
+    /// List the entries of a register.
+    List {
+        /// The kind of register.
+        kind: String,
+        /// List closed entries too.
+        #[arg(long)]
+        closed: bool,
+        #[command(flatten)]
+        of: Of,
+    },
+    /// Show an entry with its evidence and acknowledgements.
+    Show {
+        #[command(flatten)]
+        at: At,
+        #[command(flatten)]
+        of: Of,
+    },
+    /// Create or change an entry. An open entry keeps everything that you do not name.
+    Put(Put),
+    /// Close an entry: it is returned, mended or ended. It is kept, and no longer counts.
+    Close(At),
+    /// Add evidence to an entry, or answer an enquiry.
+    Attest(Attest),
+    /// State that you have read the present version of an entry, such as a policy.
+    Acknowledge(At),
+    /// Import CSV, or for vulnerabilities also SARIF or OSV. A faulty row changes nothing.
+    Import(Import),
+    /// List the entries and evidence that expire soon or have expired.
+    Due,
+}
+
+#[derive(Args)]
+pub struct At {
+    /// The kind of register.
+    kind: String,
+    /// The entry's id.
+    id: String,
+}
+
+#[derive(Args)]
+pub struct Of {
+    /// `platform` for its sub-processors and certificates; for the platform's administrators, the tenant of an enquiry.
+    #[arg(long)]
+    tenant: Option<String>,
+}
+
+#[derive(Args)]
+pub struct Put {
+    #[command(flatten)]
+    at: At,
+    /// The fields. An empty value removes one.
+    #[arg(value_name = "NAME=VALUE", value_parser = pair)]
+    fields: Vec<(String, String)>,
+    /// The title. Default: the id.
+    #[arg(long)]
+    title: Option<String>,
+    /// The login of the responsible person. Default: yours.
+    #[arg(long, value_name = "LOGIN")]
+    owner: Option<String>,
+    /// The day from which it is no longer valid, in UTC, or `never`.
+    #[arg(long, value_name = "DATE")]
+    expires: Option<String>,
+    /// Mark it as made up, for a sample company.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    sample: Option<bool>,
+}
+
+#[derive(Args)]
+pub struct Attest {
+    #[command(flatten)]
+    at: At,
+    /// The topic, as `holdfast registers kinds` lists them.
+    topic: String,
+    /// The statement. Default: the name of the file.
+    #[arg(long)]
+    text: Option<String>,
+    /// The document. Only its SHA-256 is stored, so keep the file.
+    #[arg(long)]
+    file: Option<PathBuf>,
+    /// The day that the evidence speaks for. Default: now.
+    #[arg(long, value_name = "DATE", value_parser = parse_date)]
+    dated: Option<u64>,
+    /// The subject was not in order.
+    #[arg(long)]
+    failed: bool,
+    #[command(flatten)]
+    of: Of,
+}
+
+#[derive(Args)]
+pub struct Import {
+    /// The kind of register.
+    kind: String,
+    /// The file.
+    file: PathBuf,
+    /// The registered server that a scanner's report is about. It gets the report as evidence.
+    #[arg(long, value_name = "ID")]
+    server: Option<String>,
+    /// The order in dates such as 01/02/2027: day-first or month-first.
+    #[arg(long, value_name = "ORDER", value_parser = word::<DateOrder>)]
+    dates: Option<DateOrder>,
+    /// Mark the entries as made up, for a sample company.
+    #[arg(long)]
+    sample: bool,
+}
+
+impl At {
+    fn path(&self) -> String {
+        format!("{}/{}", register(&self.kind), encode(&self.id))
+    }
+}
+
+pub async fn run(remote: &Remote, command: Command) -> Result<()> {
+    let client = &remote.connect().await?;
+    let entry = match command {
+        Command::Kinds => return remote.print(&client.get("/v1/registers").await?, kinds),
+        Command::List { kind, closed, of } => {
+            let path = query(&register(&kind), [("tenant", of.tenant), ("closed", closed.then(|| "true".to_owned()))]);
+            let list = client.pages(&path, usize::MAX, |page: RegisterEntryList| page.next_page_token).await?;
+            return remote.print(&list, entries);
+        }
+        Command::Due => {
+            let list = client.pages("/v1/registers/due", usize::MAX, |page: RegisterDueList| page.next_page_token);
+            return remote.print(&list.await?, due);
+        }
+        Command::Import(file) => return import(remote, client, file).await,
+        Command::Show { at, of } => client.get(&query(&at.path(), [("tenant", of.tenant)])).await?,
+        Command::Put(put) => {
+            let path = put.at.path();
+            let stored = client.find::<RegisterEntryView>(&path).await?;
+            client.put(&path, &input(put, stored)?).await?
+        }
+        Command::Close(at) => client.delete(&at.path()).await?,
+        Command::Attest(attest) => {
+            let path = query(&format!("{}/evidence", attest.at.path()), [("tenant", attest.of.tenant.clone())]);
+            client.post(&path, &evidence(attest)?).await?
+        }
+        Command::Acknowledge(at) => {
+            let version = client.read::<RegisterEntryView>(&at.path()).await?.version;
+            client.post(&format!("{}/acknowledgement", at.path()), &RegisterAcknowledgement { version }).await?
+        }
+    };
+    remote.print(&entry, describe)
+}
+
+fn register(kind: &str) -> String {
+    format!("/v1/registers/{}", encode(kind))
+}
+
+fn parse_date(text: &str) -> Result<u64> {
+    controls::registers::dates::parse(text, None).map_err(anyhow::Error::msg)
+}
+
+fn read(path: &Path) -> Result<Vec<u8>> {
+    std::fs::read(path).with_context(|| path.display().to_string())
+}
+
+/// Returns the stored entry with the changes of the command line, so that no omission drops a refusal.
+fn input(put: Put, stored: Option<RegisterEntryView>) -> Result<RegisterEntryInput> {
+    let mut stored = stored.filter(|entry| entry.closed_ms.is_none()).unwrap_or_default();
+    stored.fields.extend(put.fields);
+    let expires_ms = match put.expires.as_deref() {
+        None => stored.expires_ms,
+        Some("never") => None,
+        Some(date) => Some(parse_date(date).context("--expires")?),
+    };
+    let (title, sample) = (put.title.unwrap_or(stored.title), put.sample.unwrap_or(stored.sample));
+    Ok(RegisterEntryInput { title, owner: put.owner, fields: stored.fields, expires_ms, sample })
+}
+
+fn evidence(attest: Attest) -> Result<RegisterEvidenceInput> {
+    let document = attest.file.as_deref().map(read).transpose()?;
+    let name = attest.file.as_deref().and_then(Path::file_name).map(|name| name.to_string_lossy().into_owned());
+    Ok(RegisterEvidenceInput {
+        topic: attest.topic,
+        text: attest.text.or(name).unwrap_or_default(),
+        passed: Some(!attest.failed),
+        dated_ms: attest.dated,
+        sha256: document.map(|bytes| hex::encode(keyring::mac::sha256(&bytes))),
+    })
+}
+
+async fn import(remote: &Remote, client: &Client, import: Import) -> Result<()> {
+    let (bytes, name) = (read(&import.file)?, import.file.display().to_string());
+    ensure!(bytes.len() <= BODY_BYTES_MAX, "{name} is larger than {} MiB: split it", BODY_BYTES_MAX >> 20);
+    let (dates, sample) = (import.dates.map(|order| show::text(&order)), import.sample.then(|| "true".to_owned()));
+    let path = query(&register(&import.kind), [("server", import.server), ("dates", dates), ("sample", sample)]);
+    let sent = client.send(Method::POST, &path, |request| request.body("application/octet-stream", bytes)).await;
+    remote.print(&sent.with_context(|| format!("importing {name}"))?, |done: RegisterImported| {
+        let RegisterImported { created, changed, unchanged, closed, evidence } = done;
+        format!("{created} created, {changed} changed, {unchanged} unchanged, {closed} closed; evidence: {evidence}")
+    })
+}
+
+fn kinds(list: RegisterKindList) -> String {
+    let field = |field: &RegisterFieldView| {
+        let form = if field.choices.is_empty() { field.form.clone() } else { field.choices.join("|") };
+        format!("  {}={form}{}{}", field.name, when(field.list, ",..."), when(field.required, " (required)"))
+    };
+    let kind = |kind: &RegisterKindView| {
+        let mut lines = vec![format!("{}{}: {}", kind.name, when(kind.platform_only, " (platform)"), kind.about)];
+        lines.extend(kind.fields.iter().map(field));
+        lines.extend((kind.expiry == "required").then(|| "  --expires (required)".to_owned()));
+        lines.extend(kind.topics.iter().map(|(topic, ms)| format!("  evidence {topic}, counts for {}", span(*ms))));
+        show::lines(lines)
+    };
+    list.kinds.iter().map(kind).collect::<Vec<_>>().join("\n\n")
+}
+
+fn entries(list: RegisterEntryList) -> String {
+    let Some(first) = list.entries.first() else { return "No entries.".to_owned() };
+    let has_tenants = first.kind == "enquiry";
+    let rows = list.entries.iter().map(|entry| {
+        let fields: Vec<String> = entry.fields.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let fields: String = fields.join(" ").chars().take(80).collect();
+        let (tenant, state) = (when(has_tenants, &entry.tenant), state(entry));
+        cells![tenant, entry.id, entry.title, entry.owner, state, time(entry.expires_ms), fields]
+    });
+    show::sparse_table(["tenant", "id", "title", "owner", "state", "expires", "fields"], rows)
+}
+
+fn due(list: RegisterDueList) -> String {
+    let now_ms = now_ms();
+    let rows = list.due.iter().map(|one| cells![one.kind, one.id, one.topic, one.owner, left(one.due_ms, now_ms)]);
+    show::table_or("Nothing is due.", ["kind", "id", "evidence", "owner", "due"], rows)
+}
+
+fn state(entry: &RegisterEntryView) -> String {
+    format!("{}{}", entry.state, when(entry.sample, " (sample)"))
+}
+
+fn describe(entry: RegisterEntryView) -> String {
+    let mut lines = vec![format!("{} {}: {}", entry.kind, entry.id, entry.title)];
+    lines.push(format!("State: {}, version {} of {}", state(&entry), entry.version, time(entry.changed_ms)));
+    lines.extend(entry.owner.iter().map(|owner| format!("Owner: {owner}")));
+    lines.extend(entry.approved_by.iter().map(|login| format!("Approved by: {login}")));
+    lines.extend(entry.expires_ms.map(|ms| format!("Expires: {}", time(ms))));
+    lines.extend(entry.fields.iter().map(|(name, value)| format!("  {name} = {value}")));
+    let evidence = entry.evidence.iter().map(|one| {
+        let result = if one.passed { "passed" } else { "FAILED" };
+        cells![one.topic, result, time(one.dated_ms), time(one.expires_ms), one.by, one.text, one.sha256]
+    });
+    let acknowledged = entry.acknowledged.iter().map(|(login, at_ms)| cells![login, time(*at_ms)]);
+    [
+        show::lines(lines),
+        show::section("Evidence", ["topic", "result", "dated", "expires", "by", "text", "sha256"], evidence),
+        show::section("Acknowledged", ["by", "at"], acknowledged),
+    ]
+    .concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_open_entry_keeps_everything_that_the_command_does_not_name() {
+        let texts = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+        let put = || Put {
+            at: At { kind: "policy".into(), id: "p".into() },
+            fields: vec![texts("subject", "security")],
+            title: None,
+            owner: None,
+            expires: None,
+            sample: None,
+        };
+        let fields = [texts("subject", "other"), texts("required", "yes")].into();
+        let stored = RegisterEntryView { fields, expires_ms: Some(7), sample: true, ..Default::default() };
+        let kept = input(put(), Some(stored.clone())).unwrap();
+        assert_eq!(Vec::from_iter(kept.fields), [texts("required", "yes"), texts("subject", "security")]);
+        assert_eq!((kept.expires_ms, kept.sample), (Some(7), true));
+        let fresh = input(put(), Some(RegisterEntryView { closed_ms: Some(1), ..stored })).unwrap();
+        assert_eq!((fresh.fields.len(), fresh.expires_ms, fresh.sample), (1, None, false));
+    }
+}

@@ -1,0 +1,120 @@
+//! Conditions on the registers. Tenants see the findings about the platform, so these have numbers and no names.
+
+use super::due::is_answered;
+use super::kinds::{self, ENQUIRY, SCAN, SERVER, VULNERABILITY};
+use crate::condition::{Condition, Facts, Finding, Test};
+use model::register::{Register, kind};
+use model::{Tenant, TenantId};
+
+pub(crate) const ALL: &[Condition] = &[
+    Condition {
+        name: "servers-registered",
+        holds: "Every node runs on a registered server.",
+        next: "Run `holdfast registers put server NAME node=NODE` for each node.",
+        test: Test::Cluster(servers_registered),
+    },
+    Condition {
+        name: "vulnerabilities-in-time",
+        holds: "Servers are scanned, and no vulnerability is past its deadline.",
+        next: "Import a scan with `holdfast registers import vulnerability FILE --server NAME`; mend and close the \
+               entries in `holdfast registers due`.",
+        test: Test::Cluster(vulnerabilities_in_time),
+    },
+    Condition {
+        name: "equipment-returned",
+        holds: "Equipment is registered, and no leaver still has any.",
+        next: "Register devices; collect those of leavers, and run `holdfast registers close device ID`.",
+        test: Test::Cluster(equipment_returned),
+    },
+    Condition {
+        name: "processes-owned",
+        holds: "Every process has an owner who has not left.",
+        next: "Run `holdfast registers put process ID --owner LOGIN`.",
+        test: Test::Cluster(processes_owned),
+    },
+    Condition {
+        name: "agreement-clauses",
+        holds: "The agreement regulates liability and the eight subjects of GDPR article 28(3).",
+        next: "Amend the contract, and name its clauses with `holdfast registers put agreement dpa clauses=...`.",
+        test: Test::Tenant(agreement_clauses),
+    },
+    Condition {
+        name: "enquiries-answered",
+        holds: "No enquiry of the controller is past its deadline.",
+        next: "Answer with `holdfast registers attest enquiry ID answer --tenant TENANT --text TEXT`.",
+        test: Test::Tenant(enquiries_answered),
+    },
+];
+
+fn platform<'a>(facts: &Facts<'a>) -> &'a Register {
+    facts.control.register(TenantId::PLATFORM)
+}
+
+fn has_left(facts: &Facts<'_>, login: &str) -> bool {
+    facts.control.user(login).is_none_or(|account| account.disabled)
+}
+
+fn servers_registered(facts: &Facts<'_>) -> Finding {
+    let is_registered = |name: &str| platform(facts).open(SERVER).any(|server| server.field("node") == name);
+    let nodes = facts.node.cluster.nodes().count();
+    match facts.node.cluster.nodes().filter(|(_, node)| !is_registered(&node.name)).count() {
+        0 => Finding::passed(format!("all {nodes} nodes are registered")),
+        lacking => Finding::missing(format!("{lacking} of {nodes} nodes have no entry")),
+    }
+}
+
+fn vulnerabilities_in_time(facts: &Facts<'_>) -> Finding {
+    let register = platform(facts);
+    let open = register.open(VULNERABILITY).count();
+    // An empty register says nothing unless somebody has looked.
+    let mut scans = register.open(SERVER).filter_map(|server| server.latest(SCAN));
+    let is_scanned = scans.any(|scan| facts.now_ms < scan.expires_ms);
+    match register.open(VULNERABILITY).filter(|entry| !entry.is_valid(facts.now_ms)).count() {
+        0 if is_scanned => Finding::passed(format!("{open} vulnerabilities are open, and none is overdue")),
+        0 => Finding::missing("no server has a recent scan"),
+        overdue => Finding::failed(format!("{overdue} of {open} open vulnerabilities are overdue")),
+    }
+}
+
+fn equipment_returned(facts: &Facts<'_>) -> Finding {
+    let devices = platform(facts).open(kind::DEVICE).count();
+    let users = platform(facts).open(kind::DEVICE).map(|device| device.field("user"));
+    match users.filter(|user| !user.is_empty() && has_left(facts, user)).count() {
+        _ if devices == 0 => Finding::missing("no device is registered"),
+        0 => Finding::passed(format!("{devices} devices are registered, and none is with a leaver")),
+        kept => Finding::failed(format!("{kept} of {devices} devices are still with leavers")),
+    }
+}
+
+fn processes_owned(facts: &Facts<'_>) -> Finding {
+    let processes = platform(facts).open("process").count();
+    match platform(facts).open("process").filter(|process| has_left(facts, &process.content.owner)).count() {
+        _ if processes == 0 => Finding::missing("no process is registered"),
+        0 => Finding::passed(format!("all {processes} processes have an owner")),
+        orphaned => Finding::failed(format!("the owners of {orphaned} of {processes} processes have left")),
+    }
+}
+
+fn agreement_clauses(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
+    let Some(agreement) = facts.control.agreement(tenant.id) else {
+        return Finding::missing("the tenant has no processing agreement");
+    };
+    if !agreement.is_valid(facts.now_ms) {
+        return Finding::failed("the processing agreement has ended");
+    }
+    let field = kinds::find(kind::AGREEMENT).and_then(|kind| kind.field("clauses"));
+    let clauses = field.into_iter().flat_map(|field| &field.choices).map(String::as_str);
+    let lacking: Vec<&str> = clauses.filter(|clause| agreement.list("clauses").all(|named| named != *clause)).collect();
+    if lacking.is_empty() {
+        return Finding::passed("the agreement names all clauses");
+    }
+    Finding::missing(format!("the agreement names no clause on {}", lacking.join(", ")))
+}
+
+fn enquiries_answered(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
+    let waiting = || facts.control.register(tenant.id).open(ENQUIRY).filter(|enquiry| !is_answered(enquiry));
+    match waiting().filter(|enquiry| !enquiry.is_valid(facts.now_ms)).count() {
+        0 => Finding::passed(format!("{} enquiries wait for an answer, and none is overdue", waiting().count())),
+        overdue => Finding::failed(format!("{overdue} enquiries are past their deadline without an answer")),
+    }
+}

@@ -1,0 +1,125 @@
+//! Dates as people and spreadsheets write them. A date that can be read in two ways is refused, never guessed.
+
+use api::types::DateOrder;
+use jiff::Timestamp;
+use jiff::civil::Time;
+
+const MONTHS: [&str; 12] = [
+    "january", "february", "march", "april", "may", "june", "july", "august", "september", "october", "november",
+    "december",
+];
+/// The accepted formats of a time of day after the date.
+const TIMES: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
+
+/// Parses a date, with or without a time, into Unix milliseconds. Without an offset it is in UTC, and a day stands for
+/// its beginning.
+pub fn parse(text: &str, order: Option<DateOrder>) -> Result<u64, String> {
+    let text = text.trim();
+    let shown: String = text.chars().take(40).collect();
+    let unreadable = || format!("'{shown}' is not a date such as 2027-01-31");
+    let at = match text.parse::<Timestamp>() {
+        Ok(at) => at,
+        Err(_) => {
+            let (date, time) = split(text).ok_or_else(unreadable)?;
+            let (year, month, day) = match readings(date, order)[..] {
+                [one] => one,
+                [] => return Err(unreadable()),
+                _ => return Err(format!("'{shown}' can be read in two ways: write it as 2027-01-31")),
+            };
+            format!("{year}-{month:02}-{day:02}T{time}Z").parse::<Timestamp>().map_err(|_| unreadable())?
+        }
+    };
+    u64::try_from(at.as_millisecond()).map_err(|_| format!("'{shown}' is before 1970"))
+}
+
+/// Formats the day of a time in UTC, as `2027-01-31`.
+pub fn day(ms: u64) -> String {
+    let at = i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or(Timestamp::MAX);
+    at.to_string().chars().take("2027-01-31".len()).collect()
+}
+
+/// Splits a text into its date and its time of day as `HH:MM:SS`.
+fn split(text: &str) -> Option<(&str, String)> {
+    let Some((head, _)) = text.split_once(':') else { return Some((text, "00:00:00".to_owned())) };
+    let date = head.trim_end_matches(|letter: char| letter.is_ascii_digit());
+    let time = text[date.len()..].trim_end_matches("UTC").trim();
+    let time = TIMES.iter().find_map(|format| Time::strptime(format, time).ok())?;
+    Some((date.strip_suffix('T').unwrap_or(date), time.to_string()))
+}
+
+/// Returns each year, month and day that a date can mean.
+fn readings(date: &str, order: Option<DateOrder>) -> Vec<(u16, u16, u16)> {
+    let is_separator = |letter: char| letter.is_whitespace() || ['.', '/', '-', ','].contains(&letter);
+    let parts: Vec<&str> = date.split(is_separator).filter(|part| !part.is_empty()).collect();
+    let &[first, second, third] = parts.as_slice() else { return Vec::new() };
+    let (day_first, month_first) = ([third, second, first], [third, first, second]);
+    let orders = match order {
+        _ if first.len() == 4 && number(first).is_some() => vec![[first, second, third]],
+        _ if number(first).is_none() => vec![month_first],
+        // With dots the day always comes first.
+        _ if number(second).is_none() || date.contains('.') => vec![day_first],
+        Some(DateOrder::DayFirst) => vec![day_first],
+        Some(DateOrder::MonthFirst) => vec![month_first],
+        None => vec![day_first, month_first],
+    };
+    let read = |[year, month, day]: [&str; 3]| {
+        let month = number(month).or_else(|| named_month(month)).filter(|month| *month <= 12)?;
+        Some((number(year).filter(|year| *year >= 1000)?, month, number(day)?))
+    };
+    let mut found: Vec<_> = orders.into_iter().filter_map(read).collect();
+    found.dedup();
+    found
+}
+
+fn number(part: &str) -> Option<u16> {
+    part.parse().ok()
+}
+
+fn named_month(part: &str) -> Option<u16> {
+    let part = part.to_lowercase();
+    (1..).zip(MONTHS).find(|(_, name)| part.len() >= 3 && name.starts_with(&part)).map(|(month, _)| month)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::duration::{HOUR_MS, MINUTE_MS};
+    use proptest::prelude::*;
+
+    /// 2026-12-18T00:00:00Z.
+    const BEGIN_MS: u64 = 1_797_552_000_000;
+
+    #[test]
+    fn the_usual_forms_give_the_same_day() {
+        let numeric = ["2026-12-18", "2026/12/18", "18.12.2026", "18. 12. 2026", "18/12/2026", " 12/18/2026 "];
+        for text in numeric.into_iter().chain(["18 Dec 2026", "18-DEC-2026", "December 18, 2026"]) {
+            assert_eq!(parse(text, None), Ok(BEGIN_MS), "{text}");
+        }
+        for text in ["2026-12-18T13:45", "18.12.2026, 13:45", "12/18/2026 1:45 PM", "2026-12-18T14:45:00+01:00"] {
+            assert_eq!(parse(text, None), Ok(BEGIN_MS + 13 * HOUR_MS + 45 * MINUTE_MS), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_ambiguous_date_needs_its_order() {
+        assert!(parse("01/02/2027", None).unwrap_err().contains("two ways"));
+        assert_eq!(parse("01/02/2027", Some(DateOrder::DayFirst)).map(day).unwrap(), "2027-02-01");
+        assert_eq!(parse("01/02/2027", Some(DateOrder::MonthFirst)).map(day).unwrap(), "2027-01-02");
+        assert_eq!(parse("02/02/2027", None).map(day).unwrap(), "2027-02-02");
+        for text in ["", "soon", "18.12.26", "30.02.2027", "46374", "2026-12-18 25:00"] {
+            assert!(parse(text, None).unwrap_err().contains("not a date"), "{text}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn arbitrary_text_never_panics(text in "[0-9TZ:./, ä-]{0,24}|.{0,24}") {
+            let _ = parse(&text, None);
+        }
+
+        #[test]
+        fn a_formatted_day_is_read_back(days in 0..100_000_u64) {
+            prop_assert_eq!(parse(&day(days * 24 * HOUR_MS), None), Ok(days * 24 * HOUR_MS));
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Imports of CSV, SARIF and OSV. A file gives either all its changes, or its faults and no change.
+
+mod csv;
+mod osv;
+mod report;
+mod row;
+mod sarif;
+mod scan;
+mod severity;
+
+use super::kinds::{self, ENQUIRY, Kind, SCAN, SERVER, VULNERABILITY};
+use super::values::{Context, quoted, wrong};
+use super::{content, dates};
+use api::limit::VIOLATIONS_MAX;
+use api::problem::Violation;
+use api::types::{DateOrder, RegisterEntryInput, RegisterEvidenceInput, RegisterImported};
+use model::register::{Content, Entry, RegisterChange};
+use row::{Line, ROWS_MAX, Row};
+use std::collections::BTreeMap;
+
+pub struct Options {
+    /// The server that a scanner's report is about.
+    pub server: Option<String>,
+    pub order: Option<DateOrder>,
+    pub is_sample: bool,
+}
+
+/// The changes of the rows that were read so far.
+#[derive(Default)]
+struct Plan {
+    changes: Vec<RegisterChange>,
+    counts: RegisterImported,
+    /// The line that has described or closed each entry.
+    lines: BTreeMap<String, u64>,
+}
+
+/// Returns the changes that a file makes, or its faults by line.
+pub fn plan(
+    ctx: &Context<'_>,
+    kind: &Kind,
+    file: &[u8],
+    options: &Options,
+) -> Result<(Vec<RegisterChange>, RegisterImported), Vec<Violation>> {
+    let (mut rows, scan) = read(ctx, kind, file, options).map_err(|violation| vec![violation])?;
+    rows.sort_by_key(|(line, _)| *line);
+    let (mut plan, mut faults) = (Plan::default(), Vec::new());
+    for (line, row) in rows {
+        let row = row.map(|row| Row { is_sample: options.is_sample.then_some(true).or(row.is_sample), ..row });
+        let explained = |fault: Violation| format!("{}: {}", fault.at, fault.message);
+        if let Err(reason) = row.and_then(|row| plan.add(ctx, kind, line, row).map_err(explained)) {
+            faults.push(wrong(&format!("line {line}"), reason));
+        }
+    }
+    if faults.len() > VIOLATIONS_MAX {
+        let more = faults.split_off(VIOLATIONS_MAX - 1).len();
+        faults.push(wrong("file", format!("{more} more rows are faulty")));
+    }
+    plan.counts.evidence += u32::from(scan.is_some());
+    plan.changes.extend(scan);
+    if faults.is_empty() { Ok((plan.changes, plan.counts)) } else { Err(faults) }
+}
+
+/// Returns the rows of a file, and the evidence of a scan that it gives.
+fn read(
+    ctx: &Context<'_>,
+    kind: &Kind,
+    file: &[u8],
+    options: &Options,
+) -> Result<(Vec<Line<Row>>, Option<RegisterChange>), Violation> {
+    let too_long = || wrong("file", format!("it has more than {ROWS_MAX} rows or findings: split it"));
+    // An import could answer them.
+    if kind.name == ENQUIRY {
+        return Err(wrong("kind", "enquiries are not imported: use `holdfast registers put`"));
+    }
+    let text = pipeline::sheet::document(file.to_vec());
+    if kind.name != VULNERABILITY || !text.trim_start().starts_with(['{', '[']) {
+        if options.server.is_some() {
+            return Err(wrong("server", "only a report of vulnerabilities in SARIF or OSV is about a server"));
+        }
+        let rows = csv::read(kind, file, options.order).map_err(|reason| wrong("header", reason))?;
+        return if rows.len() > ROWS_MAX { Err(too_long()) } else { Ok((rows, None)) };
+    }
+    let report = scan::read(&text).map_err(|reason| wrong("file", reason))?;
+    if report.is_full() {
+        return Err(too_long());
+    }
+    let (server, dated_ms) = (options.server.as_deref(), report.dated_ms);
+    if server.is_some() && !report.is_scan && report.findings.iter().all(|(_, finding)| finding.is_ok()) {
+        return Err(wrong("server", "a list of advisories shows no scan: import the report of a scanner"));
+    }
+    let mut rows = scan::rows(report.findings, server);
+    for row in rows.iter_mut().filter_map(|(_, row)| row.as_mut().ok()) {
+        if ctx.stored(VULNERABILITY, &row.id).is_none() {
+            row.fields.extend(dated_ms.map(|ms| ("seen".to_owned(), dates::day(ms))));
+        }
+    }
+    let scan = server.map(|server| scanned(ctx, server, &rows, file, dated_ms)).transpose()?;
+    Ok((rows, scan))
+}
+
+/// Returns the evidence of a server's scan. It passes unless a finding is critical; the others have their deadlines.
+fn scanned(
+    ctx: &Context<'_>,
+    id: &str,
+    rows: &[Line<Row>],
+    file: &[u8],
+    dated_ms: Option<u64>,
+) -> Result<RegisterChange, Violation> {
+    let found = ctx.stored(SERVER, id).filter(|server| server.is_open()).zip(kinds::find(SERVER));
+    let (server, kind) = found.ok_or_else(|| wrong("server", format!("{} is not a registered server", quoted(id))))?;
+    let severities = rows.iter().filter_map(|(_, row)| row.as_ref().ok()?.fields.get("severity"));
+    let critical = severities.filter(|severity| severity.as_str() == "critical").count();
+    let input = RegisterEvidenceInput {
+        topic: SCAN.to_owned(),
+        text: format!("{} findings, {critical} of them critical", rows.len()),
+        passed: Some(critical == 0),
+        dated_ms,
+        sha256: Some(hex::encode(keyring::mac::sha256(file))),
+    };
+    Ok(RegisterChange::Attest(server.content.key(), content::evidence(ctx, kind, &input)?))
+}
+
+impl Plan {
+    fn add(&mut self, ctx: &Context<'_>, kind: &Kind, line: u64, row: Row) -> Result<(), Violation> {
+        let id = content::stored_id(kind, &row.id);
+        let (stored, key) = (ctx.stored(&kind.name, &id), (kind.name.clone(), id.clone()));
+        if (row.is_entry || row.is_closed)
+            && let Some(first) = self.lines.insert(id.clone(), line)
+        {
+            return Err(wrong("id", format!("{} is also on line {first}", quoted(&id))));
+        }
+        let is_open = stored.is_some_and(Entry::is_open);
+        if row.is_closed && stored.is_some() && !is_open {
+            self.counts.unchanged += 1;
+            return Ok(());
+        }
+        if row.is_entry {
+            let content = content::entry(ctx, kind, &id, &merged(&row, stored.map(|entry| &entry.content)))?;
+            if is_open && stored.is_some_and(|entry| entry.content == content) {
+                self.counts.unchanged += u32::from(!row.is_closed);
+            } else {
+                self.counts.created += u32::from(stored.is_none());
+                self.counts.changed += u32::from(stored.is_some());
+                self.changes.push(RegisterChange::Put(content));
+            }
+        } else if !is_open || self.lines.get(&id).is_some_and(|closed_on| *closed_on != line) {
+            return Err(wrong("id", format!("there is no open entry {}", quoted(&id))));
+        }
+        for evidence in &row.evidence {
+            self.changes.push(RegisterChange::Attest(key.clone(), content::evidence(ctx, kind, evidence)?));
+            self.counts.evidence += 1;
+        }
+        self.counts.closed += u32::from(row.is_closed);
+        self.changes.extend(row.is_closed.then_some(RegisterChange::Close(key)));
+        Ok(())
+    }
+}
+
+/// Returns the stored content with the changes of a row.
+fn merged(row: &Row, stored: Option<&Content>) -> RegisterEntryInput {
+    let mut fields = stored.map(|stored| stored.fields.clone()).unwrap_or_default();
+    fields.extend(row.fields.clone());
+    RegisterEntryInput {
+        title: row.title.clone(),
+        owner: row.owner.clone(),
+        fields,
+        expires_ms: row.expires_ms.unwrap_or_else(|| stored.and_then(|stored| stored.expires_ms)),
+        sample: row.is_sample.unwrap_or_else(|| stored.is_some_and(|stored| stored.is_sample)),
+    }
+}
+
+/// Reads a file with every importer.
+#[cfg(any(test, fuzzing))]
+pub fn fuzz(file: &[u8]) {
+    for kind in ["device", "categories", VULNERABILITY].into_iter().filter_map(kinds::find) {
+        let _ = csv::read(kind, file, None);
+    }
+    if let Ok(report) = scan::read(&pipeline::sheet::document(file.to_vec())) {
+        scan::rows(report.findings, None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::fuzz;
+    use proptest::prelude::*;
+    use serde_json::{Value, json};
+
+    /// Returns JSON of any shape, with the names that the formats use.
+    fn documents() -> impl Strategy<Value = Value> {
+        let names = "runs|tool|results|packages|package|vulnerabilities|groups|ids|id|ruleId|ruleIndex|severity|score";
+        let leaves = prop_oneof![any::<i8>().prop_map(|number| json!(number)), ".{0,8}".prop_map(|text| json!(text))];
+        leaves.prop_recursive(6, 40, 3, move |inner| {
+            let lists = proptest::collection::vec(inner.clone(), 0..3).prop_map(|items| json!(items));
+            prop_oneof![lists, proptest::collection::btree_map(names, inner, 0..4).prop_map(|members| json!(members))]
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn arbitrary_files_never_panic(rest: Vec<u8>, cells in "[a-z0-9,;\"\n./ ]{0,80}", document in documents()) {
+            fuzz(&rest);
+            fuzz(&[b"id,user,expires,patches,dated\n".as_slice(), cells.as_bytes(), rest.as_slice()].concat());
+            let run = json!({"tool": document, "results": [document]});
+            for report in [json!({"version": "2.1.0", "runs": [run]}), json!({"results": [document]}), document] {
+                fuzz(report.to_string().as_bytes());
+            }
+        }
+    }
+}

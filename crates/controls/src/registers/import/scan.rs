@@ -1,0 +1,165 @@
+//! Turns a report in SARIF or OSV into rows of vulnerabilities.
+
+use super::report::{Finding, Report};
+use super::row::{Line, Row};
+use super::{osv, sarif};
+use crate::registers::content::TITLE_CHARACTERS_MAX;
+use crate::registers::values::TEXT_CHARACTERS_MAX;
+use serde::Deserialize;
+use serde_json::Value;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+
+/// The number of characters of an advisory that begin the id of its entry.
+const ID_CHARACTERS_MAX: usize = 64;
+
+/// The members by which the formats differ.
+#[derive(Deserialize)]
+struct Document<'a> {
+    #[serde(default)]
+    version: Value,
+    #[serde(borrow)]
+    runs: Option<Vec<&'a RawValue>>,
+    /// The output of osv-scanner.
+    #[serde(borrow)]
+    results: Option<Vec<&'a RawValue>>,
+    /// A response of OSV's API.
+    #[serde(borrow)]
+    vulns: Option<Vec<&'a RawValue>>,
+}
+
+/// Reads one or more JSON documents. Returns the reason, with its line, if the text is not JSON.
+pub fn read(text: &str) -> Result<Report<'_>, String> {
+    let mut report = Report::new(text);
+    for part in serde_json::Deserializer::from_str(text).into_iter::<&RawValue>() {
+        document(&mut report, part.map_err(|error| format!("the file is not JSON: {error}"))?);
+    }
+    Ok(report)
+}
+
+fn document<'a>(report: &mut Report<'a>, part: &'a RawValue) {
+    if part.get().starts_with('[') {
+        let records = report.parse::<Vec<&'a RawValue>>(part, "a list").unwrap_or_default();
+        return records.into_iter().for_each(|record| osv::read_record(report, record));
+    }
+    match report.parse::<Document<'a>>(part, "SARIF or OSV") {
+        Some(Document { runs: Some(runs), version, .. }) if version == "2.1.0" && !runs.is_empty() => {
+            runs.into_iter().for_each(|run| sarif::read_run(report, run));
+        }
+        Some(Document { runs: Some(_), .. }) => report.add(part, Err("SARIF needs version 2.1.0 and a run".into())),
+        Some(Document { results: Some(sources), .. }) => {
+            report.is_scan = true;
+            sources.into_iter().for_each(|source| osv::read_source(report, source));
+        }
+        Some(Document { vulns: Some(records), .. }) => {
+            records.into_iter().for_each(|record| osv::read_record(report, record));
+        }
+        Some(_) => osv::read_record(report, part),
+        None => {}
+    }
+}
+
+/// Returns one row for each advisory and component, with the highest severity that is reported for them.
+pub fn rows(findings: Vec<Line<Finding>>, server: Option<&str>) -> Vec<Line<Row>> {
+    let (mut rows, mut distinct) = (Vec::new(), BTreeMap::<String, (u64, Finding)>::new());
+    for (line, finding) in findings {
+        let mut finding = match finding {
+            Ok(finding) => finding,
+            Err(reason) => {
+                rows.push((line, Err(reason)));
+                continue;
+            }
+        };
+        if let Some(server) = server {
+            finding.component = format!("{server} {}", finding.component);
+        }
+        let id = id(&finding);
+        if distinct.get(&id).is_none_or(|(_, known)| known.severity < finding.severity) {
+            distinct.insert(id, (line, finding));
+        }
+    }
+    rows.extend(distinct.into_iter().map(|(id, (line, finding))| (line, Ok(row(id, &finding)))));
+    rows
+}
+
+/// Returns an id that is the same in every import, such as `CVE-2026-1234-9f86d081884c`.
+fn id(finding: &Finding) -> String {
+    let words = finding.advisory.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let mut name: String = words.flat_map(|word| word.chars().chain(['-'])).take(ID_CHARACTERS_MAX).collect();
+    let digest = keyring::mac::sha256(format!("{}\n{}", finding.advisory, finding.component).as_bytes());
+    name.push_str(&hex::encode(&digest[..6]));
+    name
+}
+
+fn row(id: String, finding: &Finding) -> Row {
+    // Nobody can mend a scanner's text, so it is cut and not refused.
+    let cut = |text: &str, characters_max: usize| -> String {
+        text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).take(characters_max).collect()
+    };
+    let fields = [
+        ("severity", finding.severity.name()),
+        ("advisory", finding.advisory.as_str()),
+        ("component", finding.component.as_str()),
+        ("source", finding.source.as_str()),
+    ];
+    let fields = fields.into_iter().map(|(name, value)| (name.to_owned(), cut(value, TEXT_CHARACTERS_MAX / 2)));
+    let title = cut(&finding.title, TITLE_CHARACTERS_MAX);
+    Row { id, is_entry: true, title, fields: fields.collect(), ..Row::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    /// Returns the sorted rows of a file, as `severity advisory component` or as `line: reason`.
+    fn summary(text: &str) -> Vec<String> {
+        let described = |(line, row): Line<Row>| match row {
+            Ok(row) => ["severity", "advisory", "component"].map(|name| row.fields[name].clone()).join(" "),
+            Err(reason) => format!("{line}: {reason}"),
+        };
+        let mut found: Vec<String> = rows(read(text).unwrap().findings, None).into_iter().map(described).collect();
+        found.sort();
+        found
+    }
+
+    #[test]
+    fn results_of_sarif_are_findings_unless_they_passed_or_are_suppressed() {
+        let at = json!([{"physicalLocation": {"artifactLocation": {"uri": "usr/lib/a"}}}]);
+        let rules = json!([{"id": "CVE-1", "properties": {"security-severity": "9.8"}},
+            {"id": "R2", "defaultConfiguration": {"level": "note"}}]);
+        let results = json!([{"ruleId": "CVE-1", "level": "note", "locations": at}, {"ruleId": "CVE-1", "locations": at},
+            {"ruleIndex": 1, "locations": at}, {"ruleId": "R3", "kind": "pass"},
+            {"ruleId": "R4", "suppressions": [{"kind": "external"}]}, {"ruleId": "R5", "baselineState": "absent"},
+            {"ruleId": "R6", "locations": at, "suppressions": [{"kind": "external", "status": "rejected"}]}]);
+        let invocations = json!([{"executionSuccessful": true, "endTimeUtc": "2026-12-18T00:00:00Z"}]);
+        let run = json!({"tool": {"driver": {"name": "s", "rules": rules}}, "invocations": invocations,
+            "results": results});
+        let text = json!({"version": "2.1.0", "runs": [run]}).to_string();
+        assert_eq!(summary(&text), ["critical CVE-1 usr/lib/a", "low R2 usr/lib/a", "medium R6 usr/lib/a"]);
+        assert_eq!(read(&text).unwrap().dated_ms, Some(1_797_552_000_000));
+    }
+
+    #[test]
+    fn osv_is_read_from_records_lists_and_the_scanner() {
+        let package = json!({"ecosystem": "npm", "name": "a"});
+        let vector = json!([{"type": "CVSS_V3", "score": "CVSS:3.1/AV:N/AC:L/PR:N/UI:R/S:C/C:L/I:L/A:N"}]);
+        let first = json!({"id": "A-1", "severity": vector, "affected": [{"package": package}]});
+        let second = json!({"id": "B-2", "database_specific": {"severity": "LOW"}, "affected": [{"package": package}]});
+        let (unrated, withdrawn) = (json!({"id": "C-3"}), json!({"id": "D-4", "withdrawn": "2026-01-01T00:00:00Z"}));
+        assert_eq!(summary(&format!("{first}\n{withdrawn}")), ["medium A-1 npm/a"]);
+        assert_eq!(summary(&json!([second, unrated]).to_string()), ["high C-3 ", "low B-2 npm/a"]);
+        let groups = json!([{"ids": ["A-1", "B-2"], "max_severity": "7.5"}]);
+        let packages = json!([{"package": package, "vulnerabilities": [first, second], "groups": groups}]);
+        assert_eq!(summary(&json!({"results": [{"packages": packages}]}).to_string()), ["high A-1 npm/a"]);
+    }
+
+    #[test]
+    fn faults_are_named_with_their_lines() {
+        let text = "{\"version\": \"2.1.0\", \"runs\": [\n{\"tool\": {}},\n{\"tool\": {}, \"results\": [\n{}]}]}";
+        let failed = "2: the scan has failed, so its results are incomplete: repeat it";
+        assert_eq!(summary(text), [failed, "4: the result names no rule: it needs a ruleId"]);
+        assert!(summary("{\"results\": [{\"check_id\": 1}]}")[0].contains("missing field `packages`"));
+        assert!(read("[\n{\"id\": ").is_err_and(|reason| reason.contains("line 2")));
+    }
+}

@@ -1,0 +1,36 @@
+//! Registers: sites, policies, devices, suppliers, vulnerabilities and the like, with their evidence.
+//!
+//! Read [`kinds`] first. `values`, `content` and `rules` turn input into the normal form on which the state machine
+//! relies, `rights` decides who reads and writes, and `changes` commits. [`reminders`] is a background task.
+
+mod changes;
+pub(crate) mod conditions;
+mod content;
+pub mod dates;
+mod due;
+mod import;
+pub mod kinds;
+pub mod reminders;
+mod requests;
+mod rights;
+pub mod routes;
+mod rules;
+mod values;
+mod view;
+
+#[cfg(fuzzing)]
+pub use import::fuzz;
+
+use replica::Node;
+use std::sync::Arc;
+
+/// The handlers of requests for registers.
+pub struct Registers {
+    node: Arc<Node>,
+}
+
+impl Registers {
+    pub const fn new(node: Arc<Node>) -> Self {
+        Self { node }
+    }
+}

@@ -1,0 +1,207 @@
+//! Handlers for registers.
+
+use super::kinds::{ENQUIRY, Kind};
+use super::rights::{Sight, require_complete_login};
+use super::values::{Context, wrong};
+use super::view::{self, Depth};
+use super::{Registers, content, due, import};
+use api::ApiResult;
+use api::problem::{Problem, Violation};
+use api::types::{
+    Page, RegisterDueList, RegisterDueView, RegisterEntryInput, RegisterEntryList, RegisterEntryView,
+    RegisterEvidenceInput, RegisterImported, Who,
+};
+use identity::Action;
+use machine::control::Control;
+use model::TenantId;
+use model::register::{Entry, Key, RegisterChange};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+impl Registers {
+    /// Lists the entries of a kind. The platform's administrators get the enquiries of all tenants.
+    pub(super) async fn list(
+        &self,
+        who: &Who,
+        kind: &Kind,
+        (named, has_closed): (Option<&str>, bool),
+        page: &Page,
+    ) -> ApiResult<RegisterEntryList> {
+        let (tenant, sight) = self.sight(who, kind, named, None).await?;
+        let (control, now_ms) = (self.node.control(), self.node.world.clock.wall_ms());
+        let is_inbox = kind.name == ENQUIRY && named.is_none() && tenant == TenantId::PLATFORM;
+        let tenants: Vec<TenantId> = match is_inbox && self.may(who, Action::UserManage) {
+            true => control.registers.keys().copied().filter(|id| !control.is_deleted(*id)).collect(),
+            false => vec![tenant],
+        };
+        let mut found = BTreeMap::new();
+        for tenant in tenants {
+            for entry in control.register(tenant).of_kind(&kind.name) {
+                if (has_closed || entry.is_open()) && sight.has(who, kind, entry) {
+                    found.insert(format!("{}/{}", tenant.get(), entry.content.id), (tenant, kind, &**entry));
+                }
+            }
+        }
+        let depth = if sight == Sight::Published { Depth::Published } else { Depth::Listed(who.session.user()) };
+        let (found, next_page_token) = paged(found, page);
+        let entries: Vec<_> = found.into_iter().map(|one| view::entry(&control, one, depth, now_ms)).collect();
+        self.viewed(who, &format!("registers/{}", kind.name), &entries).await?;
+        Ok(RegisterEntryList { entries, next_page_token })
+    }
+
+    pub(super) async fn show(
+        &self,
+        who: &Who,
+        kind: &Kind,
+        named: Option<&str>,
+        id: &str,
+    ) -> ApiResult<RegisterEntryView> {
+        let (tenant, sight) = self.sight(who, kind, named, Some(id)).await?;
+        let entry = self.find(tenant, kind, id).filter(|entry| sight.has(who, kind, entry));
+        let entry = entry.ok_or(Problem::not_found("entry"))?;
+        let depth = match sight {
+            Sight::Whole => Depth::Whole,
+            Sight::Limited => Depth::Personal(who.session.user()),
+            Sight::Published => Depth::Published,
+        };
+        let view = view::entry(&self.node.control(), (tenant, kind, &*entry), depth, self.node.world.clock.wall_ms());
+        self.viewed(who, &format!("registers/{}/{id}", kind.name), std::slice::from_ref(&view)).await?;
+        Ok(view)
+    }
+
+    /// Lists the things that are due: all of the tenant for its readers, and for others their own.
+    pub(super) async fn due(&self, who: &Who, page: &Page) -> ApiResult<RegisterDueList> {
+        require_complete_login(who)?;
+        let mut found = due::all(self.node.control().register(who.session.tenant()), self.node.world.clock.wall_ms());
+        if !self.reads_all(who) {
+            found.retain(|one| one.owner == who.session.account().login.as_str());
+        }
+        let position = |one: &RegisterDueView| {
+            format!("{:020}/{}/{}/{}", one.due_ms, one.kind, one.id, one.topic.as_deref().unwrap_or_default())
+        };
+        let (due, next_page_token) = paged(found.into_iter().map(|one| (position(&one), one)).collect(), page);
+        self.node.viewed(who, "registers/due").await?;
+        Ok(RegisterDueList { due, next_page_token })
+    }
+
+    pub(super) async fn put(
+        &self,
+        who: &Who,
+        kind: &Kind,
+        id: &str,
+        input: &RegisterEntryInput,
+    ) -> ApiResult<RegisterEntryView> {
+        self.permit_writing(who, kind).await?;
+        let (control, tenant) = (self.node.control(), who.session.tenant());
+        let content = content::entry(&self.context(&control, who, tenant), kind, id, input).map_err(invalid)?;
+        self.commit(who, tenant, kind, RegisterChange::Put(content)).await
+    }
+
+    pub(super) async fn close(&self, who: &Who, kind: &Kind, id: &str) -> ApiResult<RegisterEntryView> {
+        self.permit_writing(who, kind).await?;
+        let key = self.open_key(who.session.tenant(), kind, id)?;
+        self.commit(who, who.session.tenant(), kind, RegisterChange::Close(key)).await
+    }
+
+    pub(super) async fn attest(
+        &self,
+        who: &Who,
+        kind: &Kind,
+        (named, id): (Option<&str>, &str),
+        input: &RegisterEvidenceInput,
+    ) -> ApiResult<RegisterEntryView> {
+        let tenant = self.permit_attesting(who, kind, named, id).await?;
+        let (control, key) = (self.node.control(), self.open_key(tenant, kind, id)?);
+        let evidence = content::evidence(&self.context(&control, who, tenant), kind, input).map_err(invalid)?;
+        if kind.name == ENQUIRY && evidence.text.is_empty() {
+            return Err(invalid(wrong("text", "an answer needs a text")));
+        }
+        self.commit(who, tenant, kind, RegisterChange::Attest(key, evidence)).await
+    }
+
+    pub(super) async fn acknowledge(
+        &self,
+        who: &Who,
+        kind: &Kind,
+        id: &str,
+        version: u32,
+    ) -> ApiResult<RegisterEntryView> {
+        let ((tenant, sight), user) = (self.sight(who, kind, None, Some(id)).await?, who.session.user());
+        let is_service = self.node.control().profile(user).program.is_some();
+        if is_service || sight == Sight::Published {
+            return Err(self.refuse(who, kind, "only the people of its tenant acknowledge an entry").await);
+        }
+        let key = self.open_key(tenant, kind, id)?;
+        if self.find(tenant, kind, id).is_some_and(|entry| entry.version != version) {
+            return Err(Problem::conflict("the entry has another version: read it again"));
+        }
+        self.commit(who, tenant, kind, RegisterChange::Acknowledge(key, version, user)).await
+    }
+
+    /// Imports a file for a caller who may write the kind.
+    pub(super) async fn import(
+        &self,
+        who: &Who,
+        kind: &Kind,
+        file: &[u8],
+        options: &import::Options,
+    ) -> ApiResult<RegisterImported> {
+        let control = self.node.control();
+        let ctx = Context { order: options.order, ..self.context(&control, who, who.session.tenant()) };
+        let planned = import::plan(&ctx, kind, file, options);
+        let (changes, counts) = planned.map_err(|violations| Problem::Invalid { violations })?;
+        if changes.is_empty() {
+            // The counts tell the caller which entries exist.
+            self.node.viewed(who, &format!("registers/{}", kind.name)).await?;
+        }
+        self.change(who, changes).await?;
+        Ok(counts)
+    }
+
+    fn context<'a>(&'a self, control: &'a Control, who: &'a Who, tenant: TenantId) -> Context<'a> {
+        let (author, now_ms) = (who.session.account().login.as_str(), self.node.world.clock.wall_ms());
+        Context { control, cluster: &self.node.cluster, tenant, author, now_ms, order: None }
+    }
+
+    fn find(&self, tenant: TenantId, kind: &Kind, id: &str) -> Option<Arc<Entry>> {
+        self.node.control().register(tenant).get(&kind.name, id).cloned()
+    }
+
+    fn open_key(&self, tenant: TenantId, kind: &Kind, id: &str) -> ApiResult<Key> {
+        let entry = self.find(tenant, kind, id).filter(|entry| entry.is_open());
+        entry.map(|entry| entry.content.key()).ok_or(Problem::not_found("open entry"))
+    }
+
+    /// Makes one change, and returns its entry.
+    async fn commit(
+        &self,
+        who: &Who,
+        tenant: TenantId,
+        kind: &Kind,
+        change: RegisterChange,
+    ) -> ApiResult<RegisterEntryView> {
+        let id = change.key().1.to_owned();
+        self.change_in(who, tenant, vec![change]).await?;
+        let entry = self.find(tenant, kind, &id).ok_or(Problem::not_found("entry"))?;
+        let (depth, now_ms) = (Depth::Personal(who.session.user()), self.node.world.clock.wall_ms());
+        Ok(view::entry(&self.node.control(), (tenant, kind, &*entry), depth, now_ms))
+    }
+
+    /// Audits a read, also for each tenant whose entries the platform's staff have seen.
+    async fn viewed(&self, who: &Who, resource: &str, entries: &[RegisterEntryView]) -> ApiResult<()> {
+        let tenants = entries.iter().map(|entry| entry.tenant.clone()).collect();
+        self.node.viewed(who, resource).await?;
+        self.node.viewed_tenants(who, resource, tenants).await
+    }
+}
+
+fn invalid(violation: Violation) -> Problem {
+    Problem::Invalid { violations: vec![violation] }
+}
+
+/// Returns one page of items that are ordered by their positions, and the position of its last if more follow.
+fn paged<T>(mut items: BTreeMap<String, T>, page: &Page) -> (Vec<T>, Option<String>) {
+    items.retain(|position, _| page.after.as_ref().is_none_or(|after| position > after));
+    let next = items.keys().nth(page.limit.saturating_sub(1)).filter(|_| items.len() > page.limit).cloned();
+    (items.into_values().take(page.limit).collect(), next)
+}

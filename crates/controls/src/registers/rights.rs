@@ -1,0 +1,155 @@
+//! The rights to read and write registers. Two things cross tenants: the platform's published entries, and enquiries.
+
+use super::Registers;
+use super::kinds::{ENQUIRY, Kind, Writers};
+use crate::permission::{permit_any, permit_reading};
+use api::ApiResult;
+use api::problem::{Problem, Unauthenticated};
+use api::types::Who;
+use identity::{Action, ScopeError};
+use model::TenantId;
+use model::register::Entry;
+
+/// The part of a register that a caller sees.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Sight {
+    Whole,
+    /// The caller's own entries, and those that everybody reads.
+    Limited,
+    /// The platform's entries, as tenants see them.
+    Published,
+}
+
+impl Sight {
+    pub fn has(self, who: &Who, kind: &Kind, entry: &Entry) -> bool {
+        match self {
+            Self::Whole => true,
+            Self::Limited => kind.is_read_by_all || owns(who, entry),
+            Self::Published => {
+                entry.is_open() && kind.published_if.iter().all(|(name, value)| entry.field(name) == value)
+            }
+        }
+    }
+}
+
+impl Registers {
+    pub(super) fn may(&self, who: &Who, action: Action) -> bool {
+        self.node.capability(&who.session).permits(action, who.session.tenant()).is_ok()
+    }
+
+    /// Returns whether the caller reads all registers of its tenant. A refusal is not audited.
+    pub(super) fn reads_all(&self, who: &Who) -> bool {
+        crate::permission::READERS.into_iter().any(|action| self.may(who, action))
+    }
+
+    /// Returns the tenant whose register a read is about, and how much of it the caller sees. Without a role, one must
+    /// own the entry `id`, or for a list any entry.
+    pub(super) async fn sight(
+        &self,
+        who: &Who,
+        kind: &Kind,
+        tenant: Option<&str>,
+        id: Option<&str>,
+    ) -> ApiResult<(TenantId, Sight)> {
+        let (own, resource) = (who.session.tenant(), format!("registers/{}", kind.name));
+        self.admit(who, kind).await?;
+        let is_of_platform = tenant.map_or(kind.is_platform_only, |name| name == "platform");
+        if own != TenantId::PLATFORM && is_of_platform && !kind.published.is_empty() {
+            permit_reading(&self.node, who, &resource).await?;
+            return Ok((TenantId::PLATFORM, Sight::Published));
+        }
+        match tenant {
+            Some(name) if own == TenantId::PLATFORM && kind.name == ENQUIRY => {
+                return Ok((self.enquirer(who, name).await?, Sight::Whole));
+            }
+            Some(name) => drop(self.node.own_tenant(who, name).await?),
+            None => {}
+        }
+        if !self.reads_all(who) && (kind.is_read_by_all || self.owns_any(who, kind, id)) {
+            return Ok((own, Sight::Limited));
+        }
+        permit_reading(&self.node, who, &resource).await?;
+        Ok((own, Sight::Whole))
+    }
+
+    /// Checks that the caller may create, change and close entries of a kind in its tenant.
+    pub(super) async fn permit_writing(&self, who: &Who, kind: &Kind) -> ApiResult<()> {
+        self.admit(who, kind).await?;
+        let actions: &[Action] = match kind.written_by {
+            Writers::Soc => &[Action::UserManage, Action::IncidentManage],
+            Writers::Administrators | Writers::Subjects => &[Action::UserManage],
+        };
+        permit_any(&self.node, who, actions, &format!("registers/{}", kind.name)).await?;
+        if kind.is_platform_only && who.session.tenant() != TenantId::PLATFORM {
+            return Err(self.refuse(who, kind, "only the platform has this register").await);
+        }
+        Ok(())
+    }
+
+    /// Checks that the caller may add evidence to an entry, and returns the entry's tenant.
+    pub(super) async fn permit_attesting(
+        &self,
+        who: &Who,
+        kind: &Kind,
+        tenant: Option<&str>,
+        id: &str,
+    ) -> ApiResult<TenantId> {
+        self.admit(who, kind).await?;
+        if kind.name == ENQUIRY {
+            return self.enquirer(who, tenant.unwrap_or("platform")).await;
+        }
+        if let Some(name) = tenant {
+            self.node.own_tenant(who, name).await?;
+        }
+        if !self.owns_any(who, kind, Some(id)) {
+            self.permit_writing(who, kind).await?;
+        }
+        Ok(who.session.tenant())
+    }
+
+    /// Checks that the caller is an administrator of the platform, and returns the tenant whose enquiries it names.
+    async fn enquirer(&self, who: &Who, name: &str) -> ApiResult<TenantId> {
+        let resource = format!("registers/{ENQUIRY}");
+        if who.session.tenant() != TenantId::PLATFORM {
+            let why = "the platform's administrators answer enquiries";
+            return Err(self.node.deny(who, resource, why, Problem::forbidden(why)).await);
+        }
+        permit_any(&self.node, who, &[Action::UserManage], &resource).await?;
+        self.node.control().tenant(name).map(|tenant| tenant.id).ok_or(Problem::not_found("tenant"))
+    }
+
+    /// Checks the conditions that hold for every role, and for none.
+    async fn admit(&self, who: &Who, kind: &Kind) -> ApiResult<()> {
+        require_complete_login(who)?;
+        if kind.written_by == Writers::Subjects {
+            return Err(self.refuse(who, kind, "use `holdfast subjects` for this register").await);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn refuse(&self, who: &Who, kind: &Kind, why: &str) -> Problem {
+        self.node.deny(who, format!("registers/{}", kind.name), why, Problem::forbidden(why)).await
+    }
+
+    fn owns_any(&self, who: &Who, kind: &Kind, id: Option<&str>) -> bool {
+        let control = self.node.control();
+        let register = control.register(who.session.tenant());
+        match id {
+            Some(id) => register.get(&kind.name, id).is_some_and(|entry| owns(who, entry)),
+            None => register.of_kind(&kind.name).any(|entry| owns(who, entry)),
+        }
+    }
+}
+
+/// Refuses a session that still needs a new password or a second factor.
+pub fn require_complete_login(who: &Who) -> ApiResult<()> {
+    match who.session.scope(who.session.tenant()) {
+        Ok(_) => Ok(()),
+        Err(ScopeError::MustChange) => Err(Problem::MustChangePassword),
+        Err(_) => Err(Problem::Unauthenticated(Unauthenticated::MfaRequired)),
+    }
+}
+
+fn owns(who: &Who, entry: &Entry) -> bool {
+    entry.content.owner == who.session.account().login.as_str()
+}

@@ -1,0 +1,244 @@
+//! Routes for registers.
+
+use super::kinds::{self, Kind};
+use super::{Registers, content, import, view};
+use api::ApiResult;
+use api::extract::{Json, NoQuery, Path, Query, State, body, is_of};
+use api::list::{ListQuery, page, seal_next};
+use api::page::Seal;
+use api::problem::Problem;
+use api::response::json;
+use api::types::{
+    DateOrder, RegisterAcknowledgement, RegisterDueList, RegisterEntryInput, RegisterEntryList, RegisterEntryView,
+    RegisterEvidenceInput, RegisterImported, RegisterKindList, Who,
+};
+use axum::extract::Request;
+use axum::response::Response;
+use http::StatusCode;
+use serde::Deserialize;
+use std::sync::Arc;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// The content types of an import besides `text/csv`. The format is recognised by the content.
+const OTHER_FILE_TYPES: [&str; 3] = ["application/octet-stream", "application/json", "application/sarif+json"];
+
+pub fn router() -> OpenApiRouter<Arc<Registers>> {
+    OpenApiRouter::new()
+        .routes(routes!(register_kinds))
+        .routes(routes!(register_due))
+        .routes(routes!(register_entries, import_register))
+        .routes(routes!(register_entry, put_register_entry, close_register_entry))
+        .routes(routes!(attest_register_entry))
+        .routes(routes!(acknowledge_register_entry))
+}
+
+/// The register in a path.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+struct InRegister {
+    /// The kind of register.
+    #[param(example = "policy")]
+    kind: String,
+}
+
+/// The entry in a path.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+struct InEntry {
+    /// The kind of register.
+    #[param(example = "policy")]
+    kind: String,
+    /// The entry's id.
+    #[param(example = "workplace")]
+    id: String,
+}
+
+/// The parameters of a list of entries.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct EntriesQuery {
+    /// `platform` for its sub-processors and certificates. The platform's administrators name a tenant for its
+    /// enquiries.
+    tenant: Option<String>,
+    /// Whether closed entries are listed too.
+    closed: Option<bool>,
+    /// The highest number of items to return: 1 to 500, default 100.
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
+    #[param(minimum = 1, maximum = 500)]
+    limit: Option<usize>,
+    /// The `next_page_token` of the previous page. All other parameters must be the same.
+    #[param(max_length = 4096)]
+    page_token: Option<String>,
+}
+
+/// The tenant of an entry.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct EntryQuery {
+    /// The tenant that has the entry, as for a list; one's own by default.
+    tenant: Option<String>,
+}
+
+/// The parameters of an import.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct ImportQuery {
+    /// The server that a SARIF or OSV report is about. It gets the report as evidence of a scan.
+    server: Option<String>,
+    /// The order in dates such as 01/02/2027: `day-first` or `month-first`. Without it they are refused.
+    #[param(value_type = Option<String>)]
+    dates: Option<DateOrder>,
+    /// Whether the entries are made up, for a sample company.
+    sample: Option<bool>,
+}
+
+impl InEntry {
+    fn resolve(&self) -> ApiResult<(&'static Kind, String)> {
+        let kind = find(&self.kind)?;
+        Ok((kind, content::stored_id(kind, &self.id)))
+    }
+}
+
+fn find(kind: &str) -> ApiResult<&'static Kind> {
+    kinds::find(kind).ok_or(Problem::not_found("kind of register"))
+}
+
+/// List the kinds of registers
+#[utoipa::path(get, path = "/v1/registers", tag = "controls", responses((status = 200, body = RegisterKindList)))]
+async fn register_kinds(_: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &RegisterKindList { kinds: kinds::all().iter().map(view::kind).collect() })
+}
+
+/// List the entries and evidence that expire soon or have expired
+#[utoipa::path(get, path = "/v1/registers/due", tag = "controls", params(ListQuery),
+    responses((status = 200, body = RegisterDueList)))]
+async fn register_due(topic: State<Registers>, who: Who, Query(query): Query<ListQuery>) -> ApiResult<Response> {
+    let seal = Seal::new(topic.node.page_secret(), &who.session, "registers/due", &[]);
+    let page = query.page(&seal)?;
+    let mut list = topic.due(&who, &page).await?;
+    seal_next(&seal, &mut list.next_page_token);
+    json(StatusCode::OK, &list)
+}
+
+/// List the entries of a register
+///
+/// Administrators, auditors and the SOC see all. Others see the policies, and the entries that they own.
+#[utoipa::path(get, path = "/v1/registers/{kind}", tag = "controls", params(InRegister, EntriesQuery),
+    responses((status = 200, body = RegisterEntryList)))]
+async fn register_entries(
+    topic: State<Registers>,
+    who: Who,
+    Path(at): Path<InRegister>,
+    Query(query): Query<EntriesQuery>,
+) -> ApiResult<Response> {
+    let (kind, tenant, has_closed) = (find(&at.kind)?, query.tenant.as_deref(), query.closed.unwrap_or(false));
+    let parameters = [Some(kind.name.as_str()), tenant, has_closed.then_some("closed")];
+    let seal = Seal::new(topic.node.page_secret(), &who.session, "registers", &parameters);
+    let page = page(&seal, query.limit, query.page_token.as_deref())?;
+    let mut list = topic.list(&who, kind, (tenant, has_closed), &page).await?;
+    seal_next(&seal, &mut list.next_page_token);
+    json(StatusCode::OK, &list)
+}
+
+/// Import a file into a register
+///
+/// The file is CSV, or for vulnerabilities also SARIF 2.1.0 or OSV. If a row is faulty, nothing is changed, and the
+/// problem names its line.
+#[utoipa::path(post, path = "/v1/registers/{kind}", tag = "controls", params(InRegister, ImportQuery),
+    request_body(content((String = "text/csv"), (String = "application/octet-stream"))),
+    responses((status = 200, body = RegisterImported)))]
+async fn import_register(
+    topic: State<Registers>,
+    who: Who,
+    Path(at): Path<InRegister>,
+    Query(query): Query<ImportQuery>,
+    request: Request,
+) -> ApiResult<Response> {
+    let kind = find(&at.kind)?;
+    topic.permit_writing(&who, kind).await?;
+    let expected = OTHER_FILE_TYPES.into_iter().find(|one| is_of(request.headers(), one)).unwrap_or("text/csv");
+    let file = body(request, expected).await?;
+    let options = import::Options { server: query.server, order: query.dates, is_sample: query.sample == Some(true) };
+    json(StatusCode::OK, &topic.import(&who, kind, &file, &options).await?)
+}
+
+/// Get an entry with its evidence
+#[utoipa::path(get, path = "/v1/registers/{kind}/{id}", tag = "controls", params(InEntry, EntryQuery),
+    responses((status = 200, body = RegisterEntryView)))]
+async fn register_entry(
+    topic: State<Registers>,
+    who: Who,
+    Path(at): Path<InEntry>,
+    Query(query): Query<EntryQuery>,
+) -> ApiResult<Response> {
+    let (kind, id) = at.resolve()?;
+    json(StatusCode::OK, &topic.show(&who, kind, query.tenant.as_deref(), &id).await?)
+}
+
+/// Create, replace or reopen an entry
+///
+/// Its evidence stays. A new version has to be acknowledged again. Some kinds need a second person.
+#[utoipa::path(put, path = "/v1/registers/{kind}/{id}", tag = "controls", params(InEntry),
+    request_body = RegisterEntryInput, responses((status = 200, body = RegisterEntryView)))]
+async fn put_register_entry(
+    topic: State<Registers>,
+    who: Who,
+    Path(at): Path<InEntry>,
+    _: NoQuery,
+    request: Json<RegisterEntryInput>,
+) -> ApiResult<Response> {
+    let (kind, id) = at.resolve()?;
+    json(StatusCode::OK, &topic.put(&who, kind, &id, &request.value).await?)
+}
+
+/// Close an entry
+///
+/// It is kept, and no longer counts.
+#[utoipa::path(delete, path = "/v1/registers/{kind}/{id}", tag = "controls", params(InEntry),
+    responses((status = 200, body = RegisterEntryView)))]
+async fn close_register_entry(
+    topic: State<Registers>,
+    who: Who,
+    Path(at): Path<InEntry>,
+    _: NoQuery,
+) -> ApiResult<Response> {
+    let (kind, id) = at.resolve()?;
+    json(StatusCode::OK, &topic.close(&who, kind, &id).await?)
+}
+
+/// Add evidence to an entry
+///
+/// The entry's owner may do so without a role. Only the platform's administrators answer an enquiry.
+#[utoipa::path(post, path = "/v1/registers/{kind}/{id}/evidence", tag = "controls", params(InEntry, EntryQuery),
+    request_body = RegisterEvidenceInput, responses((status = 200, body = RegisterEntryView)))]
+async fn attest_register_entry(
+    topic: State<Registers>,
+    who: Who,
+    Path(at): Path<InEntry>,
+    Query(query): Query<EntryQuery>,
+    request: Json<RegisterEvidenceInput>,
+) -> ApiResult<Response> {
+    let (kind, id) = at.resolve()?;
+    json(StatusCode::OK, &topic.attest(&who, kind, (query.tenant.as_deref(), id.as_str()), &request.value).await?)
+}
+
+/// Acknowledge an entry
+///
+/// Every person may acknowledge a policy, even while their roles are withheld. It counts for a year.
+#[utoipa::path(post, path = "/v1/registers/{kind}/{id}/acknowledgement", tag = "controls", params(InEntry),
+    request_body = RegisterAcknowledgement, responses((status = 200, body = RegisterEntryView)))]
+async fn acknowledge_register_entry(
+    topic: State<Registers>,
+    who: Who,
+    Path(at): Path<InEntry>,
+    _: NoQuery,
+    request: Json<RegisterAcknowledgement>,
+) -> ApiResult<Response> {
+    let (kind, id) = at.resolve()?;
+    json(StatusCode::OK, &topic.acknowledge(&who, kind, &id, request.value.version).await?)
+}

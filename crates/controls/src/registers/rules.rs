@@ -1,0 +1,151 @@
+//! The rules of single kinds, which the types of their fields cannot express.
+
+use super::kinds::{ENQUIRY, Kind, VULNERABILITY};
+use super::values::{Context, quoted, wrong};
+use super::dates;
+use api::problem::Violation;
+use model::TenantId;
+use model::duration::DAY_MS;
+use model::register::{Content, items, kind, safeguard};
+
+/// The countries of the European Economic Area.
+const EEA: [&str; 30] = [
+    "AT", "BE", "BG", "CY", "CZ", "DE", "DK", "EE", "ES", "FI", "FR", "GR", "HR", "HU", "IE", "IS", "IT", "LI", "LT",
+    "LU", "LV", "MT", "NL", "NO", "PL", "PT", "RO", "SE", "SI", "SK",
+];
+/// The longest time for which a measure can be excepted.
+const EXCEPTION_MS_MAX: u64 = 366 * DAY_MS;
+
+/// Checks an entry whose fields are in their normal form, and completes it.
+pub fn apply(ctx: &Context<'_>, kind: &Kind, content: &mut Content) -> Result<(), Violation> {
+    match kind.name.as_str() {
+        kind::AGREEMENT => agreement(ctx, content),
+        kind::APPLICATION if ctx.account(&content.id).is_none() => {
+            Err(wrong("id", format!("{} is not the login of an account of the tenant", quoted(&content.id))))
+        }
+        kind::CATEGORIES => categories(ctx, content),
+        kind::EXCEPTION => exception(ctx, content),
+        kind::RECIPIENT => recipient(content),
+        kind::RELEASE => Err(wrong("kind", "a release needs its reports: use `holdfast releases`")),
+        kind::SAFEGUARD => safeguard(ctx, content),
+        ENQUIRY => enquiry(ctx, kind, content),
+        VULNERABILITY => deadline(ctx, kind, content),
+        "sensor" => sensor(content),
+        _ => Ok(()),
+    }
+}
+
+fn field<'a>(content: &'a Content, name: &str) -> &'a str {
+    content.fields.get(name).map_or("", String::as_str)
+}
+
+/// Returns the time of a field that is a date, which must not be in the future.
+fn past(ctx: &Context<'_>, content: &Content, name: &str) -> Result<Option<u64>, Violation> {
+    // East of UTC the next day has begun.
+    match dates::parse(field(content, name), None).ok() {
+        Some(ms) if ms > ctx.now_ms.saturating_add(DAY_MS) => Err(wrong(name, "the date is in the future")),
+        ms => Ok(ms),
+    }
+}
+
+fn agreement(ctx: &Context<'_>, content: &mut Content) -> Result<(), Violation> {
+    past(ctx, content, "signed")?;
+    let limits = limits(content).map_err(|reason| wrong("limits", reason))?;
+    if limits.is_empty() {
+        content.fields.remove("limits");
+    } else {
+        content.fields.insert("limits".to_owned(), limits);
+    }
+    Ok(())
+}
+
+/// Returns the limits in their normal form. The state machine would ignore a misspelt one, and so release too much.
+fn limits(content: &Content) -> Result<String, String> {
+    let (mut purposes, mut limits) = (Vec::new(), Vec::new());
+    for limit in field(content, "limits").split(';').filter(|limit| !limit.trim().is_empty()) {
+        let (purpose, named) = limit.split_once(':').ok_or("write them as `billing: contact, payment; support: contact`")?;
+        let (purpose, named) = (purpose.trim(), named.to_lowercase());
+        if items(field(content, "purposes")).all(|known| known != purpose) {
+            return Err(format!("{} is not one of the agreement's purposes", quoted(purpose)));
+        }
+        if purposes.contains(&purpose) {
+            return Err(format!("the purpose {} is limited twice", quoted(purpose)));
+        }
+        let is_unknown = |category: &&str| items(field(content, "categories")).all(|known| known != *category);
+        if let Some(category) = items(&named).find(is_unknown) {
+            return Err(format!("{} is not one of the agreement's categories", quoted(category)));
+        }
+        purposes.push(purpose);
+        limits.push(format!("{purpose}: {}", items(&named).collect::<Vec<_>>().join(", ")));
+    }
+    Ok(limits.join("; "))
+}
+
+fn categories(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
+    let table = ctx.control.tenants.get(&ctx.tenant).and_then(|tenant| tenant.table(&content.id));
+    let table = table.ok_or_else(|| wrong("id", format!("{} is not a table of the tenant", quoted(&content.id))))?;
+    match content.fields.keys().find(|name| name.as_str() != "*" && table.field(name).is_none()) {
+        Some(name) => Err(wrong("fields", format!("{} is not a field of the table {}", quoted(name), table.name))),
+        None => Ok(()),
+    }
+}
+
+fn exception(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
+    if crate::catalogue::measure(&content.id).is_none() {
+        return Err(wrong("id", format!("{} is not a measure: see `holdfast controls status`", quoted(&content.id))));
+    }
+    let is_soon = content.expires_ms.is_some_and(|ms| ctx.now_ms < ms && ms - ctx.now_ms <= EXCEPTION_MS_MAX);
+    if is_soon { Ok(()) } else { Err(wrong("expires", "an exception ends in the future, at most a year ahead")) }
+}
+
+fn recipient(content: &Content) -> Result<(), Violation> {
+    match field(content, "transfer_tool") {
+        _ if EEA.contains(&field(content, "country")) => Ok(()),
+        "" => Err(wrong("transfer_tool", "a recipient outside the EEA needs one of adequacy, scc, bcr")),
+        "scc" | "bcr" if field(content, "assessment").is_empty() => {
+            Err(wrong("assessment", "without an adequacy decision, name the transfer impact assessment"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn safeguard(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
+    let is_of_platform = [safeguard::AGREEMENTS, safeguard::RECIPIENTS, safeguard::RELEASES].contains(&&*content.id);
+    if is_of_platform && ctx.tenant != TenantId::PLATFORM {
+        return Err(wrong("id", format!("only the platform has the safeguard {}", content.id)));
+    }
+    match (content.id == safeguard::RELEASES, field(content, "group").is_empty()) {
+        (true, true) => Err(wrong("group", "name the group of the access policy whose members sign releases off")),
+        (false, false) => Err(wrong("group", "only the safeguard releases has a group")),
+        _ => Ok(()),
+    }
+}
+
+fn sensor(content: &Content) -> Result<(), Violation> {
+    match ["min", "max"].map(|name| field(content, name).parse::<f64>().ok()) {
+        [Some(min), Some(max)] if min > max => Err(wrong("max", "it is below min")),
+        _ => Ok(()),
+    }
+}
+
+fn enquiry(ctx: &Context<'_>, kind: &Kind, content: &mut Content) -> Result<(), Violation> {
+    // An answer stays with its entry, and would count for another question.
+    if ctx.stored(ENQUIRY, &content.id).is_some_and(|stored| stored.content.fields != content.fields) {
+        return Err(wrong("question", "it cannot be changed: ask under a new id"));
+    }
+    // The tenant cannot set a deadline that the platform has already missed.
+    content.expires_ms = None;
+    deadline(ctx, kind, content)
+}
+
+/// Sets the deadline. Nothing extends one: neither a lower severity, nor closing and reopening the entry.
+fn deadline(ctx: &Context<'_>, kind: &Kind, content: &mut Content) -> Result<(), Violation> {
+    let stored = ctx.stored(&kind.name, &content.id);
+    let sightings = [past(ctx, content, "seen")?, stored.map(|entry| entry.created_ms)];
+    let first_ms = sightings.into_iter().flatten().fold(ctx.now_ms, u64::min);
+    let period = kind.deadlines.iter().find(|deadline| deadline.severity == field(content, "severity"));
+    let derived_ms = period.map(|period| first_ms.saturating_add(period.within_ms));
+    let deadlines = [derived_ms, content.expires_ms, stored.and_then(|entry| entry.content.expires_ms)];
+    content.expires_ms = deadlines.into_iter().flatten().min();
+    Ok(())
+}

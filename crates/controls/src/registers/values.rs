@@ -1,0 +1,163 @@
+//! The normal form of one value, by the type of its field.
+
+use super::dates;
+use super::kinds::{Field, Form, fold};
+use api::problem::Violation;
+use api::types::DateOrder;
+use identity::Account;
+use machine::control::Control;
+use model::TenantId;
+use model::cluster::Cluster;
+use model::register::Entry;
+
+pub const TEXT_CHARACTERS_MAX: usize = 2_000;
+/// The number of characters of a value that a message repeats.
+const QUOTED_CHARACTERS_MAX: usize = 70;
+
+/// The state against which input is checked.
+pub struct Context<'a> {
+    pub control: &'a Control,
+    pub cluster: &'a Cluster,
+    pub tenant: TenantId,
+    /// The login of the account that writes.
+    pub author: &'a str,
+    pub now_ms: u64,
+    pub order: Option<DateOrder>,
+}
+
+impl<'a> Context<'a> {
+    /// Returns an entry, even a closed one.
+    pub fn stored(&self, kind: &str, id: &str) -> Option<&'a Entry> {
+        self.control.register(self.tenant).get(kind, id).map(|entry| &**entry)
+    }
+
+    /// Returns an account of the tenant. Those of other tenants are treated as if they did not exist.
+    pub fn account(&self, login: &str) -> Option<&'a Account> {
+        self.control.user(login).map(|account| &**account).filter(|account| account.tenant == self.tenant)
+    }
+
+    /// Returns a person of the tenant, who may have left.
+    pub fn person(&self, login: &str) -> Option<&'a Account> {
+        self.account(login).filter(|account| self.control.profile(account.id).program.is_none())
+    }
+}
+
+pub fn wrong(at: &str, message: impl Into<String>) -> Violation {
+    Violation { at: at.to_owned(), message: message.into() }
+}
+
+/// Quotes the beginning of a value for a message.
+pub fn quoted(value: &str) -> String {
+    let shown: String = value.chars().filter(|letter| !letter.is_control()).take(QUOTED_CHARACTERS_MAX).collect();
+    format!("'{shown}'")
+}
+
+/// Returns a text on one line, with single spaces.
+pub fn line(text: &str) -> Result<String, String> {
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    if text.chars().count() > TEXT_CHARACTERS_MAX {
+        return Err(format!("a text has at most {TEXT_CHARACTERS_MAX} characters"));
+    }
+    if text.contains(char::is_control) { Err("the text has control characters: remove them".into()) } else { Ok(text) }
+}
+
+/// Returns the normal form of a value; empty if there is none.
+pub fn normal(ctx: &Context<'_>, field: &Field, text: &str) -> Result<String, String> {
+    let parts: Vec<&str> = if field.is_list { text.split([',', ';', '\n']).collect() } else { vec![text] };
+    line(text)?;
+    let mut items = Vec::new();
+    for part in parts.into_iter().filter(|part| !part.trim().is_empty()) {
+        let part = line(part)?;
+        let item = if field.choices.is_empty() { typed(ctx, field.form, &part)? } else { choice(field, &part)? };
+        if !items.contains(&item) {
+            items.push(item);
+        }
+    }
+    Ok(items.join(", "))
+}
+
+pub fn flag(text: &str) -> Result<bool, String> {
+    match text.trim().to_lowercase().as_str() {
+        "yes" | "y" | "true" | "1" | "x" | "on" | "ok" | "pass" | "passed" | "ja" | "wahr" => Ok(true),
+        "no" | "n" | "false" | "0" | "off" | "fail" | "failed" | "nein" | "falsch" => Ok(false),
+        _ => Err(format!("{} is neither yes nor no", quoted(text))),
+    }
+}
+
+pub fn sha256(text: &str) -> Result<String, String> {
+    let lower = text.trim().to_lowercase();
+    let digits = lower.strip_prefix("sha256:").unwrap_or(&lower);
+    let is_hash = digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+    is_hash.then(|| digits.to_owned()).ok_or_else(|| format!("{} is not a SHA-256: use `sha256sum`", quoted(text)))
+}
+
+fn choice(field: &Field, text: &str) -> Result<String, String> {
+    let mut spellings = field.choices.iter().map(|choice| (choice, choice)).chain(&field.aliases);
+    let found = spellings.find(|(spelling, _)| fold(spelling) == fold(text)).map(|(_, choice)| choice.clone());
+    found.ok_or_else(|| format!("{} is not one of {}", quoted(text), field.choices.join(", ")))
+}
+
+fn typed(ctx: &Context<'_>, form: Form, text: &str) -> Result<String, String> {
+    let lower = text.to_lowercase();
+    let checked = |is_valid: bool, value: &str, wanted: &str| {
+        if is_valid { Ok(value.to_owned()) } else { Err(format!("{} is not {wanted}", quoted(text))) }
+    };
+    match form {
+        Form::Text => Ok(text.to_owned()),
+        Form::Word => checked(!text.contains([',', ';', ':']), &lower, "one term, without , ; and :"),
+        Form::Flag => flag(text).map(|is_set| if is_set { "yes" } else { "no" }.to_owned()),
+        Form::Number => number(text).map(|number| number.to_string()),
+        Form::Count => {
+            let count = number(text)?;
+            checked(count >= 1.0 && count.fract() == 0.0, &count.to_string(), "a whole number from 1")
+        }
+        Form::Duration => checked(model::duration::parse(text).is_ok_and(|ms| ms > 0), text, "a duration such as 15m"),
+        Form::Date => dates::parse(text, ctx.order).map(dates::day),
+        Form::Sha256 => sha256(text),
+        Form::Url => {
+            let is_web = lower.starts_with("https://") || lower.starts_with("http://");
+            checked(is_web, text, "an address that begins with https://")
+        }
+        Form::Country => {
+            let is_code = text.len() == 2 && text.bytes().all(|letter| letter.is_ascii_alphabetic());
+            checked(is_code, &text.to_uppercase(), "a country's code of two letters, such as DE")
+        }
+        Form::Person => checked(ctx.person(&lower).is_some(), &lower, "the login of a person of the tenant"),
+        Form::Group => {
+            let is_group = ctx.control.access.concept(ctx.tenant).groups.contains_key(text);
+            checked(is_group, text, "a group of the access policy")
+        }
+        Form::Region => checked(ctx.cluster.region_named(&lower).is_some(), &lower, "a region of the cluster"),
+        Form::Node => checked(ctx.cluster.node_named(&lower).is_some(), &lower, "a node of the cluster"),
+        Form::Site => checked(ctx.stored("site", text).is_some(), text, "a registered site"),
+    }
+}
+
+/// Parses a number with a decimal point or comma.
+fn number(text: &str) -> Result<f64, String> {
+    if text.split_once(',').is_some_and(|(_, rest)| rest.len() == 3) {
+        return Err(format!("{} can be read in two ways: use a decimal point, and no other separator", quoted(text)));
+    }
+    let number = text.replace(',', ".").replace('−', "-").parse::<f64>().ok();
+    number.filter(|number| number.abs() < 1e15).ok_or_else(|| format!("{} is not a number", quoted(text)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_have_a_point_or_a_comma_that_is_no_separator_of_thousands() {
+        assert_eq!(["18.5", "18,5", "−4"].map(number), [Ok(18.5), Ok(18.5), Ok(-4.0)]);
+        assert!(number("1,000").unwrap_err().contains("two ways"));
+        for text in ["NaN", "inf", "1.000,5", "warm"] {
+            assert!(number(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn text_is_one_line_without_control_characters() {
+        assert_eq!(line(" a\r\n b\u{a0}c ").unwrap(), "a b c");
+        assert!(line("a\u{1b}[2J").is_err() && line(&"a".repeat(TEXT_CHARACTERS_MAX + 1)).is_err());
+    }
+}
