@@ -4,6 +4,7 @@
 use crate::coding::{accepts_gzip, compress};
 use crate::cors::Origins;
 use crate::gateway::Gateway;
+use crate::headers::{RECIPIENT, RECIPIENT_BYTES_MAX};
 use crate::limit::REQUEST_TIME_MAX;
 use crate::problem::{Problem, Unavailable};
 use crate::types::{Caller, TraceParent, Traffic};
@@ -142,7 +143,7 @@ fn attach_caller(guard: &Guard, request: &mut Request, info: &RequestInfo) -> Re
             }
         };
     };
-    let caller = caller(address, request.headers(), info.id, &info.traffic)?;
+    let caller = caller(address, request.headers(), info)?;
     request.extensions_mut().insert(Arrival { caller, gateway: Arc::clone(&guard.gateway) });
     request.extensions_mut().insert(info.traffic.clone());
     Ok(())
@@ -175,10 +176,23 @@ fn method_name(method: &Method) -> &'static str {
     KNOWN.into_iter().find(|known| *known == method.as_str()).unwrap_or("OTHER")
 }
 
-fn caller(address: IpAddr, headers: &HeaderMap, id: u128, traffic: &Traffic) -> Result<Caller, Problem> {
-    let bearer = bearer(headers)?;
+fn caller(address: IpAddr, headers: &HeaderMap, info: &RequestInfo) -> Result<Caller, Problem> {
+    let (bearer, recipient) = (bearer(headers)?, recipient(headers, info.route.as_ref())?);
     let trace = headers.get("traceparent").and_then(|value| trace_parent(value.as_bytes()));
-    Ok(Caller { address, request: id, trace, bearer, traffic: traffic.clone() })
+    Ok(Caller { address, request: info.id, trace, bearer, recipient, traffic: info.traffic.clone() })
+}
+
+/// Reads the recipient of an export. Routes that would not check it refuse it, so that nobody relies on it there.
+fn recipient(headers: &HeaderMap, route: Option<&MatchedPath>) -> Result<Option<String>, Problem> {
+    let mut values = headers.get_all(RECIPIENT).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    if route.is_some_and(|route| !route.as_str().starts_with("/v1/tenants/{tenant}/")) {
+        return Err(Problem::malformed("Holdfast-Recipient applies only to the records of a tenant: leave it out"));
+    }
+    match value.to_str() {
+        Ok(id) if (1..=RECIPIENT_BYTES_MAX).contains(&id.len()) && values.next().is_none() => Ok(Some(id.to_owned())),
+        _ => Err(Problem::malformed("Holdfast-Recipient is the id of one recipient, in ASCII")),
+    }
 }
 
 fn bearer(headers: &HeaderMap) -> Result<Option<String>, Problem> {

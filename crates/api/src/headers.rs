@@ -23,6 +23,11 @@ pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key
 pub const PREFER: HeaderName = HeaderName::from_static("prefer");
 /// The preference that a response fulfils.
 pub const PREFERENCE_APPLIED: HeaderName = HeaderName::from_static("preference-applied");
+/// The registered recipient for whom a read exports records.
+pub const RECIPIENT: HeaderName = HeaderName::from_static("holdfast-recipient");
+/// The value of [`RECIPIENT`] in an export that names none.
+pub const NO_RECIPIENT: &str = "-";
+pub(crate) const RECIPIENT_BYTES_MAX: usize = 128;
 /// Marks a stored response to a repeated request.
 pub const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
 
@@ -131,6 +136,9 @@ pub struct ReadHeaderDoc {
     /// The consistency token of an earlier response, for `level=session`.
     #[param(rename = "Holdfast-Session", required = false, min_length = 1, max_length = 8192)]
     session: String,
+    /// The registered recipient for whom the records are exported; `-` for an export that names none.
+    #[param(rename = "Holdfast-Recipient", required = false, min_length = 1, max_length = 128)]
+    recipient: String,
 }
 
 /// The token of a consumer, for the OpenAPI document.
@@ -144,6 +152,9 @@ pub struct FollowHeaderDoc {
     /// The same, as clients of server-sent events send it.
     #[param(rename = "Last-Event-ID", required = false, min_length = 1, max_length = 8192)]
     last_event: String,
+    /// The registered recipient for whom the records are exported; `-` for an export that names none.
+    #[param(rename = "Holdfast-Recipient", required = false, min_length = 1, max_length = 128)]
+    recipient: String,
 }
 
 /// The token of a write, for the OpenAPI document.

@@ -71,6 +71,9 @@ impl Sink for GatedSink {
     fn can_page(&self) -> bool {
         self.sink.can_page()
     }
+    fn admit(&self, tenant: &str) -> Result<(), String> {
+        self.sink.admit(tenant)
+    }
     async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
         if self.gate.admits().await {
             return self.sink.deliver(notifications).await;

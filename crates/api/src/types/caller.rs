@@ -18,6 +18,8 @@ pub struct Caller {
     pub trace: Option<TraceParent>,
     /// The bearer token as received, not verified.
     pub bearer: Option<String>,
+    /// The recipient of an export, from `Holdfast-Recipient`.
+    pub recipient: Option<String>,
     /// The traffic that the request causes.
     pub traffic: Traffic,
 }
@@ -34,7 +36,7 @@ pub struct Who {
 impl Caller {
     /// Returns the caller of a request that did not come over HTTP.
     pub fn new(address: IpAddr, bearer: Option<String>) -> Self {
-        Self { address, request: 0, trace: None, bearer, traffic: Traffic::default() }
+        Self { address, request: 0, trace: None, bearer, recipient: None, traffic: Traffic::default() }
     }
 }
 

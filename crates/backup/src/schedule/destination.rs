@@ -31,6 +31,8 @@ pub struct BackupConfig {
     pub bucket: Option<BucketConfig>,
     /// The site of the destination, which must not be the region's.
     pub site: Option<String>,
+    /// The entry of the register of recipients that runs the destination. The keys are in `recipients`.
+    pub recipient: Option<String>,
     /// The environment of the destination, which must be the cluster's.
     pub environment: Option<Environment>,
     /// The public keys (`age1…`) that backups are encrypted for. Any one private key reads them; this node has none.

@@ -3,6 +3,7 @@
 pub mod audit_log;
 pub mod destination;
 mod plan;
+mod recipient;
 mod rehearsals;
 mod requests;
 pub mod routes;

@@ -8,7 +8,7 @@ use super::destination::Destination;
 use super::plan::{self, Plan};
 use super::status::{self, Requested, Status, TASK};
 use super::write::{self, BackupWriter, Delta};
-use super::{Scheduler, rehearsals, upkeep};
+use super::{Scheduler, recipient, rehearsals, upkeep};
 use crate::{Catalog, Manifest, ManifestError};
 use async_trait::async_trait;
 use machine::compat::since;
@@ -35,6 +35,8 @@ const OVERDUE_INTERVALS: u64 = 3;
 const OVERDUE_MS_MIN: u64 = 300_000;
 /// The interval at which an overdue backup is recorded again.
 const OVERDUE_REPEAT_MS: u64 = 3_600_000;
+/// The interval at which the recipient is checked for all tenants.
+const RECIPIENT_EVERY_MS: u64 = 60_000;
 
 /// Returns the leased tasks of a region that is backed up.
 pub fn tasks(topic: &Arc<Scheduler>) -> Vec<Arc<dyn LeasedTask>> {
@@ -65,6 +67,7 @@ struct Progress {
     /// The time of the last attempt if it failed; otherwise 0.
     failed_ms: u64,
     overdue_recorded_ms: u64,
+    recipient_checked_ms: u64,
     status: Status,
 }
 
@@ -104,6 +107,10 @@ impl BackupTask {
         let (plan, now_ms) = (Plan::of(node, &self.to.bia), node.world.clock.wall_ms());
         let every_ms = plan.every.as_millis() as u64;
         node.metrics.backup_seconds.with_label_values(&["interval"]).set(plan.every.as_secs_f64());
+        if now_ms.abs_diff(progress.recipient_checked_ms) >= RECIPIENT_EVERY_MS {
+            progress.recipient_checked_ms = now_ms;
+            recipient::observe(node, &self.to.config).await;
+        }
         // After a failure, pause until `RETRY_AFTER_MS` has passed or somebody requests a backup.
         let is_requested = Requested::of(node).at_ms > progress.failed_ms;
         if progress.failed_ms == 0 || is_requested || now_ms >= progress.failed_ms + RETRY_AFTER_MS {
@@ -232,6 +239,7 @@ impl BackupTask {
     /// Writes the segments, the audit log entry, then the manifest. If rows that an increment needs have been purged
     /// (`NotFound`), writes a full backup instead.
     async fn back_up(&self, node: &Arc<Node>, writer: BackupWriter) -> io::Result<Manifest> {
+        recipient::require(node, &self.to.config)?;
         let write = move |all: Catalog| match writer.run(&*all.store) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !writer.is_full => {
                 tracing::warn!(%error, "a full backup is made instead of an increment");
@@ -241,6 +249,7 @@ impl BackupTask {
         };
         let manifest = self.to.with(node, write).await?;
         let (number, full, bytes) = (manifest.number, manifest.is_full(), manifest.size_bytes());
+        recipient::count(node, &self.to.config, bytes);
         // The digest is in the audit log before the backup can be used, so that none exists unrecorded.
         let new =
             serde_json::json!({"number": number, "full": full, "bytes": bytes, "manifest_blake3": manifest.digest()});

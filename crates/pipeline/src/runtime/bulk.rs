@@ -168,17 +168,34 @@ impl BulkDelivery {
         Ok(Some(Row { entry, line }))
     }
 
+    /// Removes and returns the records of tenants that the sink does not admit now.
+    fn take_refused(&self, records: &mut Vec<Record>, rows: &mut Arc<Vec<Row>>) -> Vec<(Record, Refusal)> {
+        let (rows, mut refused) = (Arc::make_mut(rows), Vec::new());
+        for (record, row) in std::mem::take(records).into_iter().zip(std::mem::take(rows)) {
+            match self.sink.admit(&row.entry.tenant) {
+                Ok(()) => {
+                    records.push(record);
+                    rows.push(row);
+                }
+                Err(why) => refused.push((record, Refusal::Sink(why))),
+            }
+        }
+        refused
+    }
+
     /// Returns when every record was delivered, became a dead letter or was left out. Retries all errors but `Never`.
     async fn deliver_all(&self, batch: Collected) {
         self.counters.leave_out(batch.left_out);
         self.dead_letters.append_records(&self.name, &batch.refused).await;
-        let Some(bulk) = self.sink.bulk().filter(|_| !batch.rows.is_empty()) else { return };
-        let (rows, mut pause) = (Arc::new(batch.rows), PAUSE_MIN);
+        let (mut records, mut rows, mut pause) = (batch.records, Arc::new(batch.rows), PAUSE_MIN);
         loop {
+            let refused = self.take_refused(&mut records, &mut rows);
+            self.dead_letters.append_records(&self.name, &refused).await;
+            let Some(bulk) = self.sink.bulk().filter(|_| !rows.is_empty()) else { return };
             match bulk.put(Arc::clone(&rows)).await {
-                Ok(()) => return self.counters.send(batch.records.len() as u64),
+                Ok(()) => return self.counters.send(records.len() as u64),
                 Err(Refused::Never(why)) => {
-                    let letters = batch.records.into_iter().map(|record| (record, Refusal::Sink(why.clone())));
+                    let letters = records.into_iter().map(|record| (record, Refusal::Sink(why.clone())));
                     return self.dead_letters.append_records(&self.name, &letters.collect::<Vec<_>>()).await;
                 }
                 Err(refused) => {

@@ -90,11 +90,13 @@ impl Destination {
                 let mut notifications = Vec::with_capacity(records.len());
                 for record in records {
                     let notification = record.to_notification(tenant);
-                    if sink.wants(&notification) {
+                    if !sink.wants(&notification) {
+                        left_out += 1;
+                    } else if let Err(why) = sink.admit(&notification.tenant) {
+                        refused.push((record, Refusal::Sink(why)));
+                    } else {
                         notifications.push(notification);
                         kept.push(record);
-                    } else {
-                        left_out += 1;
                     }
                 }
                 Payload::Notifications(notifications)

@@ -28,6 +28,18 @@ pub enum SinkConfig {
 }
 
 impl SinkConfig {
+    /// Returns its `type`.
+    pub const fn kind(&self) -> &'static str {
+        match self {
+            Self::Webhook(_) => "webhook",
+            Self::Syslog(_) => "syslog",
+            Self::Smtp(_) => "smtp",
+            Self::Otlp(_) => "otlp",
+            Self::Directory(_) => "directory",
+            Self::Parquet(_) => "parquet",
+        }
+    }
+
     /// Makes relative paths absolute, based on the folder of the topology file.
     pub fn resolve(&mut self, folder: &Path) {
         match self {

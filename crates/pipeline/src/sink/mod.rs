@@ -6,6 +6,7 @@
 pub mod config;
 pub mod directory;
 mod http;
+pub mod inspect;
 pub mod mail;
 mod message;
 mod notice;
@@ -112,6 +113,10 @@ pub trait Sink: Send + Sync + 'static {
     /// Returns whether a page to this sink reaches a person. A file or a log does not.
     fn can_page(&self) -> bool {
         false
+    }
+    /// Checks that an event of this tenant may go to the sink now. Otherwise it becomes a dead letter with the reason.
+    fn admit(&self, _tenant: &str) -> Result<(), String> {
+        Ok(())
     }
     /// Delivers notifications in order. Returns how many were accepted, and the error of the next one.
     async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>);

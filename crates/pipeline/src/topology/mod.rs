@@ -62,8 +62,8 @@ impl Topology {
             Some(detector) => detector.inputs.extend(unused),
             None if unused.is_empty() => {}
             None => {
-                let (name, lines) = (DETECTOR.into(), Lines::new());
-                self.sinks.push(SinkEntry { name, line: 0, inputs: unused, config: None, buffer: None, lines });
+                let (name, lines, inputs) = (DETECTOR.into(), Lines::new(), unused);
+                self.sinks.push(SinkEntry { name, line: 0, inputs, config: None, buffer: None, recipient: None, lines });
             }
         }
     }

@@ -77,6 +77,8 @@ pub struct SinkEntry {
     pub config: Option<SinkConfig>,
     /// The disk buffer in front of the sink.
     pub buffer: Option<BufferConfig>,
+    /// The entry of the register of recipients that gets its data.
+    pub recipient: Option<String>,
     pub(crate) lines: Lines,
 }
 

@@ -130,9 +130,13 @@ impl<'t> Parser<'t> {
                 self.report(line, Some(&name), Problem::BuiltinSinkSetting { key: key.get_ref().to_string() });
             }
             let inputs = inputs.unwrap_or_default();
-            topology.sinks.push(SinkEntry { name, line, inputs, config: None, buffer, lines });
+            topology.sinks.push(SinkEntry { name, line, inputs, config: None, buffer, recipient: None, lines });
             return;
         }
+        let recipient = match section {
+            "sinks" => table.remove("recipient").and_then(|value| self.config::<String>(&name, line, value)),
+            _ => None,
+        };
         let settings = Spanned::new(span, DeValue::Table(table));
         match section {
             "sources" => {
@@ -147,7 +151,7 @@ impl<'t> Parser<'t> {
             _ => {
                 let Some(config) = self.config(&name, line, settings) else { return };
                 let (inputs, config) = (inputs.unwrap_or_default(), Some(config));
-                topology.sinks.push(SinkEntry { name, line, inputs, config, buffer, lines });
+                topology.sinks.push(SinkEntry { name, line, inputs, config, buffer, recipient, lines });
             }
         }
     }

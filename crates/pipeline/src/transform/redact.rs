@@ -10,6 +10,7 @@ use super::{BadTransform, Outputs, Transform, regex};
 use crate::record::Record;
 use bytes::Bytes;
 use events::source::text;
+use model::sensitive::card_length;
 use regex::Regex;
 use serde::Deserialize;
 use serde_json::Value;
@@ -22,8 +23,6 @@ pub const MASK: &str = "[redacted]";
 const PATTERNS_MAX: usize = 64;
 /// The minimum length of the hash key in its file, in bytes. Shorter keys could be guessed.
 const KEY_BYTES_MIN: usize = 16;
-/// The possible lengths of a card number, in digits (ISO/IEC 7812-1).
-const CARD_DIGITS: std::ops::RangeInclusive<usize> = 13..=19;
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -200,9 +199,6 @@ fn is_listed(names: &[String], field: &str) -> bool {
 }
 
 /// Masks card numbers except for their last four digits. Returns `None` if there are none.
-///
-/// Digits may be grouped by single spaces or hyphens. A card number consists of whole groups, begins with a digit that
-/// issuers use, and has a valid check digit (Luhn). Other long numbers are not changed.
 fn mask_cards(text: &str) -> Option<String> {
     let bytes = text.as_bytes();
     let mut masked = String::new();
@@ -225,55 +221,11 @@ fn mask_cards(text: &str) -> Option<String> {
     (copied > 0).then(|| masked + &text[copied..])
 }
 
-/// Returns the length of the longest card number at the beginning.
-fn card_length(bytes: &[u8]) -> Option<usize> {
-    if !(b'2'..=b'6').contains(&bytes[0]) {
-        return None;
-    }
-    let mut digits = Vec::with_capacity(*CARD_DIGITS.end());
-    let mut found = None;
-    let mut at = 0;
-    while at < bytes.len() && digits.len() < *CARD_DIGITS.end() {
-        if bytes[at].is_ascii_digit() {
-            digits.push(bytes[at] - b'0');
-            let ends_group = !bytes.get(at + 1).is_some_and(u8::is_ascii_digit);
-            // The last group has at least four digits: in `4111 1111 1111 1111 22` the number ends before `22`.
-            if ends_group
-                && CARD_DIGITS.contains(&digits.len())
-                && luhn(&digits)
-                && bytes[at - 3..=at].iter().all(u8::is_ascii_digit)
-            {
-                found = Some(at + 1);
-            }
-        } else {
-            let is_separator = matches!(bytes[at], b' ' | b'-') && bytes.get(at + 1).is_some_and(u8::is_ascii_digit);
-            if !is_separator {
-                break;
-            }
-        }
-        at += 1;
-    }
-    found
-}
-
-/// Verifies the check digit (ISO/IEC 7812-1, annex B).
-fn luhn(digits: &[u8]) -> bool {
-    let sum: u32 = digits
-        .iter()
-        .rev()
-        .enumerate()
-        .map(|(index, digit)| {
-            let digit = u32::from(*digit);
-            if index % 2 == 1 { digit * 2 - if digit > 4 { 9 } else { 0 } } else { digit }
-        })
-        .sum();
-    sum.is_multiple_of(10)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use events::SourceKind;
+    use model::sensitive::luhn;
     use proptest::prelude::*;
     use serde_json::json;
 

@@ -4,6 +4,7 @@
 
 mod audit_source;
 mod dead_letters;
+pub mod egress;
 pub mod event_log;
 mod requests;
 pub mod routes;

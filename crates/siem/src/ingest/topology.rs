@@ -2,6 +2,7 @@
 //! region's event log for detection.
 
 use super::audit_source;
+use super::egress::Egress;
 use super::event_log::{Dedup, Taken, append};
 use crate::config::DetectionConfig;
 use anyhow::{Context, bail};
@@ -120,6 +121,9 @@ pub struct RunningPipeline {
 pub struct Intake {
     topology: Topology,
     sinks: Sinks,
+    /// The webhook of `[detection]`, which is not in the topology.
+    webhook: Option<Arc<dyn Sink>>,
+    egress: Egress,
     own_sources: BTreeMap<Arc<str>, Box<dyn Source>>,
     gate: Gate,
     /// The leased tasks that the pipeline needs.
@@ -134,7 +138,15 @@ impl Intake {
         clock: &Arc<dyn Clock>,
     ) -> anyhow::Result<Self> {
         let topology = topology(config)?;
-        let sinks = open_sinks(&topology, clock).map_err(|(name, error)| anyhow::anyhow!("sink {name}: {error}"))?;
+        let mut sinks = open_sinks(&topology, clock).map_err(|(name, error)| anyhow::anyhow!("sink {name}: {error}"))?;
+        let mut egress = Egress::default();
+        for entry in &topology.sinks {
+            if let (Some(described), Some(sink)) = (&entry.config, sinks.get_mut(&entry.name)) {
+                *sink = egress.check(Arc::clone(sink), described.kind(), entry.recipient.clone());
+            }
+        }
+        let recipient = config.webhook.as_ref().and_then(|webhook| webhook.recipient.clone());
+        let webhook = webhook(config, clock)?.map(|sink| egress.check(sink, "webhook", recipient));
         let (mut own_sources, mut works) = (BTreeMap::new(), Vec::new());
         // The audit logs are read only if the topology routes the source `audit` to some sink.
         if !Plan::new(&topology)?.reached_from(AUDIT).is_empty() {
@@ -142,7 +154,7 @@ impl Intake {
             own_sources.insert(AUDIT.into(), Box::new(stream) as Box<dyn Source>);
             works.push(Arc::new(reader) as Arc<dyn LeasedTask>);
         }
-        Ok(Self { topology, sinks, own_sources, gate: Gate::new(Passage::Open), works })
+        Ok(Self { topology, sinks, webhook, egress, own_sources, gate: Gate::new(Passage::Open), works })
     }
 
     /// Puts the exposed sources and sinks behind a gate.
@@ -160,7 +172,7 @@ impl Intake {
 
     /// Returns the sinks for notifications about alerts and incidents. Fails if a transform cannot be opened.
     pub fn outbound(&self) -> anyhow::Result<Vec<Arc<dyn Sink>>> {
-        Ok(outbound(&self.topology, &self.sinks)?)
+        Ok(outbound(&self.topology, &self.sinks)?.into_iter().chain(self.webhook.clone()).collect())
     }
 
     /// Starts the pipeline. Fails if a component cannot be opened.
@@ -171,6 +183,7 @@ impl Intake {
         data: &Path,
         files: Files,
     ) -> anyhow::Result<(Pipeline, RunningPipeline)> {
+        self.egress.open(node);
         let folder = folder(data);
         let log = RegionLog { node: Arc::clone(node), topology: self.topology.clone() };
         let host = Host {

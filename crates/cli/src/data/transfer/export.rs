@@ -4,10 +4,12 @@ use super::convert::{cell, read};
 use crate::connection::Client;
 use crate::data::name::TableName;
 use anyhow::{Context as _, Result, ensure};
+use api::headers::NO_RECIPIENT;
 use api::types::{FieldSpec as Field, TableView};
 use archive::table;
 use clap::{Args, ValueEnum};
 use holdfast_client::{Find, Record};
+use model::sensitive::MASKED;
 use model::{FieldKind, Value};
 use serde_json::Value as Json;
 use std::io::{BufWriter, IsTerminal as _, Write};
@@ -21,7 +23,8 @@ const KEY: &str = "key";
     after_help = "In CSV, a text that a spreadsheet would take for a formula gets an apostrophe in front, which an \
     import removes.\n\nExamples:\n  \
     holdfast records export acme/contacts > contacts.csv\n  \
-    holdfast records export acme/contacts --output contacts.parquet"
+    holdfast records export acme/contacts --output contacts.parquet\n  \
+    holdfast records export acme/contacts --recipient printer --fields name,city > labels.csv"
 )]
 pub struct Export {
     /// The table.
@@ -33,6 +36,12 @@ pub struct Export {
     /// The file to write. It appears when it is complete.
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
+    /// The registered recipient of the export. A tenant with a processing agreement needs one.
+    #[arg(long, value_name = "ID")]
+    recipient: Option<String>,
+    /// The fields to export, separated by commas. Default: all that you may read.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    fields: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -54,12 +63,12 @@ enum Writer<W: Write + Send> {
 
 impl Export {
     pub async fn run(&self, client: &Client) -> Result<()> {
-        let (table, format) = (&self.table, self.format);
+        let format = self.format;
         let Some(path) = &self.output else {
             let format = format.unwrap_or(Format::Csv);
             let is_shown = std::io::stdout().is_terminal();
             ensure!(format != Format::Parquet || !is_shown, "Parquet cannot be printed on a terminal: give --output");
-            return write(client, table, format, BufWriter::new(std::io::stdout())).await;
+            return write(client, self, format, BufWriter::new(std::io::stdout())).await;
         };
         let named = || path.display().to_string();
         let format =
@@ -70,7 +79,7 @@ impl Export {
         // table.
         let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let mut file = tempfile::Builder::new().permissions(permissions()).tempfile_in(folder).with_context(named)?;
-        write(client, table, format, BufWriter::new(file.as_file_mut())).await?;
+        write(client, self, format, BufWriter::new(file.as_file_mut())).await?;
         file.persist(path).with_context(named)?;
         Ok(())
     }
@@ -81,13 +90,21 @@ fn permissions() -> std::fs::Permissions {
     std::os::unix::fs::PermissionsExt::from_mode(0o666)
 }
 
-async fn write(client: &Client, table: &TableName, format: Format, out: impl Write + Send) -> Result<()> {
-    let fields = client.read::<TableView>(&table.path()).await?.fields;
+async fn write(client: &Client, export: &Export, format: Format, out: impl Write + Send) -> Result<()> {
+    let table = &export.table;
+    let mut fields = client.read::<TableView>(&table.path()).await?.fields;
+    let mut find = Find::all().parameter("values", "text").recipient(export.recipient.as_deref().unwrap_or(NO_RECIPIENT));
+    if !export.fields.is_empty() {
+        fields.retain(|field| export.fields.contains(&field.name));
+        find = find.parameter("fields", &export.fields.join(","));
+    }
+    let mut records = client.retrying().cluster().table(&table.tenant, &table.table).find(find);
+    // A refused export prints nothing, not even the header.
+    let mut next = records.next().await?;
     let mut writer = Writer::new(format, out, &fields)?;
-    let mut records =
-        client.retrying().cluster().table(&table.tenant, &table.table).find(Find::all().parameter("values", "text"));
-    while let Some(record) = records.next().await? {
+    while let Some(record) = next {
         writer.push(&fields, record)?;
+        next = records.next().await?;
     }
     writer.finish()
 }
@@ -121,7 +138,12 @@ impl<W: Write + Send> Writer<W> {
                 writeln!(out, "{}", Json::from(record.fields))?;
             }
             Self::Parquet(out) => {
-                let values = fields.iter().map(|field| read(field.kind, record.fields.get(&field.name)));
+                // A column of numbers cannot hold the text that stands for a masked one.
+                let is_masked = |json: &Json| json.as_str().is_some_and(|text| text.contains(MASKED));
+                let values = fields.iter().map(|field| {
+                    let json = record.fields.get(&field.name);
+                    read(field.kind, json.filter(|json| field.kind == FieldKind::Text || !is_masked(json)))
+                });
                 let values: Vec<Option<Value>> = values.collect::<Result<_>>()?;
                 let key = Value::Text(record.key);
                 out.push(std::iter::once(Some(&key)).chain(values.iter().map(Option::as_ref)))?;

@@ -1,0 +1,127 @@
+//! The conditions on agreements, recipients and the way to them.
+
+use crate::condition::{Condition, Facts, Finding, Test};
+use machine::control::transfer::Recipient;
+use model::duration::DAY_MS;
+use model::register::{kind, safeguard};
+use model::{Tenant, TenantId};
+
+pub(crate) const ALL: &[Condition] = &[
+    Condition {
+        name: "agreement",
+        holds: "The tenant has a valid processing agreement, with the parties, the date and the hash of the document.",
+        next: "Register it with `holdfast registers put agreement dpa`, and set controller, sha256 and signed.",
+        test: Test::Tenant(agreement),
+    },
+    Condition {
+        name: "agreements-required",
+        holds: "No tenant's records are processed without an agreement.",
+        next: "Register each tenant's agreement, then run `holdfast registers put safeguard agreements`.",
+        test: Test::Cluster(|facts| switch(facts, safeguard::AGREEMENTS)),
+    },
+    Condition {
+        name: "recipients-required",
+        holds: "Sinks and backups deliver only to registered recipients.",
+        next: "Give each sink and backup its `recipient`, then run `holdfast registers put safeguard recipients`.",
+        test: Test::Cluster(|facts| switch(facts, safeguard::RECIPIENTS)),
+    },
+    Condition {
+        name: "recipients-valid",
+        holds: "Each recipient has a purpose, and its registration has not expired.",
+        next: "Renew or close the entry: see `holdfast registers list recipient`.",
+        test: Test::TenantAndPlatform(|facts, tenant| each(facts, tenant, |one| one.check_validity(facts.now_ms))),
+    },
+    Condition {
+        name: "recipient-safeguards",
+        holds: "Each recipient outside the EEA has an adequacy decision, or clauses or rules with an assessment.",
+        next: "Set `transfer_tool` and `assessment` with `holdfast registers put recipient`, or close the entry.",
+        test: Test::TenantAndPlatform(|facts, tenant| each(facts, tenant, |one| one.check_safeguard())),
+    },
+    Condition {
+        name: "recipient-ndas",
+        holds: "Each recipient has a valid NDA that covers all categories for which it is registered.",
+        next: "Register or renew the NDA with `holdfast registers put nda`, and name it in the recipient's `nda`.",
+        test: Test::TenantAndPlatform(|facts, tenant| {
+            each(facts, tenant, |one| one.check_nda(&one.entry.list("categories").collect::<Vec<_>>(), facts.now_ms))
+        }),
+    },
+    Condition {
+        name: "recipient-security",
+        holds: "Each recipient has recent evidence of its security.",
+        next: "Add its certificate or questionnaire: `holdfast registers attest recipient ID security --file FILE`.",
+        test: Test::TenantAndPlatform(|facts, tenant| each(facts, tenant, |one| one.check_security(facts.now_ms))),
+    },
+    Condition {
+        name: "recipient-contracts",
+        holds: "Each sub-processor has a written contract.",
+        next: "Set `contract` with `holdfast registers put recipient`, or close the entry.",
+        test: Test::TenantAndPlatform(|facts, tenant| each(facts, tenant, |one| one.check_contract())),
+    },
+    Condition {
+        name: "transmission-protected",
+        holds: "No listener, sink or backup reaches another machine without TLS and authentication.",
+        next: "Mend what `holdfast strict show --cluster` lists, and run `holdfast strict enable --cluster`.",
+        test: Test::Cluster(transmission),
+    },
+    Condition {
+        name: "processing-observed",
+        holds: "Reads and writes reach the record of processing: it has the latest ones of the probes.",
+        next: "Set the probes up, and run `holdfast controls probe`.",
+        test: Test::Cluster(observed),
+    },
+];
+
+fn agreement(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
+    let Some(agreement) = facts.control.agreement(tenant.id) else { return Finding::missing("it has no agreement") };
+    match ["controller", "sha256", "signed"].into_iter().find(|name| agreement.field(name).is_empty()) {
+        _ if !agreement.is_valid(facts.now_ms) => Finding::failed("its agreement has ended"),
+        Some(name) => Finding::missing(format!("its agreement lacks the field `{name}`")),
+        None => Finding::passed(format!("version {}, signed on {}", agreement.version, agreement.field("signed"))),
+    }
+}
+
+fn switch(facts: &Facts<'_>, name: &str) -> Finding {
+    match facts.control.register(TenantId::PLATFORM).get(kind::SAFEGUARD, name) {
+        Some(entry) if entry.is_open() => Finding::passed(format!("the safeguard `{name}` is on")),
+        Some(_) => Finding::failed(format!("the safeguard `{name}` was turned off")),
+        None => Finding::missing(format!("the safeguard `{name}` is not on")),
+    }
+}
+
+/// Checks the open recipients of a tenant's register, and those of the platform that its agreement names.
+fn each(facts: &Facts<'_>, tenant: &Tenant, check: impl Fn(Recipient<'_>) -> Result<(), String>) -> Finding {
+    let control = facts.control;
+    let own = control.register(tenant.id).open(kind::RECIPIENT).map(|entry| entry.content.id.as_str());
+    let agreed = control.agreement(tenant.id).into_iter().flat_map(|agreement| agreement.list("recipients"));
+    let mut count = 0;
+    for id in own.chain(agreed).collect::<std::collections::BTreeSet<_>>() {
+        let Some(recipient) = control.recipient(tenant.id, id) else {
+            return Finding::missing(format!("the agreement names the recipient '{id}', which is not registered"));
+        };
+        // A closed one gets nothing, so its papers may lapse.
+        if recipient.entry.is_open() {
+            count += 1;
+            if let Err(reason) = check(recipient) {
+                return Finding::failed(reason);
+            }
+        }
+    }
+    Finding::passed(format!("recipients: {count}"))
+}
+
+fn transmission(facts: &Facts<'_>) -> Finding {
+    match facts.node.exposures().as_deref() {
+        Err(problem) => Finding::missing(problem.to_string()),
+        Ok([(node, _), ..]) => Finding::failed(format!("{node} is configured to use a connection without them")),
+        Ok([]) if facts.control.is_strict(TenantId::PLATFORM) => Finding::passed("strict mode refuses them, and no node has one"),
+        Ok([]) => Finding::missing("no node has one, but only a strict cluster refuses them"),
+    }
+}
+
+fn observed(facts: &Facts<'_>) -> Finding {
+    let uses = facts.control.probe_tenant.and_then(|tenant| facts.node.uses(tenant).ok()).unwrap_or_default();
+    match uses.iter().any(|(one, days)| !one.purpose.is_empty() && days.last + 1 >= facts.now_ms / DAY_MS) {
+        true => Finding::passed("it has the uses of the probes, with their purposes"),
+        false => Finding::missing("it has no use of today or yesterday"),
+    }
+}

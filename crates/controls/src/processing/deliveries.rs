@@ -1,0 +1,104 @@
+//! Lists the deliveries to recipients, by tenant and day.
+
+use super::Processing;
+use crate::permission::scope;
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{DeliveryList, DeliveryView, Page, Who};
+use model::duration::DAY_MS;
+use model::{Tenant, TenantId};
+use replica::ledger::{Amount, BACKUP, Delivery};
+use std::ops::Range;
+
+/// The number of tenants that one page reads. The page may be short then.
+const TENANTS_MAX: usize = 1_000;
+
+impl Processing {
+    /// Lists deliveries. The position in `page` is a tenant's id and the number of its deliveries that were listed.
+    pub(super) async fn deliveries(
+        &self,
+        who: &Who,
+        (tenant, recipient): (Option<&str>, Option<&str>),
+        period_ms: Range<u64>,
+        page: &Page,
+    ) -> ApiResult<DeliveryList> {
+        let only = scope(&self.node, who, tenant, "deliveries").await?;
+        let (control, days) = (self.node.control(), days(&period_ms));
+        let (first, mut skipped) = page.after.as_deref().map_or(Ok((TenantId::PLATFORM, 0)), position)?;
+        let tenants = control.tenants.range(first..).map(|(_, tenant)| tenant).filter(|tenant| match &only {
+            Some(only) => only.id == tenant.id,
+            None => Some(tenant.id) != control.probe_tenant,
+        });
+        let backups = if only.is_some() { self.backups(days.clone())? } else { Vec::new() };
+        let mut deliveries = Vec::new();
+        for (count, tenant) in tenants.enumerate() {
+            let mut all = self.deliveries_of(tenant, days.clone(), &backups)?;
+            all.retain(|(delivery, _)| recipient.is_none() || delivery.recipient.as_deref() == recipient);
+            let room = if count < TENANTS_MAX { page.limit - deliveries.len() } else { 0 };
+            let has_more = all.len() > skipped + room || count == TENANTS_MAX;
+            deliveries.extend(all.into_iter().skip(skipped).take(room).map(|(one, amount)| view(tenant, one, amount)));
+            if has_more {
+                let next_page_token = Some(format!("{}/{}", tenant.id.get(), skipped + room));
+                return Ok(DeliveryList { deliveries, next_page_token });
+            }
+            skipped = 0;
+        }
+        Ok(DeliveryList { deliveries, next_page_token: None })
+    }
+
+    /// Returns the backups of all regions, which are deliveries of the platform.
+    pub(super) fn backups(&self, days: Range<u64>) -> ApiResult<Vec<Delivery>> {
+        let all = self.node.deliveries(TenantId::PLATFORM, days)?;
+        Ok(all.into_keys().filter(|delivery| delivery.way.starts_with(BACKUP)).collect())
+    }
+
+    /// Returns a tenant's deliveries by day, with those of `backups` that have its data.
+    pub(super) fn deliveries_of(
+        &self,
+        tenant: &Tenant,
+        days: Range<u64>,
+        backups: &[Delivery],
+    ) -> ApiResult<Vec<(Delivery, Amount)>> {
+        let ways: Vec<String> = tenant.allowed_regions.iter().map(|id| BACKUP.to_owned() + &self.node.region_name(*id)).collect();
+        let mut all = Vec::from_iter(self.node.deliveries(tenant.id, days)?);
+        all.extend(backups.iter().filter(|one| ways.contains(&one.way)).map(|one| (one.clone(), Amount::default())));
+        all.sort_by_key(|(delivery, _)| delivery.day);
+        Ok(all)
+    }
+}
+
+/// Returns the days that a period touches, counted since 1970 in UTC.
+pub(super) const fn days(period_ms: &Range<u64>) -> Range<u64> {
+    period_ms.start / DAY_MS..period_ms.end.div_ceil(DAY_MS)
+}
+
+/// Returns a day as `2027-01-31`.
+pub(super) fn date(day: u64) -> String {
+    let moment = jiff::Timestamp::from_millisecond((day * DAY_MS).cast_signed());
+    moment.map(|moment| moment.strftime("%Y-%m-%d").to_string()).unwrap_or_default()
+}
+
+fn position(text: &str) -> ApiResult<(TenantId, usize)> {
+    let parsed = || {
+        let (tenant, listed) = text.split_once('/')?;
+        Some((TenantId::new(tenant.parse().ok()?), listed.parse().ok()?))
+    };
+    parsed().ok_or_else(|| Problem::invalid("page_token", "it is not of this list"))
+}
+
+fn view(tenant: &Tenant, delivery: Delivery, amount: Amount) -> DeliveryView {
+    // The size of a backup would tell a tenant about the others.
+    let is_own = delivery.tenant == tenant.id;
+    DeliveryView {
+        tenant: tenant.name.clone(),
+        day: date(delivery.day),
+        recipient: delivery.recipient,
+        purpose: delivery.purpose,
+        way: delivery.way,
+        categories: amount.categories.into_iter().collect(),
+        records: is_own.then_some(amount.records),
+        bytes: is_own.then_some(amount.bytes),
+        masked: amount.masked,
+        refused: amount.refused,
+    }
+}

@@ -1,0 +1,24 @@
+//! Data that leaves, as auditors see it: the log of deliveries, the record of processing, and the conditions on
+//! agreements and recipients.
+//!
+//! The refusals are in `machine::control::transfer`, and `replica::ledger` counts. [`upkeep`] stores its counts.
+
+pub(crate) mod conditions;
+mod deliveries;
+mod record;
+pub mod routes;
+pub mod upkeep;
+
+use replica::Node;
+use std::sync::Arc;
+
+/// The handlers of requests about deliveries and the record of processing.
+pub struct Processing {
+    node: Arc<Node>,
+}
+
+impl Processing {
+    pub fn new(node: Arc<Node>) -> Self {
+        Self { node }
+    }
+}

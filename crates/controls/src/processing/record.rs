@@ -1,0 +1,205 @@
+//! The record of processing (GDPR article 30(2)), made from the tables that exist and from the uses and deliveries that
+//! were observed. Each activity is held against the agreement and the registers as they are now.
+
+use super::Processing;
+use super::deliveries::{date, days};
+use api::ApiResult;
+use api::types::{ProcessingActivity, ProcessingRecord, TenantProcessing};
+use machine::control::Control;
+use model::register::Entry;
+use model::{Table, Tenant, TenantId, duration};
+use replica::ledger::{Amount, BACKUP, Days, Delivery, Use};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// The kind and the id of the platform's entry whose title names the processor, and whose owner answers for the record.
+const PROCESSOR: (&str, &str) = ("process", "record-of-processing");
+const NO_AGREEMENT: &str = "the tenant has no processing agreement";
+
+/// The categories, regions and days of one activity.
+struct Observed {
+    categories: BTreeSet<String>,
+    regions: BTreeSet<String>,
+    days: Days,
+}
+
+/// A tenant and its agreement at one moment.
+struct Instructions<'a> {
+    control: &'a Control,
+    tenant: &'a Tenant,
+    agreement: Option<&'a Entry>,
+    now_ms: u64,
+}
+
+impl Processing {
+    /// Returns the record of a tenant, or of all customers. The caller checks the permission.
+    pub fn record(&self, tenant: Option<&Tenant>, period_ms: Range<u64>) -> ApiResult<ProcessingRecord> {
+        let (control, now_ms, days) = (self.node.control(), self.node.world.clock.wall_ms(), days(&period_ms));
+        let is_customer = |id: TenantId| id != TenantId::PLATFORM && Some(id) != control.probe_tenant && !control.is_deleted(id);
+        let mut tenants: Vec<&Tenant> = match tenant {
+            Some(tenant) => vec![tenant],
+            None => control.tenants.values().map(|tenant| &**tenant).filter(|tenant| is_customer(tenant.id)).collect(),
+        };
+        tenants.sort_by(|one, other| one.name.cmp(&other.name));
+        let processor = control.register(TenantId::PLATFORM).get(PROCESSOR.0, PROCESSOR.1);
+        let processor = processor.map_or_else(|| self.node.cluster.name.clone(), |entry| marked(entry, &entry.content.title));
+        let (backups, mut record) = (self.backups(days.clone())?, ProcessingRecord { processor, tenants: Vec::new() });
+        for tenant in tenants {
+            let instructions = Instructions { control: &control, tenant, agreement: control.agreement(tenant.id), now_ms };
+            let regions: Vec<String> = tenant.allowed_regions.iter().map(|id| self.node.region_name(*id)).collect();
+            let mut activities: Vec<_> = tenant.tables.iter().map(|table| instructions.stored(table, &regions)).collect();
+            activities.extend(instructions.used(self.node.uses(tenant.id)?, &days));
+            activities.extend(instructions.delivered(self.deliveries_of(tenant, days.clone(), &backups)?));
+            record.tenants.push(instructions.with(activities));
+        }
+        Ok(record)
+    }
+}
+
+impl Instructions<'_> {
+    fn field(&self, name: &str) -> &str {
+        self.agreement.map_or("", |agreement| agreement.field(name))
+    }
+
+    fn names(&self, list: &str, item: &str) -> bool {
+        model::register::items(self.field(list)).any(|named| named == item)
+    }
+
+    /// Returns the storage of a table.
+    fn stored(&self, table: &Table, regions: &[String]) -> ProcessingActivity {
+        let category = |field: &model::Field| self.control.category(self.tenant.id, &table.name, &field.name).to_owned();
+        let categories: BTreeSet<String> = table.fields.iter().map(category).collect();
+        let kept_ms = self.control.retention.tables.get(&(self.tenant.id, table.id)).copied();
+        let mut differences = Vec::new();
+        match self.agreement {
+            None => differences.push(NO_AGREEMENT.to_owned()),
+            Some(agreement) if !agreement.is_valid(self.now_ms) => differences.push("the agreement has ended".into()),
+            Some(_) => {
+                let unnamed = categories.iter().filter(|one| !self.names("categories", one));
+                differences.extend(unnamed.map(|one| format!("the agreement does not name the category '{one}'")));
+                let unnamed = regions.iter().filter(|one| !self.names("regions", one));
+                differences.extend(unnamed.map(|one| format!("the agreement does not name the region {one}")));
+            }
+        }
+        // An agreement may also state its retention in words, which only a person can compare.
+        if duration::parse(self.field("retention")).is_ok_and(|agreed_ms| kept_ms.is_none_or(|ms| ms > agreed_ms)) {
+            differences.push("records are kept longer than agreed".into());
+        }
+        ProcessingActivity {
+            operation: "store".into(),
+            table: table.name.clone(),
+            categories: categories.into_iter().collect(),
+            regions: regions.to_vec(),
+            retention: kept_ms.map_or_else(|| "until deleted".into(), duration::format),
+            differences,
+            ..ProcessingActivity::default()
+        }
+    }
+
+    /// Returns the reads and writes that overlap a period, by table and purpose.
+    fn used(&self, uses: BTreeMap<Use, Days>, period: &Range<u64>) -> Vec<ProcessingActivity> {
+        let mut all = BTreeMap::new();
+        for (one, days) in uses.into_iter().filter(|(_, days)| days.first < period.end && period.start <= days.last) {
+            let observed = all.entry((one.table, one.purpose, one.is_write)).or_insert_with(|| Observed::on(days));
+            observed.categories.insert(one.category);
+            observed.regions.insert(one.region);
+            observed.days = observed.days.with(days);
+        }
+        let activity = |((table, purpose, is_write), observed): ((String, String, bool), Observed)| {
+            let differences = match self.control.instructed(self.tenant.id, &purpose, self.now_ms) {
+                Err(reason) => vec![reason],
+                Ok(allowed) => {
+                    let beyond = observed.categories.iter().filter(|one| !allowed.contains(one.as_str()));
+                    beyond.map(|one| format!("the purpose may not use the category '{one}'")).collect()
+                }
+            };
+            let operation = if is_write { "write" } else { "read" }.to_owned();
+            ProcessingActivity { operation, purpose, table, differences, ..observed.into_activity() }
+        };
+        all.into_iter().map(activity).collect()
+    }
+
+    /// Returns the deliveries by way, recipient and purpose. Those that were only refused are no processing.
+    fn delivered(&self, deliveries: Vec<(Delivery, Amount)>) -> Vec<ProcessingActivity> {
+        let mut all = BTreeMap::new();
+        for (one, amount) in deliveries {
+            if amount.records > 0 || one.way.starts_with(BACKUP) {
+                let day = Days::of(one.day);
+                let observed = all.entry((one.way, one.recipient, one.purpose)).or_insert_with(|| Observed::on(day));
+                observed.categories.extend(amount.categories);
+                observed.days = observed.days.with(day);
+            }
+        }
+        let activity = |((operation, recipient, purpose), observed): ((String, Option<String>, Option<String>), Observed)| {
+            let categories: Vec<&str> = observed.categories.iter().map(String::as_str).collect();
+            let difference = match &recipient {
+                Some(id) => self.control.check_transfer(self.tenant.id, id, &categories, self.now_ms).err(),
+                None => Some("it names no recipient".to_owned()),
+            };
+            let difference = difference.or_else(|| self.agreement.is_none().then(|| NO_AGREEMENT.to_owned()));
+            let (purpose, differences) = (purpose.unwrap_or_default(), difference.into_iter().collect());
+            let activity = ProcessingActivity { operation, purpose, differences, ..observed.into_activity() };
+            self.to(recipient.as_deref().unwrap_or_default(), activity)
+        };
+        all.into_iter().map(activity).collect()
+    }
+
+    /// Adds a recipient to an activity, with its country and its safeguard.
+    fn to(&self, id: &str, activity: ProcessingActivity) -> ProcessingActivity {
+        let found = self.control.recipient(self.tenant.id, id);
+        let field = |name: &str| found.map_or("", |found| found.entry.field(name));
+        let safeguard = match found {
+            Some(found) if found.is_in_eea() => "inside the EEA".to_owned(),
+            _ => format!("{} {}", field("transfer_tool"), field("assessment")).trim().to_owned(),
+        };
+        ProcessingActivity { recipient: id.to_owned(), country: field("country").to_owned(), safeguard, ..activity }
+    }
+
+    /// Completes the observed activities with the instructions that none of them has used.
+    fn with(&self, mut activities: Vec<ProcessingActivity>) -> TenantProcessing {
+        let none = || ProcessingActivity { operation: "none".into(), ..ProcessingActivity::default() };
+        let unused = || ProcessingActivity { differences: vec!["agreed, but not observed".into()], ..none() };
+        for purpose in model::register::items(self.field("purposes")) {
+            if activities.iter().all(|activity| activity.purpose != purpose) {
+                activities.push(ProcessingActivity { purpose: purpose.to_owned(), ..unused() });
+            }
+        }
+        for recipient in model::register::items(self.field("recipients")) {
+            if activities.iter().all(|activity| activity.recipient != recipient) {
+                activities.push(self.to(recipient, unused()));
+            }
+        }
+        if activities.is_empty() {
+            activities.push(none());
+        }
+        TenantProcessing {
+            tenant: self.tenant.name.clone(),
+            controller: self.agreement.map(|entry| marked(entry, entry.field("controller"))).unwrap_or_default(),
+            contact: self.field("contact").to_owned(),
+            subjects: self.field("subjects").to_owned(),
+            agreed_retention: self.field("retention").to_owned(),
+            activities,
+        }
+    }
+}
+
+impl Observed {
+    const fn on(days: Days) -> Self {
+        Self { categories: BTreeSet::new(), regions: BTreeSet::new(), days }
+    }
+
+    fn into_activity(self) -> ProcessingActivity {
+        ProcessingActivity {
+            categories: self.categories.into_iter().collect(),
+            regions: self.regions.into_iter().collect(),
+            first_day: date(self.days.first),
+            last_day: date(self.days.last),
+            ..ProcessingActivity::default()
+        }
+    }
+}
+
+/// Returns a name from an entry, and says so if the entry is made up.
+fn marked(entry: &Entry, name: &str) -> String {
+    if entry.content.is_sample { format!("{name} (sample)") } else { name.to_owned() }
+}

@@ -1,0 +1,69 @@
+//! The route that lists deliveries.
+
+use super::Processing;
+use api::ApiResult;
+use api::extract::{Query, State};
+use api::list::{bounded, page, seal_next};
+use api::page::Seal;
+use api::response::json;
+use api::types::{DeliveryList, Who};
+use axum::response::Response;
+use http::StatusCode;
+use model::duration::DAY_MS;
+use serde::Deserialize;
+use std::sync::Arc;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// The length of the period if its beginning is not given.
+const PERIOD_MS: u64 = 30 * DAY_MS;
+
+pub fn router() -> OpenApiRouter<Arc<Processing>> {
+    OpenApiRouter::new().routes(routes!(list_deliveries))
+}
+
+/// The parameters of a list of deliveries.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct DeliveryQuery {
+    /// Return only deliveries of this tenant. Default: the session's own; all for the platform's staff.
+    #[param(max_length = 512)]
+    tenant: Option<String>,
+    /// Return only deliveries to this recipient.
+    #[param(max_length = 512)]
+    recipient: Option<String>,
+    /// Begin with the day of this time, in Unix milliseconds or RFC 3339. Default: 30 days before the end.
+    #[serde(default, deserialize_with = "api::number::optional_time")]
+    from_ms: Option<u64>,
+    /// Return only days that begin before this time. Default: up to today.
+    #[serde(default, deserialize_with = "api::number::optional_time")]
+    to_ms: Option<u64>,
+    /// The highest number of deliveries to return: 1 to 500, default 100.
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
+    #[param(minimum = 1, maximum = 500)]
+    limit: Option<usize>,
+    /// The `next_page_token` of the previous page. All other parameters must be the same.
+    #[param(max_length = 4096)]
+    page_token: Option<String>,
+}
+
+/// List the data that went to recipients, by tenant and day
+///
+/// It has exports, sinks and backups. Those of other nodes appear within a minute.
+#[utoipa::path(get, path = "/v1/deliveries", tag = "controls", params(DeliveryQuery),
+    responses((status = 200, body = DeliveryList)))]
+async fn list_deliveries(topic: State<Processing>, who: Who, Query(query): Query<DeliveryQuery>) -> ApiResult<Response> {
+    bounded([("tenant", &query.tenant), ("recipient", &query.recipient)])?;
+    let (from, to) = (query.from_ms.map(|ms| ms.to_string()), query.to_ms.map(|ms| ms.to_string()));
+    let parameters = [&query.tenant, &query.recipient, &from, &to].map(Option::as_deref);
+    let seal = Seal::new(topic.node.page_secret(), &who.session, "deliveries", &parameters);
+    let page = page(&seal, query.limit, query.page_token.as_deref())?;
+    let to_ms = query.to_ms.unwrap_or_else(|| topic.node.world.clock.wall_ms() + 1);
+    let period_ms = query.from_ms.unwrap_or(to_ms.saturating_sub(PERIOD_MS))..to_ms;
+    let filter = (query.tenant.as_deref(), query.recipient.as_deref());
+    let mut list = topic.deliveries(&who, filter, period_ms, &page).await?;
+    seal_next(&seal, &mut list.next_page_token);
+    json(StatusCode::OK, &list)
+}

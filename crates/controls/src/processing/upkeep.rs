@@ -1,0 +1,102 @@
+//! The task of every node: stores its counts, observes its sinks, and removes old records of the ledger.
+
+use api::ApiResult;
+use machine::command::{Command, Select};
+use machine::control::Control;
+use machine::control::destroy::Discarded;
+use machine::control::platform::{DELIVERIES, PROCESSING};
+use machine::control::transfer::SECURITY_EVENTS;
+use machine::draft::AuditDraft;
+use machine::forget::{Expired, PurgeCommand};
+use model::duration::DAY_MS;
+use model::limit::TRANSACTION_OPERATIONS_MAX;
+use model::{Hlc, TableId, TenantId};
+use replica::Node;
+use replica::ledger::SinkSummary;
+use replica::problems::failed;
+use std::sync::Arc;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(60);
+/// The time for which a record of the ledger is kept after its last change: three years.
+const KEPT_MS: u64 = 1_096 * DAY_MS;
+/// The same for the tenant of the probes, which make new ones every day.
+const PROBES_KEPT_MS: u64 = 7 * DAY_MS;
+
+/// Runs until the node stops.
+pub async fn run(node: Arc<Node>) {
+    let mut swept_day = None;
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        if let Err(problem) = round(&node, &mut swept_day).await {
+            tracing::warn!(%problem, "the deliveries and uses cannot be stored now");
+        }
+    }
+}
+
+async fn round(node: &Node, swept_day: &mut Option<u64>) -> ApiResult<()> {
+    node.flush_ledger().await?;
+    if let Some(sinks) = node.ledger.sinks.get().filter(|_| node.is_observed()) {
+        let finding = of_sinks(&node.control(), sinks, node.world.clock.wall_ms());
+        node.observe("sinks", &node.local.name, finding).await?;
+    }
+    let today = Some(node.world.clock.wall_ms() / DAY_MS);
+    if *swept_day != today && node.home().group.is_leader() {
+        sweep(node, DELIVERIES).await?;
+        sweep(node, PROCESSING).await?;
+        *swept_day = today;
+    }
+    Ok(())
+}
+
+/// Lists the types of the sinks, or says that the recipient of one may get no events. Tenants read observations, so
+/// it leaves out the names, which may be those of other tenants.
+fn of_sinks(control: &Control, sinks: &[SinkSummary], now_ms: u64) -> Result<String, String> {
+    let may_get = |id: &str| control.check_transfer(TenantId::PLATFORM, id, &[SECURITY_EVENTS], now_ms).is_ok();
+    let kinds: Vec<&str> = sinks.iter().map(|sink| sink.kind).collect();
+    match sinks.iter().find(|sink| !sink.recipient.as_deref().is_some_and(may_get)) {
+        Some(sink) => Err(format!("a sink of the type {} names no recipient that may get {SECURITY_EVENTS}", sink.kind)),
+        None if sinks.is_empty() => Ok("the node has no sinks".into()),
+        None => Ok(format!("the node has sinks of these types: {}", kinds.join(", "))),
+    }
+}
+
+/// Removes the records that are too old, and those of tenants that were destroyed. A legal hold keeps them.
+async fn sweep(node: &Node, table: TableId) -> ApiResult<()> {
+    let mut after = None;
+    loop {
+        let select = Select::Range { from: String::new(), to: None, after, limit: TRANSACTION_OPERATIONS_MAX as u32 };
+        let page = node.platform_records(table, &select)?;
+        let due = |now_ms: u64| {
+            let control = node.control();
+            let due = page.records.iter().filter(|(key, record)| is_due(&control, key, record.version().hlc, now_ms));
+            due.map(|(key, _)| key.clone()).collect::<Vec<_>>()
+        };
+        // Only a majority confirms the time, and that no hold is unknown here.
+        if !due(node.world.clock.wall_ms()).is_empty()
+            && let Some(now_ms) = node.confirmed_now().await
+        {
+            expire(node, table, due(now_ms), now_ms).await?;
+        }
+        after = page.more;
+        if after.is_none() {
+            return Ok(());
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+fn is_due(control: &Control, key: &str, changed: Hlc, now_ms: u64) -> bool {
+    let Some(tenant) = key.split('/').next().and_then(|id| id.parse().ok()).map(TenantId::new) else { return false };
+    let kept_ms = if control.probe_tenant == Some(tenant) { PROBES_KEPT_MS } else { KEPT_MS };
+    let is_over = changed.wall_ms().saturating_add(kept_ms) < now_ms || control.is_destroyed(Discarded::Tenant(tenant));
+    is_over && !control.retention.holds.contains_key(&tenant)
+}
+
+async fn expire(node: &Node, table: TableId, keys: Vec<String>, now_ms: u64) -> ApiResult<()> {
+    let (tenant, resource) = (Some("platform".into()), Some(format!("platform/{}", table.get())));
+    let draft = AuditDraft { tenant, resource, node: node.local.id, ..AuditDraft::new(audit::Action::RecordExpire) };
+    let before = Hlc::new(now_ms, 0);
+    let expired = Expired { tenant: TenantId::PLATFORM, table, schema_version: 1, keys, before, draft };
+    node.propose(node.cluster.home(), &Command::Purge(PurgeCommand::Expire(expired))).await.map(drop).map_err(failed)
+}

@@ -1,0 +1,200 @@
+//! Transfers: whether a tenant's data may go to a recipient. Sinks, exports and backups all ask here.
+//!
+//! The reasons are shown to the tenant, so they never name another one.
+
+use super::state::Control;
+use model::TenantId;
+use model::register::{Entry, Register, kind, safeguard};
+
+/// The category of events, and of alerts and incidents about them.
+pub const SECURITY_EVENTS: &str = "security-events";
+/// The kind of the entries that a recipient's field `nda` names.
+const NDA: &str = "nda";
+/// The countries of the European Economic Area (ISO 3166-1): those of the EU, Iceland, Liechtenstein and Norway.
+const EEA: [&str; 30] = [
+    "AT", "BE", "BG", "CY", "CZ", "DE", "DK", "EE", "ES", "FI", "FR", "GR", "HR", "HU", "IE", "IS", "IT", "LI", "LT",
+    "LU", "LV", "MT", "NL", "NO", "PL", "PT", "RO", "SE", "SI", "SK",
+];
+
+/// A recipient, with the register that has it and its NDA.
+#[derive(Clone, Copy)]
+pub struct Recipient<'a> {
+    pub entry: &'a Entry,
+    pub register: &'a Register,
+}
+
+impl Control {
+    /// Returns whether sinks and backups must name a recipient for a tenant's data.
+    pub fn needs_recipient(&self, tenant: TenantId) -> bool {
+        self.safeguard(TenantId::PLATFORM, safeguard::RECIPIENTS).is_some() || self.needs_instructions(tenant)
+    }
+
+    /// Returns a recipient of the tenant's register or else of the platform's, even one that has ended.
+    pub fn recipient(&self, tenant: TenantId, id: &str) -> Option<Recipient<'_>> {
+        [tenant, TenantId::PLATFORM].into_iter().find_map(|owner| {
+            let register = self.register(owner);
+            Some(Recipient { entry: register.get(kind::RECIPIENT, id).map(|entry| &**entry)?, register })
+        })
+    }
+
+    /// Returns the recipient if it may get a tenant's data of these categories, or the reason why not.
+    pub fn check_transfer(
+        &self,
+        tenant: TenantId,
+        recipient: &str,
+        categories: &[&str],
+        now_ms: u64,
+    ) -> Result<Recipient<'_>, String> {
+        let found = self.recipient(tenant, recipient).ok_or_else(|| {
+            format!("the recipient '{recipient}' is not registered: see `holdfast registers list recipient`")
+        })?;
+        found.check_validity(now_ms)?;
+        found.check_security(now_ms)?;
+        found.check_safeguard()?;
+        found.check_contract()?;
+        if let Some(category) = first_missing(found.entry, categories) {
+            return Err(found.reason(&format!("is not registered for the category '{category}'")));
+        }
+        found.check_nda(categories, now_ms)?;
+        if self.needs_instructions(tenant) {
+            let purpose = found.purpose();
+            let instructed = self.instructed(tenant, purpose, now_ms).map_err(|why| format!("{recipient}: {why}"))?;
+            if self.agreement(tenant).is_none_or(|agreement| agreement.list("recipients").all(|id| id != recipient)) {
+                return Err(found.reason("is not named in the processing agreement"));
+            }
+            if let Some(category) = categories.iter().find(|category| !instructed.contains(**category)) {
+                return Err(found.reason(&format!("has the purpose '{purpose}', which may not use '{category}'")));
+            }
+        }
+        Ok(found)
+    }
+}
+
+impl<'a> Recipient<'a> {
+    pub fn purpose(self) -> &'a str {
+        self.entry.field("purpose")
+    }
+
+    pub fn is_in_eea(self) -> bool {
+        EEA.iter().any(|country| country.eq_ignore_ascii_case(self.entry.field("country")))
+    }
+
+    /// Checks that the registration has not ended, and says what the data is for.
+    pub fn check_validity(self, now_ms: u64) -> Result<(), String> {
+        self.require(self.entry.is_valid(now_ms), "is closed or has expired: renew its entry")?;
+        self.require(!self.purpose().is_empty(), "has no purpose: set `purpose`")
+    }
+
+    pub fn check_security(self, now_ms: u64) -> Result<(), String> {
+        let lack = "has no recent evidence of its security that has passed: attest the topic `security`";
+        self.require(self.entry.is_attested("security", now_ms), lack)
+    }
+
+    /// Checks chapter V of the GDPR. Clauses and corporate rules count only with an assessment of the country's law.
+    pub fn check_safeguard(self) -> Result<(), String> {
+        match self.entry.field("transfer_tool") {
+            _ if self.is_in_eea() => Ok(()),
+            "adequacy" => Ok(()),
+            "scc" | "bcr" => {
+                let lack = "is outside the EEA without a transfer impact assessment: set `assessment`";
+                self.require(!self.entry.field("assessment").is_empty(), lack)
+            }
+            _ => Err(self.reason("is outside the EEA without a transfer safeguard: set `transfer_tool`")),
+        }
+    }
+
+    /// Checks that a sub-processor has a written contract (GDPR article 28(4)).
+    pub fn check_contract(self) -> Result<(), String> {
+        let is_bound = self.entry.field("role") != "sub-processor" || !self.entry.field("contract").is_empty();
+        self.require(is_bound, "is a sub-processor without a contract: set `contract`")
+    }
+
+    pub fn check_nda(self, categories: &[&str], now_ms: u64) -> Result<(), String> {
+        let nda = self.register.get(NDA, self.entry.field("nda")).filter(|nda| nda.is_valid(now_ms));
+        let nda = nda.ok_or_else(|| self.reason("has no valid NDA: register one, and name it in `nda`"))?;
+        match first_missing(nda, categories) {
+            Some(category) => Err(self.reason(&format!("has an NDA that does not cover the category '{category}'"))),
+            None => Ok(()),
+        }
+    }
+
+    fn require(self, holds: bool, lack: &str) -> Result<(), String> {
+        if holds { Ok(()) } else { Err(self.reason(lack)) }
+    }
+
+    fn reason(self, lack: &str) -> String {
+        format!("the recipient '{}' {lack}", self.entry.content.id)
+    }
+}
+
+/// Returns the first category that an entry's field `categories` lacks.
+fn first_missing<'c>(entry: &Entry, categories: &[&'c str]) -> Option<&'c str> {
+    categories.iter().copied().find(|category| entry.list("categories").all(|named| named != *category))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::register::{Content, Evidence};
+
+    const ACME: TenantId = TenantId::new(7);
+    const NOW_MS: u64 = 1_000;
+
+    fn entry(kind: &str, id: &str, fields: &str) -> Entry {
+        let pairs = fields.split(' ').filter_map(|pair| pair.split_once('='));
+        let fields = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let content = Content { kind: kind.into(), id: id.into(), fields, expires_ms: Some(3_000), ..Content::default() };
+        let security = Evidence { topic: "security".into(), is_passed: true, expires_ms: 2_000, ..Evidence::default() };
+        Entry { content, evidence: vec![security], ..Entry::default() }
+    }
+
+    /// Returns a cluster whose platform has the recipient `r`, and whose tenant has an agreement, with these changes.
+    fn control(recipient: &str, agreement: &str) -> Control {
+        let mut control = Control::default();
+        let recipient = format!("country=DE purpose=support categories=traffic,contact,payment nda=n {recipient}");
+        let agreement = format!("purposes=support categories=traffic recipients=r {agreement}");
+        control.insert_entry(TenantId::PLATFORM, entry(kind::RECIPIENT, "r", &recipient));
+        control.insert_entry(TenantId::PLATFORM, entry(NDA, "n", "categories=traffic,contact"));
+        control.insert_entry(ACME, entry(kind::AGREEMENT, kind::AGREEMENT_ID, &agreement));
+        control
+    }
+
+    fn refusal(control: &Control, category: &str, now_ms: u64) -> Option<String> {
+        control.check_transfer(ACME, "r", &[category], now_ms).err()
+    }
+
+    #[test]
+    fn a_transfer_passes_inside_the_eea_or_with_a_safeguard() {
+        for fields in ["", "country=CH transfer_tool=adequacy", "country=IN transfer_tool=scc assessment=tia-1"] {
+            assert_eq!(refusal(&control(fields, ""), "traffic", NOW_MS), None, "{fields}");
+        }
+    }
+
+    #[test]
+    fn each_missing_condition_refuses_with_its_reason() {
+        let cases = [
+            ("", "", "traffic", 2_000, "evidence of its security"),
+            ("", "", "traffic", 3_000, "has expired"),
+            ("country=IN", "", "traffic", NOW_MS, "without a transfer safeguard"),
+            ("country=IN transfer_tool=scc", "", "traffic", NOW_MS, "impact assessment"),
+            ("role=sub-processor", "", "traffic", NOW_MS, "without a contract"),
+            ("nda=other", "", "traffic", NOW_MS, "no valid NDA"),
+            ("", "", "health", NOW_MS, "not registered for the category 'health'"),
+            ("", "", "payment", NOW_MS, "does not cover the category 'payment'"),
+            ("", "", "contact", NOW_MS, "may not use 'contact'"),
+            ("purpose=marketing", "", "traffic", NOW_MS, "does not name the purpose 'marketing'"),
+            ("", "recipients=other", "traffic", NOW_MS, "not named in the processing agreement"),
+        ];
+        for (recipient, agreement, category, now_ms, reason) in cases {
+            let found = refusal(&control(recipient, agreement), category, now_ms).unwrap_or_default();
+            assert!(found.contains(reason), "{reason}: {found}");
+        }
+    }
+
+    #[test]
+    fn a_recipient_of_one_tenant_does_not_count_for_another() {
+        let mut control = Control::default();
+        control.insert_entry(TenantId::new(8), entry(kind::RECIPIENT, "r", "country=DE"));
+        assert!(refusal(&control, "traffic", NOW_MS).unwrap().contains("is not registered"));
+    }
+}

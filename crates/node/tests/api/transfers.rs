@@ -1,0 +1,174 @@
+//! Data that leaves: exports and sinks are checked, inspected and logged, and the record of processing has them.
+
+use crate::fixture::{Answer, BEGIN_MS, Client, RECORD, RECORDS};
+use crate::globex::{accepted, assert_refused};
+use async_trait::async_trait;
+use machine::control::{ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+use model::register::{Content, Evidence, RegisterChange};
+use pipeline::sink::{Notification, Refused, Sink, Topic};
+use serde_json::{Value, json};
+use siem::ingest::egress::Egress;
+use std::sync::{Arc, Mutex};
+
+const CARD: &str = "4111111111111111";
+
+/// Puts an entry with evidence of its security. `fields` has the form `name=value name=value`.
+async fn put(client: &Client, tenant: &str, (kind, id): (&str, &str), fields: &str) {
+    let pairs = fields.split(' ').filter_map(|pair| pair.split_once('='));
+    let fields = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let content = Content { kind: kind.into(), id: id.into(), fields, ..Content::default() };
+    let security = Evidence { topic: "security".into(), is_passed: true, expires_ms: u64::MAX, ..Evidence::default() };
+    let changes = vec![RegisterChange::Put(content.clone()), RegisterChange::Attest(content.key(), security)];
+    let (tenant, draft) = (client.node.control().tenant(tenant).unwrap().id, AuditDraft::new(audit::Action::RegisterPut));
+    let outcome = client.node.propose_control(&ControlCommand::Register { tenant, changes, draft }).await.unwrap();
+    assert!(matches!(outcome, ControlOutcome::Noted), "{outcome:?}");
+}
+
+/// Returns alice, whose tenant lets `printer` get the field `b`, and `bank` both fields. `soc` may get events, but is
+/// not in the agreement.
+async fn instructed() -> Client {
+    let alice = Client::start("alice").await;
+    for key in ["k", "l"] {
+        let fields = json!({"fields": {"a": 1, "b": format!("paid with {CARD}")}});
+        accepted(&alice.json("PUT", &format!("{RECORDS}/{key}"), &[], fields).await);
+    }
+    put(&alice, "platform", ("nda", "n"), "categories=contact,payment,security-events").await;
+    for (id, categories) in [("printer", "contact"), ("bank", "contact,payment"), ("soc", "security-events")] {
+        let fields = format!("country=DE purpose=work nda=n categories={categories}");
+        put(&alice, "platform", ("recipient", id), &fields).await;
+    }
+    put(&alice, "acme", ("categories", "calls"), "a=payment b=contact").await;
+    put(&alice, "acme", ("application", "alice"), "purpose=work").await;
+    let terms = "purposes=work,idle categories=contact,payment regions=eu recipients=printer,bank retention=30d";
+    put(&alice, "acme", ("agreement", "dpa"), terms).await;
+    alice
+}
+
+async fn export(client: &Client, path: &str, recipient: &str) -> Answer {
+    client.send("GET", path, &[("holdfast-recipient", recipient)], "").await
+}
+
+/// Returns the deliveries that a client sees, each as `TENANT WAY RECIPIENT RECORDS MASKED REFUSED`.
+async fn deliveries(client: &Client, query: &str) -> Vec<String> {
+    let line = |one: &Value| {
+        let cells = ["tenant", "way", "recipient", "records", "masked", "refused"].map(|name| one[name].to_string());
+        cells.join(" ").replace('"', "")
+    };
+    let list = accepted(&client.get(&format!("/v1/deliveries?{query}")).await);
+    list["deliveries"].as_array().unwrap().iter().map(line).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_read_for_a_recipient_is_checked_inspected_and_logged() {
+    let alice = instructed().await;
+    for path in [RECORD.to_owned(), RECORDS.to_owned(), format!("{RECORD}/versions")] {
+        assert_refused(&export(&alice, &path, "printer").await, 403, "not registered for the category 'payment'");
+        assert_refused(&export(&alice, &path, "nobody").await, 403, "is not registered");
+        assert_refused(&export(&alice, &path, "-").await, 403, "--recipient");
+    }
+    let masked = accepted(&export(&alice, &format!("{RECORD}?fields=b"), "printer").await);
+    assert_eq!(masked["fields"], json!({"b": "paid with [masked card]"}));
+    assert!(export(&alice, RECORDS, "bank").await.text().contains(CARD));
+    assert_eq!(export(&alice, "/v1/me", "bank").await.status, 400);
+
+    let logged = ["acme export bank 2 0 0", "acme export printer 1 1 0"];
+    assert_eq!(deliveries(&alice, "").await, logged);
+    alice.node.flush_ledger().await.unwrap();
+    assert_eq!(deliveries(&alice, "").await, logged);
+    let token = accepted(&alice.get("/v1/deliveries?limit=1").await)["next_page_token"].clone();
+    assert_eq!(deliveries(&alice, &format!("limit=1&page_token={}", token.as_str().unwrap())).await, logged[1..]);
+    accepted(&export(&alice, RECORD, "bank").await);
+    alice.node.flush_ledger().await.unwrap();
+    assert_eq!(deliveries(&alice.of("carol"), "recipient=bank").await, ["acme export bank 3 0 0"]);
+    assert_eq!(alice.get("/v1/deliveries?tenant=platform").await.status, 404);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_person_pages_through_a_whole_table_only_for_a_recipient() {
+    let alice = instructed().await;
+    let first = accepted(&alice.get(&format!("{RECORDS}?limit=1")).await);
+    let next = format!("{RECORDS}?limit=1&page_token={}", first["next_page_token"].as_str().unwrap());
+    assert_refused(&alice.get(&next).await, 403, "is an export");
+    assert_eq!(accepted(&export(&alice, &next, "bank").await)["records"][0]["key"], "l");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_record_has_what_was_observed_and_flags_the_differences() {
+    let alice = instructed().await;
+    accepted(&export(&alice, RECORD, "bank").await);
+    alice.node.flush_ledger().await.unwrap();
+    let lines = |period_ms| {
+        let record = alice.topics.processing.record(None, period_ms).unwrap();
+        assert!(record.rows().iter().all(|row| row.len() == api::types::ProcessingRecord::COLUMNS.len()));
+        let line = |one: &api::types::ProcessingActivity| {
+            let (categories, differences) = (one.categories.join(","), one.differences.join(";"));
+            format!("{}|{}|{}{}|{categories}|{differences}", one.operation, one.purpose, one.table, one.recipient)
+        };
+        record.tenants[0].activities.iter().map(line).collect::<Vec<_>>()
+    };
+    let expected = [
+        "store||calls|contact,payment|records are kept longer than agreed",
+        "read|work|calls|contact,payment|",
+        "export|work|bank|contact,payment|",
+        "none|idle|||agreed, but not observed",
+        "none||printer||agreed, but not observed",
+    ];
+    assert_eq!(lines(BEGIN_MS..u64::MAX), expected);
+    assert!(lines(0..BEGIN_MS)[1..].iter().all(|line| line.starts_with("none|")));
+}
+
+#[derive(Default)]
+struct Pager(Mutex<Vec<Notification>>);
+
+#[async_trait]
+impl Sink for Pager {
+    fn name(&self) -> &str {
+        "pager"
+    }
+    fn wants(&self, _: &Notification) -> bool {
+        true
+    }
+    fn can_page(&self) -> bool {
+        true
+    }
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
+        self.0.lock().unwrap().extend_from_slice(notifications);
+        (notifications.len(), Ok(()))
+    }
+}
+
+fn notification(topic: Topic, tenant: &str) -> Notification {
+    let body = json!({"incident": "7", "title": format!("paid with {CARD}")}).to_string();
+    let (key, tenant, subject, severity) = ("k".into(), tenant.into(), "about acme".into(), detection::Severity::High);
+    Notification { key, topic, tenant, at_ms: 0, severity, subject, to: Vec::new(), body }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sink_gets_masked_events_of_the_tenants_that_allow_it_and_every_page() {
+    let alice = instructed().await;
+    let (pager, mut egress) = (Arc::new(Pager::default()), Egress::default());
+    let sink = egress.check(Arc::clone(&pager) as Arc<dyn Sink>, "webhook", Some("soc".into()));
+    let unnamed = egress.check(Arc::clone(&pager) as Arc<dyn Sink>, "webhook", None);
+    egress.open(&alice.node);
+
+    let batch = [(Topic::Alert, "platform"), (Topic::Page, "acme"), (Topic::Alert, "acme"), (Topic::Alert, "platform")];
+    let (taken, outcome) = sink.deliver(&batch.map(|(topic, tenant)| notification(topic, tenant))).await;
+    assert!(taken == 2 && matches!(&outcome, Err(Refused::Never(why)) if why.contains("not named")), "{outcome:?}");
+    let told = pager.0.lock().unwrap().clone();
+    assert!(told[0].body.contains("paid with [masked card]"), "{told:?}");
+    assert_eq!((told[1].tenant.as_str(), told[1].body.as_str()), ("platform", r#"{"incident":"7"}"#));
+    assert!(!told[1].subject.contains("acme"));
+
+    alice.node.flush_ledger().await.unwrap();
+    let carol = alice.of("carol");
+    assert_eq!(deliveries(&carol, "").await, ["platform sink:pager soc 2 1 0", "acme sink:pager soc 0 0 2"]);
+    for action in ["transfer.refuse", "transfer.mask"] {
+        let list = accepted(&carol.get(&format!("/v1/audit/entries?action={action}")).await);
+        assert_eq!(list["entries"][0]["event"]["resource"], "sinks/pager", "{list}");
+    }
+
+    assert!(unnamed.admit("platform").is_ok() && unnamed.admit("acme").is_err());
+    put(&alice, "platform", ("safeguard", "recipients"), "").await;
+    assert!(unnamed.admit("platform").is_err() && sink.admit("platform").is_ok());
+}

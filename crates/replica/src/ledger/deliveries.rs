@@ -1,0 +1,100 @@
+//! The log of deliveries: the amounts that went to each recipient, by tenant and day.
+//!
+//! Each node has its own records, so none overwrites the counts of another, and each is written once a flush at most.
+
+use super::counts::{Amount, Delivery};
+use super::row::{key, system_draft};
+use crate::node::Node;
+use crate::platform::{decode_record, put};
+use api::ApiResult;
+use machine::command::{Condition, RecordOperation, Select};
+use machine::control::platform::DELIVERIES;
+use model::TenantId;
+use model::duration::DAY_MS;
+use model::limit::{PAGE_RECORDS_MAX, TRANSACTION_OPERATIONS_MAX};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+impl Node {
+    /// Counts data of a tenant that has left. Without a recipient it counts only once the probes are set up, or if
+    /// it was refused, so that a cluster which does not use registers writes nothing.
+    pub fn count_delivery(&self, tenant: TenantId, way: &str, recipient: Option<&str>, amount: Amount) {
+        if recipient.is_none() && amount.refused == 0 && !self.is_observed() {
+            return;
+        }
+        let control = self.control();
+        let purpose = recipient.and_then(|id| control.recipient(tenant, id)).map(|found| found.purpose().to_owned());
+        let (day, recipient) = (self.world.clock.wall_ms() / DAY_MS, recipient.map(str::to_owned));
+        let delivery = Delivery { tenant, day, way: way.to_owned(), recipient, purpose };
+        self.ledger.deliveries.lock().entry(delivery).or_default().add(amount);
+    }
+
+    /// Returns a tenant's deliveries on some days: those that any node has stored, and the latest of this one.
+    pub fn deliveries(&self, tenant: TenantId, days: Range<u64>) -> ApiResult<BTreeMap<Delivery, Amount>> {
+        let mut all = BTreeMap::<Delivery, Amount>::new();
+        if days.is_empty() {
+            return Ok(all);
+        }
+        let (from, to) = (key(tenant, &[&day_key(days.start)]), Some(key(tenant, &[&day_key(days.end)])));
+        let mut after = None;
+        loop {
+            let select = Select::Range { from: from.clone(), to: to.clone(), after, limit: PAGE_RECORDS_MAX as u32 };
+            let found = self.platform_records(DELIVERIES, &select)?;
+            for (key, record) in &found.records {
+                let Some((_, (delivery, amount))) = decode_record::<(Delivery, Amount)>(key, record) else { continue };
+                all.entry(delivery).or_default().add(amount);
+            }
+            after = found.more;
+            if after.is_none() {
+                break;
+            }
+        }
+        let first = |day| Delivery { tenant, day, way: String::new(), recipient: None, purpose: None };
+        for (delivery, amount) in self.ledger.deliveries.lock().range(first(days.start)..first(days.end)) {
+            all.entry(delivery.clone()).or_default().add(amount.clone());
+        }
+        Ok(all)
+    }
+
+    pub(super) async fn flush_deliveries(&self) -> ApiResult<()> {
+        let due: Vec<Delivery> = self.ledger.deliveries.lock().keys().cloned().collect();
+        for some in due.chunks(TRANSACTION_OPERATIONS_MAX) {
+            let taken: Vec<(Delivery, Amount)> = {
+                let mut pending = self.ledger.deliveries.lock();
+                some.iter().filter_map(|delivery| pending.remove_entry(delivery)).collect()
+            };
+            // If the outcome is unknown, the amounts are added again: too much in the log is better than too little.
+            let stored = self.store_deliveries(&taken).await;
+            if let Err(problem) = stored {
+                let mut pending = self.ledger.deliveries.lock();
+                taken.into_iter().for_each(|(delivery, amount)| pending.entry(delivery).or_default().add(amount));
+                return Err(problem);
+            }
+        }
+        Ok(())
+    }
+
+    async fn store_deliveries(&self, taken: &[(Delivery, Amount)]) -> ApiResult<()> {
+        let mut operations = Vec::with_capacity(taken.len());
+        for (delivery, amount) in taken {
+            operations.push(self.added(delivery, amount)?);
+        }
+        self.keep_all(operations, system_draft(self, audit::Action::TransferLog, String::new())).await
+    }
+
+    /// Returns the operation that adds an amount to this node's record.
+    fn added(&self, delivery: &Delivery, amount: &Amount) -> ApiResult<RecordOperation> {
+        let [recipient, purpose] = [&delivery.recipient, &delivery.purpose].map(|name| name.as_deref().unwrap_or(""));
+        let key = key(delivery.tenant, &[&day_key(delivery.day), &self.local.name, &delivery.way, recipient, purpose]);
+        let stored = self.json_record::<(Delivery, Amount)>(DELIVERIES, &key)?;
+        let mut total = stored.map(|(_, (_, total))| total).unwrap_or_default();
+        total.add(amount.clone());
+        let resource = format!("deliveries/{}/{}", self.tenant_name(delivery.tenant).unwrap_or_default(), delivery.way);
+        put(DELIVERIES, key, Condition::Nothing, &(delivery, total), resource)
+    }
+}
+
+/// Returns a day in a form that sorts as text.
+fn day_key(day: u64) -> String {
+    format!("{day:012}")
+}

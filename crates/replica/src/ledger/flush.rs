@@ -1,0 +1,49 @@
+//! Stores the counts of the ledger, and writes the warnings about sinks and backups to the audit log.
+
+use super::counts::Warning;
+use super::row::system_draft;
+use crate::node::Node;
+use api::ApiResult;
+use machine::compat::since;
+use machine::draft::AuditDraft;
+use model::TenantId;
+use model::duration::HOUR_MS;
+
+/// The time after which a node warns of the same sink or backup again. The alert goes to the sinks too, so without a
+/// pause each refusal would cause the next.
+const WARNING_PAUSE_MS: u64 = HOUR_MS;
+
+impl Node {
+    /// Has the next flush audit that data was refused or masked on its way out, which raises an alert.
+    pub fn warn_of_transfer(&self, action: audit::Action, resource: String, reason: String) {
+        let (key, at_ms) = ((action, resource), self.world.clock.wall_ms());
+        let mut warnings = self.ledger.warnings.lock();
+        if warnings.get(&key).is_none_or(|last| last.at_ms.abs_diff(at_ms) >= WARNING_PAUSE_MS) {
+            warnings.insert(key, Warning { at_ms, reason: Some(reason) });
+        }
+    }
+
+    /// Stores the warnings and counts of this node. After an error, the rest waits for the next call.
+    pub async fn flush_ledger(&self) -> ApiResult<()> {
+        let _flushing = self.ledger.flushing.lock().await;
+        if self.control().edition < since::REGISTERS {
+            return Ok(());
+        }
+        self.flush_warnings().await?;
+        self.flush_deliveries().await?;
+        self.flush_uses().await
+    }
+
+    async fn flush_warnings(&self) -> ApiResult<()> {
+        let due: Vec<((audit::Action, String), String)> = {
+            let warnings = self.ledger.warnings.lock();
+            warnings.iter().filter_map(|(key, warning)| Some((key.clone(), warning.reason.clone()?))).collect()
+        };
+        for (key, reason) in due {
+            let draft = AuditDraft { refused: Some(reason), ..system_draft(self, key.0.clone(), key.1.clone()) };
+            self.record(TenantId::PLATFORM, draft).await?;
+            self.ledger.warnings.lock().entry(key).and_modify(|warning| warning.reason = None);
+        }
+        Ok(())
+    }
+}

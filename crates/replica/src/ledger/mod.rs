@@ -1,0 +1,13 @@
+//! The ledger of processing: the data that went to recipients (`deliveries`), and the purposes for which tables were
+//! used (`uses`).
+//!
+//! Requests, sinks and backups only count in memory. `flush` stores the counts in records of the
+//! platform, whose keys begin with the tenant's id. They have names and numbers, never a tenant's values.
+
+mod counts;
+mod deliveries;
+mod flush;
+mod row;
+mod uses;
+
+pub use counts::{Amount, BACKUP, Days, Delivery, EXPORT, Ledger, SINK, SinkSummary, Use};

@@ -1,0 +1,100 @@
+//! The purposes for which tables were read and written, for the record of processing.
+//!
+//! A request pays for one look-up in a set. Only a user's first use of a table since the last flush works out the
+//! purposes, and each is stored once a day at most.
+
+use super::counts::{Days, Use};
+use super::row::{key, prefix, system_draft};
+use crate::node::Node;
+use crate::platform::put;
+use api::ApiResult;
+use identity::role::Cover;
+use identity::{Action, Role, Session};
+use machine::command::Condition;
+use machine::control::Control;
+use machine::control::platform::PROCESSING;
+use model::duration::DAY_MS;
+use model::limit::TRANSACTION_OPERATIONS_MAX;
+use model::{Table, TenantId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The maximum size of each set in memory. Further uses are noted after the next flush.
+const USES_MAX: usize = 100_000;
+
+impl Node {
+    /// Notes a permitted action on a table, if the probes are set up or the tenant has an agreement.
+    pub(crate) fn note_use(&self, control: &Control, session: &Session, action: Action, table: &Table) {
+        let tenant = session.tenant();
+        if action == Action::TableRead || control.probe_tenant.is_none() && control.agreement(tenant).is_none() {
+            return;
+        }
+        let is_first = {
+            let mut pending = self.ledger.uses.lock();
+            pending.seen.len().max(pending.found.len()) < USES_MAX
+                && pending.seen.insert((session.user(), table.id, action))
+        };
+        if !is_first {
+            return;
+        }
+        let Some(account) = control.account(session.user()) else { return };
+        let (now_ms, is_write) = (self.world.clock.wall_ms(), action != Action::RecordRead);
+        for role in control.roles(account, now_ms) {
+            let grant = &role.grant;
+            let permits = grant.role.includes(if is_write { Role::Agent } else { Role::Reader }) && !grant.omits(action);
+            if role.withheld.is_some() || !permits || grant.cover(table.id) == Cover::None {
+                continue;
+            }
+            let (mask, purpose) = (grant.mask(table.id), control.purpose(account, &role, now_ms).unwrap_or_default());
+            let fields = table.fields.iter().filter(|field| mask.allows(field.id));
+            let categories: BTreeSet<&str> = fields.map(|field| control.category(tenant, &table.name, &field.name)).collect();
+            for category in categories {
+                let (table, region) = (table.name.clone(), self.region.name.clone());
+                let found = Use { tenant, table, purpose: purpose.into(), is_write, category: category.into(), region };
+                self.ledger.uses.lock().found.insert(found, now_ms / DAY_MS);
+            }
+        }
+    }
+
+    /// Returns the uses of a tenant's tables: those that any node has stored, and the latest of this one.
+    pub fn uses(&self, tenant: TenantId) -> ApiResult<BTreeMap<Use, Days>> {
+        let stored = self.json_records::<(Use, Days)>(PROCESSING, &prefix(tenant))?;
+        let mut all: BTreeMap<Use, Days> = stored.into_iter().map(|(_, _, stored)| stored).collect();
+        let empty = String::new;
+        let first = Use { tenant, table: empty(), purpose: empty(), is_write: false, category: empty(), region: empty() };
+        for (found, day) in self.ledger.uses.lock().found.range(first..).take_while(|(one, _)| one.tenant == tenant) {
+            let days = all.entry(found.clone()).or_insert(Days::of(*day));
+            *days = days.with(Days::of(*day));
+        }
+        Ok(all)
+    }
+
+    pub(super) async fn flush_uses(&self) -> ApiResult<()> {
+        let due: Vec<(Use, u64)> = {
+            let mut pending = self.ledger.uses.lock();
+            pending.seen.clear();
+            pending.found.iter().map(|(found, day)| (found.clone(), *day)).collect()
+        };
+        for some in due.chunks(TRANSACTION_OPERATIONS_MAX) {
+            let mut operations = BTreeMap::new();
+            for (found, day) in some {
+                let operation = if found.is_write { "write" } else { "read" };
+                let key = key(found.tenant, &[&found.table, operation, &found.region, &found.category, &found.purpose]);
+                let stored = self.json_record::<(Use, Days)>(PROCESSING, &key)?.map(|(_, (_, days))| days);
+                let days = stored.map_or(Days::of(*day), |days| days.with(Days::of(*day)));
+                if stored != Some(days) {
+                    let resource = format!("processing/{}/{}", self.tenant_name(found.tenant).unwrap_or_default(), found.table);
+                    operations.insert(key.clone(), put(PROCESSING, key, Condition::Nothing, &(found, days), resource)?);
+                }
+            }
+            if !operations.is_empty() {
+                let draft = system_draft(self, audit::Action::ProcessingLog, String::new());
+                self.keep_all(operations.into_values().collect(), draft).await?;
+            }
+            for (found, _) in some {
+                self.ledger.uses.lock().found.remove(found);
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+}

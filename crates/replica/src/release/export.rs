@@ -1,0 +1,157 @@
+//! Exports: reads whose header `Holdfast-Recipient` says that the records leave for somebody else.
+//!
+//! The transfer is checked for the categories of the fields, the values are inspected, and the export is in the audit
+//! log before the response. A read without the header pays nothing.
+
+use crate::audit_log::record::described;
+use crate::auth::authorize::Target;
+use crate::ledger::{Amount, EXPORT};
+use crate::node::Node;
+use api::ApiResult;
+use api::headers::NO_RECIPIENT;
+use api::problem::Problem;
+use api::types::{ChangeView, ConflictView, Duplicate, Fields, RecordView, VersionView, Who};
+use machine::draft::AuditDraft;
+use model::sensitive::Inspection;
+use model::{Field, Tenant};
+use serde::Serialize;
+use std::collections::BTreeSet;
+
+const UNNAMED: &str = "this tenant's records leave only for a registered recipient: name it with `holdfast records \
+                       export --recipient`, or in the header Holdfast-Recipient";
+
+/// A part of a response that has keys or values of records.
+pub trait Exported: Serialize + Send + Sync {
+    /// Masks them. Returns whether anything was masked.
+    fn mask(&mut self, inspection: &mut Inspection) -> bool;
+}
+
+impl Node {
+    /// Exports fields of a table, if the request names a recipient.
+    pub async fn export_table<T: Exported>(
+        &self,
+        who: &Who,
+        target: &Target,
+        fields: &[Field],
+        items: &mut [T],
+    ) -> ApiResult<()> {
+        if who.caller.recipient.is_none() {
+            return Ok(());
+        }
+        let fields = fields.iter().map(|field| (target.table.name.clone(), field.name.clone())).collect();
+        Box::pin(self.export(who, &target.tenant, fields, items)).await
+    }
+
+    /// Exports the record that a write returns. The write has succeeded, so a refusal only withholds the record.
+    pub async fn export_written(
+        &self,
+        who: &Who,
+        readable: Option<&Target>,
+        record: Option<RecordView>,
+    ) -> Option<RecordView> {
+        let (target, mut record) = readable.zip(record)?;
+        self.export_table(who, target, &target.table.fields, std::slice::from_mut(&mut record)).await.ok()?;
+        Some(record)
+    }
+
+    /// Exports items with these `fields`, each a table and a field, if the request names a recipient.
+    pub async fn export<T: Exported>(
+        &self,
+        who: &Who,
+        tenant: &Tenant,
+        fields: BTreeSet<(String, String)>,
+        items: &mut [T],
+    ) -> ApiResult<()> {
+        let Some(named) = who.caller.recipient.as_deref() else { return Ok(()) };
+        let (control, now_ms) = (self.control(), self.world.clock.wall_ms());
+        let categories: BTreeSet<&str> = fields.iter().map(|(table, field)| control.category(tenant.id, table, field)).collect();
+        let categories = Vec::from_iter(categories);
+        let recipient = Some(named).filter(|named| *named != NO_RECIPIENT);
+        let checked = match recipient {
+            Some(id) => control.check_transfer(tenant.id, id, &categories, now_ms).map(Some),
+            None if control.needs_instructions(tenant.id) => Err(UNNAMED.to_owned()),
+            None => Ok(None),
+        };
+        let found = match checked {
+            Ok(found) => found,
+            Err(detail) => return Err(self.refuse_export(who, tenant, named, detail).await),
+        };
+        let mut inspection = found.map_or_else(Inspection::none, |found| Inspection::except(found.entry.list("categories")));
+        let mut amount = Amount { categories: categories.iter().map(|one| (*one).to_owned()).collect(), ..Amount::default() };
+        for item in items {
+            amount.masked += u64::from(item.mask(&mut inspection));
+            amount.bytes += serde_json::to_vec(&*item).map_or(0, |json| json.len() as u64);
+            amount.records += 1;
+        }
+        if amount.records == 0 {
+            return Ok(());
+        }
+        if let Some(found) = found {
+            let tables: BTreeSet<&str> = fields.iter().map(|(table, _)| table.as_str()).collect();
+            let values = serde_json::json!({"purpose": found.purpose(), "tables": tables, "amount": amount});
+            let draft = described(self.draft(who, audit::Action::TransferExport), resource(tenant, named), &values);
+            if amount.masked > 0 {
+                let refused = Some(format!("masked: {}", inspection.summary()));
+                self.record(tenant.id, AuditDraft { action: audit::Action::TransferMask, refused, ..draft.clone() }).await?;
+            }
+            self.record(tenant.id, draft).await?;
+        }
+        self.count_delivery(tenant.id, EXPORT, recipient, amount);
+        Ok(())
+    }
+
+    /// Refuses a person's walk through a whole table unless it names a recipient, if the tenant needs instructions.
+    /// Service accounts have purposes of their own.
+    pub async fn require_recipient(&self, who: &Who, tenant: &Tenant) -> ApiResult<()> {
+        let control = self.control();
+        let is_person = || control.profile(who.session.user()).program.is_none();
+        if who.caller.recipient.is_some() || !control.needs_instructions(tenant.id) || !is_person() {
+            return Ok(());
+        }
+        let detail = format!("more than one page without a filter or prefix is an export; {UNNAMED}");
+        Err(Box::pin(self.refuse_export(who, tenant, NO_RECIPIENT, detail)).await)
+    }
+
+    async fn refuse_export(&self, who: &Who, tenant: &Tenant, recipient: &str, detail: String) -> Problem {
+        self.deny(who, resource(tenant, recipient), "not-instructed", Problem::NotInstructed { detail }).await
+    }
+}
+
+fn resource(tenant: &Tenant, recipient: &str) -> String {
+    format!("tenants/{}/recipients/{recipient}", tenant.name)
+}
+
+fn mask_fields(fields: &mut Fields, inspection: &mut Inspection) -> bool {
+    fields.values_mut().map(|value| inspection.json(value)).filter(|is_masked| *is_masked).count() > 0
+}
+
+impl Exported for RecordView {
+    fn mask(&mut self, inspection: &mut Inspection) -> bool {
+        inspection.text(&mut self.key) | mask_fields(&mut self.fields, inspection)
+    }
+}
+
+impl Exported for VersionView {
+    fn mask(&mut self, inspection: &mut Inspection) -> bool {
+        self.record.as_mut().is_some_and(|record| record.mask(inspection))
+    }
+}
+
+impl Exported for ChangeView {
+    fn mask(&mut self, inspection: &mut Inspection) -> bool {
+        inspection.text(&mut self.key) | self.record.as_mut().is_some_and(|record| record.mask(inspection))
+    }
+}
+
+impl Exported for Duplicate {
+    fn mask(&mut self, inspection: &mut Inspection) -> bool {
+        let keys = self.keys.iter_mut().map(|key| inspection.text(key)).filter(|is_masked| *is_masked).count();
+        mask_fields(&mut self.fields, inspection) || keys > 0
+    }
+}
+
+impl Exported for ConflictView {
+    fn mask(&mut self, inspection: &mut Inspection) -> bool {
+        inspection.text(&mut self.key) | inspection.json(&mut self.lost) | inspection.json(&mut self.won)
+    }
+}

@@ -1,0 +1,231 @@
+//! The last step before every sink: checks its recipient for each tenant, inspects the data, and counts it.
+//!
+//! Refused events become dead letters, and refused notifications are kept as rejected, so other tenants do not wait. A
+//! page always goes out, because it may be about this very refusal: without the recipient's right, it has no content.
+
+use archive::export::Row;
+use async_trait::async_trait;
+use machine::control::Control;
+use machine::control::transfer::SECURITY_EVENTS;
+use model::TenantId;
+use model::sensitive::Inspection;
+use pipeline::sink::{Bulk, Notification, Refused, Roll, Sink, Topic, inspect};
+use replica::Node;
+use replica::ledger::{Amount, SINK, SinkSummary};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+use tokio::sync::watch;
+
+/// The members of a page's body that say who is called for which incident, and nothing about the tenant.
+const PAGE_MEMBERS: [&str; 8] =
+    ["incident", "key", "severity", "target", "person", "receiver", "due_ms", "acknowledge_by_ms"];
+const NOT_RUNNING: &str = "the node is not running";
+
+/// The checks in front of a node's sinks. Sinks are opened before the node exists, and wait for [`Egress::open`].
+pub struct Egress {
+    /// The node owns the tasks that own the sinks, so this is weak.
+    node: watch::Sender<Option<Weak<Node>>>,
+    sinks: Vec<SinkSummary>,
+}
+
+impl Default for Egress {
+    fn default() -> Self {
+        Self { node: watch::Sender::new(None), sinks: Vec::new() }
+    }
+}
+
+impl Egress {
+    /// Returns a sink of the type `kind` that delivers only what its recipient may get.
+    pub fn check(&mut self, sink: Arc<dyn Sink>, kind: &'static str, recipient: Option<String>) -> Arc<dyn Sink> {
+        self.sinks.push(SinkSummary { kind, recipient: recipient.clone() });
+        Arc::new(CheckedSink { way: format!("{SINK}{}", sink.name()), sink, recipient, node: self.node.subscribe() })
+    }
+
+    pub fn open(self, node: &Arc<Node>) {
+        self.node.send_replace(Some(Arc::downgrade(node)));
+        node.ledger.sinks.get_or_init(|| self.sinks);
+    }
+}
+
+struct CheckedSink {
+    sink: Arc<dyn Sink>,
+    recipient: Option<String>,
+    /// Its name in the log of deliveries.
+    way: String,
+    node: watch::Receiver<Option<Weak<Node>>>,
+}
+
+/// One record on its way to the sink.
+struct Outgoing {
+    tenant: TenantId,
+    bytes: usize,
+    /// The kinds of numbers that were masked; empty if none was.
+    masked: String,
+}
+
+#[async_trait]
+impl Sink for CheckedSink {
+    fn name(&self) -> &str {
+        self.sink.name()
+    }
+    fn wants(&self, notification: &Notification) -> bool {
+        self.sink.wants(notification)
+    }
+    fn can_page(&self) -> bool {
+        self.sink.can_page()
+    }
+    fn admit(&self, tenant: &str) -> Result<(), String> {
+        // Without a node, the delivery itself waits or fails.
+        let Some(node) = self.node_now() else { return Ok(()) };
+        let Some(reason) = self.refusal(&node, tenant) else { return Ok(()) };
+        self.note_refusal(&node, tenant, &reason);
+        Err(reason)
+    }
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
+        let Some(node) = self.node().await else { return (0, Err(Refused::Later(NOT_RUNNING.into()))) };
+        let (mut ready, mut outgoing, mut refusal) = (Vec::new(), Vec::new(), None);
+        for notification in notifications {
+            let is_page = notification.topic == Topic::Page && self.sink.can_page();
+            let mut tenants = also_about(notification);
+            tenants.insert(notification.tenant.clone());
+            let mut one = match tenants.iter().find_map(|tenant| Some((tenant, self.refusal(&node, tenant)?))) {
+                None => notification.clone(),
+                Some((tenant, reason)) if is_page => {
+                    self.note_refusal(&node, tenant, &reason);
+                    without_content(notification)
+                }
+                Some((tenant, reason)) => {
+                    refusal = Some((tenant.clone(), reason));
+                    break;
+                }
+            };
+            let (tenant, mut inspection) = self.inspection(&node.control(), &one.tenant);
+            inspect::notification(&mut one, &mut inspection);
+            outgoing.push(Outgoing { tenant, bytes: one.subject.len() + one.body.len(), masked: inspection.summary() });
+            ready.push(one);
+        }
+        let (taken, outcome) = if ready.is_empty() { (0, Ok(())) } else { self.sink.deliver(&ready).await };
+        outgoing.truncate(taken);
+        self.count(&node, outgoing);
+        match refusal {
+            Some((tenant, reason)) if outcome.is_ok() && taken == ready.len() => {
+                self.note_refusal(&node, &tenant, &reason);
+                (taken, Err(Refused::Never(reason)))
+            }
+            _ => (taken, outcome),
+        }
+    }
+    fn bulk(&self) -> Option<&dyn Bulk> {
+        self.sink.bulk().map(|_| self as &dyn Bulk)
+    }
+}
+
+/// The pipeline has asked [`Sink::admit`] for each row just before.
+#[async_trait]
+impl Bulk for CheckedSink {
+    fn roll(&self) -> Roll {
+        self.sink.bulk().map(|bulk| bulk.roll()).unwrap_or_default()
+    }
+    async fn put(&self, mut rows: Arc<Vec<Row>>) -> Result<(), Refused> {
+        let node = self.node().await;
+        let (Some(node), Some(bulk)) = (node, self.sink.bulk()) else { return Err(Refused::Later(NOT_RUNNING.into())) };
+        let (control, mut outgoing) = (node.control(), Vec::with_capacity(rows.len()));
+        for index in 0..rows.len() {
+            let (tenant, mut inspection) = self.inspection(&control, &rows[index].entry.tenant);
+            // The caller keeps its rows for a retry, so they are copied, but only if something may be masked.
+            if !inspection.is_idle() {
+                inspect::row(&mut Arc::make_mut(&mut rows)[index], &mut inspection);
+            }
+            outgoing.push(Outgoing { tenant, bytes: rows[index].entry.event.raw.len(), masked: inspection.summary() });
+        }
+        bulk.put(rows).await?;
+        self.count(&node, outgoing);
+        Ok(())
+    }
+}
+
+impl CheckedSink {
+    fn node_now(&self) -> Option<Arc<Node>> {
+        self.node.borrow().as_ref().and_then(Weak::upgrade)
+    }
+
+    async fn node(&self) -> Option<Arc<Node>> {
+        let _ = self.node.clone().wait_for(Option::is_some).await;
+        self.node_now()
+    }
+
+    /// Returns the reason why a tenant's events may not go to this sink, if there is one.
+    fn refusal(&self, node: &Node, tenant: &str) -> Option<String> {
+        let control = node.control();
+        let tenant = owner(&control, tenant);
+        match &self.recipient {
+            Some(id) => control.check_transfer(tenant, id, &[SECURITY_EVENTS], node.world.clock.wall_ms()).err(),
+            None => control.needs_recipient(tenant).then(|| "the sink names no recipient: set its key `recipient`".into()),
+        }
+    }
+
+    fn note_refusal(&self, node: &Node, tenant: &str, reason: &str) {
+        let amount = Amount { refused: 1, ..Amount::default() };
+        node.count_delivery(owner(&node.control(), tenant), &self.way, self.recipient.as_deref(), amount);
+        node.warn_of_transfer(audit::Action::TransferRefuse, self.resource(), format!("tenant {tenant}: {reason}"));
+    }
+
+    fn inspection(&self, control: &Control, tenant: &str) -> (TenantId, Inspection) {
+        let tenant = owner(control, tenant);
+        let Some(id) = &self.recipient else { return (tenant, Inspection::none()) };
+        let categories = control.recipient(tenant, id).into_iter().flat_map(|found| found.entry.list("categories"));
+        (tenant, Inspection::except(categories))
+    }
+
+    fn count(&self, node: &Node, delivered: Vec<Outgoing>) {
+        let mut amounts = BTreeMap::<TenantId, Amount>::new();
+        for Outgoing { tenant, bytes, masked } in delivered {
+            let one = Amount { records: 1, bytes: bytes as u64, masked: u64::from(!masked.is_empty()), ..Amount::default() };
+            amounts.entry(tenant).or_default().add(one);
+            if !masked.is_empty() {
+                let reason = format!("tenant {}: masked: {masked}", node.tenant_name(tenant).unwrap_or_default());
+                node.warn_of_transfer(audit::Action::TransferMask, self.resource(), reason);
+            }
+        }
+        for (tenant, amount) in amounts {
+            let categories = BTreeSet::from([SECURITY_EVENTS.to_owned()]);
+            node.count_delivery(tenant, &self.way, self.recipient.as_deref(), Amount { categories, ..amount });
+        }
+    }
+
+    fn resource(&self) -> String {
+        format!("sinks/{}", self.sink.name())
+    }
+}
+
+/// Returns the tenant whose rules apply. Events of the probes, and about names that no tenant has, are the platform's.
+fn owner(control: &Control, tenant: &str) -> TenantId {
+    let id = control.tenant_ids.get(tenant).copied();
+    id.filter(|id| Some(*id) != control.probe_tenant).unwrap_or(TenantId::PLATFORM)
+}
+
+/// Returns the tenants of the further incidents in a combined page.
+fn also_about(notification: &Notification) -> BTreeSet<String> {
+    if notification.topic != Topic::Page {
+        return BTreeSet::new();
+    }
+    let body: Value = serde_json::from_str(&notification.body).unwrap_or_default();
+    let others = body["also"].as_array().into_iter().flatten();
+    others.filter_map(|other| other["tenant"].as_str().map(str::to_owned)).collect()
+}
+
+/// Returns a page that only names its incidents, as one of the platform.
+fn without_content(page: &Notification) -> Notification {
+    let kept = |body: &Value| -> Value {
+        PAGE_MEMBERS.into_iter().filter_map(|name| Some((name, body.get(name)?.clone()))).collect()
+    };
+    let whole: Value = serde_json::from_str(&page.body).unwrap_or_default();
+    let mut body = kept(&whole);
+    if let Some(others) = whole["also"].as_array() {
+        body["also"] = others.iter().map(kept).collect();
+    }
+    let incident = whole["incident"].as_str().unwrap_or_default();
+    let subject = format!("[{}] See `holdfast incidents show {incident}`", page.severity.name());
+    Notification { tenant: "platform".into(), subject, body: body.to_string(), ..page.clone() }
+}
