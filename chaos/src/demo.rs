@@ -1,5 +1,6 @@
-//! The demonstration: six timed steps through the whole platform.
+//! The demonstration: seven timed steps through the whole platform.
 
+mod controls;
 mod detect;
 mod log;
 mod outage;
@@ -21,7 +22,7 @@ use tour::Tour;
 /// Options of the demonstration.
 #[derive(clap::Args, Debug)]
 pub struct Options {
-    /// Leave the cluster running afterwards.
+    /// Leave the clusters running afterwards.
     #[arg(long)]
     pub keep: bool,
     /// Replay this syslog file into the detector; by default a generated one.
@@ -35,7 +36,7 @@ pub struct Options {
     pub rate: u32,
 }
 
-/// Runs all six steps. Fails if an expectation was not met.
+/// Runs all seven steps. Fails if an expectation was not met.
 pub async fn run(binary: &Path, options: &Options) -> Result<()> {
     if let Some(log) = &options.log
         && !log.is_file()
@@ -56,6 +57,7 @@ pub async fn run(binary: &Path, options: &Options) -> Result<()> {
                 outages: Vec::new(),
                 transfers: None,
                 steps: Vec::new(),
+                count: None,
                 log: options.log.clone(),
                 shortfalls: Vec::new(),
                 lab,
@@ -63,7 +65,7 @@ pub async fn run(binary: &Path, options: &Options) -> Result<()> {
                 from_ms,
                 syslog,
             };
-            walk(tour, options, began).await
+            walk(tour, binary, options, began).await
         }
         Err(error) => {
             lab.keep_files();
@@ -81,6 +83,7 @@ async fn tour(lab: &mut Lab, _options: &Options) -> Result<(SocketAddr, Site, u6
     let ready = lab.found().await?;
     println!("   nine nodes ready after {:.1} s", ready.as_secs_f64());
     let site = Site::enter(lab).await?;
+    println!("   before anybody has set anything up, {}", controls::count(&site).await?);
     Ok((syslog, site, u64::try_from(from_ms).unwrap_or(0)))
 }
 
@@ -98,8 +101,8 @@ fn listen_for_syslog(directory: &Path) -> Result<SocketAddr> {
     Ok(address)
 }
 
-async fn walk(mut tour: Tour, options: &Options, began: Instant) -> Result<()> {
-    let outcome = steps(&mut tour, began).await;
+async fn walk(mut tour: Tour, binary: &Path, options: &Options, began: Instant) -> Result<()> {
+    let outcome = steps(&mut tour, binary, options, began).await;
     if let Some(path) = &options.report {
         summary::write(&tour, path, began.elapsed())?;
         println!("   everything measured: {}", path.display());
@@ -112,11 +115,14 @@ async fn walk(mut tour: Tour, options: &Options, began: Instant) -> Result<()> {
         tour.lab.keep_files();
         println!("   the nodes' logs are kept in {}", tour.lab.directory().join("logs").display());
     }
+    if let Some(count) = &tour.count {
+        println!("\n{count}");
+    }
     outcome?;
     if is_sound { Ok(()) } else { bail!("not everything came out as it should:\n- {}", tour.shortfalls.join("\n- ")) }
 }
 
-async fn steps(tour: &mut Tour, began: Instant) -> Result<()> {
+async fn steps(tour: &mut Tour, binary: &Path, options: &Options, began: Instant) -> Result<()> {
     let step = tour.begin("A tenant, a table, users; writes in each region, read in the others");
     let manager = store::step(tour).await?;
     let mut bank = transfers::open(tour, &manager).await?;
@@ -136,6 +142,9 @@ async fn steps(tour: &mut Tour, began: Instant) -> Result<()> {
     tour.end(step);
     let step = tour.begin("What was measured, beside what is promised (cluster/bia.toml)");
     summary::step(tour, began.elapsed());
+    tour.end(step);
+    let step = tour.begin("The measures of the specification, with a sample company (cluster/controls/sample)");
+    controls::step(tour, binary, options.keep).await?;
     tour.end(step);
     Ok(())
 }

@@ -184,11 +184,13 @@ fn judge(
     watch: &Watch,
     survived: Option<&BTreeSet<String>>,
 ) -> Result<Outage> {
-    let measured = |is_struck, until_us| {
+    let measured = |is_struck, event_us, until_us| {
         let clients = Clients { region: watch.struck, is_struck, fault_us: watch.fault_us };
-        clients.measure(&watch.history, &Window::after(watch.fault_us, until_us, CLEAN_US)).1
+        clients.measure(&watch.history, &Window::after(event_us, until_us, CLEAN_US)).1
     };
-    let (recovery, elsewhere) = (measured(true, watch.healed_us), measured(false, watch.end_us));
+    let recovery = measured(true, watch.fault_us, watch.healed_us);
+    let healing = measured(true, watch.healed_us, watch.end_us);
+    let elsewhere = measured(false, watch.fault_us, watch.end_us);
     // If the region had been destroyed, only what other regions held at that time would remain. So the loss is measured
     // against them.
     let missing: Vec<&Operation> = match survived {
@@ -201,7 +203,7 @@ fn judge(
     let loss = measure::loss(&missing, watch.fault_us);
     let promise = promise(&tour.bia, "orders", disruption)?;
     let (rto, rpo) = (recovery_time(promise.target, &recovery), recovery_point(promise.target, loss));
-    Ok(Outage { what, promise, recovery, elsewhere, loss, rto, rpo })
+    Ok(Outage { what, promise, recovery, healing, elsewhere, loss, rto, rpo })
 }
 
 /// Prints the fate of the writes, and keeps the operations that must be in the audit log.

@@ -51,7 +51,7 @@ pub(super) fn step(tour: &mut Tour, elapsed: Duration) {
     let directory = tour.lab.directory().to_owned();
     tour.say(format!("logs {}; authority {}", directory.join("logs").display(), directory.join("ca.pem").display()));
     tour.say(format!("first administrator: {}", directory.join("bootstrap.toml").display()));
-    tour.say(format!("all six steps took {:.0} s", elapsed.as_secs_f64()));
+    tour.say(format!("these six steps took {:.0} s", elapsed.as_secs_f64()));
 }
 
 /// Pads cells so that all columns have equal width.

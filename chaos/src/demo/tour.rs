@@ -29,6 +29,8 @@ pub(super) struct Outage {
     pub(super) what: &'static str,
     pub(super) promise: Promise,
     pub(super) recovery: Recovery,
+    /// The recovery from the return of the killed nodes.
+    pub(super) healing: Recovery,
     pub(super) elsewhere: Recovery,
     pub(super) loss: Loss,
     pub(super) rto: Verdict,
@@ -51,6 +53,8 @@ pub(super) struct Tour {
     /// The result of the transfers during the outages.
     pub(super) transfers: Option<Statement>,
     pub(super) steps: Vec<Step>,
+    /// The number of measures in each state, with the sample company.
+    pub(super) count: Option<String>,
     pub(super) from_ms: u64,
     pub(super) syslog: SocketAddr,
     pub(super) log: Option<PathBuf>,

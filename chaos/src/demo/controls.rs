@@ -1,0 +1,93 @@
+//! Step 7: the measures of the specification, without evidence and with that of the sample company.
+//!
+//! The company has a cluster of its own, because strict mode would lock out the people of the other steps.
+
+use super::tour::{Outage, Tour};
+use crate::client::call;
+use crate::place;
+use crate::tenancy::Site;
+use crate::verdict::worst;
+use anyhow::{Context as _, Result, ensure};
+use holdfast_client::Method;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::SystemTime;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::Command;
+
+const STATES: [&str; 4] = ["satisfied", "no-evidence", "failed", "waiting"];
+
+/// Returns the line with the number of measures in each state.
+pub(super) async fn count(site: &Site) -> Result<String> {
+    let answer = site.client.must(site.front(), &call(Method::GET, "/v1/controls", &site.admin.token)).await?;
+    let measures = answer.body["measures"].as_array().context("a status without measures")?;
+    let counts = STATES.map(|state| format!("{} {state}", measures.iter().filter(|one| one["state"] == state).count()));
+    Ok(format!("{} measures: {}", measures.len(), counts.join(", ")))
+}
+
+/// Runs the script of the sample company, which fails if a measure that does not wait is unsatisfied.
+pub(super) async fn step(tour: &mut Tour, binary: &Path, is_kept: bool) -> Result<()> {
+    let mut command = Command::new("python3");
+    command.arg("-Bu").arg(place::data("cluster/controls/sample/company.py")?);
+    command.arg(tour.lab.directory().join("sample")).arg("--holdfast").arg(binary);
+    for outage in &tour.outages {
+        command.arg("--drill").arg(drill_report(outage, tour.lab.directory())?);
+    }
+    if is_kept {
+        command.arg("--keep");
+    } else {
+        let nodes: Vec<String> = tour.lab.description().nodes().map(|(_, node)| node.name.clone()).collect();
+        tour.lab.kill(&nodes)?;
+    }
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
+    let mut script = command.spawn().context("python3 cannot be started")?;
+    let mut lines = BufReader::new(script.stdout.take().context("the script has no output")?).lines();
+    while let Some(line) = lines.next_line().await? {
+        if is_count(&line) {
+            tour.measured("count", &line);
+            tour.count = Some(line);
+        } else {
+            tour.say(line);
+        }
+    }
+    let status = script.wait().await?;
+    ensure!(tour.count.is_some(), "the sample company was not set up ({status})");
+    if !status.success() {
+        tour.fall_short("the sample company does not satisfy all measures that this version carries");
+    }
+    Ok(())
+}
+
+/// Whether a line is the last one of `holdfast controls status`.
+fn is_count(line: &str) -> bool {
+    line.split_once(" measures: ").is_some_and(|(number, _)| number.parse::<u32>().is_ok())
+}
+
+/// Writes the measurements of an outage as the report of a short drill, and returns its path.
+fn drill_report(outage: &Outage, directory: &Path) -> Result<PathBuf> {
+    let name = format!("demo-{}", outage.promise.disruption.replace('_', "-"));
+    let verdict = worst([outage.rto, outage.rpo]);
+    let report = json!({
+        "time_s": SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs()),
+        "build": concat!("holdfast ", env!("CARGO_PKG_VERSION")),
+        "is_short": true,
+        "scenario": {"name": name, "asset": outage.promise.asset, "disruption": outage.promise.disruption},
+        "verdict": verdict,
+        "runs": [{"recovery": outage.recovery, "healing": outage.healing, "loss": outage.loss, "verdict": verdict}],
+    });
+    let path = directory.join(format!("{name}.json"));
+    std::fs::write(&path, report.to_string()).with_context(|| format!("{}: cannot be written", path.display()))?;
+    Ok(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_final_count_is_taken_for_it() {
+        assert!(is_count("134 measures: 131 satisfied, 3 waiting (SAMPLE)"));
+        assert!(!is_count("fresh: 134 measures: 0 satisfied"));
+    }
+}
