@@ -4,12 +4,11 @@
 //! It runs in the state machine, so no route can skip it, and no node decides on a stale copy of the accounts.
 //! [`admit`] runs before a command, and [`Admitted::finish`] after one that has succeeded.
 
-use model::UserId;
-use super::change::{Change, draft_of};
-use super::register::Signatures;
+use super::change::{Change, deciding_tenants, draft_of};
 use super::command::ControlCommand;
 use super::concern::{Concern, Demand, Review};
 use super::erasure::ErasureChange;
+use super::register::{PROBE_TENANT, Signatures};
 use super::retention::RetentionChange;
 use super::state::{Control, ControlOutcome};
 use super::{proposal, strict};
@@ -18,6 +17,7 @@ use crate::view::View;
 use audit::Action;
 use identity::strict::{Proposal, ProposalStage};
 use model::TenantId;
+use model::UserId;
 use model::codec::encode;
 use std::collections::BTreeSet;
 
@@ -54,6 +54,10 @@ pub(super) fn admit(
     if let ControlCommand::CreateTenant { name, draft, .. } = command
         && draft.session.is_some()
     {
+        if name.as_str() == PROBE_TENANT {
+            let why = format!("the name {PROBE_TENANT} is reserved for the probes: choose another");
+            return Err(Box::new((ControlOutcome::Invalid(why), draft.clone())));
+        }
         draft.tenant = Some(name.clone());
     }
     if let Some(draft) = draft_of(command).cloned() {
@@ -78,13 +82,15 @@ pub(super) fn admit(
         return Err(denied("the tenant of the probes is managed by the probes alone".into(), &draft));
     }
     let demanded = |demand| concerns.iter().find(|one: &&Concern| one.demand == demand);
-    if concerns.is_empty() || !control.is_strict(tenant) {
+    // Categories go by the names of tables, so a swap changes what an agreement releases.
+    let is_change = matches!(command, ControlCommand::SwapTables { .. }) && control.controls_changes(tenant);
+    if concerns.is_empty() || !(control.is_strict(tenant) || is_change) {
         return noted(audit::Action::AccessBypass);
     }
     if let Some(concern) = demanded(Demand::Never) {
         return forbidden(&concern.text);
     }
-    if demanded(Demand::SecondPerson).is_none() && !control.is_set_up(tenant) {
+    if demanded(Demand::SecondPerson).is_none() && !control.is_set_up(tenant) && !is_change {
         return noted(audit::Action::AccessSetup);
     }
     if control.second_people(tenant, actor.id, now_ms).is_empty() {
@@ -93,6 +99,15 @@ pub(super) fn admit(
     let effects: Vec<String> = concerns.into_iter().map(|one| one.text).collect();
     let change = Change { tenant, effects, plan: ids, signers: None };
     seek_approval(control, view, Proposal { document, ..proposed(change, actor.id, now_ms) }, draft)
+}
+
+/// Admits a command while nodes of an earlier release may be left, which cannot read the rows of registers.
+pub(super) fn admit_before_upgrade(command: &ControlCommand) -> Result<Admitted, Refusal> {
+    let (ControlCommand::Register { draft, .. } | ControlCommand::CreateProbeTenant { draft }) = command else {
+        return Ok(Admitted::default());
+    };
+    let why = "this requires all nodes of the cluster to be upgraded";
+    Err(Box::new((ControlOutcome::Invalid(why.into()), draft.clone())))
 }
 
 /// Admits a command that change control may put off.
@@ -105,6 +120,12 @@ fn admit_change(
 ) -> Result<Admitted, Refusal> {
     let actor = draft.session.and(draft.user.as_deref()).and_then(|login| control.user(login)).cloned();
     let Some(actor) = actor else { return Ok(Admitted::default()) };
+    if let ControlCommand::Retain { changes, .. } = command
+        && deciding_tenants(control, actor.tenant, changes).len() > 1
+    {
+        let why = "the approvers of different tenants decide on these changes: send those of each tenant separately";
+        return Err(denied(why.into(), &draft));
+    }
     let mut admitted = match Change::of(control, actor.tenant, command) {
         None => Admitted::default(),
         Some(change) => {
@@ -112,7 +133,9 @@ fn admit_change(
             let act = proposed(change, actor.id, now_ms);
             if control.deciders(&act, now_ms).is_empty() {
                 let why = match act.signers {
-                    Some(_) => "nobody else may sign a release off: the safeguard `releases` names the group of signers",
+                    Some(_) => {
+                        "nobody else may sign a release off: the safeguard `releases` names the group of signers"
+                    }
                     None => "this needs a second person, and the tenant has no other approver: appoint one first",
                 };
                 return Err(denied(why.into(), &draft));

@@ -53,7 +53,8 @@ impl Control {
         let Some((signer, group)) = release.approved_by.zip(group) else { return false };
         let signed_ms = release.changed_ms;
         let mut grants = self.access.of(signer).filter(|one| one.wish.group == group && signed_ms < one.wish.until_ms);
-        release.is_valid(now_ms) && grants.any(|one| matches!(one.stage, Stage::Granted(from_ms) if from_ms <= signed_ms))
+        release.is_valid(now_ms)
+            && grants.any(|one| matches!(one.stage, Stage::Granted(from_ms) if from_ms <= signed_ms))
     }
 }
 
@@ -67,10 +68,13 @@ impl Change {
         };
         let (tenant, effects) = match command {
             C::CreateTable { tenant, name, fields, .. } => {
-                let fields = fields.iter().map(|(name, kind, merge)| TableChange::AddField(name.clone(), *kind, *merge));
+                let fields =
+                    fields.iter().map(|(name, kind, merge)| TableChange::AddField(name.clone(), *kind, *merge));
                 (*tenant, listed(format!("create the table {name}"), &fields.collect::<Vec<_>>()))
             }
-            C::MakeTable { tenant, name, changes, .. } => (*tenant, listed(format!("create the table {name}"), changes)),
+            C::MakeTable { tenant, name, changes, .. } => {
+                (*tenant, listed(format!("create the table {name}"), changes))
+            }
             C::ChangeTable { tenant, table, version, changes, .. } => {
                 (*tenant, listed(format!("change version {version} of the table {}", name(tenant, table)), changes))
             }
@@ -122,23 +126,31 @@ pub(super) const fn draft_of(command: &mut ControlCommand) -> Option<&mut AuditD
     }
 }
 
-/// Describes changes of retention. A tenant that controls its changes decides on its own data; placing a hold never
-/// waits.
+/// Returns the tenants that decide on changes of retention. One that controls its changes decides on its own data;
+/// placing a hold never waits.
+pub(super) fn deciding_tenants(control: &Control, own: TenantId, changes: &[RetentionChange]) -> BTreeSet<TenantId> {
+    let decider = |change: &RetentionChange| match change {
+        RetentionChange::Table(tenant, ..) if control.controls_changes(*tenant) => Some(*tenant),
+        RetentionChange::Hold(_, Some(_)) => None,
+        _ => Some(own),
+    };
+    changes.iter().filter_map(decider).collect()
+}
+
+/// Describes changes of retention on which one tenant decides.
 fn retention(control: &Control, own: TenantId, changes: &[RetentionChange]) -> (TenantId, Vec<String>) {
     let name = |tenant: &TenantId| control.tenants.get(tenant).map_or("", |tenant| &tenant.name);
-    let mut decider = own;
-    let mut described = |change: &RetentionChange| match change {
+    let described = |change: &RetentionChange| match change {
         RetentionChange::Time(kept, ms) => Some(format!("keep {} for {}", kept.name(), model::duration::format(*ms))),
         RetentionChange::Table(tenant, table, ms) => {
-            decider = if control.controls_changes(*tenant) { *tenant } else { decider };
             let period = ms.map_or("ever".to_owned(), model::duration::format);
             Some(format!("keep the records of {}/{} for {period}", name(tenant), table_name(control, *tenant, *table)))
         }
         RetentionChange::Hold(tenant, None) => Some(format!("end the legal hold of {}", name(tenant))),
         RetentionChange::Hold(_, Some(_)) => None,
     };
-    let effects = changes.iter().filter_map(&mut described).collect();
-    (decider, effects)
+    let decider = deciding_tenants(control, own, changes).pop_first().unwrap_or(own);
+    (decider, changes.iter().filter_map(described).collect())
 }
 
 /// Returns the changes of a register that need a second person.
@@ -168,9 +180,16 @@ fn register(control: &Control, tenant: TenantId, changes: &[RegisterChange]) -> 
     let group = control.safeguard(tenant, safeguard::RELEASES).map_or("", |entry| entry.field("group"));
     let described = |change: &&RegisterChange| match change {
         RegisterChange::Put(content) => content_text(content),
+        // The id has the key of a record, which approvers may have no right to see.
+        RegisterChange::Close((of, id)) if of == kind::RESTRICTION => {
+            let request = register.get(of, id).map_or("", |entry| entry.field("request"));
+            format!("lift the restrictions of the request {request}")
+        }
         other => format!("close the {} {}", other.key().0, other.key().1),
     };
-    let (effects, signers) = (bounded(guarded.iter().map(described).collect()), has_release.then(|| group.to_owned()));
+    let mut effects: Vec<String> = guarded.iter().map(described).collect();
+    effects.dedup();
+    let (effects, signers) = (bounded(effects), has_release.then(|| group.to_owned()));
     (!guarded.is_empty()).then(|| Change { tenant, effects, plan: encode(&guarded), signers })
 }
 

@@ -62,7 +62,10 @@ impl Control {
         }
         let Ok(allowed) = self.instructed(tenant, SECURITY, now_ms) else { return (false, false) };
         let register = self.register(tenant);
-        let is_whole = |table: &Table| table.fields.iter().all(|field| is_in(&allowed, register, table, field));
+        let is_whole = |table: &Table| {
+            table.fields.iter().all(|field| is_in(&allowed, register, table, field))
+                && !self.has_retired_beyond(tenant, table, &allowed)
+        };
         (true, self.all_tables(tenant).all(is_whole))
     }
 
@@ -70,8 +73,12 @@ impl Control {
     pub fn why_not_instructed(&self, account: &Account, action: Action, table: &Table, now_ms: u64) -> Option<String> {
         let allows = |grant: &Grant| {
             let is_whole = action != Action::RecordDelete || grant.cover(table.id) == identity::role::Cover::Whole;
-            let role = if matches!(action, Action::RecordRead | Action::TableRead) { Role::Reader } else { Role::Agent };
-            grant.role.includes(role) && !grant.omits(action) && is_whole && grant.cover(table.id) != identity::role::Cover::None
+            let role =
+                if matches!(action, Action::RecordRead | Action::TableRead) { Role::Reader } else { Role::Agent };
+            grant.role.includes(role)
+                && !grant.omits(action)
+                && is_whole
+                && grant.cover(table.id) != identity::role::Cover::None
         };
         let roles = self.holder(account, now_ms).roles();
         let role = roles.into_iter().find(|role| role.withheld.is_none() && allows(&role.grant))?;
@@ -79,7 +86,9 @@ impl Control {
             return Some(unmet.to_string());
         }
         self.needs_instructions(account.tenant).then(|| match self.allowed(account, &role, now_ms) {
-            Ok(_) => format!("the table has fields of categories that the purpose of your role `{}` may not use", role.name),
+            Ok(_) => {
+                format!("the table has fields of categories that the purpose of your role `{}` may not use", role.name)
+            }
             Err(reason) => reason,
         })
     }
@@ -96,11 +105,13 @@ impl Control {
                 continue;
             }
             let narrowed = self.allowed(account, &role, now_ms).and_then(|allowed| {
-                self.narrowed(account.tenant, &role.grant, &allowed).ok_or("its purpose may use none of its fields".into())
+                self.narrowed(account.tenant, &role.grant, &allowed)
+                    .ok_or("its purpose may use none of its fields".into())
             });
             // An auditor checks the processing, and so keeps the entries of the log. Only their values are narrowed.
             if role.grant.role == Role::Auditor && narrowed.as_ref() != Ok(&role.grant) {
-                let kept = Action::ALL.iter().copied().filter(|one| *one != Action::AuditValues && !role.grant.omits(*one));
+                let kept =
+                    Action::ALL.iter().copied().filter(|one| *one != Action::AuditValues && !role.grant.omits(*one));
                 let grant = Grant { actions: Some(kept.collect()), ..role.grant.clone() };
                 instructed.push(Held { grant, ..role.clone() });
             }
@@ -130,9 +141,11 @@ impl Control {
         for table in self.all_tables(tenant) {
             let permitted = table.fields.iter().filter(|field| is_in(allowed, register, table, field));
             let permitted: BTreeSet<FieldId> = permitted.map(|field| field.id).collect();
-            is_narrowed |= permitted.len() < table.fields.len();
+            let is_partial = permitted.len() < table.fields.len()
+                || grant.role == Role::Auditor && self.has_retired_beyond(tenant, table, allowed);
+            is_narrowed |= is_partial;
             if !permitted.is_empty() {
-                tables.insert(table.id, (permitted.len() < table.fields.len()).then_some(permitted));
+                tables.insert(table.id, is_partial.then_some(permitted));
             }
         }
         if !is_narrowed {
@@ -143,10 +156,17 @@ impl Control {
         limits.retain(|_, fields| fields.as_ref().is_none_or(|fields| !fields.is_empty()));
         (!limits.is_empty()).then_some(narrowed)
     }
+
+    /// Returns whether a retired field is of another category than these. The audit log still has its values.
+    fn has_retired_beyond(&self, tenant: TenantId, table: &Table, allowed: &BTreeSet<&str>) -> bool {
+        let is_beyond = |field: &Field| !is_in(allowed, self.register(tenant), table, field);
+        self.details(tenant, table.id).is_some_and(|details| details.retired.iter().any(is_beyond))
+    }
 }
 
 fn category<'a>(register: &'a Register, table: &str, field: &str) -> &'a str {
-    let fields = register.get(kind::CATEGORIES, table).filter(|entry| entry.is_open()).map(|entry| &entry.content.fields);
+    let fields =
+        register.get(kind::CATEGORIES, table).filter(|entry| entry.is_open()).map(|entry| &entry.content.fields);
     fields.and_then(|fields| fields.get(field).or_else(|| fields.get("*"))).map_or(UNCLASSIFIED, String::as_str)
 }
 

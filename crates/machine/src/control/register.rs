@@ -3,15 +3,18 @@
 use super::state::{Control, ControlOutcome};
 use crate::keys;
 use crate::view::View;
+use model::TableId;
 use model::cluster::Cluster;
 use model::codec::encode;
 use model::register::{Content, ENTRIES_MAX, EVIDENCE_KEPT, Entry, Evidence, Key, Register, RegisterChange, kind};
 use model::{Table, TenantId, UserId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The name of the tenant in which probes try violations.
 pub const PROBE_TENANT: &str = "holdfast-probes";
+/// The kind of the entries that are requests of data subjects.
+pub const REQUEST: &str = "request";
 
 static NO_ENTRIES: Register = Register::EMPTY;
 
@@ -32,9 +35,22 @@ impl Control {
         self.register(tenant).get(kind::SAFEGUARD, name).filter(|entry| entry.is_open())
     }
 
+    /// Returns whether the processing of a record is restricted, also in copies and restores of its table.
+    pub fn is_restricted(&self, tenant: TenantId, table: TableId, key: &str) -> bool {
+        let register = self.register(tenant);
+        let is_open =
+            |table| register.get(kind::RESTRICTION, &restriction_id(table, key)).is_some_and(|one| one.is_open());
+        register.of_kind(kind::RESTRICTION).next().is_some() && self.relatives(tenant, table).into_iter().any(is_open)
+    }
+
     pub(super) fn insert_entry(&mut self, tenant: TenantId, entry: Entry) {
         Arc::make_mut(self.registers.entry(tenant).or_default()).insert(entry);
     }
+}
+
+/// Returns the id of the entry that restricts a record.
+pub fn restriction_id(table: TableId, key: &str) -> String {
+    format!("{}/{key}", table.get())
 }
 
 /// Makes all changes or none.
@@ -89,7 +105,8 @@ fn applied(
         RegisterChange::Put(content) => {
             let before = before.unwrap_or(Entry { created_ms: now_ms, ..Entry::default() });
             // A new approval of the same content renews a sign-off that has become void.
-            if before.is_open() && before.content == content && approved_by.is_none() {
+            let is_renewed = approved_by.is_some() && content.kind == kind::RELEASE;
+            if before.is_open() && before.content == content && !is_renewed {
                 return Ok(before);
             }
             let (version, acknowledged) = (before.version + 1, BTreeMap::new());
@@ -138,11 +155,23 @@ pub(super) fn follow_renames(control: &mut Control, view: &mut View, tenant: Ten
     }
 }
 
-/// Keeps the restrictions of the `latest` state in a restored one, as legal holds are kept.
+/// Keeps in a restored state what one person must not undo by a restore: the `latest` agreement, safeguards and
+/// restrictions, and the requests through which restrictions are lifted.
 pub(super) fn carry(control: &mut Control, view: &mut View, latest: &Control) {
     for tenant in control.tenants.keys().copied().collect::<Vec<_>>() {
-        for entry in latest.register(tenant).open(kind::RESTRICTION) {
-            put(control, view, tenant, Entry::clone(entry));
+        let later = latest.register(tenant);
+        let kept = later.of_kind(kind::AGREEMENT).chain(later.open(kind::SAFEGUARD)).chain(later.of_kind(REQUEST));
+        kept.for_each(|entry| put(control, view, tenant, Entry::clone(entry)));
+        let tables: BTreeSet<TableId> = control.all_tables(tenant).map(|table| table.id).collect();
+        for restriction in later.open(kind::RESTRICTION) {
+            let Some((table, key)) = restriction.content.id.split_once('/') else { continue };
+            let Ok(table) = table.parse().map(TableId::new) else { continue };
+            // A table that was copied or restored after the restored moment has its records from one that exists.
+            let relative = || latest.relatives(tenant, table).intersection(&tables).next().copied();
+            let table = if tables.contains(&table) { table } else { relative().unwrap_or(table) };
+            let mut entry = Entry::clone(restriction);
+            entry.content.id = restriction_id(table, key);
+            put(control, view, tenant, entry);
         }
     }
 }
