@@ -1,0 +1,297 @@
+#!/usr/bin/env python3
+# ruff: noqa: T201
+"""Creates a cluster on this machine, sets the sample company up in it, and prints the count of the measures."""
+
+import argparse
+import csv
+import hashlib
+import json
+import re
+import secrets
+import shutil
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from stage import REGIONS, Cluster, Person, SampleError, eventually, run
+
+HERE = Path(__file__).resolve().parent
+PLATFORM, CUSTOMER, REPORTS = HERE / "platform", HERE / "customer", HERE / "reports"
+# Nodes read the events of sites, and renew their observations, once a minute.
+OBSERVED_WITHIN_SECONDS = 150
+
+NODE_SETTINGS = """
+[backup]
+to = {vault}
+recipients = ["{public_key}"]
+recipient = "vault"
+site = "sample-vault"
+zone = "{zone}"
+
+[sinks.pager]
+type = "webhook"
+inputs = ["incidents"]
+url = "{pager}"
+secret = "pager.secret"
+recipient = "pager"
+"""
+
+
+def sha256(path: Path) -> str:
+    """Return the hash by which a register names a document."""
+    return hashlib.sha256(path.read_bytes()).hexdigest()
+
+
+def rows(path: Path) -> list[dict[str, str]]:
+    """Read a CSV file."""
+    with path.open(encoding="utf-8", newline="") as file:
+        return list(csv.DictReader(file))
+
+
+class Company:
+    """The steps of the set-up. `self.it("bia", "diff")` runs `holdfast bia diff` as the administrator."""
+
+    def __init__(self, cluster: Cluster, drills: list[Path]) -> None:
+        """Log the first administrator in."""
+        self.cluster, self.drills, made = cluster, drills, cluster.made
+        self.it = Person(cluster, made["login"], made["password"], made["totp"])
+        self.it.first_login()
+        self.people = {self.it.login: self.it}
+
+    def create(self, by: Person, login: str, name: str, *options: str) -> Person:
+        """Create an account, and let its holder log in."""
+        made = by.json("users", "create", login, "--person", name, *options)
+        self.people[login] = Person(self.cluster, login, made["password"], made.get("totp_uri") or "")
+        self.people[login].first_login()
+        return self.people[login]
+
+    def hire(self, admin: Person, tenant: str, folder: Path) -> None:
+        """Create a tenant's people with their devices. Its access policy then ends the administrator's sole rule."""
+        staff = [row for row in rows(HERE / "people.csv") if row["tenant"] == tenant]
+        for row in staff:
+            self.create(admin, row["login"], row["person"])
+            superior = ["--superior", row["superior"]] if row["superior"] else []
+            checks = ["--attest", "identity=Sample passport", "--attest", "nda=Sample NDA"]
+            admin("access", "users", "change", row["login"], *superior, *checks)
+        admin("access", "policy", "apply", folder / "access.toml")
+        admin("registers", "import", "device", folder / "device.csv", "--sample")
+        admin("registers", "put", "safeguard", "devices", "--sample")
+
+    def grant(self, login: str, group: str, purpose: str) -> None:
+        """Request a group for a month: the superior signs, the CTO approves, and the owner grants."""
+        request = ["--purpose", purpose, "--reason", "Sample request", "--for", "30d"]
+        number = str(self.people[login].json("access", "request", group, *request)["id"])
+        company = login.split("-", maxsplit=1)[0]
+        self.people[f"{company}-lead"]("access", "approve", number)
+        self.people[f"{company}-cto"]("access", "approve", number)
+        self.people[f"{company}-owner"]("access", "grant", number)
+
+    def staff(self) -> str:
+        """Set up the platform's people, the policies that they acknowledge, and their grants."""
+        self.hire(self.it, "platform", PLATFORM)
+        self.it("registers", "import", "policy", PLATFORM / "policy.csv", "--sample")
+        for policy in rows(PLATFORM / "policy.csv"):
+            self.it("registers", "put", "policy", policy["id"], f"sha256={sha256(PLATFORM / 'handbook.txt')}")
+            for person in self.people.values():
+                person("registers", "acknowledge", "policy", policy["id"])
+        self.grant("sample-auditor", "audit", "audit")
+        self.grant("sample-analyst", "security", "security")
+        self.grant("sample-engineer", "halls", "maintenance")
+        self.grant("sample-engineer", "signers", "sign-off")
+        return f"{len(self.people)} people acknowledged the policies; three others approved each grant"
+
+    def registers(self) -> str:
+        """Import the platform's registers, and send the events of the sites."""
+        analyst = self.people["sample-analyst"]
+        for kind in ("certificate", "process", "site", "badge", "sensor", "server", "nda"):
+            self.it("registers", "import", kind, PLATFORM / f"{kind}.csv", "--sample")
+        recipients = ("registers", "import", "recipient", PLATFORM / "recipient.csv", "--sample")
+        self.it.with_approval(self.people["sample-cto"], *recipients)
+        for node in self.cluster.configs:
+            analyst("registers", "import", "vulnerability", REPORTS / "scan.sarif", "--server", node, "--sample")
+        analyst.request("POST", "/v1/events?source=sample-sites", (PLATFORM / "events.ndjson").read_bytes())
+        return "sites, servers, processes, suppliers and a scan are registered; readers and sensors reported"
+
+    def customer(self) -> str:
+        """Set up a tenant with its agreement, and let its clerk write and export records."""
+        self.it("tenants", "create", "customer")
+        options = ("--tenant", "customer", "--role", "tenant-admin")
+        admin = self.create(self.it, "customer-it", "Sample customer's administrator", *options)
+        fields = ("--field", "number:text", "--field", "seconds:int", "--field", "card:text")
+        admin("tables", "create", "customer/calls", *fields)
+        admin("registers", "put", "categories", "calls", "*=traffic", "card=payment", "--sample")
+        for kind in ("nda", "recipient", "agreement"):
+            admin("registers", "import", kind, CUSTOMER / f"{kind}.csv", "--sample")
+        self.hire(admin, "customer", CUSTOMER)
+        cto, clerk = self.people["customer-cto"], self.people["customer-clerk"]
+        admin.with_approval(cto, "registers", "put", "agreement", "dpa", f"sha256={sha256(CUSTOMER / 'agreement.txt')}")
+        admin.with_approval(cto, "retention", "change", "customer/calls=365d", "--yes")
+        admin("registers", "attest", "agreement", "dpa", "review", "--text", "Sample review")
+        for safeguard in ("agreements", "recipients"):
+            self.it("registers", "put", "safeguard", safeguard, "--sample")
+        self.grant("customer-clerk", "support", "billing")
+        clerk("records", "import", "customer/calls", CUSTOMER / "calls.csv", "--key", "key")
+        export = ("--fields", "number,seconds", "--output", self.cluster.folder / "export.csv")
+        clerk("records", "export", "customer/calls", "--recipient", "print-shop", *export)
+        return "a customer has an agreement; its clerk wrote records, and exported them to a registered recipient"
+
+    def release(self) -> str:
+        """Have the program that the nodes run signed off."""
+        program = self.cluster.program
+        self.it("registers", "put", "safeguard", "releases", "group=signers", "--sample")
+        version = run(program, "--version").split()[1]
+        tests = ("--qa", REPORTS / "qa.xml", "--staging", REPORTS / "staging.xml")
+        drills = [f"--drill={drill}" for drill in self.drills]
+        signer = self.people["sample-engineer"]
+        self.it.with_approval(signer, "releases", "propose", version, "--program", program, *tests, *drills, "--sample")
+        return f"the running program is signed off as the release {version}"
+
+    def continuity(self) -> str:
+        """Apply the impact analysis, and register the plan, the drills and the firewall rules that follow from it."""
+        bia = self.cluster.folder / "bia.toml"
+        bia.write_text(self.it("bia", "template"))
+        self.it("bia", "apply", bia)
+        plan = (
+            "--title",
+            "Sample continuity plan",
+            f"bia={sha256(bia)}",
+            f"sha256={sha256(PLATFORM / 'handbook.txt')}",
+        )
+        self.it.with_approval(self.people["sample-cto"], "registers", "put", "plan", "recovery", *plan, "--sample")
+        self.it("registers", "attest", "plan", "recovery", "exercise", "--text", "Sample exercise")
+        self.it("bia", "drills", "import", *self.drills)
+        for node in self.cluster.configs:
+            rules = self.cluster.folder / f"{node}.nft"
+            rules.write_text(self.it("bia", "firewall", "--node", node))
+            evidence = ("--file", rules, "--text", "Sample: the rules were generated, and not loaded")
+            self.it("registers", "attest", "server", node, "firewall", *evidence)
+        return f"the impact analysis is applied, with an approved plan and {len(self.drills)} drill reports"
+
+    def backups(self) -> str:
+        """Restart the nodes with backups and a pager, and restore each region for a test, as a backup zone does."""
+        cluster = self.cluster
+        key, zone = cluster.folder / "backup.key", cluster.folder / "backup-zone.toml"
+        run("age-keygen", "-o", key)
+        signers = {region: self.it.json("backups", "status", region=region)["signer"] for region in REGIONS}
+        vault = json.dumps(str(cluster.vault))
+        lines = ['zone = "backup"', 'identity = "backup.key"', 'data = "backup-zone"', f"from = {vault}", "[regions]"]
+        zone.write_text("\n".join(lines + [f'"sample/{region}" = "{signers[region]}"' for region in REGIONS]) + "\n")
+        settings = NODE_SETTINGS.format(
+            vault=vault,
+            public_key=run("age-keygen", "-y", key).strip(),
+            zone=re.findall(r'zone = "(.+)"', run(cluster.program, "check-config", "--config", zone))[0],
+            pager=cluster.start_pager(),
+        )
+        secret = secrets.token_hex(32)
+        for config in cluster.configs.values():
+            config.write_text(config.read_text() + settings)
+            config.with_name("pager.secret").touch(0o600)
+            config.with_name("pager.secret").write_text(secret)
+        cluster.restart()
+        self.people["sample-analyst"]("escalation", "policy", "apply", PLATFORM / "escalation.toml")
+        for region in REGIONS:
+            self.it("backups", "create", region=region)
+            source = ("--location", cluster.vault, "--region", f"sample/{region}", "--signer", signers[region])
+            run(cluster.program, "backups", "test", "--identity", key, *source)
+        return "each region is backed up, and was restored for a test; incidents page somebody"
+
+    def probes(self) -> str:
+        """Create the tenant of the probes, and run them in each region."""
+        self.it.with_approval(self.people["sample-cto"], "controls", "setup")
+        counts = [self.it("controls", "probe", region=region).splitlines()[-1] for region in REGIONS[1:]]
+        return f"the probes tried their violations in each region. {' '.join(counts)}"
+
+    def reviews(self) -> str:
+        """Let the auditor sign the logs of each region, and the visits of each hall."""
+        auditor = self.people["sample-auditor"]
+        for region in REGIONS:
+            for log in ("failed-logins", "access-log"):
+                review = auditor.json("access", "logs", log, region=region)
+                auditor("access", "logs", log, "--sign", f"{review['until_ms']}-{review['hash']}", region=region)
+
+        def check_visit() -> None:
+            if not auditor.json("sites", "reconcile", "hall-eu")["visits"]:
+                message = "the badge event has not been reconciled"
+                raise SampleError(message)
+
+        eventually(check_visit, OBSERVED_WITHIN_SECONDS)
+        for region in REGIONS:
+            auditor("sites", "review", f"hall-{region}", "--reason", "Sample review", "--yes")
+        return "the auditor signed the failed logins, the access log and the visits of the halls"
+
+    def count(self) -> str:
+        """Return the last line of the status."""
+        return self.it("controls", "status").splitlines()[-1]
+
+    def settle(self) -> bool:
+        """Wait for the nodes' observations, list the unsatisfied measures, and return whether all of these wait."""
+        with suppress(SampleError):
+            eventually(lambda: self.it("controls", "status", "--check"), OBSERVED_WITHIN_SECONDS)
+        rest = [one for one in self.it.json("controls", "status")["measures"] if one["state"] != "satisfied"]
+        for one in rest:
+            faults = [f"{check['name']}: {check['detail']}" for check in one["checks"] if check["state"] != "passed"]
+            print(f"{one['id']} {one['state']}: {one['waits_for'] if one['state'] == 'waiting' else '; '.join(faults)}")
+        return all(one["state"] == "waiting" for one in rest)
+
+    def hand_over(self) -> None:
+        """Store the credentials and the process ids, and say how to use them."""
+        cluster, folder = self.cluster, self.cluster.folder
+        (folder / "logins.csv").touch(0o600)
+        logins = [f"{one.login},{one.password},{one.totp}\n" for one in self.people.values()]
+        (folder / "logins.csv").write_text("".join(["login,password,totp\n", *logins]))
+        (folder / "pids").write_text("".join(f"{process.pid}\n" for process in cluster.processes.values()))
+        print(f"log in with: holdfast login sample-auditor --api {cluster.apis[REGIONS[0]]} --ca {cluster.ca}")
+        print(f"passwords, and secrets for `holdfast totp`: {folder / 'logins.csv'}")
+        print(f"stop the sample with: xargs kill < {folder / 'pids'}; rm -r {cluster.vault}")
+
+
+def set_up(cluster: Cluster, drills: list[Path]) -> bool:
+    """Run all steps, and return whether each measure is satisfied or waits."""
+    print(f"SAMPLE: a made-up company, in a new strict cluster of two regions in {cluster.folder}")
+    cluster.start("--first", "--bootstrap", cluster.folder / "bootstrap.toml")
+    it = Company(cluster, drills)
+    print(f"before: {it.count()}")
+    for step in (it.staff, it.registers, it.customer, it.release, it.continuity, it.backups, it.probes, it.reviews):
+        began = time.monotonic()
+        print(f"{step()} ({time.monotonic() - began:.0f} s)", flush=True)
+    is_complete = it.settle()
+    if cluster.is_kept:
+        it.hand_over()
+    print(it.count())
+    return is_complete
+
+
+def main() -> int:
+    """Return 0 if each measure is satisfied or waits."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("folder", type=Path, help="the folder for the cluster; it must be empty or not exist")
+    parser.add_argument("--holdfast", default="holdfast", metavar="PROGRAM", help="default: the one in PATH")
+    parser.add_argument(
+        "--drill", type=Path, action="append", required=True, help="the reports of leader-kill and of region-kill"
+    )
+    parser.add_argument("--keep", action="store_true", help="leave the cluster running")
+    options = parser.parse_args()
+    for program in (options.holdfast, "age-keygen", "setpriv"):
+        if shutil.which(program) is None:
+            parser.error(f"{program}: no such program")
+    for drill in options.drill:
+        if not drill.is_file():
+            parser.error(f"{drill}: no such file; `./dev chaos SCENARIO --short` writes it into chaos/reports")
+    program = Path(shutil.which(options.holdfast) or "").resolve()
+    cluster = Cluster(program, options.folder.resolve(), "sample-it", is_kept=options.keep)
+    try:
+        is_complete = set_up(cluster, options.drill)
+    except BaseException:
+        cluster.remove()
+        raise
+    if not options.keep:
+        cluster.remove()
+    return 0 if is_complete else 1
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except SampleError as error:
+        sys.exit(f"the sample company was not set up: {error}")
