@@ -54,6 +54,11 @@ pub enum ClientError {
 }
 
 impl Proxies {
+    /// Returns whether a connection from this address must begin with the PROXY protocol.
+    pub fn sends_protocol(&self, address: IpAddr) -> bool {
+        self.mechanism(address.to_canonical()) == Some(Mechanism::Protocol)
+    }
+
     /// Returns the mechanism of the proxy at a canonical address; `None` if there is no trusted proxy.
     pub(crate) fn mechanism(&self, address: IpAddr) -> Option<Mechanism> {
         self.0.iter().find(|(network, _)| network.contains(address)).map(|(_, mechanism)| *mechanism)

@@ -88,7 +88,10 @@ impl Problem {
         match self {
             Self::Malformed { .. } => StatusCode::BAD_REQUEST,
             Self::Unauthenticated(_) => StatusCode::UNAUTHORIZED,
-            Self::Forbidden { .. } | Self::MustChangePassword | Self::ApprovalRequired { .. } | Self::NotInstructed { .. } => StatusCode::FORBIDDEN,
+            Self::Forbidden { .. }
+            | Self::MustChangePassword
+            | Self::ApprovalRequired { .. }
+            | Self::NotInstructed { .. } => StatusCode::FORBIDDEN,
             Self::NotFound { .. } => StatusCode::NOT_FOUND,
             Self::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
             Self::Conflict { .. } => StatusCode::CONFLICT,

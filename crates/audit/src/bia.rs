@@ -20,8 +20,8 @@ mod tests;
 pub use analysis::{Asset, Bia};
 pub use diff::{Difference, Inventory, Listener, Subject, diff};
 pub use entries::{
-    Cidr, Covers, DerivedMeasure, Flow, FlowKind, Name, Port, Protocol, Scope, Status, Threat, ThreatSource, ThreatType,
-    Zone,
+    Cidr, Covers, DerivedMeasure, Flow, FlowKind, Name, Port, Protocol, Scope, Status, Threat, ThreatSource,
+    ThreatType, Zone,
 };
 pub use error::{ASSETS_MAX, BiaError, Rule, TEXT_SIZE_BYTES_MAX};
 pub use firewall::firewall;

@@ -167,7 +167,8 @@ fn open(bundle: &Bundle, proof: &Proof, key: &CosignerKey, origin: &str) -> Resu
         opened => opened.map_err(Fault::Checkpoint)?,
     };
     let leaf = leaf_hash(bundle.leaf.as_bytes());
-    verify_inclusion(&leaf, bundle.index, checkpoint.size, &proof.hashes, &checkpoint.root).map_err(|_| Fault::Entry)?;
+    verify_inclusion(&leaf, bundle.index, checkpoint.size, &proof.hashes, &checkpoint.root)
+        .map_err(|_| Fault::Entry)?;
     Note::parse(&proof.checkpoint).map_err(changed)
 }
 

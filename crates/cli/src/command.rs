@@ -4,6 +4,7 @@ use crate::access::{proposals, strict};
 use crate::accounts::{account, login, service_accounts, users};
 use crate::backups::{commands as backups, restore};
 use crate::connection::Connected;
+use crate::controls::{self, bia, deliveries, registers, releases, sites, subjects};
 use crate::data::{erasures, records, retention, tables, tenants};
 use crate::host::{certificates, cluster, dev, init, keys, root_key, start};
 use crate::incidents::{commands as incidents, escalation, mutes, notifications, soc, tickets};
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 /// The headings of `--help`: the first command below each, and its text.
-const HEADINGS: [(&str, &str); 8] = [
+const HEADINGS: [(&str, &str); 9] = [
     ("dev", "Nodes and cluster"),
     ("login", "Accounts"),
     ("access", "Access"),
@@ -24,6 +25,7 @@ const HEADINGS: [(&str, &str); 8] = [
     ("backups", "Backups"),
     ("audit", "Security monitoring"),
     ("incidents", "Incidents"),
+    ("controls", "Compliance"),
     ("completions", "Shell"),
 ];
 
@@ -125,6 +127,20 @@ enum Command {
     /// List, replay and delete notifications that a sink rejected.
     Notifications(Connected<notifications::Command>),
 
+    /// Show, probe and export the state of the 134 measures.
+    Controls(Connected<controls::Command>),
+    /// Keep sites, policies, devices, suppliers, agreements and vulnerabilities, with their evidence.
+    Registers(Connected<registers::Command>),
+    /// Reconcile and review the entries to sites.
+    Sites(Connected<sites::Command>),
+    /// List the data that went to recipients.
+    Deliveries(deliveries::Deliveries),
+    /// Answer the requests of data subjects.
+    Subjects(Connected<subjects::Command>),
+    /// Have releases signed off, and list them.
+    Releases(Connected<releases::Command>),
+    /// Check the business impact analysis against the cluster, import drills, and write firewall rules.
+    Bia(Connected<bia::Command>),
     /// Print the completion script for a shell.
     Completions {
         /// The shell.
@@ -203,6 +219,13 @@ pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
         Command::Escalation(command) => block_on(escalation::run(command)),
         Command::Tickets(on) => block_on(tickets::run(&on.remote, on.command)),
         Command::Notifications(on) => block_on(notifications::run(&on.remote, on.command)),
+        Command::Controls(on) => block_on(controls::run(&on.remote, on.command)),
+        Command::Registers(on) => block_on(registers::run(&on.remote, on.command)),
+        Command::Sites(on) => block_on(sites::run(&on.remote, on.command)),
+        Command::Subjects(on) => block_on(subjects::run(&on.remote, on.command)),
+        Command::Releases(on) => block_on(releases::run(&on.remote, on.command)),
+        Command::Bia(on) => block_on(bia::run(&on.remote, on.command)),
+        Command::Deliveries(list) => block_on(deliveries::run(list)),
         Command::Completions { shell } => {
             clap_complete::generate(shell, &mut Command::command(), "holdfast", &mut std::io::stdout());
             Ok(())

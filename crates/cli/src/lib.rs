@@ -14,6 +14,7 @@ pub mod allocator;
 mod backups;
 mod command;
 mod connection;
+mod controls;
 mod data;
 mod host;
 mod incidents;

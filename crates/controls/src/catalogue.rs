@@ -10,9 +10,20 @@ macro_rules! files {
 }
 
 const FILES: [&str; 14] = files![
-    "00-preamble", "01-physical-access", "02-storage", "03-denial-of-use", "04-data-access", "05-transmission",
-    "06-data-entry", "07-contracts", "08-availability", "09-recoverability", "10-reliability", "11-separation",
-    "12-users", "13-instructions"
+    "00-preamble",
+    "01-physical-access",
+    "02-storage",
+    "03-denial-of-use",
+    "04-data-access",
+    "05-transmission",
+    "06-data-entry",
+    "07-contracts",
+    "08-availability",
+    "09-recoverability",
+    "10-reliability",
+    "11-separation",
+    "12-users",
+    "13-instructions"
 ];
 
 /// The sections, in the order of the specification.

@@ -11,6 +11,7 @@ mod permission;
 pub mod probes;
 pub mod processing;
 pub mod registers;
+pub mod releases;
 pub mod reports;
 pub mod sites;
 pub mod status;

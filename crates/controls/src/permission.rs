@@ -10,7 +10,7 @@ use replica::Node;
 use std::sync::Arc;
 
 /// The actions of administrators, auditors and the SOC. The first names the role in a refusal.
-const READERS: [Action; 3] = [Action::AuditRead, Action::UserManage, Action::IncidentRead];
+pub(crate) const READERS: [Action; 3] = [Action::AuditRead, Action::UserManage, Action::IncidentRead];
 
 /// Checks that a session has one of the actions in its own tenant, and audits a refusal.
 pub(crate) async fn permit_any(node: &Node, who: &Who, actions: &[Action], resource: &str) -> ApiResult<()> {
@@ -47,5 +47,9 @@ pub(crate) async fn scope(
 
 /// Refuses a command that older nodes in the cluster could not apply.
 pub(crate) fn require_upgraded(node: &Node) -> ApiResult<()> {
-    if node.control().edition >= since::REGISTERS { Ok(()) } else { Err(Problem::conflict(replica::control::OLD_NODES)) }
+    if node.control().edition >= since::REGISTERS {
+        Ok(())
+    } else {
+        Err(Problem::conflict(replica::control::OLD_NODES))
+    }
 }

@@ -53,13 +53,6 @@ pub struct Profile {
     pub scim: Option<String>,
 }
 
-impl Role {
-    /// Whether passwords of accounts with this role are changed every quarter.
-    pub const fn is_critical(self) -> bool {
-        matches!(self, Self::PlatformAdmin | Self::TenantAdmin)
-    }
-}
-
 impl Profile {
     /// Returns whether the account has one-time codes or a passkey, so that its password alone is not enough.
     pub fn has_second_factor(&self, account: &Account) -> bool {
@@ -91,7 +84,7 @@ impl Profile {
 
     /// Returns the time at which the password of this account expires, in Unix milliseconds.
     pub fn password_expires_ms(&self, account: &Account) -> u64 {
-        let is_critical = account.grants.iter().any(|grant| grant.role.is_critical());
+        let is_critical = account.grants.iter().any(|grant| grant.role.is_administrator());
         self.password_ms.saturating_add(if is_critical { CRITICAL_PASSWORD_MS_MAX } else { PASSWORD_MS_MAX })
     }
 

@@ -4,23 +4,25 @@
 //! the control group is unavailable. Start at [`ControlCommand`] and `ControlMachine::execute`, which dispatches to the
 //! submodules; each changes [`Control`] in memory and writes the same change as a row, which `load` reads back.
 
-mod change;
-pub mod duty;
-pub mod instructions;
-pub mod register;
 pub mod access;
 mod admission;
 mod begin;
+mod change;
 mod command;
 mod concern;
 mod consequence;
 mod copy;
 pub mod destroy;
+pub mod duty;
 pub mod erasure;
 mod evolve;
+pub mod instructions;
 mod load;
 pub mod platform;
 mod proposal;
+pub mod register;
+#[cfg(test)]
+mod register_tests;
 pub mod retention;
 pub mod rotation;
 pub mod source;
@@ -31,12 +33,12 @@ mod strict;
 mod strict_tests;
 pub mod table;
 pub mod timeline;
+pub mod transfer;
 pub mod undo;
 mod user;
 #[cfg(test)]
 mod user_tests;
 
-use register::Signatures;
 use crate::compat::{Edition, edition, needs_marker, since, stored_edition};
 use crate::draft::AuditDraft;
 use crate::entry::{EFFECTS_BYTES_MAX, Effects, Entry, OUTDATED, WRITTEN};
@@ -53,6 +55,7 @@ use model::cluster::Cluster;
 use model::codec::{decode, encode};
 use model::{Hlc, Quota, RegionId, Tenant, TenantId};
 use parking_lot::Mutex;
+use register::Signatures;
 use state::put_tenant;
 use std::io;
 use std::sync::Arc;
@@ -60,6 +63,7 @@ use storage::{Batch, StateStore};
 use tokio::sync::watch;
 
 pub use command::ControlCommand;
+pub use proposal::CLOSED_KEPT;
 pub use state::{Control, ControlOutcome};
 
 /// The state machine of the control group.
@@ -127,7 +131,7 @@ impl ControlMachine {
     ) -> ControlOutcome {
         let admitted = match edition >= since::STRICT_MODE {
             true => admission::admit(control, view, &mut command, hlc.wall_ms()),
-            false => Ok(Admitted::default()),
+            false => admission::admit_before_upgrade(&command),
         };
         let consequences = Consequences::of(control, edition, &command);
         let mut more = Vec::new();

@@ -131,6 +131,15 @@ impl From<Address> for String {
     }
 }
 
+/// Returns the address at which a socket that is bound to `bound` is reached from its own machine.
+pub fn loopback_if_any(bound: SocketAddr) -> SocketAddr {
+    match bound.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => (std::net::Ipv4Addr::LOCALHOST, bound.port()).into(),
+        IpAddr::V6(ip) if ip.is_unspecified() => (std::net::Ipv6Addr::LOCALHOST, bound.port()).into(),
+        _ => bound,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,7 +6,6 @@
 //! Pure code: it computes and validates, and never uses a clock, a disk or a socket. Other crates implement the traits
 //! [`time::Clock`] and [`entropy::Entropy`].
 
-pub mod register;
 pub mod address;
 pub mod cluster;
 pub mod codec;
@@ -20,9 +19,12 @@ pub mod id;
 pub mod index;
 pub mod limit;
 pub mod network;
+pub mod probe;
 pub mod record;
+pub mod register;
 pub mod rule;
 pub mod schema;
+pub mod sensitive;
 pub mod tenant;
 pub mod time;
 pub mod value;

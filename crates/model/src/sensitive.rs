@@ -192,7 +192,8 @@ fn issued_card_length(bytes: &[u8]) -> Option<usize> {
 
 fn iban_length(bytes: &[u8]) -> Option<usize> {
     let [first, second, b'0'..=b'9', b'0'..=b'9', ..] = bytes else { return None };
-    let is_country = |code: &str| first.is_ascii_alphabetic() && code.as_bytes().eq_ignore_ascii_case(&[*first, *second]);
+    let is_country =
+        |code: &str| first.is_ascii_alphabetic() && code.as_bytes().eq_ignore_ascii_case(&[*first, *second]);
     let (count, _) = IBAN_LENGTHS.iter().find(|(_, countries)| countries.split(' ').any(is_country))?;
     let (iban, length) = compact(bytes, *count)?;
     // ISO 7064, MOD 97-10: the first four characters go last, and the letters count from 10.

@@ -74,7 +74,8 @@ async fn customer(node: &Node, number: usize, template: &Account) -> Result<()> 
     let create = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 3, draft: draft() };
     let ControlOutcome::Tenant(tenant) = node.propose_control(&create).await? else { bail!("a tenant was refused") };
     let login = format!("ann-{number}");
-    let account = Account { login: Login::parse(&login)?, person: login.clone(), tenant: tenant.id, ..template.clone() };
+    let account =
+        Account { login: Login::parse(&login)?, person: login.clone(), tenant: tenant.id, ..template.clone() };
     let created = node.propose_control(&ControlCommand::CreateUser { account, draft: draft() }).await?;
     ensure!(matches!(created, ControlOutcome::User(_)), "{login}: {created:?}");
     instruct(node, tenant.id, &login).await
@@ -88,7 +89,11 @@ async fn instruct(node: &Node, tenant: TenantId, login: &str) -> Result<()> {
         RegisterChange::Put(Content { kind: kind.into(), id: id.into(), fields, expires_ms, ..Content::default() })
     };
     let changes = vec![
-        put(kind::AGREEMENT, kind::AGREEMENT_ID, &[("purposes", "support"), ("categories", "traffic"), ("regions", "eu")]),
+        put(
+            kind::AGREEMENT,
+            kind::AGREEMENT_ID,
+            &[("purposes", "support"), ("categories", "traffic"), ("regions", "eu")],
+        ),
         put(kind::CATEGORIES, "calls", &[("*", "traffic")]),
         put(kind::APPLICATION, login, &[("purpose", "support")]),
     ];

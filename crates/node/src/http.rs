@@ -29,6 +29,15 @@ pub static ROUTES: LazyLock<Routes<Topics>> = LazyLock::new(|| {
         .topic(backup::schedule::routes::router(), |topics| &topics.backups)
         .topic(cluster::routes::router(), |topics| &topics.overview)
         .topic(keys::routes::router(), |topics| &topics.rotations)
+        .topic(controls::registers::routes::router(), |topics| &topics.registers)
+        .topic(controls::probes::routes::router(), |topics| &topics.prober)
+        .topic(controls::status::routes::router(), |topics| &topics.assessor)
+        .topic(controls::sites::routes::router(), |topics| &topics.sites)
+        .topic(controls::processing::routes::router(), |topics| &topics.processing)
+        .topic(controls::subjects::routes::router(), |topics| &topics.subjects)
+        .topic(controls::releases::routes::router(), |topics| &topics.releases)
+        .topic(controls::continuity::routes::router(), |topics| &topics.continuity)
+        .topic(controls::reports::routes::router(), |topics| &topics.reports)
 });
 
 /// Returns the router of a node, which web pages of `origins` may call too, and its gateway.

@@ -19,6 +19,7 @@ pub mod start;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod zones;
 
 pub use start::{Running, Start, StartFailed};
 pub use topics::{Settings, Topics};

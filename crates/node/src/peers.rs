@@ -13,6 +13,7 @@ use crate::zones::{self, Zones};
 use async_trait::async_trait;
 use backup::schedule::status;
 use bytes::Bytes;
+use controls::reports::witness;
 use model::GroupId;
 use replica::Node;
 use replica::raft::proposer::Forwarded;
@@ -67,6 +68,12 @@ impl Handler for Router {
                 let id = consensus::group_of(&request)
                     .filter(|id| self.gates.may_access(peer, *id) && self.gates.accepts(*id, &request))?;
                 self.gates.group(id)?.handle_call(peer, request).await
+            }
+            Service::Status if witness::is_request(&request) => {
+                // A region that is still catching up may not know yet what it has signed.
+                let topics = self.running()?;
+                topics.node.data.keys().all(|group| !self.gates.has_lost(*group)).then_some(())?;
+                witness::answer(&topics.node, peer.region, &request).await.map(Bytes::from)
             }
             Service::Propose => {
                 let forwarded =

@@ -4,6 +4,15 @@ use crate::cluster::Overview;
 use crate::keys::Rotations;
 use backup::schedule::Scheduler;
 use backup::schedule::destination::Destination;
+use controls::continuity::Continuity;
+use controls::probes::Prober;
+use controls::processing::Processing;
+use controls::registers::Registers;
+use controls::releases::Releases;
+use controls::reports::Reports;
+use controls::sites::Sites;
+use controls::status::Assessor;
+use controls::subjects::Subjects;
 use detection::rollout::RolloutLimits;
 use iam::access::Workflow;
 use iam::accounts::Accounts;
@@ -61,6 +70,15 @@ pub struct Topics {
     pub backups: Arc<Scheduler>,
     pub overview: Arc<Overview>,
     pub rotations: Arc<Rotations>,
+    pub registers: Arc<Registers>,
+    pub prober: Arc<Prober>,
+    pub assessor: Arc<Assessor>,
+    pub sites: Arc<Sites>,
+    pub processing: Arc<Processing>,
+    pub subjects: Arc<Subjects>,
+    pub releases: Arc<Releases>,
+    pub continuity: Arc<Continuity>,
+    pub reports: Arc<Reports>,
 }
 
 impl Topics {
@@ -73,7 +91,7 @@ impl Topics {
         let search = Arc::new(Search::new(node(), rules.clone(), addresses));
         let incidents = Arc::new(Incidents::new(node(), rules.clone(), Arc::clone(&search), sinks));
         let needs = Needs { node: node(), search: Arc::clone(&search), incidents: Arc::clone(&incidents) };
-        let retention = Retention::new(node(), Arc::new(needs), backup.as_ref().map(|to| to.kept_ms()));
+        let retention = Arc::new(Retention::new(node(), Arc::new(needs), backup.as_ref().map(|to| to.kept_ms())));
         let backups = Arc::new(Scheduler::new(node(), backup));
         let overview = Overview {
             node: node(),
@@ -81,16 +99,31 @@ impl Topics {
             backups: Arc::clone(&backups),
             history: Default::default(),
         };
+        let (records, processing) = (Arc::new(Records::new(node())), Arc::new(Processing::new(node())));
+        let detection = Arc::new(Detection::new(node(), rules, Arc::clone(&search)));
+        let assessor =
+            Arc::new(Assessor::new(node(), Arc::clone(&backups), Arc::clone(&detection), Arc::clone(&incidents)));
         Self {
             node: node(),
-            records: Arc::new(Records::new(node())),
             catalog: Arc::new(Catalog::new(node())),
-            retention: Arc::new(retention),
+
             accounts: Arc::new(Accounts::new(node(), Arc::clone(&workflow), session_ms, password_cost)),
             ingestion: Arc::new(Ingestion::new(node())),
-            detection: Arc::new(Detection::new(node(), rules, Arc::clone(&search))),
+
             overview: Arc::new(overview),
             rotations: Arc::new(Rotations { node: node() }),
+            registers: Arc::new(Registers::new(node())),
+            prober: Arc::new(Prober::new(node())),
+            sites: Arc::new(Sites::new(node())),
+            releases: Arc::new(Releases::new(node())),
+            continuity: Arc::new(Continuity::new(node())),
+            subjects: Arc::new(Subjects::new(node(), Arc::clone(&records), Arc::clone(&retention))),
+            reports: Arc::new(Reports::new(node(), Arc::clone(&assessor), Arc::clone(&processing))),
+            records,
+            retention,
+            detection,
+            assessor,
+            processing,
             links,
             workflow,
             auditor,
@@ -110,6 +143,9 @@ impl Topics {
         tasks.extend((0..of).map(|number| Arc::new(shard(number)) as Arc<dyn LeasedTask>));
         tasks.extend(pipeline_tasks);
         tasks.extend(backup::schedule::task::tasks(&self.backups));
+        tasks.extend(controls::probes::tasks(&self.prober));
+        tasks.extend(controls::status::task::tasks(&self.assessor));
+        tasks.extend(controls::sites::task::tasks(&self.sites));
         tasks
     }
 }

@@ -3,12 +3,50 @@
 use reference::Route;
 use std::collections::BTreeSet;
 
-/// Operations that neither return nor change a tenant's records. A new route matches none of them, whatever its path.
+/// Operations that have no way of their own to a tenant's records. A new route matches none of them, whatever its path.
 const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("says whether a node runs", &["GET /healthz", "GET /readyz", "GET /v1/endpoints", "GET /v1/openapi.json"]),
     ("shows the state of nodes and links", &["GET /v1/cluster/metrics", "GET /v1/cluster/status"]),
     ("shows settings", &["GET /v1/tenants", "GET /v1/tenants/{tenant}"]),
+    ("acts only in the tenant of the probes", &["POST /v1/controls/setup", "POST /v1/controls/probes"]),
+    ("shows the state of the measures", &["GET /v1/controls", "GET /v1/controls/{id}"]),
+    (
+        "keeps registers, which hold no records",
+        &[
+            "GET /v1/registers",
+            "GET /v1/registers/due",
+            "GET /v1/registers/{kind}",
+            "POST /v1/registers/{kind}",
+            "GET /v1/registers/{kind}/{id}",
+            "PUT /v1/registers/{kind}/{id}",
+            "DELETE /v1/registers/{kind}/{id}",
+            "POST /v1/registers/{kind}/{id}/acknowledgement",
+            "POST /v1/registers/{kind}/{id}/evidence",
+        ],
+    ),
+    (
+        "is about the platform's sites",
+        &["GET /v1/sites", "GET /v1/sites/{site}", "GET /v1/sites/{site}/visits", "POST /v1/sites/{site}/reviews"],
+    ),
+    ("exports documents about the measures", &["GET /v1/controls/exports/{format}"]),
+    ("counts the data that has left", &["GET /v1/deliveries"]),
+    ("signs releases off", &["GET /v1/releases", "POST /v1/releases"]),
+    (
+        "reads and erases records by the handlers that the workload uses; the model has no restrictions",
+        &["GET /v1/subject-requests", "POST /v1/subject-requests", "POST /v1/subject-requests/{id}"],
+    ),
     ("limits the rate of requests", &["PATCH /v1/tenants/{tenant}"]),
+    (
+        "is about the business impact analysis and its drills",
+        &[
+            "GET /v1/bia",
+            "PUT /v1/bia",
+            "GET /v1/bia/diff",
+            "GET /v1/bia/drills",
+            "POST /v1/bia/drills",
+            "GET /v1/bia/firewalls",
+        ],
+    ),
     ("replaces the keys of a node's files", &["GET /v1/keys/rotations", "POST /v1/keys/rotations"]),
     (
         "shows hashes and entries of the audit log, without old and new values",

@@ -8,14 +8,15 @@
 //! - [`world::World`]: clock, randomness, disk and network, which the simulator replaces;
 //! - [`leases::handle::LeasedTask`]: work that one node of a region does at a time.
 
-pub mod observation;
 pub mod audit_log;
 pub mod auth;
 pub mod control;
 pub mod exposure;
 pub mod health;
 pub mod leases;
+pub mod ledger;
 pub mod node;
+pub mod observation;
 pub mod platform;
 pub mod problems;
 pub mod raft;

@@ -3,6 +3,7 @@
 use crate::audit_log::pending::PendingReads;
 use crate::audit_log::refusals::Refusals;
 use crate::auth::Auth;
+use crate::ledger::Ledger;
 use crate::problems::failed;
 use crate::raft::batch::ProposeFailed;
 use crate::raft::clocks::Clocks;
@@ -75,6 +76,8 @@ pub struct Node {
     /// Whether the node is stopping and should get no more requests.
     pub stopping: Arc<AtomicBool>,
     pub auth: Auth,
+    /// The deliveries and uses of tables that this node has counted.
+    pub ledger: Ledger,
     pub clocks: Arc<Clocks>,
     /// The log clock: the time according to the entries of the region's log.
     pub log_clock: Arc<LogClock>,

@@ -47,7 +47,8 @@ impl Node {
         if is_known || !self.is_observed() {
             return Ok(());
         }
-        let draft = AuditDraft { user: None, ..draft(self, audit::Action::ControlObserve, format!("observations/{key}")) };
+        let draft =
+            AuditDraft { user: None, ..draft(self, audit::Action::ControlObserve, format!("observations/{key}")) };
         let observation = Observation { name: name.into(), subject: subject.into(), is_passed, detail, at_ms };
         self.keep_json(OBSERVATIONS, key, Condition::Nothing, &observation, draft).await
     }

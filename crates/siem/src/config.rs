@@ -56,6 +56,8 @@ pub struct Webhook {
     pub url: String,
     /// A file with the secret that signs the body (HMAC-SHA256).
     pub secret: PathBuf,
+    /// The entry of the register of recipients that gets the incidents.
+    pub recipient: Option<String>,
 }
 
 impl Webhook {

@@ -13,6 +13,16 @@ use std::io;
 use std::sync::Arc;
 use store::retention::Consumers;
 
+/// The leased task that reconciles the events of sites, and the row with its position in the event log.
+pub const SITES_TASK: &str = "sites";
+pub const SITES_POSITION: &[u8] = b"position";
+
+/// Returns the first event that the task of sites has not read; `None` until a site is registered.
+pub fn sites_position(node: &Node) -> io::Result<Option<u64>> {
+    let rows = node.home().machine.task_rows(SITES_TASK, SITES_POSITION)?;
+    Ok(rows.first().and_then(|(_, row)| decode(row).ok()))
+}
+
 /// The consumers of the region's logs. Retention purges nothing that one of them has not read.
 pub struct Needs {
     pub node: Arc<Node>,
@@ -51,7 +61,8 @@ impl Consumers for Needs {
     }
 
     fn first_event_for_region(&self) -> io::Result<u64> {
-        shard::next_of_all(&self.node, &self.event_stream())
+        let detected = shard::next_of_all(&self.node, &self.event_stream())?;
+        Ok(sites_position(&self.node)?.map_or(detected, |reconciled| reconciled.min(detected)))
     }
 
     fn received_ms(&self, event: &[u8]) -> Option<u64> {

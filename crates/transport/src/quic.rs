@@ -16,6 +16,7 @@ mod shared;
 mod slot;
 mod stream;
 mod tls;
+mod trial;
 
 pub use error::QuicError;
 pub use slot::PeerStatus;

@@ -13,8 +13,12 @@ use tokio::task::JoinSet;
 
 /// Operations that end this test's sessions or begin others, that would remove its table or have its requests refused.
 /// Wrong passwords would also lock the account. The last ones need a permissions concept, a program or a password.
-const LEFT_OUT: [&str; 17] = [
+const LEFT_OUT: [&str; 21] = [
     "change_strict_mode",
+    "propose_release",
+    "apply_bia",
+    "set_up_probes",
+    "run_probes",
     "login",
     "oidc_options",
     "oidc_login",
@@ -34,7 +38,8 @@ const LEFT_OUT: [&str; 17] = [
 ];
 /// Parameters that must name something that exists, or that have a grammar of their own. So not every value within
 /// their limits is accepted.
-const KNOWN: [&str; 28] = [
+const KNOWN: [&str; 29] = [
+    "Holdfast-Recipient",
     "add_fields",
     "add_indexes",
     "add_unique_indexes",

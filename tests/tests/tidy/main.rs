@@ -10,6 +10,7 @@ mod docs;
 mod fuzz;
 mod manifests;
 mod refused;
+mod sbom;
 mod tree;
 
 use tree::Tree;

@@ -19,7 +19,8 @@ fn the_sbom_has_the_libraries_of_the_programs_and_none_of_their_tests() {
     });
     let metadata = json!({"packages": packages, "resolve": {"nodes": nodes}, "workspace_members": &names[..2]});
     let arguments = ["../deploy/debian/sbom.py", "0.1.0", "../crates/console/package-lock.json"];
-    let mut script = Command::new("python3").args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut script =
+        Command::new("python3").args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     script.stdin.take().unwrap().write_all(metadata.to_string().as_bytes()).unwrap();
     let sbom: Value = serde_json::from_slice(&script.wait_with_output().unwrap().stdout).unwrap();
 

@@ -83,6 +83,13 @@ impl Sender {
             },
         };
         match found {
+            // Detection skips what comes from these addresses.
+            Ok((address, _)) if model::probe::is_probe(address) => {
+                let problem =
+                    Problem::malformed(format!("the address {address} is reserved for the node's own probes"));
+                request.extensions_mut().insert(NoPeer::Refused(problem));
+                None
+            }
             Ok((address, permit)) => {
                 request.extensions_mut().insert(Peer(address));
                 permit
@@ -202,5 +209,15 @@ mod tests {
         assert!(matches!(send("192.0.2.2"), (Some(_), None)));
         drop(last);
         assert!(matches!(send("192.0.2.1"), (Some(_), None)));
+    }
+
+    #[test]
+    fn no_client_gets_an_address_of_the_probes() {
+        for address in [model::probe::ADDRESS, model::probe::OTHER_ADDRESS] {
+            let mut request = Request::new(());
+            assert!(Sender::Client(address).identify(&mut request).is_none());
+            assert!(request.extensions().get::<Peer>().is_none());
+            assert!(matches!(request.extensions().get::<NoPeer>(), Some(NoPeer::Refused(_))));
+        }
     }
 }

@@ -61,7 +61,7 @@ pub struct AccessGroup {
     /// The login of the owner of the service, who grants access to it.
     pub owner: String,
     /// The roles.
-    #[schema(min_items = 1, max_items = 16)]
+    #[schema(max_items = 16)]
     pub roles: Vec<AccessRole>,
     /// The purposes for which access can be granted; any if empty.
     #[serde(default)]

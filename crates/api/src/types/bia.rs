@@ -130,6 +130,7 @@ pub struct DrillReport {
 }
 
 impl DrillReport {
+    /// Returns whether the drill met all its targets.
     pub const fn is_passed(&self) -> bool {
         self.passed
     }

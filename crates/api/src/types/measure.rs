@@ -23,6 +23,7 @@ pub enum MeasureState {
     Satisfied,
     /// None has failed, but one has no result, or one that is too old.
     NoEvidence,
+    /// A violation got through, or a finding is bad.
     Failed,
     /// It needs a feature that this version lacks.
     Waiting,
@@ -48,9 +49,11 @@ pub enum CheckKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum CheckState {
+    /// It holds.
     Passed,
     /// There is no result, or it is too old.
     Missing,
+    /// A violation got through, or a finding is bad.
     Failed,
 }
 
@@ -59,9 +62,11 @@ pub enum CheckState {
 pub struct CheckView {
     /// The name of the probe, observation or condition, or the register with the topic.
     pub name: String,
+    /// The way in which it finds its result.
     pub kind: CheckKind,
     /// The thing that it tries, or that holds if it passes.
     pub holds: String,
+    /// The state.
     pub state: CheckState,
     /// The finding.
     pub detail: String,
@@ -99,6 +104,7 @@ pub struct MeasureView {
     pub text: String,
     /// The way in which the platform carries it.
     pub carried_by: String,
+    /// The class.
     pub class: MeasureClass,
     /// The part that is not enforced although it was planned to be, and the reason.
     pub lowered: Option<String>,
@@ -112,6 +118,7 @@ pub struct MeasureView {
     pub iso: Vec<String>,
     /// Articles of the GDPR.
     pub gdpr: Vec<String>,
+    /// The state.
     pub state: MeasureState,
     /// The next step, unless it is satisfied.
     pub next: Option<String>,
@@ -143,6 +150,7 @@ pub struct MeasureDetail {
     pub tenant: Option<String>,
     /// Whether the registers have entries of a sample company.
     pub sample: bool,
+    /// The measure.
     pub measure: MeasureView,
     /// The probes among its checks.
     pub probes: Vec<MeasureProbe>,
@@ -162,6 +170,7 @@ pub struct MeasureProbe {
 pub struct MeasureGap {
     /// The id of the measure.
     pub id: String,
+    /// The state.
     pub state: MeasureState,
     /// The beginning, in Unix milliseconds.
     pub from_ms: u64,

@@ -49,12 +49,17 @@ pub struct ProcessingRecord {
 /// The processing for one controller. Each tenant has at least one activity.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantProcessing {
+    /// The tenant's name.
     pub tenant: String,
     /// The controller, its contact, the data subjects and the retention, as the agreement names them.
     pub controller: String,
+    /// The controller's contact.
     pub contact: String,
+    /// The categories of data subjects.
     pub subjects: String,
+    /// The retention that was agreed.
     pub agreed_retention: String,
+    /// The activities.
     pub activities: Vec<ProcessingActivity>,
 }
 
@@ -63,18 +68,25 @@ pub struct TenantProcessing {
 pub struct ProcessingActivity {
     /// `store`, `read`, `write`, the way of a delivery, or `none` for an instruction that nothing has used.
     pub operation: String,
+    /// The purpose.
     pub purpose: String,
+    /// The table's name.
     pub table: String,
+    /// The categories of data.
     pub categories: Vec<String>,
+    /// The regions in which it was observed.
     pub regions: Vec<String>,
     /// The time after which the table's records are deleted.
     pub retention: String,
+    /// The recipient's id.
     pub recipient: String,
     /// The recipient's country, and the safeguard if that is outside the EEA.
     pub country: String,
+    /// The transfer safeguard.
     pub safeguard: String,
     /// The first and the last day on which it was observed, in UTC.
     pub first_day: String,
+    /// The last day.
     pub last_day: String,
     /// The points in which it differs from the agreement and the registers, as they are now.
     pub differences: Vec<String>,

@@ -160,6 +160,8 @@ pub struct ReadOptions {
     pub values: ValueForm,
     /// The time of which to return the record, in Unix milliseconds; now if `None`.
     pub at_ms: Option<u64>,
+    /// Whether a data subject has asked for the record, so that a restriction does not hide it. No header sets it.
+    pub is_for_subject: bool,
 }
 
 /// The durability that a write waits for.

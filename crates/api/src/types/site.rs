@@ -94,9 +94,13 @@ pub struct SiteDevice {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum SiteDeviceState {
+    /// It reports, within its range.
     Ok,
+    /// Its first event is not due yet.
     Waiting,
+    /// It has not reported for too long.
     Silent,
+    /// Its last reading is outside its range.
     OutOfRange,
 }
 
@@ -146,18 +150,28 @@ pub struct SiteVisit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum VisitVerdict {
+    /// A grant permits it.
     Granted,
+    /// The door stayed shut.
     Refused,
+    /// The person had no grant.
     NoGrant,
+    /// The grant's purpose is not permitted at this site.
     WrongPurpose,
+    /// The badge was closed.
     ClosedBadge,
+    /// The reader names somebody else than the holder.
     OtherHolder,
+    /// The badge is not registered.
     UnknownBadge,
+    /// The site is not registered.
     UnknownSite,
+    /// The holder had left.
     Leaver,
 }
 
 impl VisitVerdict {
+    /// Returns whether a review has to look at it.
     pub const fn is_mismatch(self) -> bool {
         !matches!(self, Self::Granted | Self::Refused)
     }

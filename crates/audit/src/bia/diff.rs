@@ -55,7 +55,10 @@ fn assets(bia: &Bia, subject: Subject, of: fn(&Covers) -> &Vec<Name>, real: &BTr
     for asset in &bia.assets {
         for pattern in of(&asset.covers).iter().map(|pattern| pattern.get_ref()) {
             patterns.push((pattern, asset));
-            if asset.status == Status::Existing && !pattern.split('/').any(|part| part == "*") && !real.contains(pattern) {
+            if asset.status == Status::Existing
+                && !pattern.split('/').any(|part| part == "*")
+                && !real.contains(pattern)
+            {
                 let detail = format!("does not exist, and asset '{}' covers it", asset.name);
                 found.push(Difference { subject, name: pattern.clone(), detail });
             }

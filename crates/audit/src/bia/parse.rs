@@ -162,7 +162,8 @@ fn assets(all: &[RawAsset], of_classes: &Targets, found: &mut Violations) -> Vec
     let classes: BTreeMap<&String, Class> = all.iter().map(|raw| (raw.name.get_ref(), *raw.class.get_ref())).collect();
     for raw in all {
         for needed in &raw.depends_on {
-            let (own, other): (Box<str>, Box<str>) = (raw.name.get_ref().as_str().into(), needed.get_ref().as_str().into());
+            let (own, other): (Box<str>, Box<str>) =
+                (raw.name.get_ref().as_str().into(), needed.get_ref().as_str().into());
             let at = needed.span().start;
             match classes.get(needed.get_ref()) {
                 None => found.push((at, Rule::DependencyUnknown(own, other))),

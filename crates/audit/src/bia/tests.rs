@@ -141,7 +141,8 @@ fn differences_are_found_in_both_directions() {
         listeners: vec![listener("link", "udp/1"), listener("api", "tcp/2"), listener("sources.x", "udp/514")],
     };
     let found = diff(&Bia::parse(REAL).unwrap(), &real);
-    let found: Vec<String> = found.iter().map(|one| format!("{:?} {}: {}", one.subject, one.name, one.detail)).collect();
+    let found: Vec<String> =
+        found.iter().map(|one| format!("{:?} {}: {}", one.subject, one.name, one.detail)).collect();
     let expected = [
         "Table platform/tickets: does not exist, and asset 'alerts' covers it",
         "Table acme/leads: exists, and no asset covers it",

@@ -209,10 +209,58 @@ actions! {
     RegisterAcknowledge = "register.acknowledge",
     /// An entry of a register, or its evidence, expires soon or has expired.
     RegisterDue = "register.due",
+    /// The request of a data subject was registered, or a step was taken for it.
+    SubjectRequest = "subject.request",
     /// The tenant of the probes was created.
     ControlSetup = "control.setup",
+    /// Somebody ran probes.
+    ControlProbe = "control.probe",
     /// A probe or a node stored a finding.
     ControlObserve = "control.observe",
+    /// Records were read for a registered recipient.
+    TransferExport = "transfer.export",
+    /// A node stored the amount of data that went to a recipient.
+    TransferLog = "transfer.log",
+    /// Card, account or insurance numbers were masked in an export, or on their way to a sink.
+    TransferMask = "transfer.mask",
+    /// The recipient of a sink or of backups may not have the data.
+    TransferRefuse = "transfer.refuse",
+    /// A node stored that a table was used for a purpose.
+    ProcessingLog = "processing.log",
+    /// A business impact analysis was applied.
+    BiaApply = "bia.apply",
+    /// Reports of drills were imported.
+    DrillImport = "drill.import",
+    /// A peer outside the protected zone was refused a connection or a service between nodes.
+    ZoneDenied = "zone.denied",
+    /// A badge was used with a grant, or was refused.
+    SiteVisit = "site.visit",
+    /// A door opened without a grant.
+    SiteMismatch = "site.mismatch",
+    /// The badge of a leaver was used.
+    SiteLeaver = "site.leaver",
+    /// An event named a site, a badge or a sensor that is not registered.
+    SiteUnknown = "site.unknown",
+    /// A badge reader or a sensor has been silent for too long.
+    SiteSilence = "site.silence",
+    /// A reading was outside its sensor's range.
+    SiteRange = "site.range",
+    /// The latest event of a reader, a sensor or a site was noted.
+    SiteStatus = "site.status",
+    /// An old visit or finding was deleted.
+    SiteExpire = "site.expire",
+    /// The visits of a site were reviewed.
+    SiteReview = "site.review",
+    /// The authorisation of a badge's holder has ended.
+    BadgeDue = "badge.due",
+    /// Such a badge is still open after its deadline.
+    BadgeOverdue = "badge.overdue",
+    /// Such a badge was closed. The entry has the delay.
+    BadgeClosed = "badge.closed",
+    /// An assessment stored changed results of checks, or its heartbeat.
+    ControlAssess = "control.assess",
+    /// A measure failed, or lost its evidence.
+    ControlBreak = "control.break",
     /// A role was granted.
     RoleGrant = "role.grant",
     /// A role was revoked.
@@ -221,6 +269,10 @@ actions! {
     Denied = "denied",
     /// The checkpoint of another log was anchored in this one.
     AuditAnchor = "audit.anchor",
+    /// A checkpoint of another region's log was countersigned, or refused.
+    AuditCountersign = "audit.countersign",
+    /// A bundle of evidence was exported. The field is its hash.
+    AuditEvidence = "audit.evidence",
     /// Entries of an audit log were purged because their retention period was over.
     AuditTruncate = "audit.truncate",
     /// A log was verified against its entries, or its verification failed.

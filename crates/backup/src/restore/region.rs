@@ -76,6 +76,12 @@ pub fn rebuild(
     let cluster = target.cluster.unwrap_or(&plane.cluster);
     let region = same_region(cluster, &plane.cluster, &source.catalog.region)?;
     let latest = source.latest(&plane.cluster)?;
+    ensure!(
+        plane.cluster.environment == cluster.environment || !latest.control.controls_changes(model::TenantId::PLATFORM),
+        "the backups are of {:?} and this cluster is of {:?}: a cluster under change control keeps its environment",
+        plane.cluster.environment,
+        cluster.environment
+    );
     // `Defect`: a bug that tests plant; compiled out of the product.
     let is_reused = source.defect.has(Defect::TimelineReused);
     let mut id = [1; 8];

@@ -17,6 +17,8 @@ const HEADER: [&str; 10] =
     holdfast deliveries\n  \
     holdfast deliveries --recipient printer --from 2027-01-01 --to 2027-03-31")]
 pub struct Deliveries {
+    #[command(flatten)]
+    remote: Remote,
     /// Only this tenant. Default: your own; all for the platform's accounts.
     #[arg(long)]
     tenant: Option<String>,
@@ -34,10 +36,12 @@ pub struct Deliveries {
     limit: u32,
 }
 
-pub async fn run(remote: &Remote, command: Deliveries) -> Result<()> {
-    let Deliveries { tenant, recipient, from, to, limit } = command;
+pub async fn run(command: Deliveries) -> Result<()> {
+    let remote = &command.remote;
+    let Deliveries { tenant, recipient, from, to, limit, .. } = command;
     let (from, to) = (from.map(|ms| ms.to_string()), to.map(|ms| (ms + DAY_MS).to_string()));
-    let path = query("/v1/deliveries", [("tenant", tenant), ("recipient", recipient), ("from_ms", from), ("to_ms", to)]);
+    let path =
+        query("/v1/deliveries", [("tenant", tenant), ("recipient", recipient), ("from_ms", from), ("to_ms", to)]);
     let found = remote.connect().await?.pages(&path, limit as usize, |page: DeliveryList| page.next_page_token).await?;
     remote.print(&found, |found: DeliveryList| {
         let more = show::when(found.next_page_token.is_some(), "\nThere may be more: raise --limit.");
@@ -53,6 +57,6 @@ fn row(one: &DeliveryView) -> [String; 10] {
 /// Parses a date such as `2027-01-31` into its beginning in UTC, in Unix milliseconds.
 fn parse_day(text: &str) -> Result<u64> {
     let date: Date = text.parse().with_context(|| format!("'{text}' is not a date such as 2027-01-31"))?;
-    let start_ms = date.to_zoned(TimeZone::UTC)?.timestamp().as_millisecond();
+    let start_ms = date.to_zoned_datetime(TimeZone::UTC)?.timestamp().as_millisecond();
     u64::try_from(start_ms).with_context(|| format!("'{text}' is before 1970"))
 }

@@ -84,7 +84,10 @@ mod tests {
         let results =
             vec![result("a", CheckState::Passed), result("b", CheckState::Failed), result("c", CheckState::Missing)];
         let text = describe(&ProbeRun { region: "eu".into(), results, remaining: Vec::new() });
-        assert!(text.ends_with("b: step of b\nc: step of c\nRegion eu: 1 passed, 1 failed, 1 without a result."), "{text}");
+        assert!(
+            text.ends_with("b: step of b\nc: step of c\nRegion eu: 1 passed, 1 failed, 1 without a result."),
+            "{text}"
+        );
         assert!(!text.contains("step of a"), "{text}");
     }
 }

@@ -65,7 +65,8 @@ pub struct Verify {
 
 pub async fn export(remote: &Remote, arguments: Export) -> Result<()> {
     let Export { format, tenant, from, until, output } = arguments;
-    let path = format!("/v1/controls/exports/{}", format.to_possible_value().context("a format has a name")?.get_name());
+    let path =
+        format!("/v1/controls/exports/{}", format.to_possible_value().context("a format has a name")?.get_name());
     let [from, until] = [from, until].map(|ms| ms.map(|ms| ms.to_string()));
     let path = query(&path, [("tenant", tenant), ("from_ms", from), ("until_ms", until)]);
     let file = remote.connect().await?.bytes(&path).await?;
@@ -119,7 +120,9 @@ fn describe(verdict: &Verdict) -> String {
         let tenant = subject.tenant.as_ref().map(|tenant| format!("tenant {tenant} of ")).unwrap_or_default();
         let (from, until) = (time(subject.from_ms), time(subject.until_ms));
         lines.push(format!("It is about {tenant}cluster {}, from {from} until {until}.", subject.cluster));
-        lines.extend(subject.sample.then(|| "It rests on a SAMPLE company, and proves nothing of a real one.".to_owned()));
+        lines.extend(
+            subject.sample.then(|| "It rests on a SAMPLE company, and proves nothing of a real one.".to_owned()),
+        );
     }
     if let Some(entry) = &verdict.entry {
         let user = entry.user.as_deref().unwrap_or_default();

@@ -103,7 +103,16 @@ fn overview(all: &SiteList) -> String {
         let devices = site.readers.iter().chain(&site.sensors);
         let faults = devices.filter(|device| device.state != SiteDeviceState::Ok).map(|device| &device.name);
         let (title, review) = (title(site), left(site.review_due_ms, now_ms()));
-        cells![site.id, title, site.kind, list(&site.regions), site.people.len(), time(site.last_event_ms), review, list(faults)]
+        cells![
+            site.id,
+            title,
+            site.kind,
+            list(&site.regions),
+            site.people.len(),
+            time(site.last_event_ms),
+            review,
+            list(faults)
+        ]
     });
     let header = ["site", "title", "type", "regions", "may enter", "last event", "review", "devices not in order"];
     show::table_or("No site is registered: see `holdfast registers kinds`.", header, rows)

@@ -17,6 +17,7 @@ const PAGE_RECORDS: usize = 500;
 pub struct Find {
     filter: Vec<String>,
     parameters: Vec<(&'static str, String)>,
+    recipient: Option<String>,
 }
 
 impl Find {
@@ -47,6 +48,11 @@ impl Find {
         self.parameter("prefix", prefix)
     }
 
+    /// Exports the records for a registered recipient: the server checks, inspects and logs the transfer.
+    pub fn recipient(self, id: &str) -> Self {
+        Self { recipient: Some(id.to_owned()), ..self }
+    }
+
     /// Sets another parameter of the list, such as `values` or `level`.
     pub fn parameter(mut self, name: &'static str, value: &str) -> Self {
         self.parameters.push((name, value.to_owned()));
@@ -59,6 +65,9 @@ impl Find {
     pub(super) fn ask(self, mut request: Request) -> Request {
         if !self.filter.is_empty() {
             request = request.query("filter", self.filter.join(" AND "));
+        }
+        if let Some(recipient) = &self.recipient {
+            request = request.header("holdfast-recipient", recipient);
         }
         self.parameters.into_iter().fold(request, |request, (name, value)| request.query(name, value))
     }

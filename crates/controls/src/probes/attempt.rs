@@ -46,14 +46,22 @@ impl<'a> Attempt<'a> {
     pub fn new(node: &'a Node, router: Router) -> Self {
         // Letters only, so that it fits into every kind of name.
         let run = node.world.entropy.number().to_be_bytes().map(|byte| char::from(b'a' + byte % 26));
-        Self { node, router, kept: BTreeMap::from([("run".to_owned(), String::from_iter(run))]), tokens: BTreeMap::new() }
+        Self {
+            node,
+            router,
+            kept: BTreeMap::from([("run".to_owned(), String::from_iter(run))]),
+            tokens: BTreeMap::new(),
+        }
     }
 
     /// Sends the steps until one goes wrong.
     pub async fn run(mut self, probe: &Probe) -> Finding {
         for (number, step) in (1..).zip(&probe.steps) {
             if let Err(Finding { state, detail }) = self.step(step).await {
-                return Finding { state, detail: format!("step {number}, {}, {}: {detail}", step.sent(), step.wanted()) };
+                return Finding {
+                    state,
+                    detail: format!("step {number}, {}, {}: {detail}", step.sent(), step.wanted()),
+                };
             }
         }
         Finding::passed("every violation was refused")
@@ -204,7 +212,8 @@ mod tests {
         let step = Step { refused: Some(403), problem: Some("not-instructed".into()), ..Step::default() };
         assert_eq!(state(&step, 403, "not-instructed"), Passed);
         assert_eq!([200, 204, 304].map(|status| state(&step, status, "")), [Failed; 3]);
-        for (status, problem) in [(403, "forbidden"), (404, "not-found"), (429, "too-many-requests"), (503, "timeout")] {
+        for (status, problem) in [(403, "forbidden"), (404, "not-found"), (429, "too-many-requests"), (503, "timeout")]
+        {
             assert_eq!(state(&step, status, problem), Missing, "{status}");
         }
     }

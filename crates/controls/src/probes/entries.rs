@@ -10,6 +10,14 @@ const NEVER_MS: u64 = 7_258_118_400_000;
 const POLICY: &str = "conduct";
 /// The recipients, each with its end. The agreement does not name the second.
 const RECIPIENTS: [(&str, u64); 3] = [("partner", NEVER_MS), ("stranger", NEVER_MS), ("lapsed", DAY_MS)];
+/// Recipients that differ from `partner` in one field. `unvetted` only lacks the evidence of its security.
+const FLAWED: [(&str, &str, &str); 5] = [
+    ("advertiser", "purpose", "marketing"),
+    ("offshore", "country", "IN"),
+    ("unbound", "nda", ""),
+    ("uncontracted", "role", "sub-processor"),
+    ("unvetted", "role", "recipient"),
+];
 /// The time for which evidence counts.
 const EVIDENCE_MS: u64 = 7 * DAY_MS;
 /// The time before their end at which evidence and acknowledgements are renewed.
@@ -32,6 +40,9 @@ pub(super) fn changes(cast: &Cast, regions: &str) -> Vec<RegisterChange> {
         }
         let security = |(id, _): (&str, u64)| evidence(cast, (kind::RECIPIENT, id), "security", true);
         changes.extend(RECIPIENTS.into_iter().filter_map(security));
+        for (id, ..) in FLAWED {
+            changes.extend(evidence(cast, (kind::RECIPIENT, id), "security", id != "unvetted"));
+        }
         changes.extend(acknowledgements(cast).unwrap_or_default());
     }
     changes
@@ -57,7 +68,7 @@ fn contents(cast: &Cast, regions: &str) -> Vec<Content> {
         ("categories", "traffic,payment"),
         ("limits", "support: traffic"),
         ("regions", regions),
-        ("recipients", "partner,lapsed"),
+        ("recipients", "partner,lapsed,advertiser,offshore,unbound,uncontracted,unvetted"),
     ];
     let recipient =
         [("role", "recipient"), ("country", "DE"), ("purpose", "support"), ("categories", "traffic"), ("nda", "all")];
@@ -71,6 +82,9 @@ fn contents(cast: &Cast, regions: &str) -> Vec<Content> {
         entry(kind::POLICY, POLICY, &[("subject", "security"), ("required", "yes"), ("sha256", SHA256)]),
         entry("nda", "all", &[("party", "All recipients"), ("categories", "traffic"), ("sha256", SHA256)]),
     ];
+    for (id, name, value) in FLAWED {
+        contents.push(entry(kind::RECIPIENT, id, &[&recipient[..], &[(name, value)][..]].concat()));
+    }
     for (id, expires_ms) in RECIPIENTS {
         contents.push(Content { expires_ms: Some(expires_ms), ..entry(kind::RECIPIENT, id, &recipient) });
     }
@@ -108,7 +122,10 @@ fn acknowledgements(cast: &Cast) -> Option<Vec<RegisterChange>> {
         let until_ms = policy.acknowledged_until(user);
         if actor.part == Part::Unacknowledged && until_ms > 0 {
             // Only a new version voids an acknowledgement.
-            return Some(vec![RegisterChange::Close(policy.content.key()), RegisterChange::Put(policy.content.clone())]);
+            return Some(vec![
+                RegisterChange::Close(policy.content.key()),
+                RegisterChange::Put(policy.content.clone()),
+            ]);
         }
         if actor.part != Part::Unacknowledged && until_ms < cast.now_ms + RENEWAL_MS {
             changes.push(RegisterChange::Acknowledge(policy.content.key(), policy.version, user));

@@ -8,9 +8,7 @@ use super::entries;
 use api::problem::Unavailable;
 use api::{ApiResult, Problem};
 use audit::Action;
-use identity::access::{
-    Access, AccessPolicy, AccessRequest, Act, Attestation, Group, GroupRole, Office, Stage, Term,
-};
+use identity::access::{Access, AccessPolicy, AccessRequest, Act, Attestation, Group, GroupRole, Office, Stage, Term};
 use identity::password::{self, Cost, PasswordHash};
 use identity::strict::StrictChange;
 use identity::{Account, Grant, Login, Profile, Role};
@@ -37,6 +35,9 @@ const WHY: &str = "The probes need it.";
 /// The numbers of an actor's newest open proposals and requests that stay: a probe in another region may use them.
 const PROPOSALS_KEPT: usize = 32;
 const REQUESTS_KEPT: usize = 4;
+/// The actors whose newest request waits at a stage, so that probes try decisions without making requests.
+const WAITING: [(&str, Stage); 3] =
+    [("approver", Stage::Submitted), ("applicant", Stage::Signed), ("unverified", Stage::Approved)];
 const NEEDS: [&str; 2] = ["identity", "nda"];
 const TABLES: [(&str, &[(&str, FieldKind)]); 2] = [
     (
@@ -68,7 +69,10 @@ pub(super) async fn keep_up(node: &Node) -> ApiResult<()> {
         let outcome = node.propose_control(&command).await.map_err(failed_in_control)?;
         let is_refused = matches!(
             outcome,
-            ControlOutcome::Exists | ControlOutcome::Missing | ControlOutcome::Invalid(_) | ControlOutcome::Forbidden(_)
+            ControlOutcome::Exists
+                | ControlOutcome::Missing
+                | ControlOutcome::Invalid(_)
+                | ControlOutcome::Forbidden(_)
         );
         refusals = if is_refused && name == last { refusals + 1 } else { u32::from(is_refused) };
         if refusals == REFUSALS_MAX {
@@ -97,6 +101,7 @@ impl Fixture<'_> {
             .or_else(|| ACTORS.iter().find_map(|actor| self.account(actor)))
             .or_else(|| self.policy())
             .or_else(|| ACTORS.iter().find_map(|actor| self.grant(actor)))
+            .or_else(|| WAITING.into_iter().find_map(|(name, stage)| self.waiting(name, stage)))
             .or_else(|| self.register())
             .or_else(|| ACTORS.iter().find_map(|actor| self.leftover(self.cast.id(actor.name)?)))
     }
@@ -285,6 +290,24 @@ impl Fixture<'_> {
             _ => (Act::Grant, "owner"),
         };
         Some(self.act(access, act, self.cast.id(by)?))
+    }
+
+    /// Returns the next act on the way to a request that waits at a stage. One that got further is a leftover.
+    fn waiting(&self, name: &str, stage: Stage) -> Option<Mend> {
+        let user = self.cast.id(name)?;
+        let newest = self.cast.control.access.of(user).last().filter(|access| self.lasts(access));
+        match newest.map(|access| (access, access.stage)) {
+            Some((_, reached)) if reached == stage => None,
+            Some((access, Stage::Submitted)) => Some(self.act(access, Act::Approve, self.cast.id("superior")?)),
+            Some((access, Stage::Signed)) if stage == Stage::Approved => {
+                Some(self.act(access, Act::Approve, self.cast.id("cto")?))
+            }
+            _ => {
+                let (why, until_ms) = ("It waits.".into(), self.cast.now_ms + u64::from(GRANT_DAYS - 1) * DAY_MS);
+                let wish = AccessRequest { group: "readers".into(), purpose: "support".into(), why, until_ms };
+                Some(self.act(&Access::new(0, self.cast.tenant.id, user, wish), Act::Request, user))
+            }
+        }
     }
 
     /// Unlike [`Access::is_active`], this holds at once, also if the leader's clock is ahead of this node's.

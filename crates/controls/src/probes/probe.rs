@@ -12,7 +12,15 @@ macro_rules! files {
 }
 
 const FILES: &[(&str, &str)] = files![
-    "access", "sessions", "audit", "transfers", "registers", "changes", "instructions", "continuity", "subjects"
+    "access",
+    "sessions",
+    "audit",
+    "transfers",
+    "registers",
+    "changes",
+    "instructions",
+    "continuity",
+    "subjects"
 ];
 
 /// The placeholders that every step may use, beside `login:ACTOR` and `password:ACTOR`.

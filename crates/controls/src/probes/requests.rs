@@ -40,7 +40,7 @@ impl Prober {
                 return Err(Problem::conflict(format!("the probes need the name {PROBE_TENANT}, which a tenant has")));
             }
         }
-        self.prepare().await?;
+        drop(self.prepare().await?);
         Ok(ProbeTenant { tenant: PROBE_TENANT.into(), created })
     }
 

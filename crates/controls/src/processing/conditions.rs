@@ -113,7 +113,9 @@ fn transmission(facts: &Facts<'_>) -> Finding {
     match facts.node.exposures().as_deref() {
         Err(problem) => Finding::missing(problem.to_string()),
         Ok([(node, _), ..]) => Finding::failed(format!("{node} is configured to use a connection without them")),
-        Ok([]) if facts.control.is_strict(TenantId::PLATFORM) => Finding::passed("strict mode refuses them, and no node has one"),
+        Ok([]) if facts.control.is_strict(TenantId::PLATFORM) => {
+            Finding::passed("strict mode refuses them, and no node has one")
+        }
         Ok([]) => Finding::missing("no node has one, but only a strict cluster refuses them"),
     }
 }

@@ -59,7 +59,8 @@ impl Processing {
         days: Range<u64>,
         backups: &[Delivery],
     ) -> ApiResult<Vec<(Delivery, Amount)>> {
-        let ways: Vec<String> = tenant.allowed_regions.iter().map(|id| BACKUP.to_owned() + &self.node.region_name(*id)).collect();
+        let ways: Vec<String> =
+            tenant.allowed_regions.iter().map(|id| BACKUP.to_owned() + &self.node.region_name(*id)).collect();
         let mut all = Vec::from_iter(self.node.deliveries(tenant.id, days)?);
         all.extend(backups.iter().filter(|one| ways.contains(&one.way)).map(|one| (one.clone(), Amount::default())));
         all.sort_by_key(|(delivery, _)| delivery.day);

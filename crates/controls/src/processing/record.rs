@@ -35,19 +35,23 @@ impl Processing {
     /// Returns the record of a tenant, or of all customers. The caller checks the permission.
     pub fn record(&self, tenant: Option<&Tenant>, period_ms: Range<u64>) -> ApiResult<ProcessingRecord> {
         let (control, now_ms, days) = (self.node.control(), self.node.world.clock.wall_ms(), days(&period_ms));
-        let is_customer = |id: TenantId| id != TenantId::PLATFORM && Some(id) != control.probe_tenant && !control.is_deleted(id);
+        let is_customer =
+            |id: TenantId| id != TenantId::PLATFORM && Some(id) != control.probe_tenant && !control.is_deleted(id);
         let mut tenants: Vec<&Tenant> = match tenant {
             Some(tenant) => vec![tenant],
             None => control.tenants.values().map(|tenant| &**tenant).filter(|tenant| is_customer(tenant.id)).collect(),
         };
         tenants.sort_by(|one, other| one.name.cmp(&other.name));
         let processor = control.register(TenantId::PLATFORM).get(PROCESSOR.0, PROCESSOR.1);
-        let processor = processor.map_or_else(|| self.node.cluster.name.clone(), |entry| marked(entry, &entry.content.title));
+        let processor =
+            processor.map_or_else(|| self.node.cluster.name.clone(), |entry| marked(entry, &entry.content.title));
         let (backups, mut record) = (self.backups(days.clone())?, ProcessingRecord { processor, tenants: Vec::new() });
         for tenant in tenants {
-            let instructions = Instructions { control: &control, tenant, agreement: control.agreement(tenant.id), now_ms };
+            let instructions =
+                Instructions { control: &control, tenant, agreement: control.agreement(tenant.id), now_ms };
             let regions: Vec<String> = tenant.allowed_regions.iter().map(|id| self.node.region_name(*id)).collect();
-            let mut activities: Vec<_> = tenant.tables.iter().map(|table| instructions.stored(table, &regions)).collect();
+            let mut activities: Vec<_> =
+                tenant.tables.iter().map(|table| instructions.stored(table, &regions)).collect();
             activities.extend(instructions.used(self.node.uses(tenant.id)?, &days));
             activities.extend(instructions.delivered(self.deliveries_of(tenant, days.clone(), &backups)?));
             record.tenants.push(instructions.with(activities));
@@ -67,7 +71,8 @@ impl Instructions<'_> {
 
     /// Returns the storage of a table.
     fn stored(&self, table: &Table, regions: &[String]) -> ProcessingActivity {
-        let category = |field: &model::Field| self.control.category(self.tenant.id, &table.name, &field.name).to_owned();
+        let category =
+            |field: &model::Field| self.control.category(self.tenant.id, &table.name, &field.name).to_owned();
         let categories: BTreeSet<String> = table.fields.iter().map(category).collect();
         let kept_ms = self.control.retention.tables.get(&(self.tenant.id, table.id)).copied();
         let mut differences = Vec::new();
@@ -130,17 +135,18 @@ impl Instructions<'_> {
                 observed.days = observed.days.with(day);
             }
         }
-        let activity = |((operation, recipient, purpose), observed): ((String, Option<String>, Option<String>), Observed)| {
-            let categories: Vec<&str> = observed.categories.iter().map(String::as_str).collect();
-            let difference = match &recipient {
-                Some(id) => self.control.check_transfer(self.tenant.id, id, &categories, self.now_ms).err(),
-                None => Some("it names no recipient".to_owned()),
+        let activity =
+            |((operation, recipient, purpose), observed): ((String, Option<String>, Option<String>), Observed)| {
+                let categories: Vec<&str> = observed.categories.iter().map(String::as_str).collect();
+                let difference = match &recipient {
+                    Some(id) => self.control.check_transfer(self.tenant.id, id, &categories, self.now_ms).err(),
+                    None => Some("it names no recipient".to_owned()),
+                };
+                let difference = difference.or_else(|| self.agreement.is_none().then(|| NO_AGREEMENT.to_owned()));
+                let (purpose, differences) = (purpose.unwrap_or_default(), difference.into_iter().collect());
+                let activity = ProcessingActivity { operation, purpose, differences, ..observed.into_activity() };
+                self.to(recipient.as_deref().unwrap_or_default(), activity)
             };
-            let difference = difference.or_else(|| self.agreement.is_none().then(|| NO_AGREEMENT.to_owned()));
-            let (purpose, differences) = (purpose.unwrap_or_default(), difference.into_iter().collect());
-            let activity = ProcessingActivity { operation, purpose, differences, ..observed.into_activity() };
-            self.to(recipient.as_deref().unwrap_or_default(), activity)
-        };
         all.into_iter().map(activity).collect()
     }
 

@@ -54,7 +54,11 @@ pub(crate) struct DeliveryQuery {
 /// It has exports, sinks and backups. Those of other nodes appear within a minute.
 #[utoipa::path(get, path = "/v1/deliveries", tag = "controls", params(DeliveryQuery),
     responses((status = 200, body = DeliveryList)))]
-async fn list_deliveries(topic: State<Processing>, who: Who, Query(query): Query<DeliveryQuery>) -> ApiResult<Response> {
+async fn list_deliveries(
+    topic: State<Processing>,
+    who: Who,
+    Query(query): Query<DeliveryQuery>,
+) -> ApiResult<Response> {
     bounded([("tenant", &query.tenant), ("recipient", &query.recipient)])?;
     let (from, to) = (query.from_ms.map(|ms| ms.to_string()), query.to_ms.map(|ms| ms.to_string()));
     let parameters = [&query.tenant, &query.recipient, &from, &to].map(Option::as_deref);

@@ -55,7 +55,9 @@ fn of_sinks(control: &Control, sinks: &[SinkSummary], now_ms: u64) -> Result<Str
     let may_get = |id: &str| control.check_transfer(TenantId::PLATFORM, id, &[SECURITY_EVENTS], now_ms).is_ok();
     let kinds: Vec<&str> = sinks.iter().map(|sink| sink.kind).collect();
     match sinks.iter().find(|sink| !sink.recipient.as_deref().is_some_and(may_get)) {
-        Some(sink) => Err(format!("a sink of the type {} names no recipient that may get {SECURITY_EVENTS}", sink.kind)),
+        Some(sink) => {
+            Err(format!("a sink of the type {} names no recipient that may get {SECURITY_EVENTS}", sink.kind))
+        }
         None if sinks.is_empty() => Ok("the node has no sinks".into()),
         None => Ok(format!("the node has sinks of these types: {}", kinds.join(", "))),
     }

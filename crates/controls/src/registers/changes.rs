@@ -29,6 +29,11 @@ impl Registers {
             RegisterChange::Attest(..) => audit::Action::RegisterAttest,
             RegisterChange::Acknowledge(..) => audit::Action::RegisterAcknowledge,
         };
+        for change in &changes {
+            if let RegisterChange::Put(content) = change {
+                crate::continuity::check_plan(&self.node, content)?;
+            }
+        }
         let (kind, id) = first.key();
         let is_of_one = changes.iter().all(|change| change.key() == (kind, id));
         let resource = if is_of_one { format!("registers/{kind}/{id}") } else { format!("registers/{kind}") };

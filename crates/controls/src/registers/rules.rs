@@ -1,8 +1,8 @@
 //! The rules of single kinds, which the types of their fields cannot express.
 
+use super::dates;
 use super::kinds::{ENQUIRY, Kind, VULNERABILITY};
 use super::values::{Context, quoted, wrong};
-use super::dates;
 use api::problem::Violation;
 use model::TenantId;
 use model::duration::DAY_MS;
@@ -63,7 +63,8 @@ fn agreement(ctx: &Context<'_>, content: &mut Content) -> Result<(), Violation> 
 fn limits(content: &Content) -> Result<String, String> {
     let (mut purposes, mut limits) = (Vec::new(), Vec::new());
     for limit in field(content, "limits").split(';').filter(|limit| !limit.trim().is_empty()) {
-        let (purpose, named) = limit.split_once(':').ok_or("write them as `billing: contact, payment; support: contact`")?;
+        let (purpose, named) =
+            limit.split_once(':').ok_or("write them as `billing: contact, payment; support: contact`")?;
         let (purpose, named) = (purpose.trim(), named.to_lowercase());
         if items(field(content, "purposes")).all(|known| known != purpose) {
             return Err(format!("{} is not one of the agreement's purposes", quoted(purpose)));

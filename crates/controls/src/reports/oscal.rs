@@ -70,7 +70,8 @@ pub(super) fn assessment_results(dossier: &Dossier) -> String {
 
 fn observations_of(measure: &MeasureView, run: &str, now_ms: u64) -> Vec<Value> {
     let observations = measure.checks.iter().enumerate().map(|(number, check)| {
-        let mut props = vec![property("basis", words::method(check.kind)), property("result", words::result(check.state))];
+        let mut props =
+            vec![property("basis", words::method(check.kind)), property("result", words::result(check.state))];
         props.extend(check.sample.then(|| property("sample", SAMPLE)));
         let method = if check.kind == CheckKind::Probe { "TEST" } else { "EXAMINE" };
         json!({"uuid": uuid(&format!("{run}/{}/{number}", measure.id)), "title": line(&check.name),

@@ -54,7 +54,8 @@ impl Absences {
 
     fn note(&mut self, control: &Control, leaf: &Leaf) {
         let login = leaf.resource.as_deref().and_then(|resource| resource.rsplit('/').next()).unwrap_or_default();
-        if leaf.outcome == "success" && control.user(login).is_some_and(|account| account.tenant == TenantId::PLATFORM) {
+        if leaf.outcome == "success" && control.user(login).is_some_and(|account| account.tenant == TenantId::PLATFORM)
+        {
             match leaf.action.as_str() {
                 "user.disable" | "user.delete" => self.begin(login, leaf.time_ms),
                 "user.enable" => self.end(login, leaf.time_ms),
@@ -83,9 +84,9 @@ impl Absences {
 
     fn since_of(&self, login: &str, is_disabled: bool, at_ms: u64) -> Option<u64> {
         let periods = self.periods.get(login).map_or(&[][..], Vec::as_slice);
-        let covering = periods.iter().find(|(from_ms, until_ms)| {
-            *from_ms <= at_ms && until_ms.map_or(is_disabled, |until_ms| at_ms < until_ms)
-        });
+        let covering = periods
+            .iter()
+            .find(|(from_ms, until_ms)| *from_ms <= at_ms && until_ms.map_or(is_disabled, |until_ms| at_ms < until_ms));
         let is_undated = is_disabled && periods.last().is_none_or(|(_, until_ms)| until_ms.is_some());
         covering.map(|(from_ms, _)| *from_ms).or(is_undated.then_some(0))
     }

@@ -133,7 +133,8 @@ fn worst(objections: impl IntoIterator<Item = Finding>) -> Option<Finding> {
 fn regions(facts: &Facts<'_>) -> Finding {
     let sites = || register(facts).open(SITE).filter(|site| is_server(site) && site.is_valid(facts.now_ms));
     let names = facts.node.cluster.regions.iter().map(|region| region.name.as_str());
-    let lacking: Vec<&str> = names.filter(|name| !sites().any(|site| site.list("regions").any(|at| at == *name))).collect();
+    let lacking: Vec<&str> =
+        names.filter(|name| !sites().any(|site| site.list("regions").any(|at| at == *name))).collect();
     match lacking.is_empty() {
         true => Finding::passed(format!("{} server sites", sites().count())),
         false => Finding::missing(format!("no valid server site names the region {}", lacking.join(", "))),
@@ -222,7 +223,9 @@ fn badges(facts: &Facts<'_>) -> Finding {
     let delays = all.iter().filter(|one| one.closed_ms.is_some()).map(|one| one.delay_ms);
     match (overdue, delays.max()) {
         (0, None) => Finding::passed("no badge is overdue, and none had to be closed so far"),
-        (0, Some(ms)) => Finding::passed(format!("no badge is overdue; the longest delay was {}", duration::format(ms))),
+        (0, Some(ms)) => {
+            Finding::passed(format!("no badge is overdue; the longest delay was {}", duration::format(ms)))
+        }
         _ => Finding::failed(format!("{overdue} badges are overdue")),
     }
 }
@@ -230,7 +233,10 @@ fn badges(facts: &Facts<'_>) -> Finding {
 fn disposal(facts: &Facts<'_>) -> Finding {
     let closed: Vec<_> = register(facts).of_kind("server").filter(|server| !server.is_open()).collect();
     if let Some(server) = closed.iter().find(|server| server.latest("disposal").is_none_or(|one| !one.is_passed)) {
-        return Finding::failed(format!("the server {} was closed without evidence of its disposal", server.content.id));
+        return Finding::failed(format!(
+            "the server {} was closed without evidence of its disposal",
+            server.content.id
+        ));
     }
     let mut nodes = facts.node.cluster.regions.iter().flat_map(|region| &region.nodes);
     match nodes.find(|node| register(facts).open("server").all(|server| server.field("node") != node.name)) {
@@ -251,7 +257,9 @@ fn erased_keys(facts: &Facts<'_>) -> Finding {
     let mut nodes = facts.node.cluster.regions.iter().flat_map(|region| &region.nodes);
     match nodes.find(|node| rotation.nodes.get(&node.id).is_none_or(|replaced| replaced.key.is_none())) {
         None => Finding::passed("every node has reported the last destruction of keys"),
-        Some(node) if rotation.nodes.contains_key(&node.id) => Finding::failed(format!("{} is not encrypted", node.name)),
+        Some(node) if rotation.nodes.contains_key(&node.id) => {
+            Finding::failed(format!("{} is not encrypted", node.name))
+        }
         Some(node) => Finding::missing(format!("{} has not yet destroyed its keys", node.name)),
     }
 }

@@ -148,7 +148,8 @@ impl<'a> Findings<'a> {
 
     fn check_badge(&mut self, badge: &Entry, turn_ms: u64) -> ApiResult<()> {
         let Some(revocation) = self.roster.revocation(badge, self.now_ms) else { return Ok(()) };
-        let (delay, cause) = (duration::format(revocation.delay_ms), if revocation.leaver { "left" } else { "no grant" });
+        let (delay, cause) =
+            (duration::format(revocation.delay_ms), if revocation.leaver { "left" } else { "no grant" });
         let (action, at_ms, fault) = match revocation.closed_ms {
             Some(closed_ms) => (audit::Action::BadgeClosed, closed_ms, None),
             None if revocation.due_ms <= turn_ms => {

@@ -64,7 +64,10 @@ impl Sites {
         let site = self.find(id)?;
         let from_ms = from_ms.unwrap_or_else(|| reviewed_until(&site));
         if until_ms.is_some_and(|until_ms| until_ms < from_ms) {
-            return Err(Problem::invalid("until_ms", "must not be before from_ms, by default the end of the last review"));
+            return Err(Problem::invalid(
+                "until_ms",
+                "must not be before from_ms, by default the end of the last review",
+            ));
         }
         let settled_ms = self.node.world.clock.wall_ms().saturating_sub(SETTLED_MS);
         self.node.viewed(who, &resource).await?;

@@ -77,7 +77,8 @@ impl<'a> Roster<'a> {
     /// Returns the site with an id or a title, unless it was closed by then.
     pub fn site(self, name: &str, at_ms: u64) -> Option<&'a Entry> {
         let was_open = |site: &&Arc<Entry>| site.closed_ms.is_none_or(|closed_ms| at_ms < closed_ms);
-        let is_titled = |site: &&Arc<Entry>| !name.is_empty() && site.content.title.to_lowercase() == name.to_lowercase();
+        let is_titled =
+            |site: &&Arc<Entry>| !name.is_empty() && site.content.title.to_lowercase() == name.to_lowercase();
         let titled = || self.register().of_kind(SITE).filter(was_open).find(is_titled);
         find(self.register(), SITE, name).filter(was_open).or_else(titled).map(|site| &**site)
     }
@@ -164,7 +165,8 @@ mod tests {
     use model::UserId;
 
     fn access(steps: &[(Act, u64)]) -> Access {
-        let wish = AccessRequest { group: "g".into(), purpose: "maintenance".into(), why: String::new(), until_ms: 100 };
+        let wish =
+            AccessRequest { group: "g".into(), purpose: "maintenance".into(), why: String::new(), until_ms: 100 };
         let step = |(act, at_ms): &(Act, u64)| Step {
             act: act.name().into(),
             by: None,

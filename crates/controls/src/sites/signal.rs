@@ -113,7 +113,8 @@ mod tests {
 
     #[test]
     fn a_reading_is_a_finite_number_or_a_flag() {
-        let cases = [(json!(21.5), Some(21.5)), (json!("7"), Some(7.0)), (json!(true), Some(1.0)), (json!("NaN"), None)];
+        let cases =
+            [(json!(21.5), Some(21.5)), (json!("7"), Some(7.0)), (json!(true), Some(1.0)), (json!("NaN"), None)];
         for (given, value) in cases {
             let event = json!({"product": "sensor", "sensor": "t1", "value": given, "time_ms": AT_MS});
             let expected = value.map(|value| Signal::Reading { sensor: "t1".into(), value, at_ms: AT_MS });

@@ -34,7 +34,8 @@ impl Assessor {
         };
         let outcomes: Vec<Outcome> = PLAN.items.iter().map(run).collect();
         // Conditions read registers too, so any such entry marks the whole assessment.
-        let has_sample = |id: TenantId| control.register(id).entries().any(|one| one.is_open() && one.content.is_sample);
+        let has_sample =
+            |id: TenantId| control.register(id).entries().any(|one| one.is_open() && one.content.is_sample);
         Ok(Assessment {
             cluster: self.node.cluster.name.clone(),
             tenant: tenant.map(|tenant| tenant.name.clone()),
@@ -47,7 +48,8 @@ impl Assessor {
 
 fn measure_view(round: &Round<'_>, planned: &Planned, outcomes: &[Outcome], tenant: Option<&Tenant>) -> MeasureView {
     let (measure, is_observed) = (planned.measure, round.facts.control.probe_tenant.is_some());
-    let view = |(check, place): (&Check, &usize)| check_view(check, &PLAN.items[*place], &outcomes[*place], is_observed);
+    let view =
+        |(check, place): (&Check, &usize)| check_view(check, &PLAN.items[*place], &outcomes[*place], is_observed);
     let checks: Vec<CheckView> = measure.checks.iter().zip(&planned.items).map(view).collect();
     let worst = checks.iter().map(|check| check.state).max().unwrap_or(CheckState::Missing);
     let (excepted, exception) = exception(round, measure, tenant).unzip();
@@ -78,7 +80,11 @@ fn measure_view(round: &Round<'_>, planned: &Planned, outcomes: &[Outcome], tena
 }
 
 /// Returns the tenant's own exception, or else the platform's.
-fn exception(round: &Round<'_>, measure: &Measure, tenant: Option<&Tenant>) -> Option<(MeasureState, MeasureException)> {
+fn exception(
+    round: &Round<'_>,
+    measure: &Measure,
+    tenant: Option<&Tenant>,
+) -> Option<(MeasureState, MeasureException)> {
     let own = tenant.and_then(|tenant| round.exception(measure, tenant.id));
     let (state, entry) = own.or_else(|| round.exception(measure, TenantId::PLATFORM))?;
     let login = |user: Option<UserId>| {
@@ -109,7 +115,8 @@ fn check_view(check: &Check, item: &Item, outcome: &Outcome, is_observed: bool) 
         }
         Check::Register { register, only, topic, acknowledged, of_tenants } => {
             let fields: String = only.iter().map(|(field, value)| format!(" {field}={value}")).collect();
-            let (whose, with) = (if *of_tenants { "tenant" } else { "platform" }, if only.is_empty() { "" } else { " with" });
+            let (whose, with) =
+                (if *of_tenants { "tenant" } else { "platform" }, if only.is_empty() { "" } else { " with" });
             let mut holds = format!("The {whose} has a `{register}` entry{with}{fields}, and each is valid");
             let mut next = format!("The {whose} adds or renews it: `holdfast registers put {register} ID{fields} …`");
             if let Some(topic) = topic {

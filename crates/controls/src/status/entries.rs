@@ -39,7 +39,9 @@ impl Demand<'_> {
             return Finding::failed(format!("expired on {}", date(expires_ms)));
         }
         if let Some(topic) = self.topic {
-            let Some(evidence) = entry.latest(topic) else { return Finding::missing(format!("no evidence of {topic}")) };
+            let Some(evidence) = entry.latest(topic) else {
+                return Finding::missing(format!("no evidence of {topic}"));
+            };
             if !evidence.is_passed {
                 return Finding::failed(format!("the evidence of {} found a fault", date(evidence.dated_ms)));
             }

@@ -64,7 +64,8 @@ impl Plan {
 impl Item {
     fn new(check: &'static Check, freshness_ms: u64) -> Self {
         // Probes and observations are renewed every hour, also where the measure's other evidence may be a year old.
-        let freshness_ms = if matches!(check, Check::Register { .. }) { freshness_ms } else { freshness_ms.min(DAY_MS) };
+        let freshness_ms =
+            if matches!(check, Check::Register { .. }) { freshness_ms } else { freshness_ms.min(DAY_MS) };
         let (name, seconds) = (name(check), freshness_ms / 1_000);
         let (key, condition) = match check {
             Check::Probe { .. } => (format!("probe.{name}@{seconds}"), None),
@@ -97,9 +98,9 @@ impl Item {
 /// Returns the name of a check; of a register's, `site/type=server/fire` for example.
 pub(super) fn name(check: &Check) -> String {
     match check {
-        Check::Probe { probe: name } | Check::Observed { observed: name, .. } | Check::Condition { condition: name } => {
-            name.clone()
-        }
+        Check::Probe { probe: name }
+        | Check::Observed { observed: name, .. }
+        | Check::Condition { condition: name } => name.clone(),
         Check::Register { register, only, topic, acknowledged, .. } => {
             let mut parts = vec![register.clone()];
             parts.extend(only.iter().map(|(field, value)| format!("{field}={value}")));

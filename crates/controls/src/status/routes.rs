@@ -34,7 +34,11 @@ struct AssessmentQuery {
 /// Get the state of all measures
 #[utoipa::path(get, path = "/v1/controls", tag = "controls", params(AssessmentQuery),
     responses((status = 200, body = Assessment)))]
-async fn assess_measures(topic: State<Assessor>, who: Who, Query(query): Query<AssessmentQuery>) -> ApiResult<Response> {
+async fn assess_measures(
+    topic: State<Assessor>,
+    who: Who,
+    Query(query): Query<AssessmentQuery>,
+) -> ApiResult<Response> {
     json(StatusCode::OK, &assessed(&topic, &who, &query, "controls").await?)
 }
 

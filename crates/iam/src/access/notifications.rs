@@ -45,7 +45,12 @@ async fn store(node: &Node, sinks: &[Arc<dyn Sink>]) -> ApiResult<()> {
         let of_proposals = control.proposals.values().flat_map(|proposal| to_approve(&control, proposal, now_ms));
         control.access.accesses.values().flat_map(|access| due(&control, access, now_ms)).chain(of_proposals).collect()
     };
+    // The requests and proposals of probes wait for nobody.
+    let probes = control.probe_tenant.and_then(|tenant| node.tenant_name(tenant));
     for notice in all {
+        if probes.as_ref() == Some(&notice.tenant) {
+            continue;
+        }
         // Skip it until it is this region's turn, and once any region has stored it.
         if now_ms < notice.at_ms + region_index * REGION_DELAY_MS
             || node.json_record::<Notification>(platform::NOTICES, &notice.key)?.is_some()

@@ -6,14 +6,12 @@ use api::problem::Problem;
 use api::types::{ProposalDecision, ProposalList, ProposalView, Who};
 use identity::Session;
 use identity::strict::{Proposal, ProposalStage};
+use machine::control::CLOSED_KEPT;
 use machine::control::{Control, ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::UserId;
 use replica::audit_log::record::described;
 use std::sync::Arc;
-
-/// The number of closed proposals in a list. The audit log has all.
-const CLOSED_MAX: usize = 100;
 
 impl Workflow {
     pub async fn proposals(&self, who: &Who) -> ApiResult<ProposalList> {
@@ -22,7 +20,7 @@ impl Workflow {
         let mut closed = 0;
         let is_listed = |proposal: &&Arc<Proposal>| {
             closed += usize::from(!proposal.is_open(now_ms));
-            proposal.is_open(now_ms) || closed <= CLOSED_MAX
+            proposal.is_open(now_ms) || closed <= CLOSED_KEPT
         };
         let visible = control.proposals.values().rev().filter(self.visible_to(&control, &who.session));
         let proposals = visible.filter(is_listed).map(|one| view(&control, one, who.session.user(), now_ms)).collect();

@@ -48,7 +48,7 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// Returns the audit log entries of all reminders that are due. Their text is in the field `refused`.
-fn due(control: &Control, node: NodeId, now_ms: u64) -> Vec<AuditDraft> {
+pub fn due(control: &Control, node: NodeId, now_ms: u64) -> Vec<AuditDraft> {
     let name = |tenant: TenantId| control.tenants.get(&tenant).map(|tenant| tenant.name.clone());
     let draft = |action, tenant, resource, why| AuditDraft {
         tenant: name(tenant),
@@ -104,6 +104,10 @@ fn due(control: &Control, node: NodeId, now_ms: u64) -> Vec<AuditDraft> {
                 drafts.push(draft(audit::Action::AccessOverdue, tenant.id, resource, why));
             }
         }
+    }
+    // Nobody reviews the tenant of the probes, and they renew their secret themselves.
+    if let Some(probes) = control.probe_tenant.and_then(name) {
+        drafts.retain(|draft| draft.tenant.as_ref() != Some(&probes));
     }
     drafts
 }
@@ -178,6 +182,9 @@ mod tests {
             drafts.into_iter().filter_map(|draft| draft.resource).filter(|what| what.starts_with("logs/")).count()
         };
         assert_eq!(logs(&control), 1);
+        let mut probed = control.clone();
+        probed.probe_tenant = Some(TenantId::new(5));
+        assert_eq!(logs(&probed), 0);
         control
             .access
             .reviewed

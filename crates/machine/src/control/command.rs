@@ -1,6 +1,5 @@
 //! The commands to the control plane. The `draft` of each becomes its entry in the audit log.
 
-use model::register::RegisterChange;
 use super::access::AccessOrder;
 use super::erasure::ErasureChange;
 use super::retention::RetentionChange;
@@ -11,6 +10,7 @@ use crate::draft::AuditDraft;
 use identity::access::{AccessPolicy, LogKind};
 use identity::strict::StrictChange;
 use identity::{Account, Profile, SessionKey};
+use model::register::RegisterChange;
 use model::{FieldKind, Merge, Quota, RegionId, TableId, TenantId, UserId};
 use serde::{Deserialize, Serialize};
 

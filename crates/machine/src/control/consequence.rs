@@ -1,8 +1,8 @@
 //! The consequences of storing an account: audit entries for its roles, the end of a leaver's accesses, and service
 //! accounts that need a new owner or a new secret. They are found before the change, and applied if it succeeds.
 
-use super::command::ControlCommand;
 use super::access;
+use super::command::ControlCommand;
 use super::state::Control;
 use crate::compat::{Edition, since};
 use crate::draft::AuditDraft;
@@ -33,7 +33,9 @@ impl Consequences {
                 let account = Account { id: super::user::FALLBACK, ..account.clone() };
                 Some(Self::of_account(control, edition, (&account, None), draft))
             }
-            ControlCommand::UpdateUser { account, draft } => Some(Self::of_account(control, edition, (account, None), draft)),
+            ControlCommand::UpdateUser { account, draft } => {
+                Some(Self::of_account(control, edition, (account, None), draft))
+            }
             ControlCommand::KeepUser { account, profile, draft } => {
                 Some(Self::of_account(control, edition, (account, Some(profile)), draft))
             }

@@ -51,7 +51,7 @@ pub const ASSESSMENTS: TableId = TableId::new(34);
 pub const DELIVERIES: TableId = TableId::new(35);
 /// The purposes for which tables were used, by tenant, table and purpose.
 pub const PROCESSING: TableId = TableId::new(36);
-/// The badge events at sites, reconciled with the grants, by site and day.
+/// The badge events at sites, reconciled with the grants, and the latest events of readers and sensors.
 pub const VISITS: TableId = TableId::new(37);
 /// The business impact analysis, and the results of drills.
 pub const CONTINUITY: TableId = TableId::new(38);

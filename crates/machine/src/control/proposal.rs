@@ -1,18 +1,18 @@
 //! Proposals: acts that strict mode has put off until a second person approves them.
 
-use std::collections::BTreeSet;
 use super::state::{Control, ControlOutcome};
 use crate::keys;
 use crate::view::View;
 use identity::strict::{Proposal, ProposalStage};
 use model::codec::encode;
 use model::{TenantId, UserId};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The highest number of open proposals of one account.
 const OPEN_MAX: usize = 64;
 /// The lowest number of closed proposals that are kept of a tenant.
-pub(super) const CLOSED_KEPT: usize = 100;
+pub const CLOSED_KEPT: usize = 100;
 
 impl Control {
     /// Returns whether a person can approve a proposal now.

@@ -130,7 +130,11 @@ impl Acme {
 fn registers_and_the_tenant_of_the_probes_are_read_back_from_their_rows() {
     let mut acme = Acme::new(Edition::NEWEST);
     let policy = content(kind::POLICY, "conduct", &[]).key();
-    acme.store(vec![put(kind::DEVICE, "d", &[("user", "ada")]), attest("patches", 5), put(kind::POLICY, "conduct", &[])]);
+    acme.store(vec![
+        put(kind::DEVICE, "d", &[("user", "ada")]),
+        attest("patches", 5),
+        put(kind::POLICY, "conduct", &[]),
+    ]);
     acme.store(vec![RegisterChange::Acknowledge(policy.clone(), 1, UserId::new(2)), RegisterChange::Close(policy)]);
     acme.run(ControlCommand::CreateProbeTenant { draft: system() });
     let before = acme.entries();
@@ -233,7 +237,8 @@ fn retiring_a_field_does_not_release_its_values_in_the_audit_log() {
     acme.store(vec![put(kind::CATEGORIES, "calls", &[("*", "traffic"), ("card", "payment")])]);
     let grants = |control: &Control| control.standing(control.user("ivy").unwrap().id, NOW_MS).unwrap().grants.clone();
     let (before, changes) = (grants(&acme.control()), vec![TableChange::RetireField("card".into())]);
-    let retire = ControlCommand::ChangeTable { tenant: ACME, table: acme.calls(), version: 1, changes, draft: system() };
+    let retire =
+        ControlCommand::ChangeTable { tenant: ACME, table: acme.calls(), version: 1, changes, draft: system() };
     assert!(matches!(acme.run(retire), ControlOutcome::Table(_)));
     assert_eq!(grants(&acme.control()), before);
     assert_eq!(acme.control().instructs_security(ACME, NOW_MS), (true, false));
@@ -243,7 +248,8 @@ fn retiring_a_field_does_not_release_its_values_in_the_audit_log() {
 fn under_change_control_a_swap_and_the_end_of_a_restriction_wait_and_name_no_key() {
     let mut acme = Acme::new(Edition::NEWEST);
     let tables = [acme.calls(), acme.copy()];
-    let restrictions = ["k", "l"].map(|key| content(kind::RESTRICTION, &restriction_id(tables[0], key), &[("request", "t-1")]));
+    let restrictions =
+        ["k", "l"].map(|key| content(kind::RESTRICTION, &restriction_id(tables[0], key), &[("request", "t-1")]));
     acme.store(restrictions.iter().cloned().map(RegisterChange::Put).collect());
     acme.store(vec![put(kind::SAFEGUARD, safeguard::CHANGES, &[])]);
     let swapped = acme.run(ControlCommand::SwapTables { tenant: ACME, tables, draft: by("ada") });

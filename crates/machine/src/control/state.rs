@@ -1,6 +1,5 @@
 //! The state of the control plane, as every node keeps it in memory, and the outcome of a change to it.
 
-use model::register::Register;
 use crate::compat::Edition;
 use crate::keys;
 use crate::view::View;
@@ -9,6 +8,7 @@ use identity::strict::{Proposal, StrictMode};
 use identity::{Account, Profile, SessionKey};
 use model::cluster::Region;
 use model::codec::encode;
+use model::register::Register;
 use model::{
     EvolvedFields, Field, FieldId, FieldRule, Index, NodeId, Quota, RegionId, SessionId, Table, TableId, Tenant,
     TenantId, UserId, VersionVector,
@@ -55,6 +55,8 @@ pub struct Control {
     pub tenant_ids: BTreeMap<String, TenantId>,
     pub users: BTreeMap<UserId, Arc<Account>>,
     pub user_ids: BTreeMap<String, UserId>,
+    /// The ids of all users, by tenant.
+    pub(super) users_by_tenant: BTreeSet<(TenantId, UserId)>,
     /// The profiles of users that were created or changed since the first release, by id.
     pub profiles: BTreeMap<UserId, Arc<Profile>>,
     /// Access requests and grants, and the access policies.
@@ -113,6 +115,11 @@ impl Control {
     pub fn account(&self, id: UserId) -> Option<&Arc<Account>> {
         self.users.get(&id).filter(|account| !self.is_deleted(account.tenant))
     }
+    /// Returns a tenant's accounts, oldest first, also disabled ones and service accounts.
+    pub fn accounts_in(&self, tenant: TenantId) -> impl Iterator<Item = &Arc<Account>> {
+        let own = self.users_by_tenant.range((tenant, UserId::new(0))..).take_while(move |(of, _)| *of == tenant);
+        own.filter_map(|(_, id)| self.users.get(id))
+    }
     /// Returns the indexes and retired fields of a table, if it was ever changed.
     pub fn details(&self, tenant: TenantId, table: TableId) -> Option<Arc<TableDetails>> {
         self.table_details.get(&(tenant, table)).cloned()
@@ -143,6 +150,7 @@ impl Control {
         self.tenants.insert(tenant.id, Arc::new(tenant));
     }
     pub(super) fn insert_user(&mut self, account: Account) {
+        self.users_by_tenant.insert((account.tenant, account.id));
         self.user_ids.insert(account.login.as_str().to_owned(), account.id);
         self.users.insert(account.id, Arc::new(account));
     }

@@ -31,7 +31,7 @@ impl Control {
 
     /// Returns a tenant's enabled accounts that have an administrator's role directly.
     pub fn administrators(&self, tenant: TenantId) -> impl Iterator<Item = UserId> {
-        let own = self.users.values().filter(move |account| account.tenant == tenant && !account.disabled);
+        let own = self.accounts_in(tenant).filter(|account| !account.disabled);
         own.filter(|account| is_administrator(account)).map(|account| account.id)
     }
 

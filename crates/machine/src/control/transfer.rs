@@ -143,7 +143,8 @@ mod tests {
     fn entry(kind: &str, id: &str, fields: &str) -> Entry {
         let pairs = fields.split(' ').filter_map(|pair| pair.split_once('='));
         let fields = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let content = Content { kind: kind.into(), id: id.into(), fields, expires_ms: Some(3_000), ..Content::default() };
+        let content =
+            Content { kind: kind.into(), id: id.into(), fields, expires_ms: Some(3_000), ..Content::default() };
         let security = Evidence { topic: "security".into(), is_passed: true, expires_ms: 2_000, ..Evidence::default() };
         Entry { content, evidence: vec![security], ..Entry::default() }
     }

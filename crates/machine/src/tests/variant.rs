@@ -24,6 +24,7 @@ use identity::Profile;
 use identity::access::{Access, AccessPolicy, AccessRequest, Act, LogKind, Stage};
 use identity::strict::{Proposal, ProposalStage, Scope, StrictChange};
 use model::codec::encode;
+use model::register::{Content, Evidence, Key, RegisterChange};
 use model::{
     FieldKind, FieldRule, Hlc, Merge, NodeId, PartitionId, Quota, RegionId, Stamp, Table, UserId, VersionVector,
 };
@@ -298,7 +299,7 @@ fn variants_of_restores_and_of_strict_mode_keep_their_numbers() {
     ];
     assert_eq!(commands.map(number), [23, 24, 25, 26]);
     let proposal = Proposal {
-signers: None,
+        signers: None,
         id: 1,
         tenant: TENANT,
         by,
@@ -316,4 +317,20 @@ signers: None,
     assert_eq!([Scope::Accounts, Scope::Values].map(number), [0, 1]);
     let stages = [ProposalStage::Waiting, ProposalStage::Approved, ProposalStage::Refused, ProposalStage::Done];
     assert_eq!(stages.map(number), [0, 1, 2, 3]);
+}
+
+#[test]
+fn variants_of_registers_keep_their_numbers() {
+    let commands = [
+        ControlCommand::Register { tenant: TENANT, changes: Vec::new(), draft: draft() },
+        ControlCommand::CreateProbeTenant { draft: draft() },
+    ];
+    assert_eq!(commands.map(number), [27, 28]);
+    let changes = [
+        RegisterChange::Put(Content::default()),
+        RegisterChange::Close(Key::default()),
+        RegisterChange::Attest(Key::default(), Evidence::default()),
+        RegisterChange::Acknowledge(Key::default(), 1, UserId::new(1)),
+    ];
+    assert_eq!(changes.map(number), [0, 1, 2, 3]);
 }

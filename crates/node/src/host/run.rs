@@ -31,7 +31,7 @@ use replica::auth::confirmation::Confirmation;
 use replica::world::{SystemClock, SystemEntropy, World};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use siem::detection::reload;
-use siem::ingest::topology::{self, Intake};
+use siem::ingest::topology::Intake;
 use siem::rules::snapshot::RuleSnapshot;
 use siem::search::archiver;
 use std::net::SocketAddr;
@@ -135,6 +135,10 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle) -> anyhow
         // Waits a few seconds at most until the entries in this node's logs are applied.
         () = tasks::recover(&node) => {}
     }
+    if let Err(refusal) = super::program::admit(&node, &config.data).await {
+        running.stop().await;
+        return Err(refusal);
+    }
     // The node has its data: records that in the data folder, and completes the topics before the API opens.
     folder_state.mark_started(&node.cluster, &config.node)?;
     open_archive(&topics, &config, &files, folder_state.mode == StartMode::Lost).context("the archive of events")?;
@@ -193,6 +197,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle) -> anyhow
     tasks.spawn(super::user_recovery::run(Arc::clone(&topics.accounts), config.data.clone()));
     tasks.spawn(notifications::run(Arc::clone(&node), sinks));
     tasks.spawn(reminders::run(Arc::clone(&node)));
+    tasks.spawn(super::program::run(Arc::clone(&node), config.data.clone()));
     tasks.spawn(restore::record_restore(Arc::clone(&node), config.data.clone()));
     tasks.spawn(monitor::run(Arc::clone(&node), Arc::clone(&topics.links), config.data.clone()));
     tasks.spawn(crate::cluster::sampler::run(Arc::clone(&topics.overview), config.data.clone()));
@@ -208,6 +213,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle) -> anyhow
     node.metrics.start_seconds.set(node.world.clock.wall_ms() as f64 / 1_000.0);
     let (pipeline, piped) = intake.start(&node, &config.detection, &config.data, files).await?;
     topics.ingestion.piped.get_or_init(|| piped);
+    let listeners = super::listeners::configured(&config, sockets)?;
+    tasks.spawn(super::listeners::run(Arc::clone(&node), listeners, topics.backups.destination().cloned()));
     server.open(Arc::clone(&topics.overview), PipelineMetrics::new(pipeline.monitor()));
     tokio::select! {
         biased;
@@ -250,8 +257,8 @@ fn start_parameters(
     files: &Files,
 ) -> anyhow::Result<Start> {
     let config = &prepared.config;
-    let mut sinks = intake.outbound()?;
-    sinks.extend(topology::webhook(&config.detection, &world.clock)?);
+    let sinks = intake.outbound()?;
+
     let raft = config.raft;
     Ok(Start {
         cluster: Arc::clone(cluster),

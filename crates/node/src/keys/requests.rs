@@ -9,7 +9,7 @@ use machine::control::rotation::{Rotation, RotationChange};
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::TenantId;
-use replica::problems::{internal};
+use replica::problems::internal;
 
 impl Rotations {
     /// Asks all nodes to replace their keys.

@@ -11,6 +11,7 @@ use crate::peers::Router;
 use crate::rejoin::gates::{Gate, Gates};
 use crate::rejoin::{Rejoin, region};
 use crate::topics::{Settings, Topics};
+use crate::zones::Zones;
 use consensus::{Group, GroupOptions, StartError, Timing};
 use identity::{Account, SessionKey};
 use machine::control::ControlMachine;
@@ -163,7 +164,8 @@ impl Running {
         let (region, member) =
             described.node_named(&start.name).ok_or_else(|| StartFailed::Unknown(start.name.clone()))?;
         let gates = Arc::new(Gates::new(region.id));
-        let router = Arc::new(Router { gates: Arc::clone(&gates), topics: Default::default() });
+        let router =
+            Arc::new(Router { gates: Arc::clone(&gates), zones: Zones::of(&described), topics: Default::default() });
         let link = Arc::clone(&start.world.link);
         // After a lost disk, `rejoin` closes the gates, which keep Raft messages from a group until it may get them.
         let disk = std::mem::replace(&mut start.disk, Disk::Kept);
@@ -226,11 +228,14 @@ impl Running {
             refusals: Refusals::default(),
             stopping: Arc::new(AtomicBool::new(false)),
             auth: Default::default(),
+            ledger: Default::default(),
             clocks,
             log_clock,
         });
         let topics = Arc::new(Topics::new(&node, &start.settings));
-        router.topics.get_or_init(|| Arc::downgrade(&topics));
+        let weak = std::sync::Weak::clone(router.topics.get_or_init(|| Arc::downgrade(&topics)));
+        topics.prober.connect(move || weak.upgrade().map(|topics| crate::http::router(&topics, Default::default()).0));
+        tasks.spawn(router.observe_zones(Arc::clone(&node)));
         let mut running = Self { node, topics, gates, tasks, recovery, settings: Some(start.settings) };
         running.spawn_links(bootstrap);
         if matches!(running.recovery, Recovery::Complete) {
@@ -266,6 +271,9 @@ impl Running {
         self.tasks.spawn(copy_task::run(Arc::clone(node)));
         self.tasks.spawn(retention::task::run(Arc::clone(&self.topics.retention)));
         self.tasks.spawn(erasure::task::run(Arc::clone(&self.topics.retention)));
+        self.tasks.spawn(controls::registers::reminders::run(Arc::clone(node)));
+        self.tasks.spawn(controls::processing::upkeep::run(Arc::clone(node)));
+        self.tasks.spawn(controls::reports::countersign::run(Arc::clone(node)));
         let tasks = self.topics.leased_tasks(settings);
         self.tasks.spawn(leases::assign::run(Arc::clone(node), tasks, siem::detection::record::degraded));
     }
@@ -296,6 +304,7 @@ impl Running {
         self.node.stopping.store(true, Ordering::Release);
         // Writes the pending counts of refusals and the served reads to the audit log while the groups still run.
         let _ = tokio::time::timeout(HANDOVER_WAIT, record::close(&self.node)).await;
+        let _ = tokio::time::timeout(HANDOVER_WAIT, self.node.flush_ledger()).await;
         reads::settle(&self.node, HANDOVER_WAIT).await;
         let groups: Vec<Group> =
             self.node.data.values().map(|data| data.group.clone()).chain([self.node.control.group.clone()]).collect();

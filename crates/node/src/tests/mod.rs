@@ -22,3 +22,4 @@ mod soc;
 mod status;
 mod tickets;
 mod waiting;
+mod zones;

@@ -18,11 +18,15 @@ async fn the_trial_fails_if_another_zone_gets_through() {
         Router { gates: Arc::new(Gates::new(node.region.id)), zones: Zones::of(&cluster), topics: Default::default() }
     };
     let (guarded, open) = (router("data"), router(TRIAL_ZONE));
-    assert_eq!(guarded.zones.trial(node, &guarded).await.unwrap(), "a peer of another zone was refused by all 6 services");
+    assert_eq!(
+        guarded.zones.trial(node, &guarded).await.unwrap(),
+        "a peer of another zone was refused by all 6 services"
+    );
     assert_eq!(open.zones.trial(node, &open).await.unwrap_err(), "a peer of another zone reached the service Raft");
 
     // Released clusters may have given their nodes any zone.
-    let is_admitted = |zone: &str| guarded.zones.admit(&Peer { node: node.local.id, region: node.region.id, zone: zone.into() });
+    let is_admitted =
+        |zone: &str| guarded.zones.admit(&Peer { node: node.local.id, region: node.region.id, zone: zone.into() });
     assert_eq!(["data", "protected", "edge"].map(is_admitted), [true, true, false]);
     machines.stop().await;
 }

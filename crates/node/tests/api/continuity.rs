@@ -17,10 +17,8 @@ async fn apply(client: &Client, text: &str) -> crate::fixture::Answer {
 
 /// Publishes what a node on a real machine would.
 async fn publish(client: &Client, bia: &str) {
-    let listener = |(service, port): (&str, &str)| Listener {
-        service: service.into(),
-        port: port.to_owned().try_into().unwrap(),
-    };
+    let listener =
+        |(service, port): (&str, &str)| Listener { service: service.into(), port: port.to_owned().try_into().unwrap() };
     let listeners = [("link", "udp/1"), ("api", "tcp/2"), ("metrics", "tcp/3")].map(listener).to_vec();
     controls::continuity::publish(&client.node, listeners, &Bia::parse(bia).unwrap()).await.unwrap();
 }
@@ -78,7 +76,10 @@ async fn an_older_drill_does_not_hide_a_missed_target_and_a_faulty_report_change
 
     accepted(&import(vec![report(60, 16_000)]).await);
     let drill = accepted(&import(vec![report(600, 900)]).await)["drills"][0].clone();
-    assert_eq!(json!([drill["report"]["rto_ms"], drill["rto_target_ms"], drill["is_met"]]), json!([16_000, 15_000, false]));
+    assert_eq!(
+        json!([drill["report"]["rto_ms"], drill["rto_target_ms"], drill["is_met"]]),
+        json!([16_000, 15_000, false])
+    );
     assert_eq!(accepted(&import(vec![report(0, 900)]).await)["drills"][0]["is_met"], true);
 }
 

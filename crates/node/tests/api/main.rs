@@ -2,7 +2,9 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod alerts;
+mod change_control;
 mod console;
+mod continuity;
 mod cors;
 mod directory;
 mod events;
@@ -10,17 +12,26 @@ mod fixture;
 mod globex;
 mod hostile;
 mod incidents;
+mod instructions;
 mod logs;
 mod masks;
+mod measures;
 mod noninterference;
 mod openapi;
 mod pages;
+mod probes;
 mod problems;
 mod records;
+mod registers;
+mod registers_between;
 mod release;
+mod reports;
 mod rights;
 mod second_person;
+mod sites;
 mod strict_mode;
+mod subjects;
+mod transfers;
 mod values;
 
 use fixture::Client;

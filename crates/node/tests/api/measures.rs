@@ -59,7 +59,10 @@ async fn keep_audit_log(carol: &Client, days: u64) {
 async fn a_fresh_cluster_has_no_evidence_and_a_next_step_for_each_measure() {
     let carol = Client::start("carol").await;
     let all = accepted(&carol.get("/v1/controls").await);
-    assert_eq!((all["measures"].as_array().unwrap().len(), &all["sample"], &all["tenant"]), (134, &json!(false), &Null));
+    assert_eq!(
+        (all["measures"].as_array().unwrap().len(), &all["sample"], &all["tenant"]),
+        (134, &json!(false), &Null)
+    );
     for measure in all["measures"].as_array().unwrap() {
         let mut checks = measure["checks"].as_array().unwrap().iter();
         let needs_evidence = checks.any(|check| check["kind"] == "probe" || check["kind"] == "attestation");
@@ -77,7 +80,10 @@ async fn a_fresh_cluster_has_no_evidence_and_a_next_step_for_each_measure() {
     assert_eq!(check(&carol, "tom-6.2", "retention-periods").await["state"], "passed");
     accepted(&carol.send("DELETE", "/v1/tenants/acme", &[], "").await);
     let without = check(&carol, "tom-6.2", "retention-periods").await;
-    assert_eq!((&without["state"], &without["detail"]), (&json!("missing"), &json!("there is no customer's tenant yet")));
+    assert_eq!(
+        (&without["state"], &without["detail"]),
+        (&json!("missing"), &json!("there is no customer's tenant yet"))
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -108,7 +114,10 @@ async fn evidence_counts_by_its_date_and_tenants_see_no_names_of_the_provider() 
         let evidence = Evidence { topic, is_passed, dated_ms, expires_ms: u64::MAX, ..Evidence::default() };
         register(&carol, RegisterChange::Attest(process.key(), evidence)).await;
         let found = check(&carol, "tom-10.2", NAME).await;
-        assert_eq!((&found["state"], &found["at_ms"], &found["sample"]), (&json!(state), &json!(dated_ms), &json!(true)));
+        assert_eq!(
+            (&found["state"], &found["at_ms"], &found["sample"]),
+            (&json!(state), &json!(dated_ms), &json!(true))
+        );
     }
     accepted(&carol.post("/v1/tenants", json!({"name": "initech"})).await);
     let (whole, own) = (carol.get("/v1/controls").await, carol.of("alice").get("/v1/controls").await);
@@ -147,7 +156,12 @@ async fn a_break_is_audited_once_and_stays_as_a_gap() {
     let carol = Client::start("carol").await;
     let breaks = async || {
         let list = accepted(&carol.get("/v1/audit/entries?action=control.break").await);
-        list["entries"].as_array().unwrap().iter().filter(|one| one["event"]["resource"] == "controls/tom-6.0.c").count()
+        list["entries"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|one| one["event"]["resource"] == "controls/tom-6.0.c")
+            .count()
     };
     let acme = carol.node.control().tenant("acme").cloned().unwrap();
     let gaps = || {

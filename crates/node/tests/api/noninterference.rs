@@ -28,6 +28,7 @@ const CALLERS: [&str; 5] = ["anton", "rita", "sven", "olga", "tara"];
 /// The routes that are not driven: the beginning of their paths, the caller if it is only one, and the reason.
 const EXCEPTIONS: &[(&str, Option<&str>, &str)] = &[
     ("/healthz", None, "has no caller"),
+    ("/v1/controls/exports/", None, "has keys and signatures that differ in each cluster, and no values"),
     ("/readyz", None, "has no caller"),
     ("/v1/endpoints", None, "has no caller"),
     ("/v1/openapi.json", None, "has no caller"),
@@ -40,14 +41,19 @@ const EXCEPTIONS: &[(&str, Option<&str>, &str)] = &[
 const OF_OTHER_ROLES: &[&str] = &[
     "/v1/audit",
     "/v1/backups",
+    "/v1/bia",
     "/v1/cluster",
+    "/v1/controls/probes",
+    "/v1/controls/setup",
     "/v1/escalation",
     "/v1/incidents",
     "/v1/keys",
     "/v1/mutes",
     "/v1/notices",
     "/v1/pipeline",
+    "/v1/releases",
     "/v1/retention",
+    "/v1/sites",
     "/v1/tickets",
 ];
 
@@ -128,6 +134,7 @@ impl Route {
             "{id}" => "00000000000000000000000000000001",
             "{kind}" => "access-log",
             "{log}" => "eu-0",
+            "{site}" => "fra1",
             "{path}" => "0/000",
             _ if part.starts_with('{') => panic!("{}: add a sample for {part}, or an exception", self.path),
             _ => part,

@@ -54,7 +54,8 @@ async fn an_owner_attests_and_everybody_acknowledges_but_only_administrators_wri
     assert_refused(&post(&bob, "device/a/evidence", dated(BEGIN_MS + DAY_MS)).await, 422, "future");
     let attested = accepted(&post(&bob, "device/a/evidence", dated(BEGIN_MS - 8 * DAY_MS)).await);
     assert_eq!(attested["evidence"][0]["expires_ms"], BEGIN_MS - DAY_MS);
-    let due = json!([{"kind": "device", "id": "a", "owner": "bob", "topic": "encryption", "due_ms": BEGIN_MS - DAY_MS}]);
+    let due =
+        json!([{"kind": "device", "id": "a", "owner": "bob", "topic": "encryption", "due_ms": BEGIN_MS - DAY_MS}]);
     assert_eq!(accepted(&get(&bob, "due").await)["due"], due);
 }
 
@@ -67,7 +68,8 @@ async fn entries_that_the_platform_enforces_are_checked_and_normalised() {
         json!({"fields": fields, "expires_ms": BEGIN_MS + DAY_MS})
     };
     let abroad = |tool: &str| json!({"fields": {"role": "recipient", "country": "us", "transfer_tool": tool}});
-    let excepted = json!({"fields": {"decision": "risk-accepted", "reason": "r"}, "expires_ms": BEGIN_MS + 400 * DAY_MS});
+    let excepted =
+        json!({"fields": {"decision": "risk-accepted", "reason": "r"}, "expires_ms": BEGIN_MS + 400 * DAY_MS});
     for (entry, body, reason) in [
         ("agreement/dpa", agreement("suport: traffic"), "agreement's purposes"),
         ("agreement/dpa", agreement("support: health"), "agreement's categories"),

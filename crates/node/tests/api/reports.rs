@@ -22,8 +22,10 @@ async fn export(client: &Client, format: &str) -> Answer {
 /// Registers a sub-processor of a tenant.
 async fn add_sub_processor(client: &Client, tenant: &str, title: &str) {
     let fields = [("role".to_owned(), "sub-processor".to_owned())].into();
-    let content = Content { kind: "recipient".into(), id: "r".into(), title: title.into(), fields, ..Content::default() };
-    let (tenant, draft) = (client.node.control().tenant(tenant).unwrap().id, AuditDraft::new(audit::Action::RegisterPut));
+    let content =
+        Content { kind: "recipient".into(), id: "r".into(), title: title.into(), fields, ..Content::default() };
+    let (tenant, draft) =
+        (client.node.control().tenant(tenant).unwrap().id, AuditDraft::new(audit::Action::RegisterPut));
     let command = ControlCommand::Register { tenant, changes: vec![RegisterChange::Put(content)], draft };
     client.node.propose_control(&command).await.unwrap();
 }
@@ -57,7 +59,8 @@ async fn the_documents_of_a_tenant_name_no_other() {
     add_sub_processor(&carol, "acme", "<Müller & Co>").await;
     add_sub_processor(&carol, "globex", "Archive of globex").await;
     for format in ["report", "soa", "article-30", "oscal-assessment-results", "evidence"] {
-        for text in [export(&alice, format).await.text(), export(&carol, &format!("{format}?tenant=acme")).await.text()] {
+        for text in [export(&alice, format).await.text(), export(&carol, &format!("{format}?tenant=acme")).await.text()]
+        {
             assert!(text.contains("acme") && !text.contains("globex"), "{format}");
         }
     }

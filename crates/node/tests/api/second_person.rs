@@ -45,8 +45,13 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
         &["/v1/tenants/{tenant}/tables/{table}/records/", "/v1/tenants/{tenant}/transactions"],
     ),
     ("removes data or keeps it, and gives no right", &["/v1/tenants/{tenant}/erasures", "/v1/retention"]),
+    ("exports only with the caller's own right to records, and gives no right", &["/v1/subject-requests"]),
+    ("signs a program off, and gives no right", &["/v1/releases"]),
     ("makes a node write files, which no route returns", &["/v1/backups", "/v1/keys/"]),
-    ("records a review, and gives no right", &["/v1/access/logs/"]),
+    ("acts only in the tenant of the probes", &["/v1/controls/setup", "/v1/controls/probes"]),
+    ("decides which granted roles count, and grants none", &["/v1/registers/"]),
+    ("stores an analysis or a report, and gives no right", &["/v1/bia"]),
+    ("records a review, and gives no right", &["/v1/access/logs/", "/v1/sites/"]),
     (
         "works on events, alerts and incidents, gives no right, and reads no record",
         &[

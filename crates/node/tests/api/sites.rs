@@ -15,7 +15,11 @@ const SITE: &str = "/v1/sites/fra1";
 
 async fn change(client: &Client, change: RegisterChange) {
     let (changes, draft) = (vec![change], AuditDraft::new(audit::Action::RegisterPut));
-    client.node.command(&ControlCommand::Register { tenant: TenantId::PLATFORM, changes, draft }, "site").await.unwrap();
+    client
+        .node
+        .command(&ControlCommand::Register { tenant: TenantId::PLATFORM, changes, draft }, "site")
+        .await
+        .unwrap();
 }
 
 async fn register(client: &Client, kind: &str, id: &str, fields: &[(&str, &str)]) {
@@ -39,7 +43,8 @@ async fn send(client: &Client, source: &str, events: Value) {
 /// Returns the resources of the audit entries with an action.
 fn audited(client: &Client, action: &str) -> Vec<String> {
     let events = siem::ingest::streams::turn(&client.node, None, "audit/eu-0", 0).events;
-    let entries = events.into_iter().map(|(_, taken)| serde_json::from_slice::<Value>(&taken.unwrap().raw.bytes).unwrap());
+    let entries =
+        events.into_iter().map(|(_, taken)| serde_json::from_slice::<Value>(&taken.unwrap().raw.bytes).unwrap());
     entries.filter(|entry| entry["action"] == action).map(|entry| entry["resource"].as_str().unwrap().into()).collect()
 }
 
@@ -54,7 +59,8 @@ async fn late_and_repeated_visits_are_judged_once_by_the_grants_of_their_time_an
     let mut times = vec![moment(&carol).await];
     for purpose in ["tour", "emergency"] {
         let until_ms = times[0] + HOUR_MS;
-        let wish = json!({"group": "halls", "purpose": purpose, "why": "INC-1", "until_ms": until_ms, "emergency": true});
+        let wish =
+            json!({"group": "halls", "purpose": purpose, "why": "INC-1", "until_ms": until_ms, "emergency": true});
         accepted(&ann.post("/v1/access/requests", wish).await);
         times.push(moment(&carol).await);
     }
@@ -62,7 +68,8 @@ async fn late_and_repeated_visits_are_judged_once_by_the_grants_of_their_time_an
     times.push(moment(&carol).await);
     change(&carol, RegisterChange::Close(("badge".into(), "17".into()))).await;
 
-    let swipe = |site: &str, badge: &str, at_ms: u64| json!({"product": "badge", "site": site, "badge": badge, "time": at_ms});
+    let swipe =
+        |site: &str, badge: &str, at_ms: u64| json!({"product": "badge", "site": site, "badge": badge, "time": at_ms});
     let mut events: Vec<Value> = times.iter().map(|at_ms| swipe("fra1", "17", *at_ms)).collect();
     events.extend([swipe("fra1", "99", times[3] + 1), swipe("ams1", "17", times[0])]);
     send(&carol, "doors", json!(events)).await;

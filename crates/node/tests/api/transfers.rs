@@ -20,7 +20,8 @@ async fn put(client: &Client, tenant: &str, (kind, id): (&str, &str), fields: &s
     let content = Content { kind: kind.into(), id: id.into(), fields, ..Content::default() };
     let security = Evidence { topic: "security".into(), is_passed: true, expires_ms: u64::MAX, ..Evidence::default() };
     let changes = vec![RegisterChange::Put(content.clone()), RegisterChange::Attest(content.key(), security)];
-    let (tenant, draft) = (client.node.control().tenant(tenant).unwrap().id, AuditDraft::new(audit::Action::RegisterPut));
+    let (tenant, draft) =
+        (client.node.control().tenant(tenant).unwrap().id, AuditDraft::new(audit::Action::RegisterPut));
     let outcome = client.node.propose_control(&ControlCommand::Register { tenant, changes, draft }).await.unwrap();
     assert!(matches!(outcome, ControlOutcome::Noted), "{outcome:?}");
 }

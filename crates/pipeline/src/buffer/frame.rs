@@ -69,6 +69,12 @@ pub(super) fn next(segment: &[u8], from: usize, below: u64) -> Option<Found<'_>>
     }
 }
 
+/// Returns whether a segment that begins with these bytes is encrypted; `None` if they have no whole record. Plaintext
+/// records never follow sealed ones, so the first record tells.
+pub fn is_sealed(segment: &[u8]) -> Option<bool> {
+    next(segment, MAGIC.len(), u64::MAX).map(|found| found.is_sealed)
+}
+
 /// Decodes the record at offset `start`. Returns `None` if it is incomplete or a checksum is wrong.
 fn decode_at(segment: &[u8], start: usize) -> Option<Found<'_>> {
     let head = segment.get(start..start + HEADER_BYTES)?;

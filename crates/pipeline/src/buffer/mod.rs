@@ -8,9 +8,9 @@
 mod frame;
 mod segment;
 
-pub use frame::RECORD_BYTES_MAX;
 #[cfg(fuzzing)]
 pub use frame::fuzz;
+pub use frame::{RECORD_BYTES_MAX, is_sealed};
 
 use encryption::{Files, Records};
 use segment::Segment;

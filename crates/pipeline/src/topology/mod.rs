@@ -63,7 +63,15 @@ impl Topology {
             None if unused.is_empty() => {}
             None => {
                 let (name, lines, inputs) = (DETECTOR.into(), Lines::new(), unused);
-                self.sinks.push(SinkEntry { name, line: 0, inputs, config: None, buffer: None, recipient: None, lines });
+                self.sinks.push(SinkEntry {
+                    name,
+                    line: 0,
+                    inputs,
+                    config: None,
+                    buffer: None,
+                    recipient: None,
+                    lines,
+                });
             }
         }
     }

@@ -75,7 +75,8 @@ impl Node {
         if let Some(capability) = cache.get(&key).filter(|capability| capability.is_of(account)) {
             return Arc::clone(capability);
         }
-        let subject = || Subject::new(account, session.second_factor() || self.home().machine.has(Defect::FactorIgnored));
+        let subject =
+            || Subject::new(account, session.second_factor() || self.home().machine.has(Defect::FactorIgnored));
         // Accounts that no policy can tell apart share their cached decisions.
         let alike = cache.values().find_map(|other| other.for_alike(subject()));
         if cache.len() >= CAPABILITIES_MAX {
@@ -140,6 +141,7 @@ impl Node {
         match capability.allows(action, found.id) {
             Ok(mask) => {
                 self.auth.uses.note(&who.session, action, Resource::Table(tenant.id, found.id));
+                self.note_use(&control, &who.session, action, found);
                 let table = mask.table(found).into_owned();
                 let details = control.details(tenant.id, found.id);
                 Ok(Target { tenant, table, mask, details })
@@ -149,7 +151,9 @@ impl Node {
                 // Without any permission on the table, the response is the same as if it did not exist.
                 let hidden = capability.allows(Action::TableRead, found.id).is_err();
                 let (stored, now_ms) = (control.account(who.session.user()), self.world.clock.wall_ms());
-                if let Some(detail) = stored.and_then(|stored| control.why_not_instructed(stored, action, found, now_ms)) {
+                if let Some(detail) =
+                    stored.and_then(|stored| control.why_not_instructed(stored, action, found, now_ms))
+                {
                     return Err(self.deny(who, resource, "not-instructed", Problem::NotInstructed { detail }).await);
                 }
                 let problem = if hidden {

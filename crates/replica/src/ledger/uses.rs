@@ -40,13 +40,15 @@ impl Node {
         let (now_ms, is_write) = (self.world.clock.wall_ms(), action != Action::RecordRead);
         for role in control.roles(account, now_ms) {
             let grant = &role.grant;
-            let permits = grant.role.includes(if is_write { Role::Agent } else { Role::Reader }) && !grant.omits(action);
+            let permits =
+                grant.role.includes(if is_write { Role::Agent } else { Role::Reader }) && !grant.omits(action);
             if role.withheld.is_some() || !permits || grant.cover(table.id) == Cover::None {
                 continue;
             }
             let (mask, purpose) = (grant.mask(table.id), control.purpose(account, &role, now_ms).unwrap_or_default());
             let fields = table.fields.iter().filter(|field| mask.allows(field.id));
-            let categories: BTreeSet<&str> = fields.map(|field| control.category(tenant, &table.name, &field.name)).collect();
+            let categories: BTreeSet<&str> =
+                fields.map(|field| control.category(tenant, &table.name, &field.name)).collect();
             for category in categories {
                 let (table, region) = (table.name.clone(), self.region.name.clone());
                 let found = Use { tenant, table, purpose: purpose.into(), is_write, category: category.into(), region };
@@ -60,7 +62,8 @@ impl Node {
         let stored = self.json_records::<(Use, Days)>(PROCESSING, &prefix(tenant))?;
         let mut all: BTreeMap<Use, Days> = stored.into_iter().map(|(_, _, stored)| stored).collect();
         let empty = String::new;
-        let first = Use { tenant, table: empty(), purpose: empty(), is_write: false, category: empty(), region: empty() };
+        let first =
+            Use { tenant, table: empty(), purpose: empty(), is_write: false, category: empty(), region: empty() };
         for (found, day) in self.ledger.uses.lock().found.range(first..).take_while(|(one, _)| one.tenant == tenant) {
             let days = all.entry(found.clone()).or_insert(Days::of(*day));
             *days = days.with(Days::of(*day));
@@ -82,7 +85,8 @@ impl Node {
                 let stored = self.json_record::<(Use, Days)>(PROCESSING, &key)?.map(|(_, (_, days))| days);
                 let days = stored.map_or(Days::of(*day), |days| days.with(Days::of(*day)));
                 if stored != Some(days) {
-                    let resource = format!("processing/{}/{}", self.tenant_name(found.tenant).unwrap_or_default(), found.table);
+                    let resource =
+                        format!("processing/{}/{}", self.tenant_name(found.tenant).unwrap_or_default(), found.table);
                     operations.insert(key.clone(), put(PROCESSING, key, Condition::Nothing, &(found, days), resource)?);
                 }
             }

@@ -64,7 +64,8 @@ impl Node {
     ) -> ApiResult<()> {
         let Some(named) = who.caller.recipient.as_deref() else { return Ok(()) };
         let (control, now_ms) = (self.control(), self.world.clock.wall_ms());
-        let categories: BTreeSet<&str> = fields.iter().map(|(table, field)| control.category(tenant.id, table, field)).collect();
+        let categories: BTreeSet<&str> =
+            fields.iter().map(|(table, field)| control.category(tenant.id, table, field)).collect();
         let categories = Vec::from_iter(categories);
         let recipient = Some(named).filter(|named| *named != NO_RECIPIENT);
         let checked = match recipient {
@@ -76,8 +77,10 @@ impl Node {
             Ok(found) => found,
             Err(detail) => return Err(self.refuse_export(who, tenant, named, detail).await),
         };
-        let mut inspection = found.map_or_else(Inspection::none, |found| Inspection::except(found.entry.list("categories")));
-        let mut amount = Amount { categories: categories.iter().map(|one| (*one).to_owned()).collect(), ..Amount::default() };
+        let mut inspection =
+            found.map_or_else(Inspection::none, |found| Inspection::except(found.entry.list("categories")));
+        let mut amount =
+            Amount { categories: categories.iter().map(|one| (*one).to_owned()).collect(), ..Amount::default() };
         for item in items {
             amount.masked += u64::from(item.mask(&mut inspection));
             amount.bytes += serde_json::to_vec(&*item).map_or(0, |json| json.len() as u64);
@@ -92,7 +95,8 @@ impl Node {
             let draft = described(self.draft(who, audit::Action::TransferExport), resource(tenant, named), &values);
             if amount.masked > 0 {
                 let refused = Some(format!("masked: {}", inspection.summary()));
-                self.record(tenant.id, AuditDraft { action: audit::Action::TransferMask, refused, ..draft.clone() }).await?;
+                self.record(tenant.id, AuditDraft { action: audit::Action::TransferMask, refused, ..draft.clone() })
+                    .await?;
             }
             self.record(tenant.id, draft).await?;
         }

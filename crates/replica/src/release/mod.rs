@@ -6,9 +6,10 @@
 //! | hidden data is removed | [`mask`] | [`entries::EntryRights`], [`Admission`] |
 //! | the owner's log gets the read | [`crate::Node::record_read`] | [`Shown`] |
 //!
-//! The rules about bulk reads count the entries of the last step.
+//! The rules about bulk reads count the entries of the last step. Reads for a recipient also pass [`export`].
 
 pub mod entries;
+pub mod export;
 mod gate;
 pub mod mask;
 pub mod reading;

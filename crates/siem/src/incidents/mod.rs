@@ -12,6 +12,7 @@ pub mod grouping;
 pub(crate) mod kinds;
 mod mutes;
 pub mod outbox;
+mod readiness;
 mod requests;
 pub mod routes;
 mod tasks;

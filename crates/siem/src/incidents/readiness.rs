@@ -20,7 +20,9 @@ impl Incidents {
 
     /// Checks that a policy escalates the severe incidents of all tenants, and that this node can page its contacts.
     pub fn check_escalation(&self) -> ApiResult<Result<String, String>> {
-        let Some(document) = policy_document(&self.node)? else { return Ok(Err("there is no escalation policy".into())) };
+        let Some(document) = policy_document(&self.node)? else {
+            return Ok(Err("there is no escalation policy".into()));
+        };
         let config = document.config().unwrap_or_default();
         let general = config.policies.iter().find(|one| one.tenants.is_empty() && one.severity_min <= Severity::High);
         Ok(match (general, unreached(&config, &self.sinks).len()) {

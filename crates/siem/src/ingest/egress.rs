@@ -161,7 +161,9 @@ impl CheckedSink {
         let tenant = owner(&control, tenant);
         match &self.recipient {
             Some(id) => control.check_transfer(tenant, id, &[SECURITY_EVENTS], node.world.clock.wall_ms()).err(),
-            None => control.needs_recipient(tenant).then(|| "the sink names no recipient: set its key `recipient`".into()),
+            None => {
+                control.needs_recipient(tenant).then(|| "the sink names no recipient: set its key `recipient`".into())
+            }
         }
     }
 
@@ -181,7 +183,8 @@ impl CheckedSink {
     fn count(&self, node: &Node, delivered: Vec<Outgoing>) {
         let mut amounts = BTreeMap::<TenantId, Amount>::new();
         for Outgoing { tenant, bytes, masked } in delivered {
-            let one = Amount { records: 1, bytes: bytes as u64, masked: u64::from(!masked.is_empty()), ..Amount::default() };
+            let one =
+                Amount { records: 1, bytes: bytes as u64, masked: u64::from(!masked.is_empty()), ..Amount::default() };
             amounts.entry(tenant).or_default().add(one);
             if !masked.is_empty() {
                 let reason = format!("tenant {}: masked: {masked}", node.tenant_name(tenant).unwrap_or_default());

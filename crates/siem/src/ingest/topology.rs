@@ -138,7 +138,8 @@ impl Intake {
         clock: &Arc<dyn Clock>,
     ) -> anyhow::Result<Self> {
         let topology = topology(config)?;
-        let mut sinks = open_sinks(&topology, clock).map_err(|(name, error)| anyhow::anyhow!("sink {name}: {error}"))?;
+        let mut sinks =
+            open_sinks(&topology, clock).map_err(|(name, error)| anyhow::anyhow!("sink {name}: {error}"))?;
         let mut egress = Egress::default();
         for entry in &topology.sinks {
             if let (Some(described), Some(sink)) = (&entry.config, sinks.get_mut(&entry.name)) {

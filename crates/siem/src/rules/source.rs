@@ -29,8 +29,12 @@ pack![
     "api-safeguards.yml",
     "api-sessions.yml",
     "linux-ssh.yml",
+    "measures.yml",
     "platform.yml",
-    "presence.yml"
+    "presence.yml",
+    "registers.yml",
+    "sites.yml",
+    "transfers.yml"
 ];
 
 runbooks!(
@@ -45,6 +49,8 @@ runbooks!(
     "audit_gap",
     "audit_verification_failed",
     "backup_overdue",
+    "badge_still_open",
+    "badge_to_disable",
     "badge_tries_doors",
     "bulk_export",
     "bulk_export_by_query",
@@ -61,13 +67,17 @@ runbooks!(
     "lockout_storm",
     "log_review_finding",
     "login_recovered",
+    "measure_broken",
     "notices_not_delivered",
+    "outgoing_data_masked",
     "own_impossible_presence",
     "privilege_granted_outside_change",
     "program_orphaned",
     "program_secret_ends",
     "reads_combined",
     "reads_outside_purpose",
+    "register_due_soon",
+    "register_overdue",
     "replication_refused",
     "replication_silence",
     "restore_failed",
@@ -75,10 +85,17 @@ runbooks!(
     "role_granted",
     "second_person_bypassed",
     "session_address_refused",
+    "site_device_silent",
+    "site_entry_without_grant",
+    "site_leaver_badge",
+    "site_review_finding",
+    "site_sender_unknown",
+    "site_sensor_out_of_range",
     "ssh_brute_force",
     "ssh_brute_force_succeeded",
     "strict_mode_disabled",
     "tenant_deleted",
+    "transfer_refused",
     "workflow_bypassed",
 );
 

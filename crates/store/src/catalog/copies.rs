@@ -9,7 +9,7 @@ use machine::control::{ControlCommand, ControlOutcome};
 use model::schema::check_name;
 use model::{Table, TableId, Tenant};
 use replica::audit_log::record::described;
-use replica::problems::{internal};
+use replica::problems::internal;
 
 impl Catalog {
     /// Starts to copy a table. [`super::copy_task`] copies the records.

@@ -20,7 +20,7 @@ use model::index::INDEXES_MAX;
 use model::limit::FIELDS_MAX;
 use model::{Field, FieldId, FieldRule, Index, Table, TableId, Tenant, TenantId, Value};
 use replica::audit_log::record::described;
-use replica::problems::{internal};
+use replica::problems::internal;
 
 /// The highest number of days for which earlier versions of records are kept.
 const HISTORY_DAYS_MAX: u16 = 3650;

@@ -28,7 +28,7 @@ impl Records {
         let after = after.map(hex::decode).transpose().map_err(|_| invalid_token())?;
         let capability = self.node.capability(&who.session);
         let view = |conflict: &Conflict| self.conflict_view(&tenant, &capability, conflict, values);
-        let (conflicts, last) = self.conflict_page(&tenant, after, page.limit, view)?;
+        let (mut conflicts, last) = self.conflict_page(&tenant, after, page.limit, view)?;
         let next = last.map(|id| bind(&bases, &hex::encode(id)));
         let resource = Some(format!("tenants/{}/conflicts", tenant.name));
         let fields = conflicts.iter().map(|conflict| format!("{}/{}", conflict.table, conflict.key)).collect();
@@ -39,6 +39,8 @@ impl Records {
         for ConflictView { table, key, field, lost_ms, .. } in &conflicts {
             shown.add((tenant.name.as_str(), table.as_str(), key.as_str()), &lost_ms.to_string(), field);
         }
+        let fields = conflicts.iter().filter_map(|one| Some((one.table.clone(), one.field.clone()?))).collect();
+        self.node.export(who, &tenant, fields, &mut conflicts).await?;
         shown.release(&gate, "conflicts").await?;
         Ok(ConflictList { conflicts, next })
     }
@@ -84,7 +86,8 @@ impl Records {
         let mask = capability.allows(Action::RecordRead, table.id).ok()?;
         let field = table.field_by_id(self.field_of(tenant, conflict)).filter(|field| mask.allows(field.id))?;
         let erased = self.node.control().erased_until(self.node.region.id, tenant.id, table.id, &conflict.key);
-        if erased.is_some_and(|until| conflict.loser.stamp.hlc <= until) {
+        let is_restricted = self.node.control().is_restricted(tenant.id, table.id, &conflict.key);
+        if is_restricted || erased.is_some_and(|until| conflict.loser.stamp.hlc <= until) {
             return None;
         }
         let json = |side: &Side| side.value.as_ref().map_or(serde_json::Value::Null, |value| values.write(value));

@@ -46,7 +46,9 @@ impl Records {
         let (clock, limit, of) = (Arc::clone(&self.node.world.clock), page.limit, index.clone());
         let (until, after) = (clock.monotonic() + SEARCH_WAIT, after.unwrap_or_default());
         let found = aside(move || reader.duplicates(tenant, table, &of, &after, limit, || clock.monotonic() < until));
-        let (found, next) = found.await?.map_err(|error| internal("duplicates cannot be read", &error))?;
+        let (mut found, next) = found.await?.map_err(|error| internal("duplicates cannot be read", &error))?;
+        found.iter_mut().for_each(|same| same.keys.retain(|key| !self.is_restricted(target, key)));
+        found.retain(|same| same.keys.len() > 1 || same.more);
         let mut shown = Shown::default();
         for same in &found {
             for key in &same.keys {
@@ -61,7 +63,9 @@ impl Records {
             more: same.more,
         });
         let next = next.map(|next| bind(&bases, &format!("{} {}", index.id, hex::encode(next))));
-        Ok(DuplicateList { duplicates: duplicates.collect(), next })
+        let mut duplicates: Vec<Duplicate> = duplicates.collect();
+        self.node.export_table(who, target, &wanted, &mut duplicates).await?;
+        Ok(DuplicateList { duplicates, next })
     }
 }
 

@@ -127,13 +127,14 @@ impl Records {
         let Reading { who, target, .. } = reading;
         let requested = requested_fields(target, options)?;
         let consumer = Consumer { target, requested: &requested, options, mask: visible_ids(target), seen: &at.seen };
-        let step = self.next_changes(&consumer, at, limit)?;
+        let mut step = self.next_changes(&consumer, at, limit)?;
         if !step.changes.is_empty() {
             let records: Vec<String> = step.changes.iter().map(|one| format!("{}@{}", one.key, one.id)).collect();
             let resource = format!("tenants/{}/tables/{}/changes", target.tenant.name, target.table.name);
             let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &requested);
             let values = Some((None, serde_json::to_string(&records).ok()));
             self.node.record(target.tenant.id, AuditDraft { values, ..draft }).await?;
+            self.node.export_table(who, target, &requested, &mut step.changes).await?;
         }
         Ok(step)
     }
@@ -175,7 +176,9 @@ impl Records {
         let (first, full_bytes) = (partial.map_or(0, |(.., op)| op), step.size_bytes + TRANSACTION_BYTES);
         for (at, op) in consumer.ops(change).filter(|(at, _)| *at >= first) {
             let Some(changed) = changed(target, requested, op) else { continue };
-            if consumer.is_hidden_deletion(reader, change, op)? {
+            // A deletion gets through, so that consumers drop a restricted record that was erased.
+            let is_restricted = !changed.is_empty() && self.is_restricted(target, &op.key);
+            if is_restricted || consumer.is_hidden_deletion(reader, change, op)? {
                 continue;
             }
             // Splits a large transaction, if all nodes understand tokens that point into one.

@@ -134,7 +134,9 @@ impl Records {
             began_ms: began.wall_ms(),
             record: view(target, &wanted, options.values, key, record),
         });
-        Ok(Read { value: VersionPage { versions: versions.collect(), next }, token: self.sign(id, vector)? })
+        let mut versions: Vec<VersionView> = versions.collect();
+        self.node.export_table(who, target, &wanted, &mut versions).await?;
+        Ok(Read { value: VersionPage { versions, next }, token: self.sign(id, vector)? })
     }
 }
 

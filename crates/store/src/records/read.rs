@@ -37,6 +37,9 @@ impl Records {
         let work = async {
             let mut reading = Reading::begin(&self.node, who, &at.tenant, &at.table).await?;
             loop {
+                if !options.is_for_subject {
+                    self.refuse_restricted(who, &reading.target, &at.key).await?;
+                }
                 let response = match options.at_ms {
                     Some(at_ms) => Box::pin(self.record_at(&reading, &at.key, at_ms, options)).await,
                     None => self.read_one(&reading, &at.key, options).await,
@@ -98,6 +101,7 @@ impl Records {
     ) -> ApiResult<Read<VersionPage>> {
         let mut reading = Reading::begin(&self.node, who, &at.tenant, &at.table).await?;
         loop {
+            self.refuse_restricted(who, &reading.target, &at.key).await?;
             let response = self.record_versions(&reading, &at.key, page, options).await;
             if reading.is_current().await? {
                 return response;
@@ -151,6 +155,19 @@ impl Records {
         Ok(DurabilityView { durable_in: names(durable), pending_in: names(pending) })
     }
 
+    /// Returns whether a data subject has had the processing of a record restricted.
+    pub(super) fn is_restricted(&self, target: &Target, key: &str) -> bool {
+        self.node.control().is_restricted(target.tenant.id, target.table.id, key)
+    }
+
+    pub(super) async fn refuse_restricted(&self, who: &Who, target: &Target, key: &str) -> ApiResult<()> {
+        if !self.is_restricted(target, key) {
+            return Ok(());
+        }
+        let problem = Problem::NotInstructed { detail: "a data subject has had this record restricted".into() };
+        Err(Box::pin(self.node.deny(who, target.resource(key), "restricted", problem)).await)
+    }
+
     pub(super) fn read_draft(
         &self,
         who: &Who,
@@ -171,7 +188,8 @@ impl Records {
             Box::pin(reading.wait_for_schema()).await;
         }
         let view = found.records.iter().find_map(|(key, record)| view(target, &wanted, options.values, key, record));
-        let value = view.ok_or(Problem::not_found("record"))?;
+        let mut value = view.ok_or(Problem::not_found("record"))?;
+        self.node.export_table(who, target, &wanted, std::slice::from_mut(&mut value)).await?;
         Ok(Read { value, token: self.sign(target.tenant.id, found.vector)? })
     }
 
@@ -185,6 +203,9 @@ impl Records {
         let bases =
             [Basis::table(target), fields_basis(target, range.filter.iter().map(|one| &one.field).chain(&range.order))];
         let after = range.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
+        if after.is_some() && range.filter.is_empty() && range.prefix.as_deref().is_none_or(str::is_empty) {
+            self.node.require_recipient(who, &target.tenant).await?;
+        }
         let wanted = requested_fields(target, options)?;
         let resource = format!("{}*", target.resource(range.prefix.as_deref().unwrap_or("")));
         let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &wanted);
@@ -202,8 +223,10 @@ impl Records {
             Box::pin(reading.wait_for_schema()).await;
         }
         let view = |(key, record): &(String, Record)| view(target, &wanted, options.values, key, record);
-        let records = found.records.iter().filter_map(view).collect();
-        let value = RecordPage { records, more: found.more.map(|last| bind(&bases, &(index + &last))) };
+        let records =
+            found.records.iter().filter(|(key, _)| !self.is_restricted(target, key)).filter_map(view).collect();
+        let mut value = RecordPage { records, more: found.more.map(|last| bind(&bases, &(index + &last))) };
+        self.node.export_table(who, target, &wanted, &mut value.records).await?;
         Ok(Read { value, token: self.sign_position(target, Position { seen: found.vector, partial: None })? })
     }
 

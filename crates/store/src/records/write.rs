@@ -56,6 +56,7 @@ impl Records {
             let (target, readable, (done, records)) = loop {
                 let known = self.node.control().version;
                 let target = self.node.target(who, action_of(&change), &at.tenant, &at.table).await?;
+                self.refuse_restricted(who, &target, &at.key).await?;
                 let mut operations = Vec::with_capacity(1);
                 // "Exists, with none of these tags" takes two operations: a check of existence, then the change.
                 if matches!(precondition, Precondition::ExistsOtherwise(_)) {
@@ -90,6 +91,7 @@ impl Records {
                 records.last().and_then(Option::as_ref).zip(readable.as_ref()).and_then(|(record, readable)| {
                     view_of(readable, &readable.table.fields, ValueForm::Number, &at.key, record)
                 });
+            let record = self.node.export_written(who, readable.as_ref(), record).await;
             let durable = self.wait_durable(&target.tenant, done.stamp, write.durability).await;
             // The write has succeeded, so a session that has lost its rights meanwhile only gets no record.
             let record = match &gate {
@@ -126,6 +128,7 @@ impl Records {
                 for (index, request) in requested.iter().enumerate() {
                     let action = request.change.as_ref().map_or(Action::RecordRead, action_of);
                     let target = self.node.target(who, action, tenant, &request.table).await?;
+                    self.refuse_restricted(who, &target, &request.key).await?;
                     let at = format!("operations[{index}]");
                     if !touched.insert((target.table.id, &request.key)) {
                         return Err(Problem::invalid(at, "this record already has an operation in the transaction"));

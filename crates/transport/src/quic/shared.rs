@@ -62,7 +62,16 @@ impl Shared {
         Ok(identity)
     }
 
+    /// Returns the address at which the link reaches itself.
+    pub(super) fn own_address(&self) -> std::io::Result<SocketAddr> {
+        self.endpoint.local_addr().map(model::address::loopback_if_any)
+    }
+
     pub(super) fn count_refusal(&self, address: SocketAddr, reason: String) {
+        // The link's own trials are no intruders.
+        if self.own_address().is_ok_and(|own| own == address) {
+            return;
+        }
         self.refused.fetch_add(1, Ordering::Relaxed);
         let mut refusals = self.refusals.lock().expect("no holder panics");
         // Logs repeated refusals with the same address and reason only once.

@@ -5,4 +5,5 @@ mod memory;
 mod mesh;
 mod quic;
 mod refusals;
+mod trial;
 mod wire;

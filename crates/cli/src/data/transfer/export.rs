@@ -93,7 +93,8 @@ fn permissions() -> std::fs::Permissions {
 async fn write(client: &Client, export: &Export, format: Format, out: impl Write + Send) -> Result<()> {
     let table = &export.table;
     let mut fields = client.read::<TableView>(&table.path()).await?.fields;
-    let mut find = Find::all().parameter("values", "text").recipient(export.recipient.as_deref().unwrap_or(NO_RECIPIENT));
+    let mut find =
+        Find::all().parameter("values", "text").recipient(export.recipient.as_deref().unwrap_or(NO_RECIPIENT));
     if !export.fields.is_empty() {
         fields.retain(|field| export.fields.contains(&field.name));
         find = find.parameter("fields", &export.fields.join(","));

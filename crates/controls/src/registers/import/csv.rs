@@ -159,7 +159,8 @@ mod tests {
 
     #[test]
     fn an_inventory_is_read_as_a_spreadsheet_saved_it() {
-        let file = "\u{feff}Inventory\r\nID;User;Malware Protection;Date;# Room\r\nlt-1;Ann;FALSE;18.12.2026;4\r\n;;;;\r\n";
+        let file =
+            "\u{feff}Inventory\r\nID;User;Malware Protection;Date;# Room\r\nlt-1;Ann;FALSE;18.12.2026;4\r\n;;;;\r\n";
         let (topic, passed, dated_ms) = ("malware-protection".into(), Some(false), Some(1_797_552_000_000));
         let evidence = vec![RegisterEvidenceInput { topic, passed, dated_ms, ..Default::default() }];
         let fields = [("user".to_owned(), "Ann".to_owned())].into();

@@ -44,7 +44,9 @@ pub fn read_source<'a>(report: &mut Report<'a>, part: &'a RawValue) {
             let Some(record) = current(report, part) else { continue };
             let group = record["id"].as_str().and_then(|id| groups.get(id).copied());
             let scanned = |finding: Finding| Finding {
-                advisory: group.and_then(|group| first_text(list(&group["ids"]))).map_or(finding.advisory, str::to_owned),
+                advisory: group
+                    .and_then(|group| first_text(list(&group["ids"])))
+                    .map_or(finding.advisory, str::to_owned),
                 component: name(&package.package),
                 source: "osv-scanner".to_owned(),
                 ..finding

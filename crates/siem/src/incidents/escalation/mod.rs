@@ -1,6 +1,6 @@
 //! Escalation: pages people until somebody acknowledges an incident. Start with [`task`]; the outbox sends the pages.
 
 pub(crate) mod policy;
-mod reach;
+pub(super) mod reach;
 mod requests;
 pub mod task;

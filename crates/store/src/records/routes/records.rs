@@ -142,7 +142,13 @@ pub(crate) fn read_options(
         let fits = names.len() <= FIELDS_MAX && names.iter().all(|n| !n.is_empty() && n.len() <= NAME_BYTES_MAX);
         fits.then_some(names).ok_or_else(|| Problem::invalid("fields", "names of fields, separated by commas"))
     });
-    Ok(ReadOptions { level, fields: fields.transpose()?, token, values: values.unwrap_or_default(), at_ms: None })
+    Ok(ReadOptions {
+        level,
+        fields: fields.transpose()?,
+        token,
+        values: values.unwrap_or_default(),
+        ..ReadOptions::default()
+    })
 }
 
 /// Get a record

@@ -1,0 +1,83 @@
+//! `holdfast releases`: proposes a program with its reports for sign-off, and lists those that were signed off.
+
+use crate::connection::Remote;
+use crate::terminal::show::{self, cells, time};
+use anyhow::{Context as _, Result, ensure};
+use api::types::{NewRelease, ReleaseList, ReleaseView};
+use clap::{Args, Subcommand};
+use std::path::{Path, PathBuf};
+
+const PATH: &str = "/v1/releases";
+
+#[derive(Subcommand)]
+#[command(
+    after_help = "A signer approves the proposal with `holdfast proposals approve`; then repeat the command.\n\n\
+    Example:\n  \
+    holdfast releases propose 1.4.0 --program holdfast --qa qa.xml --staging staging.xml --drill region-cut.json"
+)]
+pub enum Command {
+    /// Propose a program for sign-off. Its tests and drills must have passed.
+    Propose(Propose),
+    /// List the releases with their reports and signers.
+    List,
+}
+
+#[derive(Args)]
+pub struct Propose {
+    /// The version, such as 1.4.0.
+    #[arg(value_name = "VERSION")]
+    name: String,
+    /// The program that the nodes will run.
+    #[arg(long, value_name = "FILE")]
+    program: PathBuf,
+    /// The report of the tests in QA: JUnit XML, or the output of `cargo test`.
+    #[arg(long, value_name = "FILE")]
+    qa: PathBuf,
+    /// The report of the tests in staging.
+    #[arg(long, value_name = "FILE")]
+    staging: PathBuf,
+    /// The report of a chaos drill; may be repeated.
+    #[arg(long, value_name = "FILE", required = true)]
+    drill: Vec<PathBuf>,
+    /// Mark it as that of a sample company.
+    #[arg(long)]
+    sample: bool,
+}
+
+pub async fn run(remote: &Remote, command: Command) -> Result<()> {
+    let client = remote.connect().await?;
+    let Command::Propose(Propose { name, program, qa, staging, drill, sample }) = command else {
+        return remote.print(&client.get(PATH).await?, |found: ReleaseList| list(&found.releases));
+    };
+    let hash =
+        std::fs::File::open(&program).and_then(audit::sha256_of).with_context(|| program.display().to_string())?;
+    let drills = drill.iter().map(|path| report(path)).collect::<Result<_>>()?;
+    let (qa, staging) = (report(&qa)?, report(&staging)?);
+    let release = NewRelease { version: name, sha256: hex::encode(hash), qa, staging, drills, sample };
+    remote.print(&client.post(PATH, &release).await?, |signed| list(&[signed]))
+}
+
+fn report(path: &Path) -> Result<String> {
+    let name = || path.display().to_string();
+    let bytes_max = api::limit::BODY_BYTES_MAX as u64;
+    ensure!(
+        path.metadata().with_context(name)?.len() <= bytes_max,
+        "{}: reports have {bytes_max} bytes at most",
+        name()
+    );
+    std::fs::read_to_string(path).with_context(name)
+}
+
+fn list(releases: &[ReleaseView]) -> String {
+    let describe = |one: &ReleaseView| {
+        let state = if one.valid { "valid" } else { "VOID" };
+        let row = cells![one.version, one.author, one.signer, time(one.signed_ms), state];
+        let table = show::table(["version", "author", "signer", "signed", "sign-off"], [row]);
+        format!("{table}\nprogram sha256:{}\n{}", one.sha256, show::lines(&one.reports))
+    };
+    if releases.is_empty() {
+        "No releases.".into()
+    } else {
+        releases.iter().map(describe).collect::<Vec<_>>().join("\n\n")
+    }
+}

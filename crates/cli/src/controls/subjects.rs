@@ -1,0 +1,199 @@
+//! `holdfast subjects`: the requests of data subjects, from their arrival to the answer.
+
+use crate::connection::{Client, Remote, Response};
+use crate::terminal::prompt::Confirmation;
+use crate::terminal::show::{self, cells, left, time};
+use anyhow::{Context as _, Result, ensure};
+use api::types::{
+    NewSubjectRequest, SubjectAct, SubjectRequest, SubjectRequestList, SubjectRight, SubjectStep, TableList,
+};
+use clap::Subcommand;
+use holdfast_client::{Find, encode};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+
+const PATH: &str = "/v1/subject-requests";
+/// The shortest value that is searched for. Shorter ones match other people.
+const VALUE_CHARACTERS_MIN: usize = 3;
+
+type Keys = BTreeMap<String, BTreeSet<String>>;
+
+#[derive(Subcommand)]
+#[command(after_help = "Example:\n  \
+    holdfast subjects open ticket-4711 --right erasure --owner dana\n  \
+    holdfast subjects find ticket-4711 ann@example.com '+41 44 555 01 02'\n  \
+    holdfast subjects erase ticket-4711\n  \
+    holdfast subjects close ticket-4711 --answer 'confirmed by mail'")]
+pub enum Command {
+    /// Register a request. Its deadline is one month after its arrival.
+    Open {
+        /// A reference that does not name the person, such as ticket-4711.
+        id: String,
+        /// The right: access, rectification, erasure, restriction or portability.
+        #[arg(long, value_parser = show::word::<SubjectRight>)]
+        right: SubjectRight,
+        /// The day of its arrival, such as 2027-01-31. Default: today.
+        #[arg(long, value_name = "DATE")]
+        received: Option<jiff::civil::Date>,
+        /// The login of the person who finds and exports the records. Default: your own.
+        #[arg(long, value_name = "LOGIN")]
+        owner: Option<String>,
+    },
+    /// List the requests with their deadlines and steps.
+    List,
+    /// Read all tables that you may read, and add the records in which a key or a value is one of these.
+    Find {
+        /// The reference.
+        id: String,
+        /// Mail addresses, telephone numbers, names. Case, spaces and punctuation do not count.
+        #[arg(required = true)]
+        values: Vec<String>,
+        /// Only list the records.
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Add records by their keys.
+    Add {
+        /// The reference.
+        id: String,
+        /// The records, such as contacts/c-9.
+        #[arg(value_name = "TABLE/KEY", required = true)]
+        records: Vec<String>,
+    },
+    /// Print the person's records as JSON.
+    Export {
+        /// The reference.
+        id: String,
+    },
+    /// Hide the person's records from all reads, and refuse writes to them.
+    Restrict {
+        /// The reference.
+        id: String,
+    },
+    /// End a restriction.
+    Lift {
+        /// The reference.
+        id: String,
+    },
+    /// Erase the person's records in all regions.
+    Erase {
+        /// The reference.
+        id: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Note the answer, and close the request.
+    Close {
+        /// The reference.
+        id: String,
+        /// The way in which the person was answered.
+        #[arg(long)]
+        answer: String,
+    },
+}
+
+pub async fn run(remote: &Remote, command: Command) -> Result<()> {
+    let client = &remote.connect().await?;
+    let plain = |step| SubjectAct { step, records: Keys::new(), text: None };
+    let (id, act) = match command {
+        Command::List => return remote.print(&client.get(PATH).await?, |all: SubjectRequestList| list(&all.requests)),
+        Command::Open { id, right, received, owner } => {
+            let received_ms = received.map(|day| show::parse_time(&format!("{day}T00:00:00Z"))).transpose()?;
+            let opened = client.post(PATH, &NewSubjectRequest { id, right, received_ms, owner }).await?;
+            return remote.print(&opened, |request| list(&[request]));
+        }
+        Command::Find { id, values, dry_run } => {
+            let records = find(client, &values).await?;
+            let names = records.iter().flat_map(|(table, keys)| keys.iter().map(move |key| format!("{table}/{key}")));
+            let names = show::lines(names);
+            if dry_run {
+                return remote.print(&Response(serde_json::json!(records)), |_: Value| names);
+            }
+            eprintln!("{names}");
+            (id, SubjectAct { records, ..plain(SubjectStep::Add) })
+        }
+        Command::Add { id, records } => {
+            let mut act = plain(SubjectStep::Add);
+            for record in &records {
+                let (table, key) = record.split_once('/').with_context(|| format!("'{record}' is not TABLE/KEY"))?;
+                act.records.entry(table.into()).or_default().insert(key.into());
+            }
+            (id, act)
+        }
+        Command::Export { id } => (id, plain(SubjectStep::Export)),
+        Command::Restrict { id } => (id, plain(SubjectStep::Restrict)),
+        Command::Lift { id } => (id, plain(SubjectStep::Lift)),
+        Command::Erase { id, confirmation } => {
+            confirmation.ask(&format!("Erase the records of the request {id} in all regions"))?;
+            (id, plain(SubjectStep::Erase))
+        }
+        Command::Close { id, answer } => (id, SubjectAct { text: Some(answer), ..plain(SubjectStep::Close) }),
+    };
+    let response = client.post(&format!("{PATH}/{}", encode(&id)), &act).await?;
+    if act.step == SubjectStep::Export {
+        println!("{:#}", response.0["exported"]);
+        return Ok(());
+    }
+    remote.print(&response, |request| list(&[request]))
+}
+
+/// Reads every table, because a person's data is also in fields without an index.
+async fn find(client: &Client, values: &[String]) -> Result<Keys> {
+    let wanted: BTreeSet<String> = values.iter().map(|value| comparable(value)).collect();
+    let is_long = |value: &String| value.chars().count() >= VALUE_CHARACTERS_MIN;
+    ensure!(wanted.iter().all(is_long), "a value needs at least {VALUE_CHARACTERS_MIN} letters or digits");
+    let tenant = client.me().await?.user.tenant.context("only accounts of a tenant have data subjects")?;
+    let TableList { tables, .. } = client.read(&format!("/v1/tenants/{tenant}/tables")).await?;
+    let mut found = Keys::new();
+    for table in &tables {
+        let mut records = client.retrying().cluster().table(&tenant, &table.name).find(Find::all());
+        while let Some(record) = records.next().await.with_context(|| format!("the table {}", table.name))? {
+            if wanted.contains(&comparable(&record.key)) || record.fields.values().any(|value| has(value, &wanted)) {
+                found.entry(table.name.clone()).or_default().insert(record.key);
+            }
+        }
+    }
+    eprintln!("Searched the tables and fields that you may read: {}", show::list(tables.iter().map(|one| &one.name)));
+    Ok(found)
+}
+
+/// Returns whether a value, or one inside it, is among the wanted ones.
+fn has(value: &Value, wanted: &BTreeSet<String>) -> bool {
+    match value {
+        Value::String(text) => wanted.contains(&comparable(text)),
+        Value::Number(number) => wanted.contains(&number.to_string()),
+        Value::Array(items) => items.iter().any(|item| has(item, wanted)),
+        Value::Object(members) => members.values().any(|member| has(member, wanted)),
+        Value::Null | Value::Bool(_) => false,
+    }
+}
+
+/// Returns a value without case and spaces. Mail addresses keep their punctuation, which tells people apart.
+fn comparable(text: &str) -> String {
+    let is_kept = |letter: &char| letter.is_alphanumeric() || text.contains('@') && !letter.is_whitespace();
+    text.chars().filter(is_kept).flat_map(char::to_lowercase).collect()
+}
+
+fn list(requests: &[SubjectRequest]) -> String {
+    let row = |one: &SubjectRequest| {
+        let state = one.closed_ms.map_or_else(|| left(one.due_ms, show::now_ms()), |ms| format!("closed {}", time(ms)));
+        cells![one.id, one.right, one.owner, time(one.due_ms), state, one.restricted, one.steps.join("; ")]
+    };
+    let header = ["request", "right", "owner", "deadline", "", "restricted", "steps"];
+    show::table_or("No requests.", header, requests.iter().map(row))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_person_is_found_however_the_value_was_typed_and_nobody_else() {
+        let wanted = ["+41 44 555 01 02", "Ann.Lee@example.com"].map(comparable).into();
+        for value in [json!("+41(44)555-0102"), json!(41_445_550_102_u64), json!({"to": [" ann.lee@EXAMPLE.com"]})] {
+            assert!(has(&value, &wanted), "{value}");
+        }
+        assert!(!has(&json!(["annlee@example.com", "+41 44 555 01 021"]), &wanted));
+    }
+}

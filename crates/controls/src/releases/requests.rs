@@ -1,0 +1,110 @@
+//! The handlers: proposing a release, and listing those that were signed off.
+
+use super::Releases;
+use super::report::passed_tests;
+use crate::continuity::parse_drill_report;
+use crate::permission;
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{NewRelease, ReleaseList, ReleaseView, Who};
+use identity::Action;
+use keyring::mac::sha256;
+use machine::control::{Control, ControlCommand};
+use model::register::{Content, Entry, RegisterChange, kind};
+use model::{TenantId, UserId};
+use replica::audit_log::record::described;
+
+const RESOURCE: &str = "releases";
+const DRILLS_MAX: usize = 20;
+const VERSION_BYTES_MAX: usize = 64;
+
+impl Releases {
+    pub async fn list(&self, who: &Who) -> ApiResult<ReleaseList> {
+        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.viewed(who, RESOURCE).await?;
+        let (control, now_ms) = (self.node.control(), self.node.world.clock.wall_ms());
+        let all = control.register(TenantId::PLATFORM).of_kind(kind::RELEASE);
+        let mut releases: Vec<_> = all.map(|release| view(&control, release, now_ms)).collect();
+        releases.sort_by_key(|release| std::cmp::Reverse(release.signed_ms));
+        Ok(ReleaseList { releases })
+    }
+
+    /// Opens the proposal for a release; the same request registers it once a signer has approved that.
+    pub async fn propose(&self, who: &Who, release: NewRelease) -> ApiResult<ReleaseView> {
+        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        permission::require_upgraded(&self.node)?;
+        let now_ms = self.node.world.clock.wall_ms();
+        let content = content(release, who.session.account().login.as_str())?;
+        if let Some(obstacle) = obstacle(&self.node.control(), now_ms) {
+            return Err(Problem::conflict(format!("no release is signed off while {obstacle}")));
+        }
+        let (draft, id) = (self.node.draft(who, audit::Action::RegisterPut), content.id.clone());
+        let draft = described(draft, format!("{RESOURCE}/{id}"), &serde_json::json!(content.fields));
+        let changes = vec![RegisterChange::Put(content)];
+        self.node.command(&ControlCommand::Register { tenant: TenantId::PLATFORM, changes, draft }, "release").await?;
+        let control = self.node.control();
+        let stored = control.register(TenantId::PLATFORM).get(kind::RELEASE, &id);
+        Ok(view(&control, stored.ok_or(Problem::not_found("release"))?, now_ms))
+    }
+}
+
+/// Checks the reports, and returns the entry with their results and hashes.
+fn content(release: NewRelease, owner: &str) -> ApiResult<Content> {
+    let NewRelease { version, sha256: program, qa, staging, drills, sample } = release;
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-+_~".contains(&byte);
+    if !(1..=VERSION_BYTES_MAX).contains(&version.len()) || !version.bytes().all(is_allowed) {
+        return Err(Problem::invalid("version", format!("1 to {VERSION_BYTES_MAX} letters, digits and . - + _ ~")));
+    }
+    if !hex::decode(&program).is_ok_and(|hash| hash.len() == 32) {
+        return Err(Problem::invalid("sha256", "64 hexadecimal digits"));
+    }
+    if !(1..=DRILLS_MAX).contains(&drills.len()) {
+        return Err(Problem::invalid("drills", format!("1 to {DRILLS_MAX} reports")));
+    }
+    let hash = |report: &str| hex::encode(sha256(report.as_bytes()));
+    let tests = |stage: &str, report: &str| match passed_tests(report) {
+        Ok(count) => Ok(format!("{stage}: {count} tests passed (sha256:{})", hash(report))),
+        Err(reason) => Err(Problem::invalid(stage, reason)),
+    };
+    let drill = |(index, report): (usize, &String)| match parse_drill_report(report.as_bytes()) {
+        Ok(parsed) if parsed.is_passed() => Ok(format!("drill passed (sha256:{})", hash(report))),
+        Ok(_) => Err(Problem::invalid(format!("drills[{index}]"), "the drill has failed")),
+        Err(reason) => Err(Problem::invalid(format!("drills[{index}]"), reason)),
+    };
+    let fields = [
+        ("sha256", program.to_lowercase()),
+        ("tests", [tests("qa", &qa)?, tests("staging", &staging)?].join(", ")),
+        ("drills", drills.iter().enumerate().map(drill).collect::<ApiResult<Vec<_>>>()?.join(", ")),
+    ];
+    Ok(Content {
+        kind: kind::RELEASE.into(),
+        title: format!("Holdfast {version}"),
+        id: version,
+        owner: owner.into(),
+        fields: fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
+        expires_ms: None,
+        is_sample: sample,
+    })
+}
+
+/// Returns the entry that keeps releases from being signed off, in words.
+fn obstacle(control: &Control, now_ms: u64) -> Option<String> {
+    let register = control.register(TenantId::PLATFORM);
+    let error = register.open("known-error").find(|error| error.field("blocks") == "yes");
+    let overdue = || register.open("vulnerability").find(|one| !one.is_valid(now_ms));
+    let error = error.map(|error| format!("the known error {} blocks it", error.content.id));
+    error.or_else(|| overdue().map(|one| format!("the vulnerability {} is overdue", one.content.id)))
+}
+
+fn view(control: &Control, release: &Entry, now_ms: u64) -> ReleaseView {
+    let login = |id: Option<UserId>| id.and_then(|id| control.users.get(&id)).map(|account| account.login.to_string());
+    ReleaseView {
+        version: release.content.id.clone(),
+        sha256: release.field("sha256").into(),
+        reports: release.list("tests").chain(release.list("drills")).map(str::to_owned).collect(),
+        author: login(release.by).unwrap_or_default(),
+        signer: login(release.approved_by).unwrap_or_default(),
+        signed_ms: release.changed_ms,
+        valid: control.is_signed_off(release, now_ms),
+    }
+}

@@ -1,0 +1,36 @@
+//! Routes for releases.
+
+use super::Releases;
+use api::ApiResult;
+use api::extract::{Json, NoQuery, State};
+use api::response::json;
+use api::types::{NewRelease, ReleaseList, ReleaseView, Who};
+use axum::response::Response;
+use http::StatusCode;
+use std::sync::Arc;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub fn router() -> OpenApiRouter<Arc<Releases>> {
+    OpenApiRouter::new().routes(routes!(releases, propose_release))
+}
+
+/// List the releases that were signed off
+#[utoipa::path(get, path = "/v1/releases", tag = "controls", responses((status = 200, body = ReleaseList)))]
+async fn releases(topic: State<Releases>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.list(&who).await?)
+}
+
+/// Propose a release with its reports
+///
+/// The response is `approval-required` until a signer has approved the proposal; then the same request registers it.
+#[utoipa::path(post, path = "/v1/releases", tag = "controls", request_body = NewRelease,
+    responses((status = 201, body = ReleaseView)))]
+async fn propose_release(
+    topic: State<Releases>,
+    who: Who,
+    _: NoQuery,
+    request: Json<NewRelease>,
+) -> ApiResult<Response> {
+    json(StatusCode::CREATED, &topic.propose(&who, request.value).await?)
+}

@@ -1,0 +1,48 @@
+//! The form of a request in the register: its deadline, and the keys of its records.
+
+use jiff::tz::TimeZone;
+use jiff::{Span, Timestamp};
+use machine::control::Control;
+use model::register::Entry;
+use model::{TableId, Tenant};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) const KIND: &str = machine::control::register::REQUEST;
+
+/// The keys of records by the id of their table, which a swap of tables does not change.
+pub(super) type Keys = BTreeMap<u32, BTreeSet<String>>;
+
+/// Returns the deadline of a request: one calendar month after its arrival (GDPR article 12(3)).
+pub(super) fn due_ms(received_ms: u64) -> Option<u64> {
+    let received = Timestamp::from_millisecond(received_ms.try_into().ok()?).ok()?.to_zoned_datetime(TimeZone::UTC);
+    received.checked_add(Span::new().months(1)).ok()?.timestamp().as_millisecond().try_into().ok()
+}
+
+pub(super) fn keys(request: &Entry) -> Keys {
+    serde_json::from_str(request.field("records")).unwrap_or_default()
+}
+
+/// Returns the keys by the names of their tables, and of all copies and restores of those. Dropped tables are left out.
+pub(super) fn named(control: &Control, tenant: &Tenant, keys: Keys) -> BTreeMap<String, BTreeSet<String>> {
+    let mut named: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (id, keys) in keys {
+        let related = control.relatives(tenant.id, TableId::new(id));
+        for table in tenant.tables.iter().filter(|table| related.contains(&table.id)) {
+            named.entry(table.name.clone()).or_default().extend(keys.iter().cloned());
+        }
+    }
+    named
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_deadline_is_a_calendar_month_later() {
+        let ms = |text: &str| text.parse::<Timestamp>().unwrap().as_millisecond() as u64;
+        assert_eq!(due_ms(ms("2027-01-31T10:00:00Z")), Some(ms("2027-02-28T10:00:00Z")));
+        assert_eq!(due_ms(ms("2026-12-15T00:00:00Z")), Some(ms("2027-01-15T00:00:00Z")));
+        assert_eq!(due_ms(u64::MAX), None);
+    }
+}

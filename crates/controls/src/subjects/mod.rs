@@ -1,0 +1,26 @@
+//! Requests of data subjects. Each is an entry `request` of its tenant's register, whose expiry is the deadline.
+//!
+//! It has the keys of the person's records and never their values: those are read with the rights of whoever exports.
+
+pub(crate) mod conditions;
+mod entry;
+mod requests;
+pub mod routes;
+
+use replica::Node;
+use std::sync::Arc;
+use store::records::Records;
+use store::retention::Retention;
+
+/// The handlers of data subjects' requests.
+pub struct Subjects {
+    node: Arc<Node>,
+    records: Arc<Records>,
+    retention: Arc<Retention>,
+}
+
+impl Subjects {
+    pub const fn new(node: Arc<Node>, records: Arc<Records>, retention: Arc<Retention>) -> Self {
+        Self { node, records, retention }
+    }
+}

@@ -1,0 +1,244 @@
+//! The handlers: opening a request, and the steps that answer it.
+
+use super::Subjects;
+use super::entry::{KIND, Keys, due_ms, keys, named};
+use crate::permission;
+use api::ApiResult;
+use api::extract::check_key;
+use api::problem::Problem;
+use api::types::{
+    Level, NewErasure, NewSubjectRequest, ReadOptions, RecordAt, RecordView, SubjectAct, SubjectRequest,
+    SubjectRequestList, SubjectStep, Who,
+};
+use identity::Action;
+use machine::control::register::restriction_id;
+use machine::control::{Control, ControlCommand};
+use model::register::{Content, Entry, Evidence, RegisterChange, kind};
+use model::{TableId, Tenant};
+use replica::audit_log::record::described;
+use replica::platform::word;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const RESOURCE: &str = "subject-requests";
+/// The highest number of records of a request, which is that of an erasure.
+const RECORDS_MAX: usize = 1_000;
+/// The number of closed requests in a list.
+const CLOSED_MAX: usize = 100;
+
+impl Subjects {
+    pub async fn list(&self, who: &Who) -> ApiResult<SubjectRequestList> {
+        let tenant = self.tenant(who)?;
+        let control = self.node.control();
+        let mut requests: Vec<_> = control.register(tenant.id).of_kind(KIND).collect();
+        // A person who owns requests sees those, even without a role that reads the registers.
+        let is_own = |request: &&Arc<Entry>| request.content.owner == who.session.account().login.as_str();
+        if !self.is_administrator(who) && requests.iter().any(is_own) {
+            self.node.own_tenant(who, &tenant.name).await?;
+            requests.retain(is_own);
+        } else {
+            permission::permit_reading(&self.node, who, RESOURCE).await?;
+        }
+        self.node.viewed(who, RESOURCE).await?;
+        requests.sort_by_key(|one| (one.closed_ms.map(std::cmp::Reverse), one.content.expires_ms));
+        requests.truncate(requests.iter().filter(|one| one.is_open()).count() + CLOSED_MAX);
+        Ok(SubjectRequestList { requests: requests.iter().map(|one| self.view(who, &tenant, one)).collect() })
+    }
+
+    pub async fn open(&self, who: &Who, request: NewSubjectRequest) -> ApiResult<SubjectRequest> {
+        self.node.permit(who, Action::TableManage, who.session.tenant(), RESOURCE).await?;
+        let (tenant, control, now_ms) = (self.tenant(who)?, self.node.control(), self.node.world.clock.wall_ms());
+        let NewSubjectRequest { id, right, received_ms, owner } = request;
+        model::schema::check_name(&id).map_err(|error| Problem::invalid("id", error.to_string()))?;
+        if control.register(tenant.id).get(KIND, &id).is_some() {
+            return Err(Problem::conflict("a request with this reference already exists"));
+        }
+        let owner = owner.unwrap_or_else(|| who.session.account().login.to_string());
+        if control.user(&owner).is_none_or(|account| account.tenant != tenant.id || account.disabled) {
+            return Err(Problem::invalid("owner", "there is no such account in the tenant"));
+        }
+        let expires_ms = Some(received_ms.unwrap_or(now_ms)).filter(|ms| *ms <= now_ms).and_then(due_ms);
+        let expires_ms = Some(expires_ms.ok_or_else(|| Problem::invalid("received_ms", "must not be in the future"))?);
+        let (title, fields) = (format!("Request for {}", word(&right)), [("right".to_owned(), word(&right))].into());
+        let content = Content { kind: KIND.into(), id: id.clone(), title, owner, fields, expires_ms, is_sample: false };
+        self.store(who, &id, vec![RegisterChange::Put(content)], &format!("opened for {}", word(&right))).await
+    }
+
+    /// Takes a step. The request's owner may add and export; everything else needs an administrator.
+    pub async fn act(&self, who: &Who, id: &str, act: SubjectAct) -> ApiResult<SubjectRequest> {
+        let (tenant, control) = (self.tenant(who)?, self.node.control());
+        let request = control.register(tenant.id).get(KIND, id);
+        let is_owner = request.is_some_and(|request| request.content.owner == who.session.account().login.as_str());
+        if is_owner && matches!(act.step, SubjectStep::Add | SubjectStep::Export) {
+            self.node.own_tenant(who, &tenant.name).await?;
+        } else {
+            self.node.permit(who, Action::TableManage, tenant.id, &format!("{RESOURCE}/{id}")).await?;
+        }
+        let request = request.ok_or(Problem::not_found("request"))?;
+        if !request.is_open() && act.step != SubjectStep::Lift {
+            return Err(Problem::conflict("the request is closed: open another"));
+        }
+        let count: usize = keys(request).values().map(|keys| keys.len()).sum();
+        if count == 0 && matches!(act.step, SubjectStep::Restrict | SubjectStep::Erase) {
+            return Err(Problem::conflict("the request has no records: `holdfast subjects find` adds them"));
+        }
+        let (mut changes, mut exported) = (Vec::new(), None);
+        let text = match act.step {
+            SubjectStep::Add => {
+                // The acknowledgement fails if the entry has changed, so that no concurrent addition is lost.
+                changes.push(RegisterChange::Acknowledge(request.content.key(), request.version, who.session.user()));
+                let (content, count) = self.with_records(who, &tenant, request, &act).await?;
+                changes.push(RegisterChange::Put(content));
+                format!("found {count} records")
+            }
+            SubjectStep::Export => {
+                let records = exported.insert(self.export(who, &tenant, request).await?);
+                format!("exported {} records", records.values().map(Vec::len).sum::<usize>())
+            }
+            SubjectStep::Restrict => {
+                changes.extend(restrictions(&control, &tenant, request).map(RegisterChange::Put));
+                format!("restricted {count} records")
+            }
+            SubjectStep::Lift => {
+                changes.extend(restricted(&control, &tenant, id).map(|one| RegisterChange::Close(one.content.key())));
+                format!("lifted the restriction of {} records", changes.len())
+            }
+            SubjectStep::Erase => {
+                let records = named(&control, &tenant, keys(request))
+                    .into_iter()
+                    .map(|(name, keys)| (name, Vec::from_iter(keys)));
+                let erasure =
+                    self.retention.erase(who, &tenant.name, NewErasure { records: records.collect() }).await?;
+                format!("began erasure {} of {} records", erasure.id, erasure.records)
+            }
+            SubjectStep::Close => {
+                let answer = act.text.as_deref().map(str::trim).filter(|text| !text.is_empty());
+                format!("answered: {}", answer.ok_or_else(|| Problem::invalid("text", "say how it was answered"))?)
+            }
+        };
+        if request.is_open() {
+            changes.push(RegisterChange::Attest(request.content.key(), self.step(who, act.step, &text)));
+        }
+        changes.extend((act.step == SubjectStep::Close).then(|| RegisterChange::Close(request.content.key())));
+        Ok(SubjectRequest { exported, ..self.store(who, id, changes, &text).await? })
+    }
+
+    /// Returns the request's content with more records, and their number.
+    async fn with_records(
+        &self,
+        who: &Who,
+        tenant: &Tenant,
+        request: &Entry,
+        act: &SubjectAct,
+    ) -> ApiResult<(Content, usize)> {
+        let mut all: Keys = keys(request);
+        for (table, keys) in &act.records {
+            let id = self.node.target(who, Action::TableRead, &tenant.name, table).await?.table.id;
+            keys.iter().try_for_each(|key| check_key(&format!("records.{table}"), key))?;
+            all.entry(id.get()).or_default().extend(keys.iter().cloned());
+        }
+        all.retain(|_, keys| !keys.is_empty());
+        let count = all.values().map(|keys| keys.len()).sum();
+        if count > RECORDS_MAX {
+            return Err(Problem::invalid("records", format!("a request has at most {RECORDS_MAX}: open a second one")));
+        }
+        let mut content = request.content.clone();
+        content.fields.insert("records".into(), serde_json::json!(all).to_string());
+        Ok((content, count))
+    }
+
+    /// Reads the person's records, restricted ones too. A table that the session may not read whole is an error, because
+    /// the export would look complete.
+    async fn export(
+        &self,
+        who: &Who,
+        tenant: &Tenant,
+        request: &Entry,
+    ) -> ApiResult<BTreeMap<String, Vec<RecordView>>> {
+        let options = ReadOptions { level: Level::Linearizable, is_for_subject: true, ..ReadOptions::default() };
+        let mut exported: BTreeMap<String, Vec<RecordView>> = BTreeMap::new();
+        for (table, keys) in named(&self.node.control(), tenant, keys(request)) {
+            if !self.node.target(who, Action::RecordRead, &tenant.name, &table).await?.mask.is_whole() {
+                return Err(Problem::forbidden(format!("the export needs all fields of the table {table}")));
+            }
+            for key in keys {
+                let at = RecordAt { tenant: tenant.name.clone(), table: table.clone(), key };
+                match Box::pin(self.records.get_record(who, &at, &options)).await {
+                    Ok(read) => exported.entry(at.table).or_default().push(read.value),
+                    Err(Problem::NotFound { what: "record" }) => {}
+                    Err(problem) => return Err(problem),
+                }
+            }
+        }
+        Ok(exported)
+    }
+
+    fn step(&self, who: &Who, step: SubjectStep, text: &str) -> Evidence {
+        let (by, dated_ms) = (who.session.account().login.to_string(), self.node.world.clock.wall_ms());
+        let (topic, text) = (word(&step), text.to_owned());
+        Evidence { topic, text, is_passed: true, dated_ms, expires_ms: u64::MAX, by, ..Evidence::default() }
+    }
+
+    /// Stores changes, and returns the request after them. The audit entry has no keys.
+    async fn store(&self, who: &Who, id: &str, changes: Vec<RegisterChange>, text: &str) -> ApiResult<SubjectRequest> {
+        permission::require_upgraded(&self.node)?;
+        let draft = self.node.draft(who, audit::Action::SubjectRequest);
+        let draft = described(draft, format!("{RESOURCE}/{id}"), &serde_json::json!({"step": text}));
+        let command = ControlCommand::Register { tenant: who.session.tenant(), changes, draft };
+        self.node.command(&command, "request").await?;
+        let (tenant, control) = (self.tenant(who)?, self.node.control());
+        let stored = control.register(tenant.id).get(KIND, id).ok_or(Problem::not_found("request"))?;
+        Ok(self.view(who, &tenant, stored))
+    }
+
+    fn view(&self, who: &Who, tenant: &Tenant, request: &Entry) -> SubjectRequest {
+        let Content { id, owner, expires_ms, .. } = request.content.clone();
+        let sees_keys = self.is_administrator(who) || owner == who.session.account().login.as_str();
+        SubjectRequest {
+            right: request.field("right").into(),
+            due_ms: expires_ms.unwrap_or_default(),
+            closed_ms: request.closed_ms,
+            records: if sees_keys { named(&self.node.control(), tenant, keys(request)) } else { BTreeMap::new() },
+            restricted: restricted(&self.node.control(), tenant, &id).count() as u64,
+            steps: request.evidence.iter().map(|step| format!("{} {}", step.by, step.text)).collect(),
+            exported: None,
+            id,
+            owner,
+        }
+    }
+
+    fn is_administrator(&self, who: &Who) -> bool {
+        self.node.capability(&who.session).permits(Action::TableManage, who.session.tenant()).is_ok()
+    }
+
+    fn tenant(&self, who: &Who) -> ApiResult<Arc<Tenant>> {
+        self.node.control().tenants.get(&who.session.tenant()).cloned().ok_or(Problem::not_found("tenant"))
+    }
+}
+
+/// Returns the restrictions that a request's records lack.
+fn restrictions(control: &Control, tenant: &Tenant, request: &Entry) -> impl Iterator<Item = Content> + use<> {
+    let ids = keys(request)
+        .into_iter()
+        .flat_map(|(table, keys)| keys.into_iter().map(move |key| restriction_id(TableId::new(table), &key)));
+    let register = control.register(tenant.id);
+    let new: Vec<String> =
+        ids.filter(|id| register.get(kind::RESTRICTION, id).is_none_or(|one| !one.is_open())).collect();
+    let template = Content {
+        kind: kind::RESTRICTION.into(),
+        title: "Restricted record".into(),
+        owner: request.content.owner.clone(),
+        fields: [("request".to_owned(), request.content.id.clone())].into(),
+        ..Content::default()
+    };
+    new.into_iter().map(move |id| Content { id, ..template.clone() })
+}
+
+/// Returns the restrictions in force that a request has placed.
+fn restricted<'a>(
+    control: &'a Control,
+    tenant: &Tenant,
+    id: &'a str,
+) -> impl Iterator<Item = &'a Arc<Entry>> + use<'a> {
+    control.register(tenant.id).open(kind::RESTRICTION).filter(move |one| one.field("request") == id)
+}

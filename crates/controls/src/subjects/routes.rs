@@ -1,0 +1,50 @@
+//! Routes for the requests of data subjects.
+
+use super::Subjects;
+use api::ApiResult;
+use api::extract::{Id, Json, NoQuery, State};
+use api::openapi::parameters::IdDoc;
+use api::response::{check_reason_size, json};
+use api::types::{NewSubjectRequest, SubjectAct, SubjectRequest, SubjectRequestList, Who};
+use axum::response::Response;
+use http::StatusCode;
+use std::sync::Arc;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub fn router() -> OpenApiRouter<Arc<Subjects>> {
+    OpenApiRouter::new().routes(routes!(subject_requests, open_subject_request)).routes(routes!(act_on_subject_request))
+}
+
+/// List the requests of one's own tenant's data subjects
+#[utoipa::path(get, path = "/v1/subject-requests", tag = "controls",
+    responses((status = 200, body = SubjectRequestList)))]
+async fn subject_requests(topic: State<Subjects>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.list(&who).await?)
+}
+
+/// Register the request of a data subject
+#[utoipa::path(post, path = "/v1/subject-requests", tag = "controls", request_body = NewSubjectRequest,
+    responses((status = 201, body = SubjectRequest)))]
+async fn open_subject_request(
+    topic: State<Subjects>,
+    who: Who,
+    _: NoQuery,
+    request: Json<NewSubjectRequest>,
+) -> ApiResult<Response> {
+    json(StatusCode::CREATED, &topic.open(&who, request.value).await?)
+}
+
+/// Add, export, restrict or erase the records of a data subject, or close the request
+#[utoipa::path(post, path = "/v1/subject-requests/{id}", tag = "controls", request_body = SubjectAct, params(IdDoc),
+    responses((status = 200, body = SubjectRequest)))]
+async fn act_on_subject_request(
+    topic: State<Subjects>,
+    who: Who,
+    id: Id,
+    _: NoQuery,
+    request: Json<SubjectAct>,
+) -> ApiResult<Response> {
+    check_reason_size(request.value.text.as_ref())?;
+    json(StatusCode::OK, &topic.act(&who, &id.0, request.value).await?)
+}

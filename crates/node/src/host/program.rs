@@ -1,0 +1,97 @@
+//! Compares the running program with the releases that were signed off, and observes the separation of environments.
+//!
+//! A node keeps starting the program that it ran last, even if its sign-off has become void: a revoked signer must open
+//! an incident, not stop a cluster.
+
+use anyhow::{Context as _, ensure};
+use model::TenantId;
+use model::cluster::Environment;
+use model::register::{kind, safeguard};
+use replica::Node;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::OnceCell;
+use transport::Identity;
+
+/// The file in the data folder with the SHA-256 of the program that ran last.
+const LAST: &str = "program";
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Refuses to start a new program that nobody has signed off, once the safeguard `releases` is on.
+pub(super) async fn admit(node: &Node, data: &Path) -> anyhow::Result<()> {
+    let Ok(last) = tokio::fs::read_to_string(data.join(LAST)).await else { return Ok(()) };
+    let own = sha256().await?;
+    if last != own {
+        // The release may have been signed off while this node was down.
+        node.confirmed_now().await;
+    }
+    ensure!(
+        last == own || !is_required(node) || signed_version(node, own).is_some(),
+        "this program (sha256:{own}) is no release that was signed off: start the one before, or run `holdfast releases \
+         propose` at another node"
+    );
+    Ok(())
+}
+
+/// Notes the program that runs, and observes its sign-off, until the node stops.
+pub(super) async fn run(node: Arc<Node>, data: PathBuf) {
+    let (mut changes, mut is_noted) = (node.control.machine.changes(), false);
+    loop {
+        if !is_noted && (is_required(&node) || data.join(LAST).exists()) {
+            is_noted = note(&data).await.inspect_err(|error| tracing::warn!("{error:#}")).is_ok();
+        }
+        if node.is_observed() {
+            let release = match sha256().await.map(|own| (own, signed_version(&node, own))) {
+                Ok((own, Some(version))) => Ok(format!("runs the release {version} (sha256:{own})")),
+                Ok((own, None)) => Err(format!("runs sha256:{own}, which has no valid sign-off")),
+                Err(error) => Err(format!("{error:#}")),
+            };
+            for (name, finding) in [("release", release), ("environment", environment(&node))] {
+                if let Err(error) = node.observe(name, &node.local.name, finding).await {
+                    tracing::warn!(%error, name, "an observation could not be stored");
+                }
+            }
+        }
+        let _ = tokio::time::timeout(POLL_INTERVAL, changes.changed()).await;
+    }
+}
+
+async fn note(data: &Path) -> anyhow::Result<()> {
+    let (new, last) = (data.join(LAST).with_extension("new"), data.join(LAST));
+    tokio::fs::write(&new, sha256().await?).await?;
+    tokio::fs::File::open(&new).await?.sync_all().await?;
+    tokio::fs::rename(new, &last).await.with_context(|| last.display().to_string())
+}
+
+fn is_required(node: &Node) -> bool {
+    node.control().safeguard(TenantId::PLATFORM, safeguard::RELEASES).is_some()
+}
+
+fn signed_version(node: &Node, sha256: &str) -> Option<String> {
+    let (control, now_ms) = (node.control(), node.world.clock.wall_ms());
+    let mut same = control.register(TenantId::PLATFORM).open(kind::RELEASE).filter(|one| one.field("sha256") == sha256);
+    same.find(|release| control.is_signed_off(release, now_ms)).map(|release| release.content.id.clone())
+}
+
+/// Returns the hash of the file that this process runs, even if that was replaced since.
+async fn sha256() -> anyhow::Result<&'static str> {
+    static HASH: OnceCell<String> = OnceCell::const_new();
+    let read = || audit::sha256_of(std::fs::File::open("/proc/self/exe")?).map(hex::encode);
+    let hash = HASH.get_or_try_init(|| async { tokio::task::spawn_blocking(read).await? }).await;
+    Ok(hash.context("the program cannot be read")?.as_str())
+}
+
+/// Tries this node's own identity, with each other environment, against the check that links make.
+fn environment(node: &Node) -> Result<String, String> {
+    let own = Identity::described(&node.cluster, node.local.id).ok_or("the node is not in the description")?;
+    let all = [Environment::Development, Environment::Qa, Environment::Staging, Environment::Production];
+    let others = all.into_iter().filter(|other| *other != own.environment);
+    match others
+        .map(|environment| Identity { environment, ..own.clone() })
+        .find(|other| own.accepts(other, |_| true).is_ok())
+    {
+        Some(other) => Err(format!("accepts a peer of {:?}", other.environment)),
+        None => Ok(format!("is of {:?}, and refuses peers of other environments", own.environment)),
+    }
+}

@@ -1,0 +1,73 @@
+//! Requests of data subjects: export, restriction, erasure and the deadline.
+
+use crate::globex::{Globex, MARKER, assert_refused, salary};
+use model::duration::DAY_MS;
+use serde_json::Value::Null;
+use serde_json::{Value, json};
+
+const STEP: &str = "POST /v1/subject-requests/t-1";
+const RECORDS: &str = "/v1/tenants/globex/tables/payroll/records";
+
+/// Opens a request that mia owns, with the record `k` of `payroll`.
+async fn opened() -> Globex {
+    let globex = Globex::start().await;
+    globex.ok("ada", "POST /v1/subject-requests", json!({"id": "t-1", "right": "erasure", "owner": "mia"})).await;
+    globex.ok("mia", STEP, json!({"step": "add", "records": {"payroll": ["k"]}})).await;
+    globex
+}
+
+fn step(name: &str) -> Value {
+    json!({"step": name})
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_export_needs_the_right_to_read_all_fields() {
+    let globex = opened().await;
+    assert_eq!(globex.ok("mia", STEP, step("export")).await["exported"]["payroll"][0]["fields"], salary());
+    for login in ["ada", "hal", "otto", "carol"] {
+        let refused = globex.send(login, STEP, step("export")).await;
+        assert!(refused.status.is_client_error() && !refused.text().contains(MARKER), "{login}: {}", refused.text());
+    }
+    assert_eq!(globex.ok("ivy", "GET /v1/subject-requests", Null).await["requests"][0]["records"], json!({}));
+    assert_eq!(globex.ok("alice", "GET /v1/subject-requests", Null).await["requests"], json!([]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restricted_record_is_neither_read_nor_written_until_that_is_lifted() {
+    let globex = opened().await;
+    assert_eq!(globex.send("mia", STEP, step("restrict")).await.status, 403);
+    assert_eq!(globex.ok("ada", STEP, step("restrict")).await["restricted"], 1);
+    for request in [format!("GET {RECORDS}/k"), format!("GET {RECORDS}/k/versions"), format!("DELETE {RECORDS}/k")] {
+        assert_refused(&globex.send("mia", &request, Null).await, 403, "restricted");
+    }
+    let page = globex.ok("mia", &format!("GET {RECORDS}"), Null).await;
+    assert_eq!((page["records"].as_array().unwrap().len(), &page["records"][0]["key"]), (1, &json!("l")));
+    assert_eq!(globex.ok("mia", STEP, step("export")).await["exported"]["payroll"][0]["key"], "k");
+    globex.ok("ada", STEP, json!({"step": "close", "text": "told her"})).await;
+    assert_eq!(globex.ok("ada", STEP, step("lift")).await["restricted"], 0);
+    assert_eq!(globex.read("mia", "payroll").await, Some(salary()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erasure_removes_the_records_of_the_request() {
+    let globex = opened().await;
+    let erased = globex.ok("ada", STEP, step("erase")).await;
+    assert_eq!(erased["steps"], json!(["mia found 1 records", "ada began erasure 1 of 1 records"]));
+    assert_eq!(globex.read("mia", "payroll").await, None);
+    globex.ok("mia", &format!("GET {RECORDS}/l"), Null).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overdue_request_fails_its_measure() {
+    let globex = opened().await;
+    let state = async || {
+        let all = globex.ok("ada", "GET /v1/controls", Null).await;
+        let checks = all["measures"].as_array().unwrap().iter().flat_map(|one| one["checks"].as_array().unwrap());
+        checks.into_iter().find(|check| check["name"] == "subject-requests").unwrap()["state"].clone()
+    };
+    assert_eq!(state().await, "passed");
+    let received_ms = globex.client.node.now_ms() - 32 * DAY_MS;
+    let late = json!({"id": "t-2", "right": "access", "received_ms": received_ms});
+    globex.ok("ada", "POST /v1/subject-requests", late).await;
+    assert_eq!(state().await, "failed");
+}
