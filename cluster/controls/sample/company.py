@@ -89,12 +89,14 @@ class Company:
 
     def staff(self) -> str:
         """Set up the platform's people, the policies that they acknowledge, and their grants."""
-        self.hire(self.it, "platform", PLATFORM)
         self.it("registers", "import", "policy", PLATFORM / "policy.csv", "--sample")
-        for policy in rows(PLATFORM / "policy.csv"):
-            self.it("registers", "put", "policy", policy["id"], f"sha256={sha256(PLATFORM / 'handbook.txt')}")
-            for person in self.people.values():
-                person("registers", "acknowledge", "policy", policy["id"])
+        policies = [row["id"] for row in rows(PLATFORM / "policy.csv")]
+        for policy in policies:
+            self.it("registers", "put", "policy", policy, f"sha256={sha256(PLATFORM / 'handbook.txt')}")
+        self.hire(self.it, "platform", PLATFORM)
+        for person in self.people.values():
+            for policy in policies:
+                person("registers", "acknowledge", "policy", policy)
         self.grant("sample-auditor", "audit", "audit")
         self.grant("sample-analyst", "security", "security")
         self.grant("sample-engineer", "halls", "maintenance")

@@ -81,6 +81,8 @@ pub enum Kind {
     Provider,
     /// In strict mode a second person has to approve the request first; `detail` names the proposal.
     ApprovalRequired,
+    /// The tenant's processing agreement or its register does not allow it.
+    NotInstructed,
     /// A kind of a later version, or an answer from something between this client and the cluster.
     #[default]
     #[serde(other)]

@@ -19,6 +19,8 @@ pub struct Condition {
 
 pub enum Test {
     Cluster(fn(&Facts<'_>) -> Finding),
+    /// Like `Cluster`, with a finding that names the provider's entries. Tenants get only its result.
+    Provider(fn(&Facts<'_>) -> Finding),
     /// Runs for each customer's tenant, so it must not scan the accounts or grants of all tenants.
     Tenant(fn(&Facts<'_>, &Tenant) -> Finding),
     /// Like `Tenant`, and also runs for the platform's own tenant.

@@ -1,12 +1,12 @@
 //! Profiles: the details of an account beside its login and roles. They are stored in a row of their own, so that the
 //! row of an account keeps the format of the first release.
 
+use crate::Account;
 use crate::access::Attestation;
 use crate::passkey::Passkey;
 use crate::password::PasswordHash;
 use crate::recovery::RecoveryCode;
 use crate::service_account::ServiceAccount;
-use crate::{Account, Role};
 use model::UserId;
 use model::duration::DAY_MS;
 use serde::{Deserialize, Serialize};

@@ -61,7 +61,7 @@ pub(super) async fn observe(node: &Node, config: &BackupConfig) {
 
 fn check(node: &Node, control: &Control, config: &BackupConfig, tenant: TenantId) -> Result<(), String> {
     let recipient = config.recipient.as_deref().ok_or(UNNAMED)?;
-    control.check_transfer(tenant, recipient, &[], node.world.clock.wall_ms()).map(drop)
+    control.check_delivery(tenant, recipient, &[], node.world.clock.wall_ms()).map(drop)
 }
 
 /// Returns the name of the destination's site or recipient, if that is the region or one of its sites.

@@ -134,7 +134,7 @@ fn in_use(facts: &Facts<'_>, bia: &Bia) -> ApiResult<Finding> {
 
 fn plan(facts: &Facts<'_>, bia: &Bia) -> ApiResult<Finding> {
     Ok(match stored::plans(facts.node, bia, facts.now_ms).first() {
-        Some(id) => Finding::passed(format!("plan {id} names the analysis {}", bia.sha256())),
+        Some(_) => Finding::passed(format!("an approved plan names the analysis {}", bia.sha256())),
         None => Finding::missing(format!("no approved and valid plan names the analysis {}", bia.sha256())),
     })
 }

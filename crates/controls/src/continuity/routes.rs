@@ -30,7 +30,8 @@ async fn apply_bia(topic: State<Continuity>, who: Who, _: NoQuery, request: Json
 }
 
 /// Show the business impact analysis
-#[utoipa::path(get, path = "/v1/bia", tag = "controls", responses((status = 200, body = BiaView)))]
+#[utoipa::path(get, path = "/v1/bia", tag = "controls",
+    responses((status = 200, body = BiaView), (status = 404, description = "No analysis has been applied.")))]
 async fn show_bia(topic: State<Continuity>, who: Who, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.show(&who).await?)
 }

@@ -155,6 +155,7 @@ impl<'a> Attempt<'a> {
             match name.split_once(':') {
                 Some(("login", actor)) => Some(cast.account(actor)?.login.to_string()),
                 Some(("password", actor)) => Some(cast.password(cast.account(actor)?)),
+                _ if name == "tomorrow" => Some((cast.now_ms + model::duration::DAY_MS).to_string()),
                 _ if name == "tenant" => Some(cast.tenant.name.clone()),
                 _ => self.kept.get(name).cloned(),
             }

@@ -35,9 +35,6 @@ const WHY: &str = "The probes need it.";
 /// The numbers of an actor's newest open proposals and requests that stay: a probe in another region may use them.
 const PROPOSALS_KEPT: usize = 32;
 const REQUESTS_KEPT: usize = 4;
-/// The actors whose newest request waits at a stage, so that probes try decisions without making requests.
-const WAITING: [(&str, Stage); 3] =
-    [("approver", Stage::Submitted), ("applicant", Stage::Signed), ("unverified", Stage::Approved)];
 const NEEDS: [&str; 2] = ["identity", "nda"];
 const TABLES: [(&str, &[(&str, FieldKind)]); 2] = [
     (
@@ -101,9 +98,9 @@ impl Fixture<'_> {
             .or_else(|| ACTORS.iter().find_map(|actor| self.account(actor)))
             .or_else(|| self.policy())
             .or_else(|| ACTORS.iter().find_map(|actor| self.grant(actor)))
-            .or_else(|| WAITING.into_iter().find_map(|(name, stage)| self.waiting(name, stage)))
             .or_else(|| self.register())
             .or_else(|| ACTORS.iter().find_map(|actor| self.leftover(self.cast.id(actor.name)?)))
+            .or_else(|| self.stray())
     }
 
     fn mend(&self, action: Action, resource: String, command: impl FnOnce(AuditDraft) -> ControlCommand) -> Mend {
@@ -292,24 +289,6 @@ impl Fixture<'_> {
         Some(self.act(access, act, self.cast.id(by)?))
     }
 
-    /// Returns the next act on the way to a request that waits at a stage. One that got further is a leftover.
-    fn waiting(&self, name: &str, stage: Stage) -> Option<Mend> {
-        let user = self.cast.id(name)?;
-        let newest = self.cast.control.access.of(user).last().filter(|access| self.lasts(access));
-        match newest.map(|access| (access, access.stage)) {
-            Some((_, reached)) if reached == stage => None,
-            Some((access, Stage::Submitted)) => Some(self.act(access, Act::Approve, self.cast.id("superior")?)),
-            Some((access, Stage::Signed)) if stage == Stage::Approved => {
-                Some(self.act(access, Act::Approve, self.cast.id("cto")?))
-            }
-            _ => {
-                let (why, until_ms) = ("It waits.".into(), self.cast.now_ms + u64::from(GRANT_DAYS - 1) * DAY_MS);
-                let wish = AccessRequest { group: "readers".into(), purpose: "support".into(), why, until_ms };
-                Some(self.act(&Access::new(0, self.cast.tenant.id, user, wish), Act::Request, user))
-            }
-        }
-    }
-
     /// Unlike [`Access::is_active`], this holds at once, also if the leader's clock is ahead of this node's.
     fn is_in_force(&self, access: &Access) -> bool {
         matches!(access.stage, Stage::Granted(_)) && !access.is_over(self.cast.now_ms)
@@ -343,6 +322,17 @@ impl Fixture<'_> {
         let changes = Some(entries::changes(&self.cast, &regions.join(","))).filter(|changes| !changes.is_empty())?;
         let command = |draft| ControlCommand::Register { tenant: tenant.id, changes, draft };
         Some(self.mend(Action::RegisterPut, "registers".into(), command))
+    }
+
+    /// Disables an account that a failed probe has created: its password may be in the probe, for anybody to read.
+    fn stray(&self) -> Option<Mend> {
+        let Cast { control, tenant, .. } = &self.cast;
+        let actors: BTreeSet<UserId> = ACTORS.iter().filter_map(|actor| self.cast.id(actor.name)).collect();
+        let mut own = control.users.values().filter(|account| account.tenant == tenant.id);
+        let stray = own.find(|account| !account.disabled && !actors.contains(&account.id))?;
+        let account = Account { disabled: true, epoch: stray.epoch + 1, ..Account::clone(stray) };
+        let resource = format!("users/{}", account.login);
+        Some(self.mend(Action::UserUpdate, resource, |draft| ControlCommand::UpdateUser { account, draft }))
     }
 
     /// Ends a grant that a failed probe has left, or withdraws one of too many requests or proposals.

@@ -75,8 +75,7 @@ pub(super) const fn days(period_ms: &Range<u64>) -> Range<u64> {
 
 /// Returns a day as `2027-01-31`.
 pub(super) fn date(day: u64) -> String {
-    let moment = jiff::Timestamp::from_millisecond((day * DAY_MS).cast_signed());
-    moment.map(|moment| moment.strftime("%Y-%m-%d").to_string()).unwrap_or_default()
+    crate::registers::dates::day(day * DAY_MS)
 }
 
 fn position(text: &str) -> ApiResult<(TenantId, usize)> {

@@ -8,7 +8,7 @@ use api::types::{ProcessingActivity, ProcessingRecord, TenantProcessing};
 use machine::control::Control;
 use model::register::Entry;
 use model::{Table, Tenant, TenantId, duration};
-use replica::ledger::{Amount, BACKUP, Days, Delivery, Use};
+use replica::ledger::{Amount, BACKUP, Days, Delivery, EXPORT, Use};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -139,7 +139,10 @@ impl Instructions<'_> {
             |((operation, recipient, purpose), observed): ((String, Option<String>, Option<String>), Observed)| {
                 let categories: Vec<&str> = observed.categories.iter().map(String::as_str).collect();
                 let difference = match &recipient {
-                    Some(id) => self.control.check_transfer(self.tenant.id, id, &categories, self.now_ms).err(),
+                    Some(id) if operation == EXPORT => {
+                        self.control.check_transfer(self.tenant.id, id, &categories, self.now_ms).err()
+                    }
+                    Some(id) => self.control.check_delivery(self.tenant.id, id, &categories, self.now_ms).err(),
                     None => Some("it names no recipient".to_owned()),
                 };
                 let difference = difference.or_else(|| self.agreement.is_none().then(|| NO_AGREEMENT.to_owned()));
@@ -152,7 +155,10 @@ impl Instructions<'_> {
 
     /// Adds a recipient to an activity, with its country and its safeguard.
     fn to(&self, id: &str, activity: ProcessingActivity) -> ProcessingActivity {
-        let found = self.control.recipient(self.tenant.id, id);
+        let found = match activity.operation.as_str() {
+            EXPORT | "none" => self.control.recipient(self.tenant.id, id),
+            _ => self.control.configured_recipient(self.tenant.id, id),
+        };
         let field = |name: &str| found.map_or("", |found| found.entry.field(name));
         let safeguard = match found {
             Some(found) if found.is_in_eea() => "inside the EEA".to_owned(),

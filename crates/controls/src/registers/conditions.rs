@@ -67,11 +67,11 @@ fn vulnerabilities_in_time(facts: &Facts<'_>) -> Finding {
     let register = platform(facts);
     let open = register.open(VULNERABILITY).count();
     // An empty register says nothing unless somebody has looked.
-    let mut scans = register.open(SERVER).filter_map(|server| server.latest(SCAN));
-    let is_scanned = scans.any(|scan| facts.now_ms < scan.expires_ms);
+    let mut scans = register.open(SERVER).map(|server| server.latest(SCAN)).peekable();
+    let is_scanned = scans.peek().is_some() && scans.all(|scan| scan.is_some_and(|one| facts.now_ms < one.expires_ms));
     match register.open(VULNERABILITY).filter(|entry| !entry.is_valid(facts.now_ms)).count() {
         0 if is_scanned => Finding::passed(format!("{open} vulnerabilities are open, and none is overdue")),
-        0 => Finding::missing("no server has a recent scan"),
+        0 => Finding::missing("not every server is registered with a recent scan"),
         overdue => Finding::failed(format!("{overdue} of {open} open vulnerabilities are overdue")),
     }
 }

@@ -1,6 +1,6 @@
 //! Checks entries and evidence against their kinds, and returns them in their normal form.
 
-use super::kinds::{Expiry, Field, Form, Kind};
+use super::kinds::{ENTRY_REVIEW, Expiry, Field, Form, Kind};
 use super::rules;
 use super::values::{self, Context, quoted, wrong};
 use api::problem::Violation;
@@ -62,6 +62,9 @@ pub fn evidence(ctx: &Context<'_>, kind: &Kind, input: &RegisterEvidenceInput) -
         let topics = listed(kind.topics.iter().map(|topic| topic.name.as_str()));
         return Err(wrong("topic", format!("{} is no topic of this kind; it has {topics}", quoted(&input.topic))));
     };
+    if topic.name == ENTRY_REVIEW {
+        return Err(wrong("topic", "a review signs the visits that it covers: use `holdfast sites review`"));
+    }
     let dated_ms = input.dated_ms.unwrap_or(ctx.now_ms);
     if dated_ms > ctx.now_ms.saturating_add(SKEW_MS) {
         return Err(wrong("dated", "evidence cannot be dated in the future; dates are in UTC"));

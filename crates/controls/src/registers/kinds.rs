@@ -1,6 +1,7 @@
 //! The kinds of registers, from `cluster/controls/registers.toml`. They are part of the program, as the catalogue is.
 
-use serde::{Deserialize, Deserializer, Serialize};
+use crate::catalogue::duration;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -11,6 +12,8 @@ pub const VULNERABILITY: &str = "vulnerability";
 pub const ANSWER: &str = "answer";
 /// The topic of a server's scans.
 pub const SCAN: &str = "vulnerability-scan";
+/// The topic that the signed review of a site's visits becomes.
+pub const ENTRY_REVIEW: &str = "entry-review";
 
 static FILE: LazyLock<File> = LazyLock::new(|| {
     let text = include_str!("../../../../cluster/controls/registers.toml");
@@ -160,10 +163,6 @@ pub fn find(name: &str) -> Option<&'static Kind> {
 /// Returns the letters and digits of a name in lower case, so that `Transfer Tool` equals `transfer_tool`.
 pub(super) fn fold(name: &str) -> String {
     name.chars().filter(|letter| letter.is_alphanumeric()).flat_map(char::to_lowercase).collect()
-}
-
-fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
-    model::duration::parse(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
 }
 
 #[cfg(test)]

@@ -125,6 +125,7 @@ fn safeguard(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
 fn sensor(content: &Content) -> Result<(), Violation> {
     match ["min", "max"].map(|name| field(content, name).parse::<f64>().ok()) {
         [Some(min), Some(max)] if min > max => Err(wrong("max", "it is below min")),
+        [None, None] => Err(wrong("max", "give min or max, or no reading is out of range; for an alarm, max=0")),
         _ => Ok(()),
     }
 }

@@ -28,9 +28,11 @@ const OF_SUBJECTS: [&str; 2] = ["request", model::register::kind::RESTRICTION];
 const WITNESS_WAIT: Duration = Duration::from_secs(12);
 
 /// Returns the JSON that is hashed. Of the platform's register, a tenant's bundle has only what its report shows.
-pub(super) fn content(node: &Node, tenant: Option<&Tenant>, dossier: &Dossier) -> ApiResult<String> {
+/// The same holds for a tenant's register if the `reader` is the platform.
+pub(super) fn content(node: &Node, reader: TenantId, tenant: Option<&Tenant>, dossier: &Dossier) -> ApiResult<String> {
     let control = node.control();
-    let register = control.register(tenant.map_or(TenantId::PLATFORM, |tenant| tenant.id));
+    let owner = tenant.map_or(TenantId::PLATFORM, |tenant| tenant.id);
+    let register = control.register(owner);
     let own: Vec<&Arc<Entry>> =
         register.entries().filter(|entry| !OF_SUBJECTS.contains(&entry.content.kind.as_str())).collect();
     let subject = Subject {
@@ -51,7 +53,7 @@ pub(super) fn content(node: &Node, tenant: Option<&Tenant>, dossier: &Dossier) -
     };
     let sub_processors = shown(&dossier.sub_processors, &["purpose", "categories", "country", "transfer_tool"]);
     let certificates = shown(&dossier.certificates, &["standard", "issuer"]);
-    let entries: Vec<Value> = own.into_iter().map(|one| entry(&control, one)).collect();
+    let entries = (reader == owner).then(|| own.into_iter().map(|one| entry(&control, one)).collect::<Vec<_>>());
     let observations = node.observations()?;
     let content = json!({"subject": subject, "assessment": dossier.assessment, "gaps": dossier.gaps,
         "gaps_are_recorded": dossier.is_recorded, "missed_reviews": dossier.missed_reviews,

@@ -24,8 +24,8 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::{ControlsExport, ProcessingRecord, Who};
 use dossier::Dossier;
-use model::Tenant;
 use model::duration::DAY_MS;
+use model::{Tenant, TenantId};
 use replica::Node;
 use replica::problems::internal;
 use replica::wait::aside;
@@ -64,8 +64,9 @@ impl Reports {
         let permit = Arc::clone(&self.exports).acquire_owned().await;
         let permit = permit.map_err(|error| internal("nothing closes it", &error))?;
         let (reports, about) = (Arc::clone(self), tenant.clone());
+        let reader = who.session.tenant();
         let write = move || {
-            let text = reports.write(format, about.as_deref(), period_ms);
+            let text = reports.write(format, reader, about.as_deref(), period_ms);
             drop(permit);
             text
         };
@@ -77,7 +78,13 @@ impl Reports {
     }
 
     /// Writes a document. Of a bundle of evidence it writes the content only.
-    fn write(&self, format: ControlsExport, tenant: Option<&Tenant>, period_ms: Range<u64>) -> ApiResult<String> {
+    fn write(
+        &self,
+        format: ControlsExport,
+        reader: TenantId,
+        tenant: Option<&Tenant>,
+        period_ms: Range<u64>,
+    ) -> ApiResult<String> {
         let dossier = || Dossier::gather(&self.node, &self.assessor, tenant, period_ms.clone());
         let assessment = || self.assessor.assess(tenant);
         Ok(match format {
@@ -91,7 +98,7 @@ impl Reports {
             ControlsExport::OscalCatalog => oscal::catalog(&assessment()?),
             ControlsExport::OscalComponentDefinition => oscal::component_definition(&assessment()?),
             ControlsExport::OscalAssessmentResults => oscal::assessment_results(&dossier()?),
-            ControlsExport::Evidence => evidence::content(&self.node, tenant, &dossier()?)?,
+            ControlsExport::Evidence => evidence::content(&self.node, reader, tenant, &dossier()?)?,
             ControlsExport::Key => format!("{}\n", witness::own_key(&self.node)?),
         })
     }

@@ -3,6 +3,7 @@
 //! The control plane keeps only the last review of a log or an account. Earlier ones that were late are known from the
 //! daily reminders in its audit log.
 
+use crate::registers::kinds::ENTRY_REVIEW;
 use api::ApiResult;
 use audit::AuditEvent;
 use iam::audit::reader::LogReader;
@@ -19,7 +20,6 @@ use std::ops::Range;
 /// The longest time between two reminders of one missed review.
 const REMINDERS_APART_MS: u64 = 2 * DAY_MS;
 const SITE: &str = "site";
-const ENTRY_REVIEW: &str = "entry-review";
 
 /// A time in which a review was overdue. Times are in Unix milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -67,7 +67,11 @@ pub(super) fn missed(node: &Node, tenant: Option<&Tenant>, period_ms: &Range<u64
         let subject = subject(node, &control, tenant, &review);
         all.extend(subject.map(|subject| MissedReview { subject, ..review }));
     }
-    all.extend(control.register(TenantId::PLATFORM).of_kind(SITE).flat_map(|site| of_site(site, now_ms)));
+    let of_sites = control.register(TenantId::PLATFORM).of_kind(SITE).flat_map(|site| of_site(site, now_ms));
+    all.extend(of_sites.map(|review| match tenant {
+        Some(_) => MissedReview { subject: "entry to a site of the platform".into(), ..review },
+        None => review,
+    }));
     all.retain(|review| review.from_ms < period_ms.end && review.until_ms >= period_ms.start);
     all.sort_by_key(|review| review.from_ms);
     Ok(all)

@@ -1,5 +1,6 @@
 //! The words for states, kinds of checks and times, which all documents share.
 
+pub(super) use crate::registers::dates::day;
 use api::types::{Assessment, CheckKind, CheckState, MeasureClass, MeasureState, MeasureView};
 
 /// The mark of documents that rest on a sample company.
@@ -55,11 +56,6 @@ pub(super) fn scope(assessment: &Assessment) -> String {
 pub(super) fn instant(ms: u64) -> String {
     let time = jiff::Timestamp::from_second((ms / 1_000).cast_signed());
     time.map_or_else(|_| "9999-12-31T23:59:59Z".to_owned(), |time| time.to_string())
-}
-
-/// Formats Unix milliseconds as `2026-03-02`, in UTC.
-pub(super) fn day(ms: u64) -> String {
-    instant(ms).chars().take("2026-03-02".len()).collect()
 }
 
 /// Formats Unix milliseconds as `2026-03-02 09:00`, in UTC.

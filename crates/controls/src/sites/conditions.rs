@@ -1,4 +1,4 @@
-//! The conditions on sites and on the disposal of servers. Tenants read their findings, so these name no person.
+//! The conditions on sites and on the disposal of servers. Tenants read the findings of a `Test::Cluster`.
 
 use super::absence::Absences;
 use super::review::reviewed_until;
@@ -26,31 +26,31 @@ pub(crate) const ALL: &[Condition] = &[
         name: "site-groups",
         holds: "Every site names an access group that is granted only with approvals.",
         next: "Add a group that is not automatic to the platform's access policy, and name it in the site's `group`.",
-        test: Test::Cluster(|facts| each_site(facts, |_| true, |site| Ok(group(facts, site)))),
+        test: Test::Provider(|facts| each_site(facts, |_| true, |site| Ok(group(facts, site)))),
     },
     Condition {
         name: "site-purposes",
         holds: "Entry to server sites is granted only for maintenance and emergencies.",
         next: "Limit the group's `purposes` to maintenance and emergency, and revoke its other grants.",
-        test: Test::Cluster(|facts| each_site(facts, is_server, |site| Ok(purposes(facts, site)))),
+        test: Test::Provider(|facts| each_site(facts, is_server, |site| Ok(purposes(facts, site)))),
     },
     Condition {
         name: "site-factors",
         holds: "Every server site states at least two factors for entry.",
         next: "Fit a second factor to the doors, and state the number in the site's `factors`.",
-        test: Test::Cluster(|facts| each_site(facts, is_server, |site| Ok(factors(site)))),
+        test: Test::Provider(|facts| each_site(facts, is_server, |site| Ok(factors(site)))),
     },
     Condition {
         name: "site-readers",
         holds: "The badge readers of every site have reported within the time that it allows.",
         next: "Send the readers' events to the platform; `holdfast sites show SITE` names the silent ones.",
-        test: Test::Cluster(readers),
+        test: Test::Provider(readers),
     },
     Condition {
         name: "site-entries",
         holds: "No door has opened without a grant since the last review.",
         next: "Clear up the mismatches in `holdfast sites reconcile SITE`, then sign `holdfast sites review SITE`.",
-        test: Test::Cluster(|facts| each_site(facts, |_| true, |site| entries(facts, site))),
+        test: Test::Provider(|facts| each_site(facts, |_| true, |site| entries(facts, site))),
     },
     Condition {
         name: "site-badges",
@@ -62,37 +62,37 @@ pub(crate) const ALL: &[Condition] = &[
         name: "site-fire",
         holds: "Every server site has smoke sensors that report and are in range.",
         next: "Register a sensor with `quantity=smoke`, and send its readings.",
-        test: Test::Cluster(|facts| sensors(facts, &["smoke", "fire"])),
+        test: Test::Provider(|facts| sensors(facts, &["smoke", "fire"])),
     },
     Condition {
         name: "site-water",
         holds: "Every server site has water sensors that report and are in range.",
         next: "Register a sensor with `quantity=water`, and send its readings.",
-        test: Test::Cluster(|facts| sensors(facts, &["water", "leak"])),
+        test: Test::Provider(|facts| sensors(facts, &["water", "leak"])),
     },
     Condition {
         name: "site-power",
         holds: "Every server site has sensors of its power supply that report and are in range.",
         next: "Register the UPS as a sensor with `quantity=power`, and send its readings.",
-        test: Test::Cluster(|facts| sensors(facts, &["power", "ups", "battery", "voltage"])),
+        test: Test::Provider(|facts| sensors(facts, &["power", "ups", "battery", "voltage"])),
     },
     Condition {
         name: "site-climate",
         holds: "Every server site has sensors of its climate that report and are in range.",
         next: "Register a sensor with `quantity=temperature`, and send its readings.",
-        test: Test::Cluster(|facts| sensors(facts, &["temperature", "humidity"])),
+        test: Test::Provider(|facts| sensors(facts, &["temperature", "humidity"])),
     },
     Condition {
         name: "site-sensors",
         holds: "Every server site has the sensors that it lists, and all of them report and are in range.",
         next: "`holdfast sites show SITE` names the sensors that are silent or out of range.",
-        test: Test::Cluster(|facts| sensors(facts, &[])),
+        test: Test::Provider(|facts| sensors(facts, &[])),
     },
     Condition {
         name: "server-disposal",
         holds: "Every node is a registered server, and no server was closed without evidence of its disposal.",
         next: "Register each node as a `server`. Attest `disposal` before you close its entry.",
-        test: Test::Cluster(disposal),
+        test: Test::Provider(disposal),
     },
     Condition {
         name: "erased-keys",

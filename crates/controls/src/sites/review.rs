@@ -4,6 +4,7 @@ use super::Sites;
 use super::ledger;
 use super::roster::{self, SITE};
 use crate::permission::{permit_any, permit_reading, require_upgraded};
+use crate::registers::kinds::ENTRY_REVIEW;
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{SignSiteReview, SiteReconciliation, SiteVisit, SiteVisitor, VisitVerdict, Who};
@@ -23,8 +24,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The topic of the evidence that a review becomes.
-const TOPIC: &str = "entry-review";
 /// The number of visits, and of mismatches, that a response lists. The hash covers all.
 const LISTED_MAX: usize = 1_000;
 /// The time after which the visits of a moment are stored, and all clocks have passed it.
@@ -32,7 +31,7 @@ const SETTLED_MS: u64 = 2_000;
 
 /// Returns the end of the last review, or else the time at which the site was registered.
 pub(super) fn reviewed_until(site: &Entry) -> u64 {
-    site.latest(TOPIC).map_or(site.created_ms, |review| review.dated_ms)
+    site.latest(ENTRY_REVIEW).map_or(site.created_ms, |review| review.dated_ms)
 }
 
 impl Sites {
@@ -127,7 +126,7 @@ fn evidence(seen: &SiteReconciliation, request: &SignSiteReview, by: &str) -> Ap
     }
     let text = format!("{} visits, {} mismatches. {why}", seen.visit_count, seen.mismatch_count);
     Ok(Evidence {
-        topic: TOPIC.to_owned(),
+        topic: ENTRY_REVIEW.to_owned(),
         text: text.trim_end().to_owned(),
         sha256: Some(seen.hash.clone()),
         is_passed: !request.objects,

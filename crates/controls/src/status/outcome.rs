@@ -2,6 +2,7 @@
 
 use crate::catalogue::Measure;
 use crate::condition::Finding;
+pub(super) use crate::registers::dates::day as date;
 use api::types::{CheckState, MeasureState};
 
 /// The number of tenants, entries or nodes that a finding names. The others are counted.
@@ -28,6 +29,12 @@ impl Outcome {
     /// Returns the outcome as every tenant may see it.
     pub fn public(self) -> Self {
         Self { detail: self.summary.unwrap_or(self.detail), summary: None, ..self }
+    }
+
+    /// Keeps the detail from tenants, who learn only whether the check has passed.
+    pub fn of_provider(self) -> Self {
+        let verb = if self.state == CheckState::Passed { "holds" } else { "is not shown to hold" };
+        Self { summary: Some(format!("it {verb} for the provider")), ..self }
     }
 
     /// Combines two parts of a check: the worse one decides.
@@ -94,12 +101,6 @@ pub(super) fn state(measure: &Measure, worst: CheckState) -> MeasureState {
         CheckState::Missing => MeasureState::NoEvidence,
         CheckState::Passed => MeasureState::Satisfied,
     }
-}
-
-/// Formats Unix milliseconds as a date in UTC.
-pub(super) fn date(ms: u64) -> String {
-    let time = i64::try_from(ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    time.map_or_else(|| ms.to_string(), |time| time.strftime("%Y-%m-%d").to_string())
 }
 
 fn oldest(one: Option<u64>, other: Option<u64>) -> Option<u64> {

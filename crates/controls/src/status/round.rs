@@ -44,6 +44,7 @@ impl<'a> Round<'a> {
             (Check::Probe { probe }, _) => self.observed(&format!("probe.{probe}"), Subject::Region, item.freshness_ms),
             (Check::Observed { observed, per, .. }, _) => self.observed(observed, *per, item.freshness_ms),
             (_, Some(Test::Cluster(test))) => test(&self.facts).into(),
+            (_, Some(Test::Provider(test))) => Outcome::from(test(&self.facts)).of_provider(),
             (_, Some(Test::TenantAndPlatform(_))) => self.of_platform(item),
             _ => self.entries(item, TenantId::PLATFORM),
         })
@@ -86,9 +87,7 @@ impl<'a> Round<'a> {
         let platform = self.facts.control.tenants.get(&TenantId::PLATFORM);
         let outcome = platform.and_then(|platform| self.own(item, platform));
         let outcome = outcome.unwrap_or_else(|| Finding::missing("the cluster is not set up").into());
-        let verb = if outcome.state == CheckState::Passed { "holds" } else { "is not shown to hold" };
-        let summary = Some(format!("it {verb} for the provider"));
-        Outcome { detail: format!("platform: {}", outcome.detail), summary, ..outcome }
+        Outcome { detail: format!("platform: {}", outcome.detail), ..outcome }.of_provider()
     }
 
     fn entries(&self, item: &Item, tenant: TenantId) -> Outcome {

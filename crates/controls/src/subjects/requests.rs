@@ -96,11 +96,11 @@ impl Subjects {
                 format!("exported {} records", records.values().map(Vec::len).sum::<usize>())
             }
             SubjectStep::Restrict => {
-                changes.extend(restrictions(&control, &tenant, request).map(RegisterChange::Put));
+                changes.extend(restrictions(&control, &tenant, request).into_iter().map(RegisterChange::Put));
                 format!("restricted {count} records")
             }
             SubjectStep::Lift => {
-                changes.extend(restricted(&control, &tenant, id).map(|one| RegisterChange::Close(one.content.key())));
+                changes.extend(restricted(&control, &tenant, id).map(|one| lifted(one, id)));
                 format!("lifted the restriction of {} records", changes.len())
             }
             SubjectStep::Erase => {
@@ -216,14 +216,12 @@ impl Subjects {
     }
 }
 
-/// Returns the restrictions that a request's records lack.
-fn restrictions(control: &Control, tenant: &Tenant, request: &Entry) -> impl Iterator<Item = Content> + use<> {
+/// Returns the restrictions that a request's records lack. The field `request` lists all requests that hold one.
+fn restrictions(control: &Control, tenant: &Tenant, request: &Entry) -> Vec<Content> {
     let ids = keys(request)
         .into_iter()
         .flat_map(|(table, keys)| keys.into_iter().map(move |key| restriction_id(TableId::new(table), &key)));
-    let register = control.register(tenant.id);
-    let new: Vec<String> =
-        ids.filter(|id| register.get(kind::RESTRICTION, id).is_none_or(|one| !one.is_open())).collect();
+    let (register, own) = (control.register(tenant.id), request.content.id.as_str());
     let template = Content {
         kind: kind::RESTRICTION.into(),
         title: "Restricted record".into(),
@@ -231,7 +229,26 @@ fn restrictions(control: &Control, tenant: &Tenant, request: &Entry) -> impl Ite
         fields: [("request".to_owned(), request.content.id.clone())].into(),
         ..Content::default()
     };
-    new.into_iter().map(move |id| Content { id, ..template.clone() })
+    let lacking = |id: String| match register.get(kind::RESTRICTION, &id).filter(|one| one.is_open()) {
+        None => Some(Content { id, ..template.clone() }),
+        Some(one) if one.list("request").any(|holder| holder == own) => None,
+        Some(one) => Some(held_by(one, &format!("{}, {own}", one.field("request")))),
+    };
+    ids.filter_map(lacking).collect()
+}
+
+/// Ends a request's part in a restriction, which stays while another request holds it.
+fn lifted(restriction: &Entry, id: &str) -> RegisterChange {
+    let others: Vec<&str> = restriction.list("request").filter(|holder| *holder != id).collect();
+    if others.is_empty() {
+        RegisterChange::Close(restriction.content.key())
+    } else {
+        RegisterChange::Put(held_by(restriction, &others.join(", ")))
+    }
+}
+
+fn held_by(restriction: &Entry, requests: &str) -> Content {
+    Content { fields: [("request".to_owned(), requests.to_owned())].into(), ..restriction.content.clone() }
 }
 
 /// Returns the restrictions in force that a request has placed.
@@ -240,5 +257,6 @@ fn restricted<'a>(
     tenant: &Tenant,
     id: &'a str,
 ) -> impl Iterator<Item = &'a Arc<Entry>> + use<'a> {
-    control.register(tenant.id).open(kind::RESTRICTION).filter(move |one| one.field("request") == id)
+    let open = control.register(tenant.id).open(kind::RESTRICTION);
+    open.filter(move |one| one.list("request").any(|holder| holder == id))
 }

@@ -63,8 +63,10 @@ impl Change {
     pub fn of(control: &Control, own: TenantId, command: &ControlCommand) -> Option<Self> {
         use ControlCommand as C;
         let name = |tenant: &TenantId, id: &TableId| table_name(control, *tenant, *id);
+        let has_effect =
+            |change: &&TableChange| !matches!(change, TableChange::RenameFields(names) if names.is_empty());
         let listed = |head: String, changes: &[TableChange]| {
-            std::iter::once(head).chain(changes.iter().map(table_change)).collect::<Vec<_>>()
+            std::iter::once(head).chain(changes.iter().filter(has_effect).map(table_change)).collect::<Vec<_>>()
         };
         let (tenant, effects) = match command {
             C::CreateTable { tenant, name, fields, .. } => {
@@ -180,8 +182,12 @@ fn register(control: &Control, tenant: TenantId, changes: &[RegisterChange]) -> 
     let has_release = guarded.iter().any(|change| change.key().0 == kind::RELEASE);
     let group = control.safeguard(tenant, safeguard::RELEASES).map_or("", |entry| entry.field("group"));
     let described = |change: &&RegisterChange| match change {
-        RegisterChange::Put(content) => content_text(content),
         // The id has the key of a record, which approvers may have no right to see.
+        RegisterChange::Put(content) if content.kind == kind::RESTRICTION => {
+            let requests = content.fields.get("request").map_or("", String::as_str);
+            format!("leave shared restrictions to the requests {requests}")
+        }
+        RegisterChange::Put(content) => content_text(content),
         RegisterChange::Close((of, id)) if of == kind::RESTRICTION => {
             let request = register.get(of, id).map_or("", |entry| entry.field("request"));
             format!("lift the restrictions of the request {request}")

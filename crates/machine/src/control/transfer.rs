@@ -37,6 +37,22 @@ impl Control {
         })
     }
 
+    /// Returns the recipient of a sink or backup. The platform runs those, so no tenant's entry replaces its own.
+    pub fn configured_recipient(&self, tenant: TenantId, id: &str) -> Option<Recipient<'_>> {
+        self.recipient(TenantId::PLATFORM, id).or_else(|| self.recipient(tenant, id))
+    }
+
+    /// Like [`Self::check_transfer`], for the recipient of a sink or backup.
+    pub fn check_delivery(
+        &self,
+        tenant: TenantId,
+        recipient: &str,
+        categories: &[&str],
+        now_ms: u64,
+    ) -> Result<Recipient<'_>, String> {
+        self.check_recipient(tenant, (recipient, self.configured_recipient(tenant, recipient)), categories, now_ms)
+    }
+
     /// Returns the recipient if it may get a tenant's data of these categories, or the reason why not.
     pub fn check_transfer(
         &self,
@@ -45,7 +61,17 @@ impl Control {
         categories: &[&str],
         now_ms: u64,
     ) -> Result<Recipient<'_>, String> {
-        let found = self.recipient(tenant, recipient).ok_or_else(|| {
+        self.check_recipient(tenant, (recipient, self.recipient(tenant, recipient)), categories, now_ms)
+    }
+
+    fn check_recipient<'a>(
+        &self,
+        tenant: TenantId,
+        (recipient, found): (&str, Option<Recipient<'a>>),
+        categories: &[&str],
+        now_ms: u64,
+    ) -> Result<Recipient<'a>, String> {
+        let found = found.ok_or_else(|| {
             format!("the recipient '{recipient}' is not registered: see `holdfast registers list recipient`")
         })?;
         found.check_validity(now_ms)?;
@@ -190,6 +216,16 @@ mod tests {
             let found = refusal(&control(recipient, agreement), category, now_ms).unwrap_or_default();
             assert!(found.contains(reason), "{reason}: {found}");
         }
+    }
+
+    #[test]
+    fn a_tenant_replaces_the_platforms_recipient_only_for_its_exports() {
+        let mut control = control("country=IN", "");
+        control.insert_entry(ACME, entry(kind::RECIPIENT, "r", "country=DE purpose=support categories=traffic nda=n"));
+        control.insert_entry(ACME, entry(NDA, "n", "categories=traffic"));
+        assert_eq!(refusal(&control, "traffic", NOW_MS), None);
+        let reason = control.check_delivery(ACME, "r", &["traffic"], NOW_MS).err().unwrap();
+        assert!(reason.contains("without a transfer safeguard"), "{reason}");
     }
 
     #[test]

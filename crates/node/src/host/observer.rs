@@ -16,6 +16,8 @@ use tokio::time::Instant;
 use transport::QuicLink;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
+/// The pause after a census that has found plain files. A census opens every file of the data folder.
+const CENSUS_PAUSE: Duration = Duration::from_secs(15 * 60);
 
 /// The thing that holds, or the thing that does not.
 type Finding = Result<String, String>;
@@ -86,6 +88,7 @@ impl Observer {
                 }
                 match self.observe(*check).await {
                     Ok(true) => *at = Instant::now() + check.rest(),
+                    Ok(false) if matches!(check, Check::Encryption) => *at = Instant::now() + CENSUS_PAUSE,
                     Ok(false) => {}
                     Err(error) => tracing::warn!(check = check.name(), %error, "an observation has no result"),
                 }

@@ -49,7 +49,7 @@ async fn keys_wait_for_a_second_person_and_a_hold_does_not() {
 
 /// Gives the platform's `aud` a grant of the group `signers`, and returns that access.
 async fn appoint_signer(globex: &Globex) -> Value {
-    let policy = json!({"groups": {"signers": {"owner": "carol", "roles": [], "purposes": ["release"]}},
+    let policy = json!({"needs": [], "groups": {"signers": {"owner": "carol", "roles": [], "purposes": ["release"]}},
         "offices": {"cto": [{"holder": "sol"}]}});
     globex.ok("carol", "PUT /v1/access/concept", policy).await;
     globex.ok("carol", "PATCH /v1/access/people/aud", json!({"superior": "sol"})).await;

@@ -39,7 +39,11 @@ async fn a_category_that_the_purpose_may_not_use_is_in_no_response() {
     assert!(entries.contains("Kim") && !entries.contains(MARKER), "{entries}");
     let entries = globex.ok("aud", "GET /v1/audit/entries?limit=500&action=record.put", Null).await.to_string();
     assert!(entries.contains("record.put") && !entries.contains("Kim"), "{entries}");
-    assert_refused(&globex.send("mia", &format!("DELETE {PAYROLL}/records/k"), Null).await, 403, "not-instructed");
+    assert_refused(
+        &globex.client.of("mia").send("DELETE", &format!("{PAYROLL}/records/k"), &[("if-match", "*")], "").await,
+        403,
+        "not-instructed",
+    );
     // The fields of `calls` have no category.
     let calls = "GET /v1/tenants/globex/tables/calls/records/k";
     assert_refused(&globex.send("otto", calls, Null).await, 403, "not-instructed");

@@ -177,6 +177,14 @@ async fn the_tenant_of_the_probes_reaches_no_other_and_the_platform_cannot_take_
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_account_that_a_failed_probe_has_left_is_disabled() {
+    let client = start(Planted::NONE).await;
+    client.add_user("probe-stray", "holdfast-probes", Grant::whole(Role::Reader)).await;
+    assert_pass(&client, &["other-tenant"]).await;
+    assert!(client.node.control().user("probe-stray").unwrap().disabled);
+}
+
+#[tokio::test(start_paused = true)]
 async fn credentials_that_are_a_month_old_are_replaced() {
     let client = start(Planted::NONE).await;
     let control = client.node.control();

@@ -65,6 +65,8 @@ async fn the_documents_of_a_tenant_name_no_other() {
         }
     }
     assert!(export(&alice, "report").await.text().contains("&lt;Müller &amp; Co&gt;"));
+    assert!(export(&alice, "evidence").await.json()["content"]["entries"].is_array());
+    assert!(export(&carol, "evidence?tenant=acme").await.json()["content"]["entries"].is_null());
     assert_eq!(export(&alice, "soa").await.text().matches("\r\n\"A.").count(), 93);
     assert!(export(&carol, "article-30").await.text().contains("globex"));
     assert_eq!(alice.get("/v1/controls/exports/report?tenant=globex").await.status, 404);

@@ -53,7 +53,7 @@ async fn late_and_repeated_visits_are_judged_once_by_the_grants_of_their_time_an
     let carol = Client::start("carol").await;
     let ann = carol.add_user("ann", "platform", Grant::whole(Role::Auditor)).await;
     let group = json!({"owner": "carol", "roles": [], "emergency_hours": 4});
-    accepted(&carol.json("PUT", "/v1/access/concept", &[], json!({"groups": {"halls": group}})).await);
+    accepted(&carol.json("PUT", "/v1/access/concept", &[], json!({"needs": [], "groups": {"halls": group}})).await);
     register(&carol, "site", "fra1", &[("type", "server"), ("group", "halls")]).await;
     register(&carol, "badge", "17", &[("user", "ann"), ("site", "fra1")]).await;
     let mut times = vec![moment(&carol).await];
@@ -97,6 +97,18 @@ async fn late_and_repeated_visits_are_judged_once_by_the_grants_of_their_time_an
     assert_eq!(site["attestations"][0]["text"], "5 visits, 4 mismatches. see INC-1");
     assert_eq!(site["people"], json!([]));
     assert!((4_000..6_000).contains(&site["revocations"][0]["delay_ms"].as_u64().unwrap()), "{site}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_review_is_not_attested_a_sensor_needs_a_range_and_tenants_learn_no_site() {
+    let carol = Client::start("carol").await;
+    register(&carol, "site", "fra1", &[("type", "server")]).await;
+    let attested = carol.post("/v1/registers/site/fra1/evidence", json!({"topic": "Entry Review"})).await;
+    assert_refused(&attested, 422, "sites review");
+    let sensor = json!({"fields": {"site": "fra1", "quantity": "smoke"}});
+    assert_refused(&carol.json("PUT", "/v1/registers/sensor/s1", &[], sensor).await, 422, "min or max");
+    assert!(accepted(&carol.get("/v1/controls").await).to_string().contains("fra1"));
+    assert!(!accepted(&carol.of("alice").get("/v1/controls").await).to_string().contains("fra1"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -37,14 +37,30 @@ async fn a_restricted_record_is_neither_read_nor_written_until_that_is_lifted() 
     let globex = opened().await;
     assert_eq!(globex.send("mia", STEP, step("restrict")).await.status, 403);
     assert_eq!(globex.ok("ada", STEP, step("restrict")).await["restricted"], 1);
-    for request in [format!("GET {RECORDS}/k"), format!("GET {RECORDS}/k/versions"), format!("DELETE {RECORDS}/k")] {
+    for request in [format!("GET {RECORDS}/k"), format!("GET {RECORDS}/k/versions")] {
         assert_refused(&globex.send("mia", &request, Null).await, 403, "restricted");
     }
+    let deleted = globex.client.of("mia").send("DELETE", &format!("{RECORDS}/k"), &[("if-match", "*")], "").await;
+    assert_refused(&deleted, 403, "restricted");
     let page = globex.ok("mia", &format!("GET {RECORDS}"), Null).await;
     assert_eq!((page["records"].as_array().unwrap().len(), &page["records"][0]["key"]), (1, &json!("l")));
     assert_eq!(globex.ok("mia", STEP, step("export")).await["exported"]["payroll"][0]["key"], "k");
     globex.ok("ada", STEP, json!({"step": "close", "text": "told her"})).await;
     assert_eq!(globex.ok("ada", STEP, step("lift")).await["restricted"], 0);
+    assert_eq!(globex.read("mia", "payroll").await, Some(salary()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_stays_restricted_while_another_request_restricts_it() {
+    let (globex, second) = (opened().await, "POST /v1/subject-requests/t-2");
+    globex.ok("ada", "POST /v1/subject-requests", json!({"id": "t-2", "right": "restriction", "owner": "mia"})).await;
+    globex.ok("mia", second, json!({"step": "add", "records": {"payroll": ["k"]}})).await;
+    for request in [STEP, second] {
+        assert_eq!(globex.ok("ada", request, step("restrict")).await["restricted"], 1);
+    }
+    globex.ok("ada", STEP, step("lift")).await;
+    assert_refused(&globex.send("mia", &format!("GET {RECORDS}/k"), Null).await, 403, "restricted");
+    globex.ok("ada", second, step("lift")).await;
     assert_eq!(globex.read("mia", "payroll").await, Some(salary()));
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Each node has its own records, so none overwrites the counts of another, and each is written once a flush at most.
 
-use super::counts::{Amount, Delivery};
+use super::counts::{Amount, Delivery, EXPORT};
 use super::row::{key, system_draft};
 use crate::node::Node;
 use crate::platform::{decode_record, put};
@@ -23,7 +23,11 @@ impl Node {
             return;
         }
         let control = self.control();
-        let purpose = recipient.and_then(|id| control.recipient(tenant, id)).map(|found| found.purpose().to_owned());
+        let found = recipient.and_then(|id| match way {
+            EXPORT => control.recipient(tenant, id),
+            _ => control.configured_recipient(tenant, id),
+        });
+        let purpose = found.map(|found| found.purpose().to_owned());
         let (day, recipient) = (self.world.clock.wall_ms() / DAY_MS, recipient.map(str::to_owned));
         let delivery = Delivery { tenant, day, way: way.to_owned(), recipient, purpose };
         self.ledger.deliveries.lock().entry(delivery).or_default().add(amount);

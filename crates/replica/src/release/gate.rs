@@ -10,6 +10,7 @@ use api::types::Who;
 use identity::Session;
 use identity::strict::Scope;
 use machine::control::Control;
+use machine::control::instructions::SECURITY;
 use model::TenantId;
 use std::sync::Arc;
 
@@ -63,24 +64,23 @@ impl Admission {
 
     /// Returns whether a tenant admits the session. Deleted tenants keep their mode; unknown ones have the cluster's.
     pub fn admits(&self, tenant: &str) -> bool {
-        self.admitted(tenant).0
+        self.admitted(tenant, |id| {
+            !self.control.needs_instructions(id) || self.control.instructed(id, SECURITY, self.now_ms).is_ok()
+        })
     }
 
     /// Returns whether a tenant also admits the session to the values of its records in the audit log.
     pub fn admits_values(&self, tenant: &str) -> bool {
-        self.admitted(tenant).1
+        self.admitted(tenant, |id| self.control.instructs_security(id, self.now_ms).1)
     }
 
-    fn admitted(&self, tenant: &str) -> (bool, bool) {
+    fn admitted(&self, tenant: &str, is_instructed: impl FnOnce(TenantId) -> bool) -> bool {
         let id = self.control.tenant_ids.get(tenant).copied().unwrap_or(ABSENT);
         if !self.is_staff || id == TenantId::PLATFORM {
-            return (true, true);
+            return true;
         }
         let is_delegated = self.has_second_factor && self.control.admits_platform(id, Scope::Values, self.now_ms);
-        match !self.control.is_strict(id) || is_delegated {
-            true => self.control.instructs_security(id, self.now_ms),
-            false => (false, false),
-        }
+        (!self.control.is_strict(id) || is_delegated) && is_instructed(id)
     }
 
     /// Returns the number of tenants that do not admit the session.

@@ -160,7 +160,7 @@ impl CheckedSink {
         let control = node.control();
         let tenant = owner(&control, tenant);
         match &self.recipient {
-            Some(id) => control.check_transfer(tenant, id, &[SECURITY_EVENTS], node.world.clock.wall_ms()).err(),
+            Some(id) => control.check_delivery(tenant, id, &[SECURITY_EVENTS], node.world.clock.wall_ms()).err(),
             None => {
                 control.needs_recipient(tenant).then(|| "the sink names no recipient: set its key `recipient`".into())
             }
@@ -176,7 +176,8 @@ impl CheckedSink {
     fn inspection(&self, control: &Control, tenant: &str) -> (TenantId, Inspection) {
         let tenant = owner(control, tenant);
         let Some(id) = &self.recipient else { return (tenant, Inspection::none()) };
-        let categories = control.recipient(tenant, id).into_iter().flat_map(|found| found.entry.list("categories"));
+        let found = control.configured_recipient(tenant, id);
+        let categories = found.into_iter().flat_map(|found| found.entry.list("categories"));
         (tenant, Inspection::except(categories))
     }
 

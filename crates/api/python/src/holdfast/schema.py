@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 
 AccessDecision: TypeAlias = Literal["approve", "grant", "refuse", "revoke", "keep", "submit", "suspend", "resume"]
+CheckKind: TypeAlias = Literal["probe", "observation", "attestation"]
+CheckState: TypeAlias = Literal["passed", "missing", "failed"]
 ClockKind: TypeAlias = Literal["gdpr_authority", "nis2_early_warning", "nis2_notification", "processor_notice"]
 Durable: TypeAlias = Literal["as_asked", "locally"]
 Etag: TypeAlias = str
@@ -12,11 +14,17 @@ EventList: TypeAlias = list[dict[str, Any]]
 IncidentStatus: TypeAlias = Literal["new", "in_progress", "on_hold", "resolved", "closed"]
 JobState: TypeAlias = Literal["running", "done", "failed", "cancelled"]
 LogKind: TypeAlias = Literal["failed-logins", "access-log"]
+MeasureClass: TypeAlias = Literal["enforced", "evidenced", "organisational"]
+MeasureState: TypeAlias = Literal["satisfied", "no-evidence", "failed", "waiting", "not-applicable", "risk-accepted"]
 Priority: TypeAlias = Literal["low", "medium", "high", "critical"]
 SearchLanguage: TypeAlias = Literal["words", "sql"]
 Severity: TypeAlias = Literal["informational", "low", "medium", "high", "critical"]
+SiteDeviceState: TypeAlias = Literal["ok", "waiting", "silent", "out-of-range"]
+SubjectRight: TypeAlias = Literal["access", "rectification", "erasure", "restriction", "portability"]
+SubjectStep: TypeAlias = Literal["add", "export", "restrict", "lift", "erase", "close"]
 TicketState: TypeAlias = Literal["open", "in_progress", "waiting", "done"]
 TicketSync: TypeAlias = Literal["pending", "sent", "failed"]
+VisitVerdict: TypeAlias = Literal["granted", "refused", "no-grant", "wrong-purpose", "closed-badge", "other-holder", "unknown-badge", "unknown-site", "leaver"]
 
 
 class About(TypedDict):
@@ -327,6 +335,21 @@ class ArchiveView(TypedDict):
     """The tenants that the session may see."""
 
 
+class Assessment(TypedDict):
+    """The state of all measures at one time."""
+
+    at_ms: int
+    """The time, in Unix milliseconds."""
+    cluster: str
+    """The name of the cluster."""
+    measures: list[MeasureView]
+    """The measures, in the order of the specification."""
+    sample: bool
+    """Whether a check rests on entries of a sample company, so that it proves nothing about a real one."""
+    tenant: NotRequired[str | None]
+    """The tenant that it is about; absent for the whole cluster."""
+
+
 class Assign(TypedDict):
     """An assignment of an incident."""
 
@@ -482,6 +505,82 @@ class Backups(TypedDict):
     """The place of the backups; none if the region is not backed up."""
 
 
+class BadgeRevocation(TypedDict):
+    """A badge whose holder has left, or has lost the last grant for its sites."""
+
+    badge: str
+    """The badge's id."""
+    closed_ms: NotRequired[int | None]
+    """The time at which the badge was closed, in Unix milliseconds."""
+    delay_ms: int
+    """The time for which the badge stayed open, or has so far, in milliseconds."""
+    due_ms: int
+    """The deadline for closing the badge, in Unix milliseconds."""
+    leaver: bool
+    """Whether the holder's account was disabled or closed."""
+    since_ms: int
+    """The time at which the authorisation ended, in Unix milliseconds."""
+    user: str
+    """The holder's login."""
+
+
+class BiaDiff(TypedDict):
+    """The differences between the analysis and the cluster."""
+
+    differences: list[BiaDifference]
+    """The first 1,000 differences."""
+    total: int
+    """The number of all differences."""
+
+
+class BiaDifference(TypedDict):
+    """A thing that only the analysis has, or only the cluster."""
+
+    detail: str
+    """The difference, in words."""
+    name: str
+    """The node, the table as `TENANT/TABLE`, or the service."""
+    subject: str
+    """`node`, `table`, `listener` or `flow`."""
+
+
+class BiaFirewalls(TypedDict):
+    """The firewall rules that follow from the flows."""
+
+    nodes: dict[str, str]
+    """The nftables rule set of each node, by its name."""
+
+
+class BiaInUse(TypedDict):
+    """The analysis in a node's configuration."""
+
+    agrees: bool
+    """Whether its recovery points are those of the applied analysis."""
+    node: str
+    """The name of the node."""
+    sha256: NotRequired[str | None]
+    """The SHA-256 of its file, unless the node has not reported it within a day."""
+
+
+class BiaView(TypedDict):
+    """The analysis that was applied last."""
+
+    analysis: dict[str, Any]
+    """The file's scope, assets, zones, flows, threats and measures."""
+    applied_by: str
+    """The login that applied it."""
+    applied_ms: int
+    """The time at which it was applied, in Unix milliseconds."""
+    nodes: list[BiaInUse]
+    """The analysis from which each node takes the schedule of backups and the target of replication."""
+    plans: list[str]
+    """The ids of the approved and valid plans that name it."""
+    sha256: str
+    """The SHA-256 of the file, in hexadecimal. The continuity plan names it."""
+    text: str
+    """The file."""
+
+
 class ChangeList(TypedDict):
     """Changes of a table, in the order in which they happened."""
 
@@ -566,6 +665,27 @@ class CheckOperation(TypedDict):
     key: str
     op: Literal["check"]
     table: str
+
+
+class CheckView(TypedDict):
+    """A check of a measure."""
+
+    at_ms: NotRequired[int | None]
+    """The time that the oldest part of the finding speaks for, in Unix milliseconds."""
+    detail: str
+    """The finding."""
+    holds: str
+    """The thing that it tries, or that holds if it passes."""
+    kind: CheckKind
+    """The way in which it finds its result."""
+    name: str
+    """The name of the probe, observation or condition, or the register with the topic."""
+    next: NotRequired[str | None]
+    """The next step, unless it has passed."""
+    sample: bool
+    """Whether it rests on entries of a sample company."""
+    state: CheckState
+    """The state."""
 
 
 class ChosenLetters(TypedDict):
@@ -845,6 +965,40 @@ class DeleteOperation(TypedDict):
     table: str
 
 
+class DeliveryList(TypedDict):
+    """A page of deliveries, by tenant and day."""
+
+    deliveries: list[DeliveryView]
+    """The deliveries."""
+    next_page_token: NotRequired[str | None]
+    """The token of the next page, if there may be one."""
+
+
+class DeliveryView(TypedDict):
+    """The data of one tenant that went to one recipient on one day, in one way."""
+
+    bytes: NotRequired[int | None]
+    """Their size in bytes, before compression in transit."""
+    categories: list[str]
+    """The categories of the data. Backups are encrypted, and have none."""
+    day: str
+    """The day in UTC, such as `2027-01-31`."""
+    masked: int
+    """The number of those in which a card, account or insurance number was masked."""
+    purpose: NotRequired[str | None]
+    """The purpose for which the recipient was registered."""
+    recipient: NotRequired[str | None]
+    """The recipient; none if the sink, export or backup named none."""
+    records: NotRequired[int | None]
+    """The number of records, events or backups. A tenant gets none for backups, which have the data of all tenants."""
+    refused: int
+    """The number of further events that were kept from a sink."""
+    tenant: str
+    """The tenant."""
+    way: str
+    """The way: `export`, `sink:NAME` or `backup:REGION`."""
+
+
 class Deputy(TypedDict):
     """Somebody who acts for another person."""
 
@@ -873,6 +1027,57 @@ class DetectionStatus(TypedDict):
     """The limits of tenants' rules: an entry for each configured tenant, then one for all others. Empty if only the
     platform has rules.
     """
+
+
+class DrillList(TypedDict):
+    """The latest drill of each scenario."""
+
+    drills: list[DrillView]
+    """The drills, by scenario."""
+    untried: list[str]
+    """The disruptions that no drill has tried."""
+
+
+class DrillReport(TypedDict):
+    """The result of a drill. Its measurements are the worst of its runs."""
+
+    asset: str
+    """The asset whose targets were tested."""
+    at_ms: int
+    """The time of the drill, in Unix milliseconds."""
+    build: str
+    """The version of the program that was tested."""
+    disruption: str
+    """The disruption, such as `region_destroyed`."""
+    is_short: bool
+    """Whether the short phases were used."""
+    lost_writes: int
+    """The number of acknowledged writes that were lost."""
+    passed: bool
+    """Whether there was such a run, and each met the drill's own targets and checks."""
+    rpo_ms: int
+    """The time in which acknowledged writes were lost, in milliseconds."""
+    rto_ms: int
+    """The recovery time, in milliseconds."""
+    runs: int
+    """The number of runs in which the fault had an effect."""
+    scenario: str
+    """The name of the scenario, such as `region-kill`."""
+    sha256: str
+    """The SHA-256 of the report, in hexadecimal."""
+
+
+class DrillView(TypedDict):
+    """A drill beside its targets."""
+
+    is_met: bool
+    """Whether the drill has passed, and its measurements meet these targets."""
+    report: DrillReport
+    """The result."""
+    rpo_target_ms: NotRequired[int | None]
+    """The recovery point objective of the applied analysis in milliseconds, unless that lacks the asset."""
+    rto_target_ms: NotRequired[int | None]
+    """The recovery time objective of the applied analysis in milliseconds, unless that lacks the asset."""
 
 
 class DroppedTable(TypedDict):
@@ -1641,6 +1846,78 @@ class Me(TypedDict):
     """The user."""
 
 
+class MeasureDetail(TypedDict):
+    """One measure, with the steps of its probes."""
+
+    measure: MeasureView
+    """The measure."""
+    probes: list[MeasureProbe]
+    """The probes among its checks."""
+    sample: bool
+    """Whether the registers have entries of a sample company."""
+    tenant: NotRequired[str | None]
+    """The tenant that it is about; absent for the whole cluster."""
+
+
+class MeasureException(TypedDict):
+    """An approved exception from a measure."""
+
+    approver: str
+    """The login of the second person."""
+    author: str
+    """The login of the person who asked for it."""
+    reason: str
+    """The reason."""
+    until_ms: int
+    """The end, in Unix milliseconds."""
+
+
+class MeasureProbe(TypedDict):
+    """The requests of a probe."""
+
+    name: str
+    """The name."""
+    steps: list[str]
+    """The steps in words, in order."""
+
+
+_MeasureView = TypedDict("_MeasureView", {"class": MeasureClass})
+
+
+class MeasureView(_MeasureView):
+    """A measure with its state."""
+
+    carried_by: str
+    """The way in which the platform carries it."""
+    checks: list[CheckView]
+    """The checks."""
+    exception: NotRequired[MeasureException | None]
+    freshness_ms: int
+    """The greatest age of evidence, in milliseconds. Results of probes and observations count for a day at most."""
+    gdpr: list[str]
+    """Articles of the GDPR."""
+    id: str
+    """The id, such as `tom-4.7.2`."""
+    iso: list[str]
+    """Controls of ISO/IEC 27001:2022 Annex A."""
+    lowered: NotRequired[str | None]
+    """The part that is not enforced although it was planned to be, and the reason."""
+    next: NotRequired[str | None]
+    """The next step, unless it is satisfied."""
+    owner: str
+    """The office that answers for it."""
+    section: str
+    """The title of its section."""
+    state: MeasureState
+    """The state."""
+    text: str
+    """The demand."""
+    title: str
+    """The title."""
+    waits_for: NotRequired[str | None]
+    """The feature that this version lacks."""
+
+
 class MeetClock(TypedDict):
     """A report that was made."""
 
@@ -1742,11 +2019,25 @@ class MuteView(TypedDict):
     """The reason."""
 
 
+class NewBia(TypedDict):
+    """An analysis to apply."""
+
+    text: str
+    """The file `bia.toml`, unchanged."""
+
+
 class NewCopy(TypedDict):
     """A copy of a table to make."""
 
     name: str
     """The name of the new table, unique in the tenant."""
+
+
+class NewDrills(TypedDict):
+    """Reports of drills to import: all or none."""
+
+    reports: list[str]
+    """The JSON files that the drills wrote, each unchanged."""
 
 
 class NewErasure(TypedDict):
@@ -1795,6 +2086,23 @@ class NewProgram(TypedDict):
     """The login of the person who is responsible for it; the caller if absent."""
     tenant: NotRequired[str | None]
     """The name of the service account's tenant; the platform if absent."""
+
+
+class NewRelease(TypedDict):
+    """A release to sign off."""
+
+    drills: list[str]
+    """The reports of chaos drills, at least one."""
+    qa: str
+    """The report of the tests in QA: JUnit XML, or the output of `cargo test`."""
+    sample: NotRequired[bool]
+    """Whether it belongs to a sample company."""
+    sha256: str
+    """The SHA-256 of the program `holdfast`, in hexadecimal."""
+    staging: str
+    """The report of the tests in staging, in the same formats."""
+    version: str
+    """The version, such as `1.4.0`."""
 
 
 class NewRotation(TypedDict):
@@ -1849,6 +2157,19 @@ class NewSecret(ProgramView):
 
     secret: str
     """The secret, which the service account sends as its bearer token. It is shown only here."""
+
+
+class NewSubjectRequest(TypedDict):
+    """A request of a data subject that has arrived."""
+
+    id: str
+    """A reference such as the number of a ticket. It is kept for good, so it must not name the person."""
+    owner: NotRequired[str | None]
+    """The login of the person who finds and exports the records; the author by default."""
+    received_ms: NotRequired[int | None]
+    """The time of its arrival, in Unix milliseconds; now by default. The deadline is one month later."""
+    right: SubjectRight
+    """The right."""
 
 
 class NewTable(TypedDict):
@@ -2139,6 +2460,46 @@ class PolicyView(TypedDict):
     """The reason for the change."""
 
 
+class ProbeNames(TypedDict):
+    """The probes to run."""
+
+    names: NotRequired[list[str]]
+    """Names of probes, or ids of measures. Without any, all probes run."""
+
+
+class ProbeResult(TypedDict):
+    """The result of a probe."""
+
+    detail: str
+    """The finding, with the step that went wrong."""
+    name: str
+    """The name of the probe."""
+    state: CheckState
+    """`failed` if the violation got through, and `missing` if it could not be tried."""
+    tries: str
+    """The violation that it tries."""
+
+
+class ProbeRun(TypedDict):
+    """The results of probes in one region."""
+
+    region: str
+    """The name of the region."""
+    remaining: list[str]
+    """The names of the probes for which the request had no time left."""
+    results: list[ProbeResult]
+    """The results."""
+
+
+class ProbeTenant(TypedDict):
+    """The tenant in which probes try violations."""
+
+    created: bool
+    """Whether this request has created it."""
+    tenant: str
+    """The name."""
+
+
 class Problem(TypedDict):
     """Problem details (RFC 9457): `type` is stable and for programs, `detail` is for people."""
 
@@ -2221,6 +2582,8 @@ class ProposalView(TypedDict):
     """The effects that need approval."""
     expires_ms: int
     """The time until which it can be approved and carried out, in Unix milliseconds."""
+    hash: NotRequired[str]
+    """The hash of the act, in hexadecimal. Only a request with the same hash can use the approval."""
     id: int
     """The number."""
     policy: NotRequired[ConceptView | None]
@@ -2377,6 +2740,192 @@ class RegionLink(_RegionLink):
     """The region that receives them."""
 
 
+class RegisterAcknowledgement(TypedDict):
+    """The statement that the caller has read an entry."""
+
+    version: int
+    """The version that was read. It must be the present one."""
+
+
+class RegisterDueList(TypedDict):
+    """A page of the things that are due."""
+
+    due: list[RegisterDueView]
+    """The entries and evidence, most urgent first."""
+    next_page_token: NotRequired[str | None]
+    """The token of the next page, if there is one."""
+
+
+class RegisterDueView(TypedDict):
+    """An entry, or its evidence on one topic, that expires soon or has expired."""
+
+    due_ms: int
+    """The time at which it expires, in Unix milliseconds."""
+    id: str
+    """The entry's id."""
+    kind: str
+    """The entry's kind."""
+    owner: str
+    """The login of the responsible person."""
+    topic: NotRequired[str | None]
+    """The topic of the evidence; absent if the entry itself expires."""
+
+
+class RegisterEntryInput(TypedDict):
+    """The content of an entry."""
+
+    expires_ms: NotRequired[int | None]
+    """The end of its validity, in Unix milliseconds. It can only shorten a deadline."""
+    fields: NotRequired[dict[str, str]]
+    """The values by the names of their fields. An empty one is left out."""
+    owner: NotRequired[str | None]
+    """The login of the responsible person; by default the present owner, or the caller."""
+    sample: NotRequired[bool]
+    """Whether it is made up, for a sample company."""
+    title: NotRequired[str]
+    """The title; by default the present one, or the id."""
+
+
+class RegisterEntryList(TypedDict):
+    """A page of entries."""
+
+    entries: list[RegisterEntryView]
+    """The entries, by id."""
+    next_page_token: NotRequired[str | None]
+    """The token of the next page, if there is one."""
+
+
+class RegisterEntryView(TypedDict):
+    """An entry of a register. Other tenants see the platform's without people, evidence and internal fields."""
+
+    acknowledged: dict[str, int]
+    """The time at which each person acknowledged this version, in Unix milliseconds. Lists, and callers who do not
+    read all registers, have only the caller's own.
+    """
+    approved_by: NotRequired[str | None]
+    """The login of the second person who approved this version."""
+    author: NotRequired[str | None]
+    """The login of this version's author."""
+    changed_ms: int
+    """The time of this version, in Unix milliseconds."""
+    closed_ms: NotRequired[int | None]
+    """The time at which it was closed, in Unix milliseconds."""
+    created_ms: int
+    """The time of the first version, in Unix milliseconds."""
+    evidence: list[RegisterEvidenceView]
+    """The evidence, oldest first. A list has only the latest on each topic."""
+    expires_ms: NotRequired[int | None]
+    """The end of its validity, or its deadline, in Unix milliseconds."""
+    fields: dict[str, str]
+    """The values by the names of their fields."""
+    id: str
+    """The name, unique in its kind."""
+    kind: str
+    """The kind."""
+    owner: NotRequired[str | None]
+    """The login of the responsible person."""
+    sample: bool
+    """Whether it is made up, for a sample company."""
+    state: str
+    """The state: `valid`, `expired`, `closed`, and for an entry with a deadline `open`, `overdue` or `answered`."""
+    tenant: str
+    """The name of the tenant that has it."""
+    title: str
+    """The title."""
+    version: int
+    """The number of the content's version, from 1."""
+
+
+class RegisterEvidenceInput(TypedDict):
+    """A statement about an entry, such as an inspection or a scan."""
+
+    dated_ms: NotRequired[int | None]
+    """The time that it speaks for, in Unix milliseconds; now by default."""
+    passed: NotRequired[bool | None]
+    """Whether it found the subject in order; true by default."""
+    sha256: NotRequired[str | None]
+    """The SHA-256 of the document, in hexadecimal."""
+    text: NotRequired[str]
+    """The statement."""
+    topic: str
+    """One of the topics of the entry's kind."""
+
+
+class RegisterEvidenceView(TypedDict):
+    """Stored evidence."""
+
+    arrived_ms: int
+    """The time of its arrival, in Unix milliseconds."""
+    by: str
+    """The login that submitted it."""
+    dated_ms: int
+    """The time that it speaks for, in Unix milliseconds."""
+    expires_ms: int
+    """The time from which it is too old, in Unix milliseconds."""
+    passed: bool
+    """Whether it found the subject in order."""
+    sha256: NotRequired[str | None]
+    """The SHA-256 of the document, in hexadecimal."""
+    text: str
+    """The statement."""
+    topic: str
+    """The topic."""
+
+
+class RegisterFieldView(TypedDict):
+    """A field of a kind of register."""
+
+    choices: list[str]
+    """The allowed values; empty if its type allows any."""
+    form: str
+    """The type of its value, such as `text`, `date` or `person`."""
+    list: bool
+    """Whether it has several values, separated by commas."""
+    name: str
+    """The name."""
+    required: bool
+    """Whether every entry has it."""
+
+
+class RegisterImported(TypedDict):
+    """The result of an import."""
+
+    changed: int
+    """The number of entries that were changed or reopened."""
+    closed: int
+    """The number of entries that were closed."""
+    created: int
+    """The number of new entries."""
+    evidence: int
+    """The number of pieces of evidence in the file."""
+    unchanged: int
+    """The number of entries that were there already."""
+
+
+class RegisterKindList(TypedDict):
+    """The kinds of registers."""
+
+    kinds: list[RegisterKindView]
+    """The kinds, by name."""
+
+
+class RegisterKindView(TypedDict):
+    """A kind of register."""
+
+    about: str
+    """The description of an entry."""
+    expiry: str
+    """The expiry of an entry: `optional`, `required`, `none`, or a `deadline` that the server sets."""
+    fields: list[RegisterFieldView]
+    """The fields of an entry."""
+    name: str
+    """The name."""
+    platform_only: bool
+    """Whether only the platform has such entries."""
+    topics: dict[str, int]
+    """The topics of evidence, each with the time for which it counts, in milliseconds."""
+
+
 class RejectedRules(TypedDict):
     """Rules that failed their trial."""
 
@@ -2399,6 +2948,32 @@ class RelatedIncident(TypedDict):
     """The status."""
     title: str
     """The title."""
+
+
+class ReleaseList(TypedDict):
+    """The releases."""
+
+    releases: list[ReleaseView]
+    """The releases, newest first."""
+
+
+class ReleaseView(TypedDict):
+    """A release."""
+
+    author: str
+    """The login of the person who proposed it."""
+    reports: list[str]
+    """The result and the SHA-256 of each report."""
+    sha256: str
+    """The SHA-256 of the program."""
+    signed_ms: int
+    """The time of the sign-off, in Unix milliseconds."""
+    signer: str
+    """The login of the person who signed it off."""
+    valid: bool
+    """Whether the sign-off still counts. It is void once the signer's right is revoked or the release is closed."""
+    version: str
+    """The version."""
 
 
 class RenamedTechnique(TypedDict):
@@ -2742,6 +3317,167 @@ class SignLogReview(TypedDict):
     """The `until_ms` of what was reviewed."""
 
 
+class SignSiteReview(TypedDict):
+    """The review of a site's visits."""
+
+    from_ms: NotRequired[int | None]
+    """The `from_ms` of what was reviewed; by default the end of the last review."""
+    hash: str
+    """The `hash` of what was reviewed."""
+    objects: NotRequired[bool]
+    """Whether the reviewer objects. The evidence then fails, and an alert is raised."""
+    until_ms: int
+    """The `until_ms` of what was reviewed."""
+    why: NotRequired[str | None]
+    """The reviewer's findings. Mismatches and objections need them."""
+
+
+class SiteAttestation(TypedDict):
+    """The latest evidence of a site on a topic."""
+
+    by: str
+    """The login that submitted it."""
+    dated_ms: int
+    """The time that it speaks for, in Unix milliseconds."""
+    expires_ms: int
+    """The time from which it is too old, in Unix milliseconds."""
+    passed: bool
+    """Whether it found the site in order."""
+    text: str
+    """The statement."""
+    topic: str
+    """The topic, such as `fire`."""
+
+
+class SiteDevice(TypedDict):
+    """A badge reader or a sensor."""
+
+    due_ms: int
+    """The time from which it counts as silent, in Unix milliseconds."""
+    heard_ms: NotRequired[int | None]
+    """The time of its last event, in Unix milliseconds."""
+    name: str
+    """The reader's door, or the sensor's id."""
+    quantity: NotRequired[str | None]
+    """The quantity that a sensor measures."""
+    state: SiteDeviceState
+    """The state."""
+    value: NotRequired[float | None]
+    """A sensor's last reading."""
+
+
+class SiteGrant(TypedDict):
+    """A person's permission to enter a site."""
+
+    id: int
+    """The number of the access request."""
+    purpose: str
+    """The purpose."""
+    until_ms: int
+    """The end, in Unix milliseconds."""
+    user: str
+    """The person's login."""
+    why: str
+    """The reason in the request."""
+
+
+class SiteList(TypedDict):
+    """A list of sites."""
+
+    sites: list[SiteView]
+    """The open sites, by id."""
+
+
+class SiteReconciliation(TypedDict):
+    """The visits of a site that took place in a period, or were reported in it."""
+
+    from_ms: int
+    """The beginning, in Unix milliseconds."""
+    hash: str
+    """The SHA-256 of the site, the period and all its visits, which a review signs."""
+    mismatch_count: int
+    """The number of mismatches."""
+    mismatches: list[SiteVisit]
+    """The first 1,000 mismatches."""
+    site: str
+    """The site's id."""
+    until_ms: int
+    """The end, exclusive, in Unix milliseconds."""
+    visit_count: int
+    """The number of visits, with the mismatches."""
+    visitors: list[SiteVisitor]
+    """The people whom a grant let in, by login."""
+    visits: list[SiteVisit]
+    """The first 1,000 visits that are no mismatches."""
+
+
+class SiteView(TypedDict):
+    """A site and its present state."""
+
+    attestations: list[SiteAttestation]
+    """The latest evidence on each topic."""
+    group: str
+    """The access group whose members may enter."""
+    id: str
+    """The id in the register `site`."""
+    kind: str
+    """The type: `server` or `terminal`."""
+    last_event_ms: NotRequired[int | None]
+    """The time of the last event of a reader, in Unix milliseconds."""
+    people: list[SiteGrant]
+    """The people who may enter now."""
+    readers: list[SiteDevice]
+    """The badge readers."""
+    regions: list[str]
+    """The regions whose nodes stand there."""
+    review_due_ms: int
+    """The time by which the visits have to be reviewed, in Unix milliseconds."""
+    revocations: list[BadgeRevocation]
+    """The badges that had to be disabled, or have to be."""
+    sample: bool
+    """Whether it is made up, for a sample company."""
+    sensors: list[SiteDevice]
+    """The sensors."""
+    title: str
+    """The name."""
+
+
+class SiteVisit(TypedDict):
+    """A use of a badge, compared with the grants at its time."""
+
+    at_ms: int
+    """The time that the reader states, in Unix milliseconds."""
+    badge: NotRequired[str | None]
+    """The badge's number."""
+    direction: NotRequired[str | None]
+    """The direction: `in` or `out`."""
+    door: NotRequired[str | None]
+    """The door."""
+    grant: NotRequired[int | None]
+    """The number of the access request that permits it."""
+    opened: bool
+    """Whether the door opened, or may have."""
+    person: NotRequired[str | None]
+    """The holder's login, or else the name that the reader states."""
+    recorded_ms: int
+    """The time at which it was reconciled, in Unix milliseconds."""
+    verdict: VisitVerdict
+    """The result of the comparison."""
+
+
+class SiteVisitor(TypedDict):
+    """The granted visits of one person."""
+
+    count: int
+    """The number of visits."""
+    first_ms: int
+    """The first time, in Unix milliseconds."""
+    last_ms: int
+    """The last time, in Unix milliseconds."""
+    user: str
+    """The login."""
+
+
 class Split(TypedDict):
     """Alerts to move to a new incident."""
 
@@ -2844,6 +3580,47 @@ class Stuck(TypedDict):
     """The affected node, region, group, link, clock or backups."""
     why: str
     """The reason."""
+
+
+class SubjectAct(TypedDict):
+    """A step, with its input."""
+
+    records: NotRequired[dict[str, list[str]]]
+    """The keys of records, by table."""
+    step: SubjectStep
+    """The step."""
+    text: NotRequired[str | None]
+    """The answer."""
+
+
+class SubjectRequest(TypedDict):
+    """A request of a data subject."""
+
+    closed_ms: NotRequired[int | None]
+    """The time at which it was answered, in Unix milliseconds."""
+    due_ms: int
+    """The deadline, in Unix milliseconds."""
+    exported: NotRequired[dict[str, list[RecordView]] | None]
+    """The records by table, in the response to `export`."""
+    id: str
+    """The reference."""
+    owner: str
+    """The login of the responsible person."""
+    records: dict[str, list[str]]
+    """The keys of the person's records, by table. Only administrators and the owner see them."""
+    restricted: int
+    """The number of its records that are restricted now."""
+    right: str
+    """The right."""
+    steps: list[str]
+    """The steps so far, in words."""
+
+
+class SubjectRequestList(TypedDict):
+    """The requests of a tenant's data subjects."""
+
+    requests: list[SubjectRequest]
+    """The open requests by deadline, then the latest closed ones."""
 
 
 class Suppress(TypedDict):

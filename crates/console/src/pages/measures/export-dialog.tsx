@@ -1,12 +1,13 @@
 // The dialog that saves a document about the measures. A link could not send the session's token.
 
-import { api, type Schema } from "../../api/client";
+import { api } from "../../api/client";
+import type { paths } from "../../api/schema";
 import { DAY_MS, MINUTE_MS } from "../../lib/format";
 import type { Params } from "../../lib/route";
 import { showDialog } from "../../ui/dialog";
 import { Input, oneOf, Select } from "../../ui/form";
 
-type Format = Schema<"ControlsExport">;
+type Format = paths["/v1/controls/exports/{format}"]["get"]["parameters"]["path"]["format"];
 
 const DOCUMENTS: Record<Format, string> = {
   report: "Printable report (HTML)",
