@@ -29,9 +29,7 @@ recipient = "vault"
 site = "sample-vault"
 zone = "{zone}"
 
-[sinks.pager]
-type = "webhook"
-inputs = ["incidents"]
+[detection.webhook]
 url = "{pager}"
 secret = "pager.secret"
 recipient = "pager"
@@ -128,7 +126,7 @@ class Company:
         self.hire(admin, "customer", CUSTOMER)
         cto, clerk = self.people["customer-cto"], self.people["customer-clerk"]
         admin.with_approval(cto, "registers", "put", "agreement", "dpa", f"sha256={sha256(CUSTOMER / 'agreement.txt')}")
-        admin.with_approval(cto, "retention", "change", "customer/calls=365d", "--yes")
+        self.it.with_approval(cto, "retention", "change", "customer/calls=365d", "--yes")
         admin("registers", "attest", "agreement", "dpa", "review", "--text", "Sample review")
         for safeguard in ("agreements", "recipients"):
             self.it("registers", "put", "safeguard", safeguard, "--sample")

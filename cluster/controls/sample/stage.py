@@ -90,6 +90,8 @@ class Cluster:
 
         def check() -> None:
             for node in self.made["nodes"]:
+                if self.processes[node["node"]].poll() is not None:
+                    sys.exit(f"the node {node['node']} has ended: see its log in {self.folder / 'logs'}")
                 self.send(urllib.request.Request(f"http://{node['metrics']}/readyz"))
 
         eventually(check, 60)
@@ -150,7 +152,7 @@ class Person:
         try:
             self(*words)
         except SampleError as error:
-            proposal = re.search(r"proposal (\d+)", str(error))
+            proposal = re.search(r"proposals approve (\d+)", str(error))
             if proposal is None:
                 raise
             approver("proposals", "approve", proposal[1], "--yes")
