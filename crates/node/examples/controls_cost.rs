@@ -28,7 +28,9 @@ const READS: u32 = 100;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let client = Client::start("carol").await;
-    compare_reads(&client).await?;
+    compare_reads(&client, "bolt", "traffic").await?;
+    compare_reads(&client, "colt", "payment").await?;
+    client.add_user("aud", "platform", Grant::whole(Role::Auditor)).await;
     let alice = client.node.control().user("alice").cloned().context("the fixture has alice")?;
     for first in (0..TENANTS).step_by(TENANTS_AT_ONCE) {
         try_join_all((first..first + TENANTS_AT_ONCE).map(|number| customer(&client.node, number, &alice))).await?;
@@ -37,18 +39,21 @@ async fn main() -> Result<()> {
     time_status(&client, "/v1/controls?tenant=customer-0", "one tenant").await?;
     let (tenant, change) = (TenantId::PLATFORM, StrictChange::Enable);
     client.node.propose_control(&ControlCommand::Strict { tenant, change, draft: draft() }).await?;
-    time_status(&client.of("carol"), "/v1/controls", "the cluster in strict mode").await
+    time_status(&client.of("aud"), "/v1/controls", "the cluster in strict mode").await
 }
 
 /// Reads the same record of a tenant without an agreement and of one with it, in batches that take turns.
-async fn compare_reads(carol: &Client) -> Result<()> {
-    ensure!(carol.post("/v1/tenants", json!({"name": "bolt", "continuity_class": 3})).await.status == 201);
-    let admin = carol.add_user("bert", "bolt", Grant::whole(Role::TenantAdmin)).await;
+/// `category` is that of the field `b`; the agreement hides all but `traffic`.
+async fn compare_reads(carol: &Client, tenant: &str, category: &str) -> Result<()> {
+    ensure!(carol.post("/v1/tenants", json!({"name": tenant, "continuity_class": 3})).await.status == 201);
+    let (tables, agent) = (format!("/v1/tenants/{tenant}/tables"), format!("bea-{tenant}"));
+    let admin = carol.add_user(&format!("bert-{tenant}"), tenant, Grant::whole(Role::TenantAdmin)).await;
     let fields = json!([{"name": "a", "kind": "int", "merge": "counter"}, {"name": "b", "kind": "text"}]);
-    ensure!(admin.post("/v1/tenants/bolt/tables", json!({"name": "calls", "fields": fields})).await.status == 201);
-    carol.add_user("bea", "bolt", Grant::whole(Role::Agent)).await;
-    instruct(&carol.node, carol.node.control().tenant("bolt").context("it was created")?.id, "bea").await?;
-    let readers = [(carol.of("bob"), fixture::RECORD), (carol.of("bea"), "/v1/tenants/bolt/tables/calls/records/k")];
+    ensure!(admin.post(&tables, json!({"name": "calls", "fields": fields})).await.status == 201);
+    carol.add_user(&agent, tenant, Grant::whole(Role::Agent)).await;
+    instruct(&carol.node, carol.node.control().tenant(tenant).context("it was created")?.id, &agent, category).await?;
+    let record = |tables: &str| format!("{tables}/calls/records/{tenant}");
+    let readers = [(carol.of("bob"), record("/v1/tenants/acme/tables")), (carol.of(&agent), record(&tables))];
     for (reader, path) in &readers {
         ensure!(reader.put(path, &[]).await.status == 201, "{path} cannot be written");
     }
@@ -64,7 +69,8 @@ async fn compare_reads(carol: &Client) -> Result<()> {
     }
     let [without, with] = costs_us.map(median);
     let percent = (with / without - 1.0) * 100.0;
-    println!("read without an agreement: {without:.1} µs, with one: {with:.1} µs ({percent:+.1} %)");
+    let hidden = if category == "traffic" { "no field" } else { "a field" };
+    println!("read without an agreement: {without:.1} µs, with one that hides {hidden}: {with:.1} µs ({percent:+.1} %)");
     Ok(())
 }
 
@@ -78,11 +84,11 @@ async fn customer(node: &Node, number: usize, template: &Account) -> Result<()> 
         Account { login: Login::parse(&login)?, person: login.clone(), tenant: tenant.id, ..template.clone() };
     let created = node.propose_control(&ControlCommand::CreateUser { account, draft: draft() }).await?;
     ensure!(matches!(created, ControlOutcome::User(_)), "{login}: {created:?}");
-    instruct(node, tenant.id, &login).await
+    instruct(node, tenant.id, &login, "traffic").await
 }
 
 /// Registers an agreement, the categories of the table `calls`, and the purpose of an account.
-async fn instruct(node: &Node, tenant: TenantId, login: &str) -> Result<()> {
+async fn instruct(node: &Node, tenant: TenantId, login: &str, category: &str) -> Result<()> {
     let put = |kind: &str, id: &str, fields: &[(&str, &str)]| {
         let fields = fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let expires_ms = Some(node.now_ms() + 365 * DAY_MS);
@@ -94,7 +100,7 @@ async fn instruct(node: &Node, tenant: TenantId, login: &str) -> Result<()> {
             kind::AGREEMENT_ID,
             &[("purposes", "support"), ("categories", "traffic"), ("regions", "eu")],
         ),
-        put(kind::CATEGORIES, "calls", &[("*", "traffic")]),
+        put(kind::CATEGORIES, "calls", &[("*", "traffic"), ("b", category)]),
         put(kind::APPLICATION, login, &[("purpose", "support")]),
     ];
     let outcome = node.propose_control(&ControlCommand::Register { tenant, changes, draft: draft() }).await?;
