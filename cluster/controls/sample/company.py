@@ -9,8 +9,10 @@ import json
 import re
 import secrets
 import shutil
+import signal
 import sys
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -57,6 +59,11 @@ class Company:
         self.it.first_login()
         self.people = {self.it.login: self.it}
 
+    def steps(self) -> list[Callable[[], str]]:
+        """Return the steps in order. Each returns a line about its result."""
+        papers = [self.staff, self.registers, self.customer, self.release, self.continuity]
+        return [*papers, self.backups, self.keys, self.probes, self.reviews]
+
     def create(self, by: Person, login: str, name: str, *options: str) -> Person:
         """Create an account, and let its holder log in."""
         made = by.json("users", "create", login, "--person", name, *options)
@@ -65,7 +72,7 @@ class Company:
         return self.people[login]
 
     def hire(self, admin: Person, tenant: str, folder: Path) -> None:
-        """Create a tenant's people with their devices. Its access policy then ends the administrator's sole rule."""
+        """Create a tenant's people and devices, and apply its access policy, after which changes need approvals."""
         staff = [row for row in rows(HERE / "people.csv") if row["tenant"] == tenant]
         for row in staff:
             self.create(admin, row["login"], row["person"])
@@ -196,11 +203,17 @@ class Company:
             run(cluster.program, "backups", "test", "--identity", key, *source)
         return "each region is backed up, and was restored for a test; incidents page somebody"
 
+    def keys(self) -> str:
+        """Replace the nodes' keys, as after an erasure."""
+        self.it.with_approval(self.people["sample-cto"], "keys", "destroy")
+        return "each node destroyed the keys that open deleted data"
+
     def probes(self) -> str:
         """Create the tenant of the probes, and run them in each region."""
         self.it.with_approval(self.people["sample-cto"], "controls", "setup")
-        counts = [self.it("controls", "probe", region=region).splitlines()[-1] for region in REGIONS[1:]]
-        return f"the probes tried their violations in each region. {' '.join(counts)}"
+        # The set-up has run them in the first region.
+        results = self.it.json("controls", "probe", region=REGIONS[1])["results"]
+        return f"{len(results)} probes passed in each region"
 
     def reviews(self) -> str:
         """Let the auditor sign the logs of each region, and the visits of each hall."""
@@ -250,15 +263,15 @@ def set_up(cluster: Cluster, drills: list[Path]) -> bool:
     """Run all steps, and return whether each measure is satisfied or waits."""
     print(f"SAMPLE: a made-up company, in a new strict cluster of two regions in {cluster.folder}")
     cluster.start("--first", "--bootstrap", cluster.folder / "bootstrap.toml")
-    it = Company(cluster, drills)
-    print(f"before: {it.count()}")
-    for step in (it.staff, it.registers, it.customer, it.release, it.continuity, it.backups, it.probes, it.reviews):
+    company = Company(cluster, drills)
+    print(f"before: {company.count()}")
+    for step in company.steps():
         began = time.monotonic()
         print(f"{step()} ({time.monotonic() - began:.0f} s)", flush=True)
-    is_complete = it.settle()
+    is_complete = company.settle()
     if cluster.is_kept:
-        it.hand_over()
-    print(it.count())
+        company.hand_over()
+    print(company.count())
     return is_complete
 
 
@@ -291,7 +304,10 @@ def main() -> int:
 
 
 if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         sys.exit(main())
     except SampleError as error:
         sys.exit(f"the sample company was not set up: {error}")
+    except KeyboardInterrupt:
+        sys.exit("interrupted")
