@@ -139,7 +139,8 @@ fn describe(site: &SiteView) -> String {
     let reader = |one: &SiteDevice| cells![one.name, one.state, time(one.heard_ms)];
     let sensor = |one: &SiteDevice| cells![one.name, one.quantity, one.value, one.state, time(one.heard_ms)];
     let revocations = site.revocations.iter().map(|one| {
-        let closed = if one.closed_ms.is_some() { time(one.closed_ms) } else { left(one.due_ms, now_ms()) };
+        let open = || format!("NO: disable it ({})", left(one.due_ms, now_ms()));
+        let closed = one.closed_ms.map_or_else(open, |_| time(one.closed_ms));
         let cause = if one.leaver { "left" } else { "grant ended" };
         cells![one.badge, one.user, cause, time(one.since_ms), closed, span(one.delay_ms)]
     });

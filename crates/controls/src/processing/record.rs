@@ -15,6 +15,7 @@ use std::ops::Range;
 /// The kind and the id of the platform's entry whose title names the processor, and whose owner answers for the record.
 const PROCESSOR: (&str, &str) = ("process", "record-of-processing");
 const NO_AGREEMENT: &str = "the tenant has no processing agreement";
+const NO_PURPOSE: &str = "no purpose was stated for it";
 
 /// The categories, regions and days of one activity.
 struct Observed {
@@ -112,6 +113,7 @@ impl Instructions<'_> {
         }
         let activity = |((table, purpose, is_write), observed): ((String, String, bool), Observed)| {
             let differences = match self.control.instructed(self.tenant.id, &purpose, self.now_ms) {
+                Err(_) if purpose.is_empty() && self.agreement.is_some() => vec![NO_PURPOSE.to_owned()],
                 Err(reason) => vec![reason],
                 Ok(allowed) => {
                     let beyond = observed.categories.iter().filter(|one| !allowed.contains(one.as_str()));

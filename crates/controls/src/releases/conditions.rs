@@ -12,6 +12,20 @@ pub(crate) const ALL: &[Condition] = &[Condition {
     test: Test::Cluster(signers),
 }];
 
+const ANY_PURPOSE: &str = "the group of signers is granted for any purpose";
+const NO_IDENTITY: &str = "the access policy does not ask signers for a proof of identity";
+const NO_SIGNER: &str = "nobody has a grant of the group of signers";
+
+/// Returns the next step for a finding that remains after the group and the safeguard have been set up.
+pub(crate) fn remedy(finding: &str) -> Option<&'static str> {
+    match finding {
+        ANY_PURPOSE => Some("Give the group `purposes` in the platform's policy: `holdfast access policy apply FILE`."),
+        NO_IDENTITY => Some("Add `identity` to `needs` in the platform's policy: `holdfast access policy apply FILE`."),
+        NO_SIGNER => Some("A signer requests the group of signers, and its owner grants it: see `holdfast access`."),
+        _ => None,
+    }
+}
+
 fn signers(facts: &Facts<'_>) -> Finding {
     let Some(name) = facts.control.safeguard(TenantId::PLATFORM, safeguard::RELEASES).map(|one| one.field("group"))
     else {
@@ -20,9 +34,9 @@ fn signers(facts: &Facts<'_>) -> Finding {
     let policy = facts.control.access.concept(TenantId::PLATFORM);
     let Some(group) = policy.groups.get(name) else { return Finding::failed("the group of signers does not exist") };
     match facts.control.members(TenantId::PLATFORM, name, facts.now_ms).len() {
-        _ if group.purposes.is_empty() => Finding::failed("the group of signers is granted for any purpose"),
-        _ if !policy.needs.contains("identity") => Finding::failed("the access policy does not need `identity`"),
-        0 => Finding::missing("nobody has a grant of the group of signers"),
+        _ if group.purposes.is_empty() => Finding::failed(ANY_PURPOSE),
+        _ if !policy.needs.contains("identity") => Finding::failed(NO_IDENTITY),
+        0 => Finding::missing(NO_SIGNER),
         count => Finding::passed(format!("{count} people may sign, each for at most {} days", group.days_max)),
     }
 }

@@ -62,6 +62,12 @@ fn content(release: NewRelease, owner: &str) -> ApiResult<Content> {
         return Err(Problem::invalid("drills", format!("1 to {DRILLS_MAX} reports")));
     }
     let hash = |report: &str| hex::encode(sha256(report.as_bytes()));
+    if qa.trim() == staging.trim() {
+        return Err(Problem::invalid("staging", "it is the same report as that of QA: give that of the run in staging"));
+    }
+    if [&qa, &staging].into_iter().chain(&drills).any(|report| hash(report).eq_ignore_ascii_case(&program)) {
+        return Err(Problem::invalid("sha256", "it is the hash of a report: give that of the program"));
+    }
     let tests = |stage: &str, report: &str| match passed_tests(report) {
         Ok(count) => Ok(format!("{stage}: {count} tests passed (sha256:{})", hash(report))),
         Err(reason) => Err(Problem::invalid(stage, reason)),

@@ -3,8 +3,10 @@
 use super::dossier::Dossier;
 use super::html::Html;
 use super::words::{self, SAMPLE, day, minute};
-use api::types::{MeasureState, MeasureView};
+use crate::status::NOT_ASSESSED;
+use api::types::{MeasureGap, MeasureState, MeasureView};
 use model::register::Entry;
+use std::collections::BTreeSet;
 
 const TITLE: &str = "Technical and organisational measures";
 const HEAD: &str = "<!doctype html>\n<html lang=en><head><meta charset=utf-8>\n\
@@ -18,6 +20,7 @@ const STATES: [MeasureState; 6] = [
     MeasureState::RiskAccepted,
     MeasureState::NotApplicable,
 ];
+const UNASSESSED: &str = "Nothing was assessed: the assessments had not begun, or were interrupted.";
 /// The terms of the report.
 const LEGEND: [(&str, &str); 5] = [
     ("Satisfied:", "all checks of the measure have passed, recently enough. Silence never counts as a pass."),
@@ -59,7 +62,7 @@ fn summary(page: &mut Html, dossier: &Dossier) {
         page.markup("<div class=").markup(if count == 0 { "neutral" } else { tone(state) }).markup(">");
         page.element("b", &count.to_string()).text(words::state(state)).markup("</div>\n");
     }
-    let (all, gaps, missed) = (assessment.measures.len(), dossier.gaps.len(), dossier.missed_reviews.len());
+    let (all, gaps, missed) = (assessment.measures.len(), gap_rows(dossier).len(), dossier.missed_reviews.len());
     let gaps = if dossier.is_recorded { gaps.to_string() } else { "not recorded".to_owned() };
     let counts = format!("Measures: {all}. Gaps in the period: {gaps}. Missed reviews: {missed}.");
     page.markup("</div>\n").element("p class=scope", &counts);
@@ -68,23 +71,53 @@ fn summary(page: &mut Html, dossier: &Dossier) {
     }
 }
 
+/// Returns the rows of the gaps. A time without assessments is one row for all measures.
+fn gap_rows(dossier: &Dossier) -> Vec<[String; 5]> {
+    let row = |name: String, gap: &MeasureGap, finding: String| {
+        let until = gap.until_ms.map_or_else(|| "still open".to_owned(), minute);
+        [name, words::state(gap.state).to_owned(), minute(gap.from_ms), until, finding]
+    };
+    let (mut rows, mut unassessed) = (Vec::new(), BTreeSet::new());
+    for gap in dossier.gaps.iter().filter(|gap| gap.detail == NOT_ASSESSED) {
+        if unassessed.insert(gap.from_ms) {
+            rows.push(row("All measures".to_owned(), gap, UNASSESSED.to_owned()));
+        }
+    }
+    for gap in dossier.gaps.iter().filter(|gap| gap.detail != NOT_ASSESSED) {
+        let measure = dossier.assessment.measures.iter().find(|measure| measure.id == gap.id);
+        // A finding begins with the name of its check, which says nothing to a customer.
+        let explained = measure.zip(gap.detail.split_once(": ")).and_then(|(measure, (name, found))| {
+            let check = measure.checks.iter().find(|check| check.name == name)?;
+            Some(format!("Checked: {} Found: {found}.", check.holds))
+        });
+        let name = measure.map_or_else(|| gap.id.clone(), titled);
+        rows.push(row(name, gap, plain(explained.as_deref().unwrap_or(&gap.detail))));
+    }
+    rows
+}
+
+fn titled(measure: &MeasureView) -> String {
+    format!("{} {}", measure.id, measure.title)
+}
+
+/// Removes the backticks around names and commands, for a cell of a table.
+fn plain(text: &str) -> String {
+    text.replace('`', "")
+}
+
 /// Writes the gaps and the missed reviews.
 fn history(page: &mut Html, dossier: &Dossier) {
-    let gaps = dossier.gaps.iter().map(|gap| {
-        let until = gap.until_ms.map_or_else(|| "still open".to_owned(), minute);
-        [gap.id.clone(), words::state(gap.state).to_owned(), minute(gap.from_ms), until, gap.detail.clone()]
-    });
     let none = if dossier.is_recorded {
         "No gap is recorded in this period."
     } else {
         "The probes are not set up, so no history is recorded: nothing is known about the period."
     };
     page.element("h2", "Gaps");
-    page.element("p class=note", "Times in which a measure was not satisfied, since the probes were set up.");
-    page.table(none, ["Measure", "State", "From", "Until", "Finding"], gaps);
+    page.element("p class=note", "Times of the period in which a measure was not satisfied, or nothing was assessed.");
+    page.table(none, ["Measure", "State", "From", "Until", "Finding"], gap_rows(dossier).into_iter());
     let reviews = dossier.missed_reviews.iter().map(|review| {
         let until = if review.is_open { "still overdue".to_owned() } else { day(review.until_ms) };
-        [review.subject.clone(), review.tenant.clone(), day(review.from_ms), until, review.detail.clone()]
+        [review.subject.clone(), review.tenant.clone(), day(review.from_ms), until, plain(&review.detail)]
     });
     page.element("h2", "Missed reviews");
     page.element("p class=note", "Reviews of access, of logs and of the entry to sites that were overdue.");
@@ -94,7 +127,7 @@ fn history(page: &mut Html, dossier: &Dossier) {
 /// Writes the measures that are not satisfied, the exceptions and the lowerings.
 fn deviations(page: &mut Html, measures: &[MeasureView]) {
     let open = measures.iter().filter(|measure| measure.state != MeasureState::Satisfied).map(|measure| {
-        let next = measure.next.clone().unwrap_or_default().replace('`', "");
+        let next = plain(measure.next.as_deref().unwrap_or_default());
         [measure.id.clone(), measure.title.clone(), words::state(measure.state).to_owned(), next]
     });
     page.element("h2", "Measures that are not satisfied");
@@ -102,11 +135,11 @@ fn deviations(page: &mut Html, measures: &[MeasureView]) {
     let exceptions = measures.iter().filter_map(|measure| {
         let one = measure.exception.as_ref()?;
         let (state, people) = (words::state(measure.state), format!("{}, {}", one.author, one.approver));
-        Some([measure.id.clone(), state.to_owned(), one.reason.clone(), people, day(one.until_ms)])
+        Some([titled(measure), state.to_owned(), one.reason.clone(), people, day(one.until_ms)])
     });
     page.element("h2", "Exceptions");
     page.table("No exception is in force.", ["Measure", "State", "Reason", "Author, approver", "Until"], exceptions);
-    let lowerings = measures.iter().filter_map(|one| Some([one.id.clone(), one.lowered.as_ref()?.replace('`', "")]));
+    let lowerings = measures.iter().filter_map(|one| Some([titled(one), plain(one.lowered.as_deref()?)]));
     page.element("h2", "Lowerings");
     page.element("p class=note", "Parts of measures that the platform does not enforce, even if they are satisfied.");
     page.table("No measure is lowered.", ["Measure", "Part and reason"], lowerings);
@@ -140,7 +173,7 @@ fn validity(entry: &Entry, now_ms: u64) -> String {
 }
 
 fn measure(page: &mut Html, measure: &MeasureView) {
-    page.markup("<article><header>").element("h4", &format!("{} {}", measure.id, measure.title));
+    page.markup("<article><header>").element("h4", &titled(measure));
     page.markup("<span class=").markup(tone(measure.state)).markup(">").text(words::state(measure.state));
     let mut facts = vec![words::class(measure).to_owned(), format!("owner: {}", measure.owner)];
     for (standard, ids) in [("ISO 27001", &measure.iso), ("GDPR", &measure.gdpr)] {
@@ -156,7 +189,7 @@ fn measure(page: &mut Html, measure: &MeasureView) {
     let checks = measure.checks.iter().map(|check| {
         let finding = format!("{}{}", if check.sample { "SAMPLE: " } else { "" }, check.detail);
         let (method, result) = (words::method(check.kind).to_owned(), words::result(check.state).to_owned());
-        [check.holds.clone(), method, result, finding, check.at_ms.map(day).unwrap_or_default()]
+        [plain(&check.holds), method, result, plain(&finding), check.at_ms.map(day).unwrap_or_default()]
     });
     page.table("It has no check.", ["Check", "Method", "Result", "Finding", "As of"], checks).markup("</article>\n");
 }
@@ -181,6 +214,18 @@ mod tests {
         let page = write(&sample("<script>\"&\u{1b}`<i>`"));
         assert!(page.contains("&lt;script&gt;&quot;&amp; <code>&lt;i&gt;</code>"));
         assert!(!page.contains("<script") && !page.contains("<i>") && !page.contains('\u{1b}'));
+    }
+
+    #[test]
+    fn a_time_without_assessments_is_one_row_and_other_gaps_are_in_words() {
+        let mut dossier = sample("Doors lock.");
+        let gap = MeasureGap { detail: "site: no evidence of `fire`".into(), ..dossier.gaps[0].clone() };
+        let silence = |id: &str| MeasureGap { id: id.into(), detail: NOT_ASSESSED.into(), ..gap.clone() };
+        dossier.gaps = vec![silence("tom-1.4"), silence("tom-1.5"), gap.clone()];
+        let rows: Vec<_> = gap_rows(&dossier).into_iter().map(|[name, .., finding]| [name, finding]).collect();
+        let explained = ["tom-1.5 Doors lock.", "Checked: Doors lock. Found: no evidence of fire."];
+        assert_eq!(rows, [["All measures", UNASSESSED], explained]);
+        assert!(write(&dossier).contains("Gaps in the period: 2."));
     }
 
     #[test]

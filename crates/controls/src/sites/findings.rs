@@ -58,7 +58,7 @@ impl<'a> Findings<'a> {
             _ => audit::Action::SiteMismatch,
         };
         let visit = SiteVisit {
-            at_ms: swipe.at_ms,
+            at_ms,
             recorded_ms: self.batch.node.world.clock.wall_ms(),
             badge: swipe.badge.clone(),
             person: login.clone().or_else(|| swipe.person.clone()),
@@ -70,8 +70,9 @@ impl<'a> Findings<'a> {
         };
         let fault = verdict.is_mismatch().then(|| word(&verdict));
         let draft = ledger::entry(self.batch.node, action, format!("sites/{name}/badges/{shown}"), fault);
+        // The key has the stated time, because a repeat has another time of receipt.
         let key = ledger::timed(&ledger::visits(id), swipe.at_ms, swipe);
-        let is_new = self.batch.once(key, &visit, AuditDraft { user: login, ..draft })?;
+        let is_new = self.batch.once(key, &visit, AuditDraft { user: login.or_else(|| draft.user.clone()), ..draft })?;
         if is_new && verdict.is_mismatch() && visit.opened {
             self.batch.advance(ledger::mismatch(id), Latest { at_ms: visit.recorded_ms, value: None })?;
         }

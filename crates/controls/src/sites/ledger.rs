@@ -19,6 +19,8 @@ use std::collections::BTreeMap;
 pub(super) const ALARMS: &str = "alarm/";
 /// The stand-in for the id of a site that is not registered.
 pub(super) const NO_SITE: &str = "?";
+/// The actor of findings; no login has a colon. Without one, their alerts would join all others by node and region.
+const ACTOR: &str = "holdfast:sites";
 /// The number of records with one prefix that a round deletes. The next round continues.
 const EXPIRED_MAX: u32 = 100;
 
@@ -64,7 +66,7 @@ pub(super) fn latest(node: &Node, key: &str) -> ApiResult<Option<Latest>> {
 
 /// Returns the draft of an entry that no account has caused.
 pub(super) fn entry(node: &Node, action: audit::Action, resource: String, fault: Option<String>) -> AuditDraft {
-    AuditDraft { user: None, refused: fault, ..draft(node, action, resource) }
+    AuditDraft { user: fault.is_some().then(|| ACTOR.to_owned()), refused: fault, ..draft(node, action, resource) }
 }
 
 impl<'a> Batch<'a> {

@@ -153,7 +153,9 @@ fn summarise(node: &Node, site: String, period: &Range<u64>) -> ApiResult<SiteRe
         if let Some(user) = visit.person.clone().filter(|_| visit.verdict == VisitVerdict::Granted) {
             let first = SiteVisitor { user: user.clone(), count: 0, first_ms: visit.at_ms, last_ms: 0 };
             let visitor = visitors.entry(user).or_insert(first);
-            (visitor.count, visitor.last_ms) = (visitor.count + 1, visit.at_ms);
+            visitor.count += 1;
+            visitor.first_ms = visitor.first_ms.min(visit.at_ms);
+            visitor.last_ms = visitor.last_ms.max(visit.at_ms);
         }
         summary.visit_count += 1;
         summary.mismatch_count += u64::from(visit.verdict.is_mismatch());

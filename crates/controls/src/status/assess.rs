@@ -8,13 +8,16 @@ use super::plan::{self, Item, PLAN, Planned};
 use super::round::Round;
 use crate::catalogue::{Check, Measure};
 use crate::condition::Finding;
-use crate::probes;
+use crate::registers::kinds;
+use crate::{probes, releases};
 use api::ApiResult;
 use api::types::{Assessment, CheckKind, CheckState, CheckView, MeasureException, MeasureState, MeasureView};
 use model::duration::DAY_MS;
 use model::{Tenant, TenantId, UserId};
 
 const SET_UP: &str = "The platform's administrator sets the probes up: `holdfast controls setup`.";
+const SCAN_STEP: &str =
+    "; mends the findings, and imports a new scan: `holdfast registers import vulnerability FILE --server ID`";
 /// The name of the provider's people in a tenant's assessment.
 const PROVIDER: &str = "the provider";
 
@@ -111,6 +114,7 @@ fn check_view(check: &Check, item: &Item, outcome: &Outcome, is_observed: bool) 
         }
         Check::Condition { .. } => {
             let (holds, next) = item.condition.map_or(("", ""), |condition| (condition.holds, condition.next));
+            let next = releases::conditions::remedy(&outcome.detail).unwrap_or(next);
             (CheckKind::Observation, holds.to_owned(), next.to_owned())
         }
         Check::Register { register, only, topic, acknowledged, of_tenants } => {
@@ -120,9 +124,14 @@ fn check_view(check: &Check, item: &Item, outcome: &Outcome, is_observed: bool) 
             let mut holds = format!("The {whose} has a `{register}` entry{with}{fields}, and each is valid");
             let mut next = format!("The {whose} adds or renews it: `holdfast registers put {register} ID{fields} …`");
             if let Some(topic) = topic {
-                let days = item.freshness_ms.div_ceil(DAY_MS);
+                let known = kinds::find(register).and_then(|kind| kind.topic(topic));
+                let days = item.freshness_ms.min(known.map_or(u64::MAX, |one| one.freshness_ms)).div_ceil(DAY_MS);
                 holds.push_str(&format!(", with evidence of `{topic}` from the last {days} days"));
-                next.push_str(&format!("; attests it: `holdfast registers attest {register} ID {topic}`"));
+                next.push_str(&match topic.as_str() {
+                    kinds::SCAN => SCAN_STEP.to_owned(),
+                    kinds::ENTRY_REVIEW => "; signs its visits: `holdfast sites review ID`".to_owned(),
+                    _ => format!("; attests it: `holdfast registers attest {register} ID {topic}`"),
+                });
             }
             if *acknowledged {
                 holds.push_str(", and acknowledged by everybody");
@@ -140,5 +149,20 @@ fn check_view(check: &Check, item: &Item, outcome: &Outcome, is_observed: bool) 
         at_ms: outcome.at_ms,
         next: (outcome.state != CheckState::Passed).then_some(next),
         sample: outcome.is_sample,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scan_counts_for_the_shorter_of_two_periods_and_is_imported() {
+        let check = PLAN.items.iter().find(|item| plan::name(item.check) == "server/vulnerability-scan").unwrap().check;
+        for (days, stated) in [(92, "last 7 days"), (3, "last 3 days")] {
+            let item = Item { key: String::new(), check, freshness_ms: days * DAY_MS, condition: None };
+            let view = check_view(check, &item, &Finding::missing("").into(), true);
+            assert!(view.holds.contains(stated) && view.next.unwrap().contains("registers import"), "{}", view.holds);
+        }
     }
 }

@@ -10,7 +10,8 @@ use model::Tenant;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-const NOT_ASSESSED: &str = "nothing was assessed";
+/// The finding of the gaps that all measures have while no assessment is stored.
+pub(crate) const NOT_ASSESSED: &str = "nothing was assessed";
 
 impl Assessor {
     /// Returns the gaps of a tenant or of the cluster, cut to a period in Unix milliseconds, by measure and time.
@@ -98,7 +99,7 @@ fn cause(standing: Standing<'_>, details: &BTreeMap<(bool, usize), &str>, place:
         return String::new();
     };
     let is_shared = PLAN.items[slot].is_shared() && standing.shared.check(slot) == worst;
-    let plain = if worst == CheckState::Failed { "failed" } else { "no recent result" };
+    let plain = if worst == CheckState::Failed { "the check failed" } else { "evidence was missing or too old" };
     let detail = details.get(&(is_shared, slot)).copied().filter(|detail| !detail.is_empty());
     format!("{}: {}", plan::name(PLAN.items[slot].check), detail.unwrap_or(plain))
 }

@@ -20,6 +20,7 @@ pub mod task;
 mod tests;
 
 use backup::schedule::Scheduler;
+pub(crate) use gaps::NOT_ASSESSED;
 use replica::Node;
 use siem::detection::Detection;
 use siem::incidents::Incidents;

@@ -33,8 +33,12 @@ impl Outcome {
 
     /// Keeps the detail from tenants, who learn only whether the check has passed.
     pub fn of_provider(self) -> Self {
-        let verb = if self.state == CheckState::Passed { "holds" } else { "is not shown to hold" };
-        Self { summary: Some(format!("it {verb} for the provider")), ..self }
+        let summary = match self.state {
+            CheckState::Passed => "the provider meets this in its own operations",
+            CheckState::Missing => "the provider has no evidence of this in its own operations",
+            CheckState::Failed => "the provider does not meet this in its own operations",
+        };
+        Self { summary: Some(summary.to_owned()), ..self }
     }
 
     /// Combines two parts of a check: the worse one decides.

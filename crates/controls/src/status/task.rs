@@ -26,6 +26,8 @@ use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The actor of breaks; no login has a colon. Without one, their alerts would join all others by node and region.
+const ACTOR: &str = "holdfast:controls";
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The number of rows in a transaction. They stay within its size even if each is as large as a value can be.
 const TRANSACTION_ROWS_MAX: usize = 15;
@@ -105,7 +107,8 @@ async fn assess(lease: &mut LeaseHandle, known: Option<Snapshot>) -> ApiResult<R
     // The entries come before the rows: after a crash between them a break is reported twice, rather than never.
     for (place, state) in snapshot.broken(&before) {
         let resource = format!("controls/{}", PLAN.measures[place].measure.id);
-        let entry = AuditDraft { refused: Some(word(&state)), ..entry(&node, audit::Action::ControlBreak, resource) };
+        let (user, refused) = (Some(ACTOR.to_owned()), Some(word(&state)));
+        let entry = AuditDraft { user, refused, ..entry(&node, audit::Action::ControlBreak, resource) };
         node.record(TenantId::PLATFORM, entry).await?;
     }
     let operations = operations(&node, &mut before, &snapshot)?;

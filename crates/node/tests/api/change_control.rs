@@ -67,11 +67,15 @@ async fn appoint_signer(globex: &Globex) -> Value {
 async fn a_release_needs_passed_reports_and_a_signer_whose_right_lasts() {
     let (globex, propose) = (Globex::start().await, "POST /v1/releases");
     let tests = "test result: ok. 7 passed; 0 failed";
-    let release = json!({"version": "1.4.0", "sha256": "cd".repeat(32), "qa": tests, "staging": tests,
-        "drills": [DRILL]});
+    let release = json!({"version": "1.4.0", "sha256": "cd".repeat(32), "qa": tests,
+        "staging": "test result: ok. 5 passed; 0 failed", "drills": [DRILL]});
     assert_refused(&globex.send("carol", propose, release.clone()).await, 403, "nobody else may sign");
     let access = appoint_signer(&globex).await;
+    let controls = globex.ok("carol", "GET /v1/controls", Null).await.to_string();
+    assert!(controls.contains("Add `identity` to `needs`"), "the next step fits the cause");
     let mut broken = release.clone();
+    broken["staging"] = json!(tests);
+    assert_refused(&globex.send("carol", propose, broken.clone()).await, 422, "the same report");
     broken["staging"] = json!("test result: FAILED. 6 passed; 1 failed");
     assert_refused(&globex.send("carol", propose, broken).await, 422, "1 tests have failed");
     put(&globex, "carol", "known-error/ke-1", json!({"blocks": "yes"})).await;

@@ -181,5 +181,7 @@ async fn a_break_is_audited_once_and_stays_as_a_gap() {
     assert_eq!((failed.len(), breaks().await), (1, 1), "{all:?}");
     assert_eq!(failed[0].detail, "audit-retention: `audit-log` is kept for 30 days");
     assert!(failed[0].until_ms.is_some());
+    let entries = accepted(&carol.get("/v1/audit/entries?action=control.break").await);
+    assert_eq!(entries["entries"][0]["event"]["user"], "holdfast:controls", "without an actor it joins any incident");
     assert_eq!((all[0].from_ms, all[0].detail.as_str()), (BEGIN_MS, "nothing was assessed"));
 }

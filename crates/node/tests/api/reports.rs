@@ -64,7 +64,8 @@ async fn the_documents_of_a_tenant_name_no_other() {
             assert!(text.contains("acme") && !text.contains("globex"), "{format}");
         }
     }
-    assert!(export(&alice, "report").await.text().contains("&lt;Müller &amp; Co&gt;"));
+    let report = export(&alice, "report").await.text();
+    assert!(report.contains("&lt;Müller &amp; Co&gt;") && !report.contains('`'));
     assert!(export(&alice, "evidence").await.json()["content"]["entries"].is_array());
     assert!(export(&carol, "evidence?tenant=acme").await.json()["content"]["entries"].is_null());
     assert_eq!(export(&alice, "soa").await.text().matches("\r\n\"A.").count(), 93);

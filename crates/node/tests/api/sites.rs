@@ -100,6 +100,24 @@ async fn late_and_repeated_visits_are_judged_once_by_the_grants_of_their_time_an
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_visit_that_is_dated_ahead_counts_once_and_at_its_arrival() {
+    let carol = Client::start("carol").await;
+    register(&carol, "site", "fra1", &[("type", "server")]).await;
+    let before_ms = moment(&carol).await;
+    let swipe = json!([{"product": "badge", "site": "fra1", "badge": "17", "time": before_ms + 9_000 * HOUR_MS}]);
+    send(&carol, "doors", swipe.clone()).await;
+    let after_ms = moment(&carol).await;
+    send(&carol, "again", swipe).await;
+    until(async || (!audited(&carol, "site.mismatch").is_empty()).then_some(())).await;
+    moment(&carol).await;
+    let seen = accepted(&carol.get(&format!("{SITE}/visits")).await);
+    assert_eq!(seen["visit_count"], 1);
+    assert!((before_ms..after_ms).contains(&seen["mismatches"][0]["at_ms"].as_u64().unwrap()), "{seen}");
+    let entries = accepted(&carol.get("/v1/audit/entries?action=site.mismatch").await);
+    assert_eq!(entries["entries"][0]["event"]["user"], "holdfast:sites", "without an actor it joins any incident");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_review_is_not_attested_a_sensor_needs_a_range_and_tenants_learn_no_site() {
     let carol = Client::start("carol").await;
     register(&carol, "site", "fra1", &[("type", "server")]).await;
