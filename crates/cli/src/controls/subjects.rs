@@ -8,7 +8,7 @@ use api::types::{
     NewSubjectRequest, SubjectAct, SubjectRequest, SubjectRequestList, SubjectRight, SubjectStep, TableList,
 };
 use clap::Subcommand;
-use holdfast_client::{Find, encode};
+use holdfast_client::{Error, Find, Kind, encode};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -95,6 +95,7 @@ pub enum Command {
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = &remote.connect().await?;
     let plain = |step| SubjectAct { step, records: Keys::new(), text: None };
+    let mut skipped = Vec::new();
     let (id, act) = match command {
         Command::List => return remote.print(&client.get(PATH).await?, |all: SubjectRequestList| list(&all.requests)),
         Command::Open { id, right, received, owner } => {
@@ -103,11 +104,12 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             return remote.print(&opened, |request| list(&[request]));
         }
         Command::Find { id, values, dry_run } => {
-            let records = find(client, &values).await?;
+            let records = find(client, &values, &mut skipped).await?;
             let names = records.iter().flat_map(|(table, keys)| keys.iter().map(move |key| format!("{table}/{key}")));
             let names = show::lines(names);
             if dry_run {
-                return remote.print(&Response(serde_json::json!(records)), |_: Value| names);
+                remote.print(&Response(serde_json::json!(records)), |_: Value| names)?;
+                return ensure_complete(&skipped);
             }
             eprintln!("{names}");
             (id, SubjectAct { records, ..plain(SubjectStep::Add) })
@@ -134,11 +136,27 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         println!("{:#}", response.0["exported"]);
         return Ok(());
     }
-    remote.print(&response, |request| list(&[request]))
+    remote.print(&response, |request| list(&[request]))?;
+    ensure_complete(&skipped)
 }
 
-/// Reads every table, because a person's data is also in fields without an index.
-async fn find(client: &Client, values: &[String]) -> Result<Keys> {
+fn ensure_complete(skipped: &[String]) -> Result<()> {
+    ensure!(
+        skipped.is_empty(),
+        "the search is incomplete: repeat it once you may read {}, or use `holdfast subjects add`",
+        skipped.join(", ")
+    );
+    Ok(())
+}
+
+/// Returns whether an error only keeps the session from one table.
+fn is_denied(error: &Error) -> bool {
+    matches!(error.kind(), Some(Kind::Forbidden | Kind::NotInstructed | Kind::NotFound))
+}
+
+/// Reads every table, because a person's data is also in fields without an index. Those that the session may not read
+/// to their end are added to `skipped`.
+async fn find(client: &Client, values: &[String], skipped: &mut Vec<String>) -> Result<Keys> {
     let wanted: BTreeSet<String> = values.iter().map(|value| comparable(value)).collect();
     let is_long = |value: &String| value.chars().count() >= VALUE_CHARACTERS_MIN;
     ensure!(wanted.iter().all(is_long), "a value needs at least {VALUE_CHARACTERS_MIN} letters or digits");
@@ -147,13 +165,24 @@ async fn find(client: &Client, values: &[String]) -> Result<Keys> {
     let mut found = Keys::new();
     for table in &tables {
         let mut records = client.retrying().cluster().table(&tenant, &table.name).find(Find::all());
-        while let Some(record) = records.next().await.with_context(|| format!("the table {}", table.name))? {
+        loop {
+            let record = match records.next().await {
+                Ok(Some(record)) => record,
+                Ok(None) => break,
+                Err(error) if is_denied(&error) => {
+                    eprintln!("Skipped the table {}: {error}", table.name);
+                    skipped.push(table.name.clone());
+                    break;
+                }
+                Err(error) => return Err(error).with_context(|| format!("the table {}", table.name)),
+            };
             if wanted.contains(&comparable(&record.key)) || record.fields.values().any(|value| has(value, &wanted)) {
                 found.entry(table.name.clone()).or_default().insert(record.key);
             }
         }
     }
-    eprintln!("Searched the tables and fields that you may read: {}", show::list(tables.iter().map(|one| &one.name)));
+    let searched = tables.iter().map(|one| &one.name).filter(|name| !skipped.contains(*name));
+    eprintln!("Searched the tables and fields that you may read: {}", show::list(searched));
     Ok(found)
 }
 
@@ -187,6 +216,16 @@ fn list(requests: &[SubjectRequest]) -> String {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn a_forbidden_table_is_skipped_and_makes_the_search_incomplete() {
+        let refused = |kind| Error::Refused(Box::new(holdfast_client::Problem { kind, ..Default::default() }));
+        let kinds = [Kind::Forbidden, Kind::NotInstructed, Kind::SessionExpired];
+        assert_eq!(kinds.map(|kind| is_denied(&refused(kind))), [true, true, false]);
+        assert!(ensure_complete(&[]).is_ok());
+        let message = ensure_complete(&["calls".to_owned()]).unwrap_err().to_string();
+        assert!(message.contains("incomplete") && message.contains("calls"), "{message}");
+    }
 
     #[test]
     fn a_person_is_found_however_the_value_was_typed_and_nobody_else() {

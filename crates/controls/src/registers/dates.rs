@@ -20,6 +20,7 @@ const MONTHS: [&str; 12] = [
 ];
 /// The accepted formats of a time of day after the date.
 const TIMES: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
+const EITHER_ORDER: &str = "write it as YYYY-MM-DD, or import with `--dates day-first` or `--dates month-first`";
 
 /// Parses a date, with or without a time, into Unix milliseconds. Without an offset it is in UTC, and a day stands for
 /// its beginning.
@@ -34,7 +35,7 @@ pub fn parse(text: &str, order: Option<DateOrder>) -> Result<u64, String> {
             let (year, month, day) = match readings(date, order)[..] {
                 [one] => one,
                 [] => return Err(unreadable()),
-                _ => return Err(format!("'{shown}' can be read in two ways: write it as 2027-01-31")),
+                _ => return Err(format!("'{shown}' can be read in two ways: {EITHER_ORDER}")),
             };
             format!("{year}-{month:02}-{day:02}T{time}Z").parse::<Timestamp>().map_err(|_| unreadable())?
         }
@@ -73,8 +74,13 @@ fn readings(date: &str, order: Option<DateOrder>) -> Vec<(u16, u16, u16)> {
         None => vec![day_first, month_first],
     };
     let read = |[year, month, day]: [&str; 3]| {
+        let year = match number(year)? {
+            // Spreadsheets write `31-Jan-27`. Among three short numbers any could be the year.
+            short if year.len() == 2 && named_month(month).is_some() => short + if short < 70 { 2000 } else { 1900 },
+            long => long,
+        };
         let month = number(month).or_else(|| named_month(month)).filter(|month| *month <= 12)?;
-        Some((number(year).filter(|year| *year >= 1000)?, month, number(day)?))
+        (year >= 1000).then_some((year, month, number(day)?))
     };
     let mut found: Vec<_> = orders.into_iter().filter_map(read).collect();
     found.dedup();
@@ -102,7 +108,7 @@ mod tests {
     #[test]
     fn the_usual_forms_give_the_same_day() {
         let numeric = ["2026-12-18", "2026/12/18", "18.12.2026", "18. 12. 2026", "18/12/2026", " 12/18/2026 "];
-        for text in numeric.into_iter().chain(["18 Dec 2026", "18-DEC-2026", "December 18, 2026"]) {
+        for text in numeric.into_iter().chain(["18 Dec 2026", "18-DEC-2026", "18-Dec-26", "December 18, 2026"]) {
             assert_eq!(parse(text, None), Ok(BEGIN_MS), "{text}");
         }
         for text in ["2026-12-18T13:45", "18.12.2026, 13:45", "12/18/2026 1:45 PM", "2026-12-18T14:45:00+01:00"] {
@@ -112,7 +118,7 @@ mod tests {
 
     #[test]
     fn an_ambiguous_date_needs_its_order() {
-        assert!(parse("01/02/2027", None).unwrap_err().contains("two ways"));
+        assert!(parse("01/02/2027", None).unwrap_err().contains("--dates day-first"));
         assert_eq!(parse("01/02/2027", Some(DateOrder::DayFirst)).map(day).unwrap(), "2027-02-01");
         assert_eq!(parse("01/02/2027", Some(DateOrder::MonthFirst)).map(day).unwrap(), "2027-01-02");
         assert_eq!(parse("02/02/2027", None).map(day).unwrap(), "2027-02-02");

@@ -79,9 +79,7 @@ impl Subjects {
             return Err(Problem::conflict("the request is closed: open another"));
         }
         let count: usize = keys(request).values().map(|keys| keys.len()).sum();
-        if count == 0 && matches!(act.step, SubjectStep::Restrict | SubjectStep::Erase) {
-            return Err(Problem::conflict("the request has no records: `holdfast subjects find` adds them"));
-        }
+        check_step(request, act.step, count)?;
         let (mut changes, mut exported) = (Vec::new(), None);
         let text = match act.step {
             SubjectStep::Add => {
@@ -109,7 +107,7 @@ impl Subjects {
                     .map(|(name, keys)| (name, Vec::from_iter(keys)));
                 let erasure =
                     self.retention.erase(who, &tenant.name, NewErasure { records: records.collect() }).await?;
-                format!("began erasure {} of {} records", erasure.id, erasure.records)
+                format!("began erasure {} of {count} records", erasure.id)
             }
             SubjectStep::Close => {
                 let answer = act.text.as_deref().map(str::trim).filter(|text| !text.is_empty());
@@ -214,6 +212,20 @@ impl Subjects {
     fn tenant(&self, who: &Who) -> ApiResult<Arc<Tenant>> {
         self.node.control().tenants.get(&who.session.tenant()).cloned().ok_or(Problem::not_found("tenant"))
     }
+}
+
+/// Refuses a step that has nothing to do for a request with `count` records.
+fn check_step(request: &Entry, step: SubjectStep, count: usize) -> ApiResult<()> {
+    if count == 0 && matches!(step, SubjectStep::Export | SubjectStep::Restrict | SubjectStep::Erase) {
+        let detail = "the request has no records: `holdfast subjects find` adds them; if there are none, close it";
+        return Err(Problem::conflict(detail));
+    }
+    // Records are only ever added to a request, so the same number means the same records.
+    let is_same = |earlier: &Evidence| earlier.text.ends_with(&format!(" of {count} records"));
+    if step == SubjectStep::Erase && request.latest(&word(&step)).is_some_and(is_same) {
+        return Err(Problem::conflict("the erasure of these records has begun already: see `holdfast erasures list`"));
+    }
+    Ok(())
 }
 
 /// Returns the restrictions that a request's records lack. The field `request` lists all requests that hold one.

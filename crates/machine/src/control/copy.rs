@@ -2,7 +2,7 @@
 
 use super::state::{Control, Source, TableDetails, put_tenant};
 use super::table::{is_taken, next_id, put_details};
-use super::{ControlOutcome, source};
+use super::{ControlOutcome, register, source};
 use crate::compat::since;
 use crate::view::View;
 use model::{Table, TableId, Tenant, TenantId};
@@ -44,7 +44,9 @@ pub(super) fn begin(
     };
     put_details(control, view, tenant, table.id, details);
     if control.edition >= since::FULL_RESTORES {
-        source::put(control, view, (tenant, table.id), Source { table: from, moment_ms: now_ms, is_restored: false });
+        let origin = Source { table: from, moment_ms: now_ms, is_restored: false };
+        source::put(control, view, (tenant, table.id), origin);
+        register::inherit_categories(control, view, tenant, &table, origin);
     }
     ControlOutcome::Table(table)
 }

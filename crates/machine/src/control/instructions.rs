@@ -86,11 +86,23 @@ impl Control {
             return Some(unmet.to_string());
         }
         self.needs_instructions(account.tenant).then(|| match self.allowed(account, &role, now_ms) {
+            Ok(allowed) if self.lacks_categories(account.tenant, table, &allowed) => format!(
+                "the table has fields without a category: an administrator runs `holdfast registers put categories {} \
+                 FIELD=CATEGORY`",
+                table.name
+            ),
             Ok(_) => {
                 format!("the table has fields of categories that the purpose of your role `{}` may not use", role.name)
             }
             Err(reason) => reason,
         })
+    }
+
+    /// Returns whether a table has fields beyond these categories, and all of those are unclassified.
+    fn lacks_categories(&self, tenant: TenantId, table: &Table, allowed: &BTreeSet<&str>) -> bool {
+        let categories = table.fields.iter().map(|field| self.category(tenant, &table.name, &field.name));
+        let beyond: BTreeSet<&str> = categories.filter(|category| !allowed.contains(*category)).collect();
+        beyond == BTreeSet::from([UNCLASSIFIED])
     }
 
     /// Narrows roles to what is instructed, and withholds those of which nothing is.

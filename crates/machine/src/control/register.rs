@@ -1,6 +1,7 @@
 //! The registers of all tenants: their rows, and the changes to them. The crate `controls` validates the contents.
 
-use super::state::{Control, ControlOutcome};
+use super::instructions::UNCLASSIFIED;
+use super::state::{Control, ControlOutcome, Source};
 use crate::keys;
 use crate::view::View;
 use model::TableId;
@@ -151,6 +152,40 @@ pub(super) fn follow_renames(control: &mut Control, view: &mut View, tenant: Ten
     let moved = renames.iter().filter_map(|(old, new)| Some(((*new).clone(), known.content.fields.get(*old)?.clone())));
     entry.content.fields.extend(moved);
     if entry != **known {
+        put(control, view, tenant, entry);
+    }
+}
+
+/// Gives a copied or restored table the categories of its source, in place of those of an earlier table of its name.
+/// The entry is dated by the moment whose records the table has.
+pub(super) fn inherit_categories(
+    control: &mut Control,
+    view: &mut View,
+    tenant: TenantId,
+    table: &Table,
+    source: Source,
+) {
+    let register = control.register(tenant);
+    let stale = register.get(kind::CATEGORIES, &table.name).map(|entry| Entry::clone(entry));
+    if stale.is_none() && register.count() >= ENTRIES_MAX {
+        return;
+    }
+    let from = control.all_tables(tenant).find(|from| from.id == source.table && from.id != table.id);
+    let known = from.and_then(|from| register.get(kind::CATEGORIES, &from.name)).filter(|known| known.is_open());
+    let change = match from.zip(known) {
+        Some((from, known)) => {
+            let mut content = Content { id: table.name.clone(), ..known.content.clone() };
+            content.fields.retain(|name, _| name == "*" || table.field(name).is_some());
+            // A backup can have a field under an earlier name, for which `*` may be the wrong category.
+            for field in table.fields.iter().filter(|field| from.field(&field.name).is_none()) {
+                content.fields.entry(field.name.clone()).or_insert_with(|| UNCLASSIFIED.to_owned());
+            }
+            RegisterChange::Put(content)
+        }
+        None => RegisterChange::Close((kind::CATEGORIES.to_owned(), table.name.clone())),
+    };
+    // The only error is that there is no entry to close.
+    if let Ok(entry) = applied(stale, change, Signatures::default(), source.moment_ms) {
         put(control, view, tenant, entry);
     }
 }

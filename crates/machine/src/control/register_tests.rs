@@ -3,6 +3,7 @@
 use super::erasure::{Erased, ErasureChange};
 use super::register::{self, PROBE_TENANT, REQUEST, restriction_id};
 use super::retention::RetentionChange;
+use super::source::Source;
 use super::table::TableChange;
 use super::user_tests::Plane;
 use super::{Control, ControlCommand, ControlOutcome, strict};
@@ -13,7 +14,7 @@ use crate::tests::{account, cluster};
 use crate::view::View;
 use consensus::Machine as _;
 use identity::strict::StrictChange;
-use identity::{Account, Login, Role};
+use identity::{Account, Action, Login, Role};
 use model::duration::DAY_MS;
 use model::register::{Content, ENTRIES_MAX, EVIDENCE_KEPT, Entry, Evidence, RegisterChange, kind, safeguard};
 use model::{FieldKind, Merge, RegionId, SessionId, TableId, TenantId, UserId};
@@ -269,4 +270,46 @@ fn the_approvers_of_a_tenant_do_not_decide_on_the_platform_s_changes_of_retentio
     let both = retain(vec![period.clone(), RetentionChange::Hold(ACME, None)]);
     assert!(matches!(&both, ControlOutcome::Forbidden(why) if why.contains("separately")), "{both:?}");
     assert!(matches!(retain(vec![period]), ControlOutcome::Proposed(proposal) if proposal.tenant == ACME));
+}
+
+#[test]
+fn a_copy_has_the_categories_of_its_source_and_not_those_of_an_earlier_table() {
+    let inherited = |source: &[(&str, &str)]| {
+        let mut acme = Acme::new(Edition::NEWEST);
+        acme.store(vec![put(kind::CATEGORIES, "copy", &[("*", "stale")])]);
+        if !source.is_empty() {
+            acme.store(vec![put(kind::CATEGORIES, "calls", source)]);
+        }
+        acme.copy();
+        acme.plane.machine.reloaded().unwrap();
+        ["number", "card"].map(|field| acme.control().category(ACME, "copy", field).to_owned())
+    };
+    assert_eq!(inherited(&[("*", "traffic"), ("card", "payment")]), ["traffic", "payment"]);
+    assert_eq!(inherited(&[]), ["unclassified"; 2]);
+}
+
+#[test]
+fn a_restored_table_has_the_categories_of_the_fields_that_its_source_still_has() {
+    let mut acme = Acme::new(Edition::NEWEST);
+    acme.store(vec![put(kind::CATEGORIES, "calls", &[("*", "traffic"), ("card", "payment")])]);
+    let fields = ["number", "card", "pan"];
+    let changes = fields.map(|name| TableChange::AddField(name.into(), FieldKind::Text, Merge::Lww)).into();
+    let source = Source { table: acme.calls(), moment_ms: 1, is_restored: true };
+    acme.run(ControlCommand::MakeRestored { tenant: ACME, name: "before".into(), changes, source, draft: system() });
+    let control = acme.control();
+    assert_eq!(fields.map(|field| control.category(ACME, "before", field)), ["traffic", "payment", "unclassified"]);
+}
+
+#[test]
+fn a_refusal_names_missing_categories_if_they_are_its_cause() {
+    let mut acme = Acme::new(Edition::NEWEST);
+    acme.hire("rea", ACME, Role::Reader);
+    acme.store(vec![agreement(), put(kind::APPLICATION, "rea", &[("purpose", "security")])]);
+    let reason = |control: &Control| {
+        let (account, table) = (control.user("rea").unwrap(), &control.tenants[&ACME].tables[0]);
+        control.why_not_instructed(account, Action::RecordRead, table, NOW_MS).unwrap()
+    };
+    assert!(reason(&acme.control()).contains("registers put categories calls"));
+    acme.store(vec![put(kind::CATEGORIES, "calls", &[("*", "payment")])]);
+    assert!(reason(&acme.control()).contains("may not use"));
 }

@@ -5,7 +5,7 @@ pub use super::state::Source;
 use super::retention::{self, RetentionChange};
 use super::state::{Control, TableDetails, put_tenant};
 use super::table::{self, TableChange, put_details};
-use super::{ControlOutcome, access, user};
+use super::{ControlOutcome, access, register, user};
 use crate::keys;
 use crate::view::View;
 use identity::{Account, Grant};
@@ -56,6 +56,7 @@ pub(super) fn make_restored(
     let outcome = table::make(control, view, tenant, name, changes);
     if let ControlOutcome::Table(table) = &outcome {
         put(control, view, (tenant, table.id), source);
+        register::inherit_categories(control, view, tenant, table, source);
     }
     outcome
 }

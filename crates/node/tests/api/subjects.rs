@@ -71,6 +71,16 @@ async fn an_erasure_removes_the_records_of_the_request() {
     assert_eq!(erased["steps"], json!(["mia found 1 records", "ada began erasure 1 of 1 records"]));
     assert_eq!(globex.read("mia", "payroll").await, None);
     globex.ok("mia", &format!("GET {RECORDS}/l"), Null).await;
+    assert_refused(&globex.send("ada", STEP, step("erase")).await, 409, "has begun already");
+    globex.ok("mia", STEP, json!({"step": "add", "records": {"payroll": ["l"]}})).await;
+    globex.ok("ada", STEP, step("erase")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_without_records_is_not_exported() {
+    let globex = Globex::start().await;
+    globex.ok("ada", "POST /v1/subject-requests", json!({"id": "t-1", "right": "access", "owner": "mia"})).await;
+    assert_refused(&globex.send("mia", STEP, step("export")).await, 409, "subjects find");
 }
 
 #[tokio::test(start_paused = true)]

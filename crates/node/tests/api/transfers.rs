@@ -73,7 +73,7 @@ async fn every_read_for_a_recipient_is_checked_inspected_and_logged() {
     assert!(export(&alice, RECORDS, "bank").await.text().contains(CARD));
     assert_eq!(export(&alice, "/v1/me", "bank").await.status, 400);
 
-    let logged = ["acme export bank 2 0 0", "acme export printer 1 1 0"];
+    let logged = ["acme export bank 2 0 0", "acme export printer 1 1 3"];
     assert_eq!(deliveries(&alice, "").await, logged);
     alice.node.flush_ledger().await.unwrap();
     assert_eq!(deliveries(&alice, "").await, logged);
@@ -98,6 +98,7 @@ async fn a_person_pages_through_a_whole_table_only_for_a_recipient() {
 async fn the_record_has_what_was_observed_and_flags_the_differences() {
     let alice = instructed().await;
     accepted(&export(&alice, RECORD, "bank").await);
+    assert_eq!(export(&alice, RECORD, "printer").await.status, 403);
     alice.node.flush_ledger().await.unwrap();
     let lines = |period_ms| {
         let record = alice.topics.processing.record(None, period_ms).unwrap();

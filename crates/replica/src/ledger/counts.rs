@@ -57,7 +57,7 @@ pub struct Amount {
     pub bytes: u64,
     /// The number of those records in which something was masked.
     pub masked: u64,
-    /// The number of further records that were kept from the recipient.
+    /// The number of further records that were kept from the recipient. A refused export counts as one.
     pub refused: u64,
 }
 

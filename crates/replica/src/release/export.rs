@@ -117,6 +117,11 @@ impl Node {
     }
 
     async fn refuse_export(&self, who: &Who, tenant: &Tenant, recipient: &str, detail: String) -> Problem {
+        // The caller chooses the name, so only those of the registers get a line.
+        let is_registered = self.control().recipient(tenant.id, recipient).is_some();
+        if is_registered {
+            self.count_delivery(tenant.id, EXPORT, Some(recipient), Amount { refused: 1, ..Amount::default() });
+        }
         self.deny(who, resource(tenant, recipient), "not-instructed", Problem::NotInstructed { detail }).await
     }
 }

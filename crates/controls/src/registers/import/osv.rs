@@ -66,20 +66,47 @@ fn finding(record: &Value, group: Option<&Value>) -> Result<Finding, String> {
     let id = first_text([&record["id"]]).ok_or("this is neither SARIF nor a record of OSV, which has an id")?;
     let affected = list(&record["affected"]);
     let parts = || affected.iter().chain([record]);
-    let scores = parts().flat_map(|part| list(&part["severity"])).map(|one| &one["score"]);
+    let scores = || parts().flat_map(|part| list(&part["severity"])).map(|one| &one["score"]);
     let words = parts().map(|part| &part["database_specific"]["severity"]);
-    let rated = scores.chain(words).chain(group.map(|group| &group["max_severity"])).filter_map(Severity::of).max();
+    let rated = scores().chain(words).chain(group.map(|group| &group["max_severity"])).filter_map(Severity::of).max();
+    let estimated = scores().filter_map(Severity::at_most).max().filter(|_| rated.is_none());
+    let title = first_text([&record["summary"], &record["details"]]).unwrap_or(id);
     // RustSec marks notices, such as that a package is unmaintained.
     let is_notice = parts().any(|part| part["database_specific"]["informational"].is_string());
     Ok(Finding {
         advisory: id.to_owned(),
         component: affected.first().map(|one| name(&one["package"])).unwrap_or_default(),
-        title: first_text([&record["summary"], &record["details"]]).unwrap_or(id).to_owned(),
-        severity: rated.unwrap_or(if is_notice { Severity::Low } else { UNRATED }),
+        title: if estimated.is_some() { format!("(severity estimated from CVSS 4) {title}") } else { title.to_owned() },
+        severity: rated.or(estimated).unwrap_or(if is_notice { Severity::Low } else { UNRATED }),
         source: "OSV".to_owned(),
     })
 }
 
 fn name(package: &Value) -> String {
     [&package["ecosystem"], &package["name"]].into_iter().filter_map(Value::as_str).collect::<Vec<_>>().join("/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_vector_of_cvss_4_alone_is_rated_by_its_impacts_and_says_so() {
+        let record = |impacts: &str| {
+            let score = format!("CVSS:4.0/AV:N/AC:L/AT:N/PR:N/UI:N/{impacts}");
+            json!({"id": "A-1", "severity": [{"type": "CVSS_V4", "score": score}]})
+        };
+        for (impacts, severity) in [
+            ("VC:H/VI:H/VA:H/SC:H/SI:H/SA:H", Severity::Critical),
+            ("VC:N/VI:N/VA:N/SC:N/SI:H/SA:N", Severity::Critical),
+            ("VC:L", Severity::Critical),
+            ("VC:L/VI:L/VA:N/SC:N/SI:N/SA:N", Severity::Medium),
+        ] {
+            let found = finding(&record(impacts), None).unwrap();
+            assert_eq!((found.severity, found.title.as_str()), (severity, "(severity estimated from CVSS 4) A-1"));
+        }
+        let scored = finding(&record("VC:H"), Some(&json!({"max_severity": "8.7"}))).unwrap();
+        assert_eq!((scored.severity, scored.title.as_str()), (Severity::High, "A-1"));
+    }
 }

@@ -1,4 +1,4 @@
-//! The severity of a vulnerability: from a word, a CVSS score, or a vector of CVSS 3.
+//! The severity of a vulnerability: from a word, a CVSS score, or a vector of CVSS 3 or 4.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
@@ -28,6 +28,17 @@ impl Severity {
             "critical" => Some(Self::Critical),
             other => other.parse::<f64>().ok().or_else(|| base_score(text.trim())).and_then(Self::of_score),
         }
+    }
+
+    /// Returns the highest severity that a vector of CVSS 4 can have with its impacts. Without a high impact no vector
+    /// scores more than 6.9. An impact that is missing counts as high.
+    pub fn at_most(value: &serde_json::Value) -> Option<Self> {
+        let metrics = value.as_str()?.trim().strip_prefix("CVSS:4.")?;
+        let is_slight = |name: &str| {
+            metrics.split('/').any(|part| matches!(part.strip_prefix(name), Some(":L" | ":N")))
+        };
+        let is_bounded = ["VC", "VI", "VA", "SC", "SI", "SA"].into_iter().all(is_slight);
+        Some(if is_bounded { Self::Medium } else { Self::Critical })
     }
 
     fn of_score(score: f64) -> Option<Self> {
