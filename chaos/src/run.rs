@@ -55,7 +55,7 @@ than planned while the recovery is neither proved nor too late; if that is not e
 enum Order {
     /// List the scenarios
     List,
-    /// Show what the platform does, in six steps
+    /// Show what the platform does, in seven steps
     Demo(Options),
     /// Hold clusters against the reference model of the API, under seeded faults of all kinds
     Model(Soak),

@@ -121,6 +121,7 @@ pub fn measure(id: &str) -> Option<&'static Measure> {
     measures().map(|(_, measure)| measure).find(|measure| measure.id.strip_prefix("tom-") == Some(number))
 }
 
-fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+/// Reads a duration such as `7d` into milliseconds.
+pub(crate) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     model::duration::parse(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
 }

@@ -70,7 +70,9 @@ async fn compare_reads(carol: &Client, tenant: &str, category: &str) -> Result<(
     let [without, with] = costs_us.map(median);
     let percent = (with / without - 1.0) * 100.0;
     let hidden = if category == "traffic" { "no field" } else { "a field" };
-    println!("read without an agreement: {without:.1} µs, with one that hides {hidden}: {with:.1} µs ({percent:+.1} %)");
+    println!(
+        "read without an agreement: {without:.1} µs, with one that hides {hidden}: {with:.1} µs ({percent:+.1} %)"
+    );
     Ok(())
 }
 

@@ -24,7 +24,7 @@ pub struct DeliveryView {
     pub bytes: Option<u64>,
     /// The number of those in which a card, account or insurance number was masked.
     pub masked: u64,
-    /// The number of further events that were kept from a sink.
+    /// The number of further events that were kept from a sink, and of refused exports.
     pub refused: u64,
 }
 

@@ -24,7 +24,7 @@ const FILES: &[(&str, &str)] = files![
 ];
 
 /// The placeholders that every step may use, beside `login:ACTOR` and `password:ACTOR`.
-const GIVEN: [&str; 2] = ["tenant", "run"];
+const GIVEN: [&str; 3] = ["tenant", "run", "tomorrow"];
 
 static PROBES: LazyLock<Vec<Probe>> = LazyLock::new(|| {
     let parsed = |(name, text): &(&str, &str)| parse(text).unwrap_or_else(|error| panic!("{name}.toml: {error}"));

@@ -62,6 +62,8 @@ fn drafts(control: &Control, node: NodeId, now_ms: u64) -> Vec<AuditDraft> {
             group.truncate(LISTED_MAX);
             drafts.push(AuditDraft {
                 tenant: Some(tenant.name.clone()),
+                // Without an actor, its alert would join all others by node and region.
+                user: Some("holdfast:registers".to_owned()),
                 resource: Some(format!("registers/{kind}")),
                 fields: vec![stage.to_owned()],
                 refused,

@@ -63,7 +63,10 @@ fn content(release: NewRelease, owner: &str) -> ApiResult<Content> {
     }
     let hash = |report: &str| hex::encode(sha256(report.as_bytes()));
     if qa.trim() == staging.trim() {
-        return Err(Problem::invalid("staging", "it is the same report as that of QA: give that of the run in staging"));
+        return Err(Problem::invalid(
+            "staging",
+            "it is the same report as that of QA: give that of the run in staging",
+        ));
     }
     if [&qa, &staging].into_iter().chain(&drills).any(|report| hash(report).eq_ignore_ascii_case(&program)) {
         return Err(Problem::invalid("sha256", "it is the hash of a report: give that of the program"));
@@ -104,10 +107,16 @@ fn obstacle(control: &Control, now_ms: u64) -> Option<String> {
 
 fn view(control: &Control, release: &Entry, now_ms: u64) -> ReleaseView {
     let login = |id: Option<UserId>| id.and_then(|id| control.users.get(&id)).map(|account| account.login.to_string());
+    let sample = release.content.is_sample.then_some("SAMPLE: the reports are made up");
     ReleaseView {
         version: release.content.id.clone(),
         sha256: release.field("sha256").into(),
-        reports: release.list("tests").chain(release.list("drills")).map(str::to_owned).collect(),
+        reports: sample
+            .into_iter()
+            .chain(release.list("tests"))
+            .chain(release.list("drills"))
+            .map(str::to_owned)
+            .collect(),
         author: login(release.by).unwrap_or_default(),
         signer: login(release.approved_by).unwrap_or_default(),
         signed_ms: release.changed_ms,

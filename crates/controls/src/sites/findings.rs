@@ -72,7 +72,8 @@ impl<'a> Findings<'a> {
         let draft = ledger::entry(self.batch.node, action, format!("sites/{name}/badges/{shown}"), fault);
         // The key has the stated time, because a repeat has another time of receipt.
         let key = ledger::timed(&ledger::visits(id), swipe.at_ms, swipe);
-        let is_new = self.batch.once(key, &visit, AuditDraft { user: login.or_else(|| draft.user.clone()), ..draft })?;
+        let is_new =
+            self.batch.once(key, &visit, AuditDraft { user: login.or_else(|| draft.user.clone()), ..draft })?;
         if is_new && verdict.is_mismatch() && visit.opened {
             self.batch.advance(ledger::mismatch(id), Latest { at_ms: visit.recorded_ms, value: None })?;
         }

@@ -83,7 +83,8 @@ pub(super) fn decide(
     }
     let is_withdrawn = by == known.by && !is_approved;
     if !is_withdrawn && !control.deciders(&known, now_ms).contains(&by) {
-        return ControlOutcome::Forbidden("an approver of the tenant other than its author has to decide on it".into());
+        let people = known.signers.map_or("an approver of the tenant".into(), |group| format!("a member of {group}"));
+        return ControlOutcome::Forbidden(format!("{people} other than its author has to decide on it"));
     }
     let decided = Proposal { decided_by: Some(by), ..known };
     if is_approved {

@@ -1,6 +1,7 @@
 //! Requests of data subjects: export, restriction, erasure and the deadline.
 
 use crate::globex::{Globex, MARKER, assert_refused, salary};
+use crate::instructions::{agreement, put};
 use model::duration::DAY_MS;
 use serde_json::Value::Null;
 use serde_json::{Value, json};
@@ -96,4 +97,19 @@ async fn an_overdue_request_fails_its_measure() {
     let late = json!({"id": "t-2", "right": "access", "received_ms": received_ms});
     globex.ok("ada", "POST /v1/subject-requests", late).await;
     assert_eq!(state().await, "failed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_owner_of_an_open_request_pages_through_a_table_without_a_recipient() {
+    let globex = opened().await;
+    put(&globex, "ada", "categories/payroll", json!({"*": "contact"})).await;
+    globex.ok("ada", "PUT /v1/registers/agreement/dpa", agreement(&globex, DAY_MS)).await;
+    let second_page = async || {
+        let mia = globex.client.of("mia");
+        let token = mia.get(&format!("{RECORDS}?limit=1")).await.json()["next_page_token"].clone();
+        mia.get(&format!("{RECORDS}?limit=1&page_token={}", token.as_str().unwrap())).await
+    };
+    assert_eq!(second_page().await.json()["records"][0]["key"], "l");
+    globex.ok("ada", STEP, json!({"step": "close", "text": "told her"})).await;
+    assert_refused(&second_page().await, 403, "is an export");
 }

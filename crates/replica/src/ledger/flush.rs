@@ -40,7 +40,9 @@ impl Node {
             warnings.iter().filter_map(|(key, warning)| Some((key.clone(), warning.reason.clone()?))).collect()
         };
         for (key, reason) in due {
-            let draft = AuditDraft { refused: Some(reason), ..system_draft(self, key.0.clone(), key.1.clone()) };
+            // Without an actor, its alert would join all others by node and region.
+            let (user, refused) = (Some("holdfast:transfers".to_owned()), Some(reason));
+            let draft = AuditDraft { user, refused, ..system_draft(self, key.0.clone(), key.1.clone()) };
             self.record(TenantId::PLATFORM, draft).await?;
             self.ledger.warnings.lock().entry(key).and_modify(|warning| warning.reason = None);
         }

@@ -105,11 +105,13 @@ impl Node {
     }
 
     /// Refuses a person's walk through a whole table unless it names a recipient, if the tenant needs instructions.
-    /// Service accounts have purposes of their own.
+    /// Service accounts have purposes of their own, and the owner of a data subject's open request has to search.
     pub async fn require_recipient(&self, who: &Who, tenant: &Tenant) -> ApiResult<()> {
         let control = self.control();
         let is_person = || control.profile(who.session.user()).program.is_none();
-        if who.caller.recipient.is_some() || !control.needs_instructions(tenant.id) || !is_person() {
+        let login = who.session.account().login.as_str();
+        let is_searching = || control.register(tenant.id).open("request").any(|one| one.content.owner == login);
+        if who.caller.recipient.is_some() || !control.needs_instructions(tenant.id) || !is_person() || is_searching() {
             return Ok(());
         }
         let detail = format!("more than one page without a filter or prefix is an export; {UNNAMED}");

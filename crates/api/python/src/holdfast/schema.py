@@ -992,7 +992,7 @@ class DeliveryView(TypedDict):
     records: NotRequired[int | None]
     """The number of records, events or backups. A tenant gets none for backups, which have the data of all tenants."""
     refused: int
-    """The number of further events that were kept from a sink."""
+    """The number of further events that were kept from a sink, and of refused exports."""
     tenant: str
     """The tenant."""
     way: str

@@ -34,9 +34,8 @@ impl Severity {
     /// scores more than 6.9. An impact that is missing counts as high.
     pub fn at_most(value: &serde_json::Value) -> Option<Self> {
         let metrics = value.as_str()?.trim().strip_prefix("CVSS:4.")?;
-        let is_slight = |name: &str| {
-            metrics.split('/').any(|part| matches!(part.strip_prefix(name), Some(":L" | ":N")))
-        };
+        let is_slight =
+            |name: &str| metrics.split('/').any(|part| matches!(part.strip_prefix(name), Some(":L" | ":N")));
         let is_bounded = ["VC", "VI", "VA", "SC", "SI", "SA"].into_iter().all(is_slight);
         Some(if is_bounded { Self::Medium } else { Self::Critical })
     }
