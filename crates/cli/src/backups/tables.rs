@@ -5,11 +5,13 @@
 
 use super::options::bar;
 use crate::connection::Client;
+use crate::connection::kind;
 use anyhow::{Context as _, Result, bail};
 use api::types::{ErasureList, FieldSpec, NewTable, TableChanges, TableSource, TableView};
 use backup::restore::Source;
 use backup::restore::scratch::Scratch;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use holdfast_client::Kind;
 use model::{Record, Table};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -151,7 +153,14 @@ impl Job<'_> {
             let restored_from = Some(self.source());
             let new =
                 NewTable { name, fields, indexes, unique_indexes, strong, history_days, combine_reads, restored_from };
-            client.post(&self.path("tables"), &new).await?;
+            client.post(&self.path("tables"), &new).await.map_err(|error| match kind(&error) {
+                // Without --at, the repeated command would restore a later backup than the approved one.
+                Some(Kind::ApprovalRequired) => error.context(format!(
+                    "after the approval, repeat it with --at {}",
+                    backup::time(self.scratch.moment_ms)
+                )),
+                _ => error,
+            })?;
         }
         // Copies page by page. `parts` has the operations of each record; none if the table has none of its fields.
         let (mut after, mut count, mut left_out, path) = (None, 0, 0, self.path("transactions"));

@@ -48,14 +48,14 @@ pub(crate) const ALL: &[Condition] = &[
     },
     Condition {
         name: "identity-needed",
-        holds: "No role counts before the person's identity is attested.",
+        holds: "No role but an administrator's counts before the person's identity is attested.",
         next: "Add \"identity\" to `needs` in the access policy, and record each check with \
                `holdfast access users change LOGIN --attest identity=HOW`.",
         test: Test::TenantAndPlatform(|facts, tenant| needs(facts.control, tenant.id, "identity")),
     },
     Condition {
         name: "nda-needed",
-        holds: "No role counts before the person has signed a non-disclosure agreement.",
+        holds: "No role but an administrator's counts before the person has signed a non-disclosure agreement.",
         next: "Record each agreement with `holdfast access users change LOGIN --attest nda=HOW`, and add \"nda\" to \
                `needs` in the access policy.",
         test: Test::TenantAndPlatform(|facts, tenant| needs(facts.control, tenant.id, "nda")),
@@ -63,7 +63,7 @@ pub(crate) const ALL: &[Condition] = &[
     Condition {
         name: "everybody-in-a-group",
         holds: "Each enabled person is a member of a group, has requested that, or is an administrator or approver.",
-        next: "Find the people without roles in `holdfast users list`: they run `holdfast access request`, or you run \
+        next: "People without a grant in `holdfast access list --all` run `holdfast access request`, or you run \
                `holdfast users disable`.",
         test: Test::TenantAndPlatform(everybody_in_a_group),
     },

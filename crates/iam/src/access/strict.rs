@@ -107,7 +107,9 @@ fn parse(changes: StrictChanges) -> ApiResult<StrictChange> {
 
 /// Returns what strict mode refuses of the accounts and groups of a tenant, or for the platform of all tenants.
 fn refusals(control: &Control, of: TenantId, now_ms: u64) -> Vec<StrictRefusal> {
-    let is_covered = |tenant: TenantId| (of == TenantId::PLATFORM || tenant == of) && !control.is_deleted(tenant);
+    // The probes' accounts are refused on purpose.
+    let is_real = |tenant: TenantId| !control.is_deleted(tenant) && control.probe_tenant != Some(tenant);
+    let is_covered = |tenant: TenantId| (of == TenantId::PLATFORM || tenant == of) && is_real(tenant);
     let mut refusals = Vec::new();
     let mut add = |tenant: TenantId, subject: String, reason: String| {
         let tenant = control.tenants.get(&tenant).map(|tenant| tenant.name.clone()).unwrap_or_default();

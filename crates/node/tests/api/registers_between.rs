@@ -55,13 +55,11 @@ async fn a_region_that_is_cut_off_enforces_the_register_and_refuses_to_change_it
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_is_hidden_until_it_has_categories_and_keeps_restrictions() {
+async fn a_copy_keeps_the_categories_and_restrictions_of_its_source() {
     let (alice, records) = (Client::start("alice").await, "/v1/tenants/acme/tables/before/records");
     instruct(&alice, "eu").await;
     accepted(&alice.post(&format!("{CALLS}/copy"), json!({"name": "before"})).await);
     until(async || alice.node.control().tenant("acme").unwrap().table("before").map(|_| ())).await;
-    assert_refused(&alice.get(&format!("{records}/l")).await, 403, "not-instructed");
-    put(&alice, "categories/before", json!({"a": "traffic", "b": "payment"})).await;
     assert_enforced(&alice, records).await;
 }
 
