@@ -112,9 +112,17 @@ def module(schemas: dict[str, Schema]) -> str:
         if is_record[name]:
             add(name)
     aliases = {name: kind(schemas[name]) for name in sorted(schemas) if not is_record[name]}
-    plain = [f"{name}: TypeAlias = {value}\n" for name, value in aliases.items() if not refers(value, schemas)]
+    plain = [alias(name, value) for name, value in aliases.items() if not refers(value, schemas)]
     others = [f"{name}: TypeAlias = {value}\n" for name, value in aliases.items() if refers(value, schemas)]
     return HEAD + "\n" + "".join(plain) + "".join(f"\n\n{one}" for one in classes.values()) + "\n\n" + "".join(others)
+
+
+def alias(name: str, value: str) -> str:
+    """Return the definition of an alias. An enumeration that is too long for a line has a line for each value."""
+    if len(f"{name}: TypeAlias = {value}") > WIDTH and value.startswith("Literal["):
+        values = json.loads(value.removeprefix("Literal"))
+        value = "Literal[\n" + "".join(f"    {json.dumps(one)},\n" for one in values) + "]"
+    return f"{name}: TypeAlias = {value}\n"
 
 
 def refers(value: str, schemas: dict[str, Schema]) -> bool:

@@ -24,7 +24,17 @@ SubjectRight: TypeAlias = Literal["access", "rectification", "erasure", "restric
 SubjectStep: TypeAlias = Literal["add", "export", "restrict", "lift", "erase", "close"]
 TicketState: TypeAlias = Literal["open", "in_progress", "waiting", "done"]
 TicketSync: TypeAlias = Literal["pending", "sent", "failed"]
-VisitVerdict: TypeAlias = Literal["granted", "refused", "no-grant", "wrong-purpose", "closed-badge", "other-holder", "unknown-badge", "unknown-site", "leaver"]
+VisitVerdict: TypeAlias = Literal[
+    "granted",
+    "refused",
+    "no-grant",
+    "wrong-purpose",
+    "closed-badge",
+    "other-holder",
+    "unknown-badge",
+    "unknown-site",
+    "leaver",
+]
 
 
 class About(TypedDict):
