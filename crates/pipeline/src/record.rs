@@ -32,7 +32,7 @@ pub struct Record {
     pub received_ms: u64,
     /// The stream (one sender's or file's events, in order) and the number in it, if the source has positions.
     pub position: Option<Position>,
-    /// The tenant that owns the event, if the topology sets one for the source.
+    /// The tenant that owns the event: that of the source in the topology, or the one that an audit entry named.
     pub tenant: Option<Arc<str>>,
     /// The received bytes; empty if a transform has removed them.
     pub raw: Bytes,

@@ -172,7 +172,7 @@ impl BulkDelivery {
     fn take_refused(&self, records: &mut Vec<Record>, rows: &mut Arc<Vec<Row>>) -> Vec<(Record, Refusal)> {
         let (rows, mut refused) = (Arc::make_mut(rows), Vec::new());
         for (record, row) in std::mem::take(records).into_iter().zip(std::mem::take(rows)) {
-            match self.sink.admit(&row.entry.tenant) {
+            match self.sink.admit(record.tenant.as_deref().unwrap_or(&row.entry.tenant)) {
                 Ok(()) => {
                     records.push(record);
                     rows.push(row);

@@ -92,7 +92,7 @@ impl Destination {
                     let notification = record.to_notification(tenant);
                     if !sink.wants(&notification) {
                         left_out += 1;
-                    } else if let Err(why) = sink.admit(&notification.tenant) {
+                    } else if let Err(why) = sink.admit(record.tenant.as_deref().unwrap_or(&notification.tenant)) {
                         refused.push((record, Refusal::Sink(why)));
                     } else {
                         notifications.push(notification);

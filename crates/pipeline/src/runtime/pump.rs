@@ -13,6 +13,7 @@ use crate::plan::{Entry, Plan, Processed};
 use crate::record::Record;
 use crate::source::Batch;
 use crate::transform::Refusal;
+use events::SourceKind;
 use events::{RawEvent, Reject};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,10 +68,11 @@ impl Shared {
         }
     }
 
-    /// Converts events into records that belong to the source's tenant.
+    /// Converts events into records that belong to the source's tenant, or to the one that an audit entry names.
     fn records(&self, source: &str, events: Vec<RawEvent>) -> Vec<Record> {
         let tenant = self.tenants.get(source);
-        events.into_iter().map(|raw| Record { tenant: tenant.cloned(), ..Record::from(raw) }).collect()
+        let owner = |raw: &RawEvent| audit_tenant(raw).or_else(|| tenant.cloned());
+        events.into_iter().map(|raw| Record { tenant: owner(&raw), ..Record::from(raw) }).collect()
     }
 
     async fn append_rejects(&self, source: &Arc<str>, rejects: Vec<Reject>) {
@@ -133,4 +135,14 @@ pub(super) async fn from_disk(shared: &Shared, source: &Arc<str>, disk: &Arc<Dis
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
+}
+
+/// Reads the tenant of an audit entry before a transform can remove it: its agreement decides which sinks get the entry.
+fn audit_tenant(raw: &RawEvent) -> Option<Arc<str>> {
+    #[derive(serde::Deserialize)]
+    struct Entry {
+        tenant: Option<Arc<str>>,
+    }
+    let bytes = (raw.source == SourceKind::Audit).then_some(&raw.bytes)?;
+    serde_json::from_slice::<Entry>(bytes).ok()?.tenant
 }

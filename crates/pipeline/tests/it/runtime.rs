@@ -67,6 +67,9 @@ impl Sink for Outside {
     fn wants(&self, notice: &Notification) -> bool {
         self.0.wants.lock().as_ref().is_none_or(|wants| wants.admit(notice))
     }
+    fn admit(&self, tenant: &str) -> Result<(), String> {
+        if tenant == "closed" { Err("not instructed".into()) } else { Ok(()) }
+    }
     async fn deliver(&self, notices: &[Notification]) -> (usize, Result<(), Refused>) {
         for (taken, notice) in notices.iter().enumerate() {
             if let Err(refused) = self.0.answer(&notice.body) {
@@ -449,5 +452,31 @@ inputs = ['audit']
     assert_eq!(world.copy.wait_for(4).await.len(), 4);
     let counts = world.pipeline.monitor().status().components;
     assert_eq!((counts["outside"].sent, counts["outside"].left_out), (1, 3));
+    world.pipeline.stop().await;
+}
+
+#[tokio::test]
+async fn an_audit_entry_stays_its_tenants_although_a_transform_removes_the_name() {
+    let folder = tempfile::tempdir().unwrap();
+    let text = "
+[transforms.json]
+type = 'parse'
+format = 'json'
+inputs = ['audit']
+[transforms.nameless]
+type = 'redact'
+inputs = ['json']
+remove = ['tenant']
+[sinks.outside]
+type = 'directory'
+folder = 'unused'
+inputs = ['nameless']
+";
+    let world = start(folder.path(), text).await;
+    let entries = [r#"{"tenant":"closed","user":"ann"}"#, r#"{"tenant":"acme","user":"bob"}"#];
+    soon(world.feed.give(SourceKind::Audit, 0, &entries).await).await.unwrap();
+    let told = world.outside.wait_for(1).await;
+    assert!(told.len() == 1 && told[0].contains("bob") && !told[0].contains("acme"), "{told:?}");
+    assert_eq!(world.pipeline.monitor().status().components["outside"].dead_lettered, 1);
     world.pipeline.stop().await;
 }
