@@ -30,7 +30,7 @@ async fn main() -> Result<()> {
     let client = Client::start("carol").await;
     compare_reads(&client, "bolt", "traffic").await?;
     compare_reads(&client, "colt", "payment").await?;
-    client.add_user("aud", "platform", Grant::whole(Role::Auditor)).await;
+    client.add_user("paula", "platform", Grant::whole(Role::PlatformAdmin)).await;
     let alice = client.node.control().user("alice").cloned().context("the fixture has alice")?;
     for first in (0..TENANTS).step_by(TENANTS_AT_ONCE) {
         try_join_all((first..first + TENANTS_AT_ONCE).map(|number| customer(&client.node, number, &alice))).await?;
@@ -39,7 +39,7 @@ async fn main() -> Result<()> {
     time_status(&client, "/v1/controls?tenant=customer-0", "one tenant").await?;
     let (tenant, change) = (TenantId::PLATFORM, StrictChange::Enable);
     client.node.propose_control(&ControlCommand::Strict { tenant, change, draft: draft() }).await?;
-    time_status(&client.of("aud"), "/v1/controls", "the cluster in strict mode").await
+    time_status(&client.of("paula"), "/v1/controls", "the cluster in strict mode").await
 }
 
 /// Reads the same record of a tenant without an agreement and of one with it, in batches that take turns.
