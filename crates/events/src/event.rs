@@ -25,6 +25,11 @@ pub const HOST_FIELD: &str = "device.hostname";
 /// the source that delivered them.
 pub const TENANT_FIELD: &str = "metadata.tenant_uid";
 
+/// The field that names the parser which knew an event's message.
+pub const PARSER_FIELD: &str = "unmapped.parser";
+/// The member of a [`SourceKind::Parsed`] event that holds the event as it was received.
+pub const ORIGINAL_MEMBER: &str = "holdfast:original";
+
 /// The kind of source of a raw event, which determines how it is parsed. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -262,6 +267,13 @@ impl Event {
     /// Returns the text of a field, if its value is a string.
     pub fn text(&self, field: &str) -> Option<&str> {
         self.fields.get(field).and_then(Value::as_str)
+    }
+
+    /// Returns whether the meaning of the event is known, and not only its text or its fields.
+    pub fn is_understood(&self) -> bool {
+        self.class_uid > 0
+            || self.fields.contains_key(PARSER_FIELD)
+            || self.logsource.product.as_deref() == Some("windows") && self.fields.contains_key("EventID")
     }
 }
 

@@ -14,7 +14,7 @@ use crate::sigma::{FieldId, FieldNames};
 use events::Owner;
 use events::event::{HOST_FIELD, TENANT_FIELD};
 use events::normalise::source::{Class, OS_FIELD};
-use events::normalise::{category_of, class, journal, json, windows};
+use events::normalise::{category_of, class, json, products, shipper, windows};
 use events::source::time;
 use rustc_hash::FxHashSet;
 
@@ -37,8 +37,8 @@ pub(crate) struct SystemFields {
     source: SourceFields,
     host: FieldId,
     tenant: FieldId,
-    /// The fields that identify a journal entry, which the slow path reads like syslog.
-    journal: [FieldId; journal::FIELDS.len()],
+    /// The fields that may hold a shipper's message, and those that show a product with a parser.
+    recognised: Vec<FieldId>,
     os_type: FieldId,
 }
 
@@ -54,7 +54,7 @@ impl SystemFields {
             source: SourceFields::new(names),
             host: names.intern(HOST_FIELD),
             tenant: names.intern(TENANT_FIELD),
-            journal: journal::FIELDS.map(|name| names.intern(name)),
+            recognised: shipper::MESSAGES.into_iter().chain(products::markers()).map(|name| names.intern(name)).collect(),
             os_type: names.intern(OS_FIELD),
         }
     }
@@ -219,10 +219,6 @@ pub(crate) fn ndjson(
     let escapes = scan::read(line, &mut paths.text, &mut sink)?;
     let data = sink.data.filter(|_| sink.aliases > 0);
     slots.escaped(escapes);
-    // An entry of systemd's journal is parsed like syslog, on the slow path.
-    if system.journal.iter().all(|field| slots.has(*field)) {
-        return Err(SlowPath);
-    }
     // If the first time field that is present holds no time, the normaliser decides which field counts.
     let time_ms = match system.times.iter().find(|field| slots.is_present(**field)) {
         Some(field) => time_ms(slots, *field, received_ms)?,
@@ -251,7 +247,12 @@ pub(crate) fn ndjson(
             _ => return Err(SlowPath),
         };
     }
-    system.source.write(slots, data, class, &mut origin.source)?;
+    let is_windows = system.source.write(slots, data, class, &mut origin.source)?;
+    // Only the normaliser has the parsers of messages and products. It reads a journal's list of bytes in any event.
+    let needs_parser = !is_windows && class_uid == class::BASE && system.recognised.iter().any(|field| slots.has(*field));
+    if needs_parser || slots.has(system.recognised[0]) {
+        return Err(SlowPath);
+    }
     if slots.is_present(system.host) && !slots.is_array(system.host) {
         // Only a text can name a host.
         if let (Kind::Text, text) = slots.single(system.host).ok_or(SlowPath)? {

@@ -7,6 +7,7 @@
 //! Windows events are flat (`Channel`, `EventID`) or nested in a shipper's layout (`winlog.channel`). In `Slots`, a
 //! field `is_present` if it has a value; `has` also accepts containers; `single` is its only value, if free of escapes.
 
+use events::normalise::products::WINDOWS_LOGONS;
 use super::item::{Kind, SlowPath};
 use super::slots::Slots;
 use crate::sigma::{FieldId, FieldNames};
@@ -86,14 +87,14 @@ impl SourceFields {
     /// Writes the log source key of an event and copies its values to the names that the normaliser gives them.
     ///
     /// The values of a nested event already have these names. For such an event `data` is the prefix of their full
-    /// names.
+    /// names. Returns whether it is an event of Windows.
     pub(super) fn write(
         &self,
         slots: &mut Slots,
         data: Option<&str>,
         class: Class,
         key: &mut String,
-    ) -> Result<(), SlowPath> {
+    ) -> Result<bool, SlowPath> {
         key.clear();
         self.unnest(slots, data)?;
         let is_windows = self.read_windows(slots, data.is_some())?;
@@ -129,7 +130,7 @@ impl SourceFields {
         } else if class.class_uid > 0 && !has_category {
             let _ = write!(key, "\0{}\0{}", class.class_uid, class.activity_id);
         }
-        Ok(())
+        Ok(is_windows)
     }
 
     /// Copies the fields of a nested event to the names that they have in a flat event.
@@ -174,9 +175,10 @@ impl SourceFields {
         let is = |name: &str| channel.eq_ignore_ascii_case(name);
         let is_sysmon = is(windows::SYSMON);
         let is_other = is(windows::SYSMON_ON_LINUX) || is(windows::DEFENDER);
-        // The normaliser handles odd ids, the channels of Sysmon on Linux and Defender, and flat Sysmon events without
-        // a time, whose values are only in the message.
-        if !is_plain || is_other || is_sysmon && !is_nested && !slots.is_present(self.sysmon_time) {
+        // The normaliser handles odd ids, logons, the channels of Sysmon on Linux and Defender, and flat Sysmon events
+        // without a time, whose values are only in the message.
+        let is_logon = WINDOWS_LOGONS.iter().any(|logon| is_id(event_id, *logon));
+        if !is_plain || is_logon || is_other || is_sysmon && !is_nested && !slots.is_present(self.sysmon_time) {
             return Err(SlowPath);
         }
         let is_process_creation = is_id(event_id, windows::PROCESS_CREATED) && is("Security");

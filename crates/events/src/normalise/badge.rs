@@ -6,7 +6,7 @@
 
 use super::draft::Draft;
 use super::ocsf::{OCSF_VERSION, UNKNOWN, class};
-use crate::event::{LogSource, RejectReason};
+use crate::event::{LogSource, PARSER_FIELD, RejectReason};
 use crate::source::badge::{self, BadgeUse, Direction, Outcome};
 
 /// The product of badge events, for rules' `logsource`.
@@ -24,6 +24,7 @@ pub(super) fn draft(bytes: &[u8]) -> Result<Draft, RejectReason> {
         ..Draft::default()
     };
     draft.set("metadata.version", OCSF_VERSION);
+    draft.set(PARSER_FIELD, PRODUCT);
     draft.set("metadata.log_name", PRODUCT);
     draft.set("metadata.product.name", PRODUCT);
     draft.text("message", Some(&message(&used)));

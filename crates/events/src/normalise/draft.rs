@@ -1,10 +1,20 @@
 //! An event under construction, which the parser of each format fills.
 
 use super::ocsf::{UNKNOWN, category_of};
-use crate::event::{Event, FIELDS_MAX, Fields, LogSource, RawEvent, RejectReason};
+use super::{containers, source};
+use crate::event::{Event, FIELDS_MAX, Fields, HOST_FIELD, LogSource, PARSER_FIELD, RawEvent, RejectReason};
 use bytes::Bytes;
 use serde_json::Value;
 use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+// Activities of OCSF's Authentication class.
+pub(super) const LOGON: u32 = 1;
+pub(super) const LOGOFF: u32 = 2;
+/// The activity, in every class, that OCSF does not define.
+pub(super) const OTHER: u32 = 99;
+/// The number of fields beyond which optional ones are left out, so that those of the class still fit.
+const OPTIONAL_FIELDS_MAX: usize = FIELDS_MAX - 40;
 
 /// The parts of an event that are missing because they were absent or could not be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,6 +28,11 @@ pub struct Unread {
 #[derive(Debug, Default)]
 pub(super) struct Draft {
     pub(super) time_ms: u64,
+    /// Whether the time was written without a zone, so that a carrier's time is preferred.
+    pub(super) is_local_time: bool,
+    pub(super) received_ms: u64,
+    /// Whether it is an event of Windows' event log.
+    pub(super) is_windows: bool,
     pub(super) class_uid: u32,
     pub(super) activity_id: u32,
     pub(super) severity_id: u32,
@@ -30,6 +45,130 @@ pub(super) struct Draft {
 }
 
 impl Draft {
+    /// Returns an empty draft, which has the time of receipt until a time is read.
+    pub(super) fn at(received_ms: u64) -> Self {
+        Self { time_ms: received_ms, received_ms, unread: Unread { time: true, field: false }, ..Self::default() }
+    }
+
+    /// Sets a time that was written with its zone, or as a count since 1970.
+    pub(super) fn time(&mut self, time_ms: u64) {
+        (self.time_ms, self.unread.time, self.is_local_time) = (time_ms, false, false);
+    }
+
+    /// Sets a time that was written without a zone and read as UTC.
+    pub(super) fn local_time(&mut self, time_ms: u64) {
+        (self.time_ms, self.unread.time, self.is_local_time) = (time_ms, false, true);
+    }
+
+    /// Uses the time of the carrier, unless the message has a better one.
+    pub(super) fn carrier_time(&mut self, time_ms: Option<u64>) {
+        if let Some(time_ms) = time_ms.filter(|_| self.unread.time || self.is_local_time) {
+            self.time(time_ms);
+        }
+    }
+
+    /// Returns the text of a field, unless it is empty.
+    pub(super) fn get(&self, field: &str) -> Option<&str> {
+        self.fields.get(field).and_then(Value::as_str).filter(|text| !text.is_empty())
+    }
+
+    /// Sets the OCSF class and activity.
+    pub(super) fn classify(&mut self, class_uid: u32, activity_id: u32) {
+        (self.class_uid, self.activity_id) = (class_uid, activity_id);
+        // A sender's own values would contradict them.
+        for field in ["class_uid", "category_uid", "activity_id", "type_uid"] {
+            self.fields.remove(field);
+        }
+    }
+
+    /// Adds the names by which rules select the event. A product that the event itself names stays.
+    pub(super) fn label(&mut self, product: Option<&str>, category: Option<&str>, services: &[&str]) {
+        let added = LogSource {
+            product: product.map(Into::into),
+            category: category.map(Into::into),
+            further_categories: Vec::new(),
+            services: services.iter().map(|service| (*service).into()).collect(),
+        };
+        self.logsource = source::merged(added, std::mem::take(&mut self.logsource));
+    }
+
+    /// Sets the outcome. A field `status` of the sender stays; rules use `status_id`.
+    pub(super) fn outcome(&mut self, has_succeeded: bool) {
+        self.set("status_id", if has_succeeded { 1 } else { 2 });
+        self.text("status", Some(if has_succeeded { "Success" } else { "Failure" }));
+        self.severity_id = self.severity_id.max(if has_succeeded { 1 } else { 2 });
+    }
+
+    /// Sets the user whom the event is about. OCSF requires one, so a missing one is `unknown`.
+    pub(super) fn user(&mut self, name: Option<&str>) {
+        self.text("user.name", name);
+        if !self.fields.contains_key("user.name") {
+            self.text("user.uid", Some(UNKNOWN));
+        }
+    }
+
+    /// Sets where the event came from: an address, with or without a port, or a host's name.
+    pub(super) fn origin(&mut self, origin: Option<&str>) {
+        let Some(origin) = origin.filter(|origin| !matches!(*origin, "" | "-" | "?")) else { return };
+        let bare = || origin.trim_start_matches('[').trim_end_matches(']').split('%').next()?.parse::<IpAddr>().ok();
+        match bare().or_else(|| origin.parse::<SocketAddr>().ok().map(|socket| socket.ip())) {
+            Some(address) => {
+                let address = address.to_canonical().to_string();
+                self.text("src_endpoint.name", Some(&address));
+                self.text("src_endpoint.ip", Some(&address));
+            }
+            None => self.text("src_endpoint.name", Some(origin)),
+        }
+    }
+
+    /// Adds a field that the event can do without, unless it is already set or the event is nearly full.
+    pub(super) fn optional(&mut self, field: &str, value: impl Into<Value>) {
+        if self.fields.len() >= OPTIONAL_FIELDS_MAX {
+            self.unread.field = true;
+        } else if !self.fields.contains_key(field) {
+            self.set(field, value);
+        }
+    }
+
+    /// Returns whether a parser or the sender has classified the event.
+    pub(super) fn is_understood(&self) -> bool {
+        self.class_uid > 0 || self.fields.contains_key(PARSER_FIELD)
+    }
+
+    /// Returns a JSON message together with its carrier. Only a message that is understood replaces the carrier's values.
+    pub(super) fn carried_by(self, carrier: Self) -> Self {
+        if self.is_understood() || self.is_windows { self.over(carrier) } else { carrier.over(self) }
+    }
+
+    /// Adds the fields, the time and the log source of `other`, where this draft has none of its own.
+    pub(super) fn over(mut self, other: Self) -> Self {
+        self.carrier_time((!other.unread.time).then_some(other.time_ms));
+        self.unread.field |= other.unread.field;
+        self.is_windows |= other.is_windows;
+        if self.severity_id == 0 {
+            self.severity_id = other.severity_id;
+        }
+        self.logsource = source::merged(self.logsource, other.logsource);
+        // The host goes first, so that a sender cannot push it out with fields of its own.
+        self.device(HOST_FIELD, other.fields.get(HOST_FIELD).and_then(Value::as_str));
+        other.fields.into_iter().for_each(|(field, value)| self.optional(&field, value));
+        if self.class_uid > 0 {
+            self.classify(self.class_uid, self.activity_id);
+        }
+        if let Some(known) = other.containers {
+            self.containers.get_or_insert_default().extend(known);
+        }
+        self.add_containers();
+        self
+    }
+
+    /// Records the objects that dotted names imply, after such fields were added to those of a JSON object.
+    pub(super) fn add_containers(&mut self) {
+        if let Some(known) = &mut self.containers {
+            known.extend(containers::of_fields(&self.fields).map(str::to_owned));
+        }
+    }
+
     pub(super) fn set(&mut self, field: &str, value: impl Into<Value>) {
         self.fields.insert(field.to_owned(), value.into());
     }

@@ -6,8 +6,8 @@ pub use super::names::TIME_FIELDS;
 
 use super::draft::Draft;
 use super::ocsf::class;
-use super::{containers, flat, journal, source};
-use crate::event::{Fields, RejectReason};
+use super::{containers, flat, products, shipper, source};
+use crate::event::{Fields, ORIGINAL_MEMBER, RejectReason};
 use crate::source::text;
 use crate::source::time::{self, TimeContext};
 use serde_json::value::RawValue;
@@ -20,15 +20,48 @@ const DATE_AND_TIME: [[&str; 2]; 2] = [["date", "time"], ["Date", "Time"]];
 /// The names of that zone, used by Fortinet and Sophos.
 const ZONES: [&str; 2] = ["tz", "timezone"];
 
-/// Normalises one JSON object, as syslog if it is a journal entry. For `has_dots` see [`of_object`].
-pub(super) fn draft(bytes: &[u8], received_ms: u64, has_dots: bool) -> Result<Draft, RejectReason> {
+/// Normalises one JSON object.
+pub(super) fn draft(bytes: &[u8], received_ms: u64) -> Result<Draft, RejectReason> {
     let mut object = parse(bytes)?;
-    let line = journal::line(&mut object);
-    let draft = of_object(&object, received_ms, has_dots)?;
-    Ok(match line {
-        Some(line) => journal::entry(draft, &line),
-        None => draft,
-    })
+    object.get_mut(shipper::MESSAGES[0]).into_iter().for_each(shipper::decode_bytes);
+    Ok(recognised(of_object(&object, received_ms, false)?))
+}
+
+/// Normalises the fields that a pipeline has flattened, with the original that they came from.
+pub(super) fn parsed(bytes: &[u8], received_ms: u64) -> Result<Draft, RejectReason> {
+    let mut object = parse(bytes)?;
+    let line = match object.remove(ORIGINAL_MEMBER) {
+        Some(Value::String(original)) => Some(original.into()),
+        _ => None,
+    };
+    Ok(Draft { line, ..recognised(of_object(&object, received_ms, true)?) })
+}
+
+/// Lets the parsers of products read an object, or the message that it carries. An event that is classified already is
+/// left alone, so that a field which a pipeline has removed or replaced is not derived again.
+pub(super) fn recognised(mut draft: Draft) -> Draft {
+    if draft.is_understood() || read_as_product(&mut draft) || draft.is_windows {
+        return draft;
+    }
+    shipper::unwrapped(draft)
+}
+
+fn read_as_product(draft: &mut Draft) -> bool {
+    let is_known = products::of_object(draft);
+    if is_known {
+        draft.add_containers();
+    }
+    is_known
+}
+
+/// Returns the event that a message is, if it is a JSON object, with or without rsyslog's cookie.
+pub(super) fn in_text(message: &str, received_ms: u64) -> Option<Draft> {
+    let text = Some(message.trim_start_matches("@cee:").trim_start()).filter(|text| text.starts_with('{'))?;
+    let mut draft = of_object(&serde_json::from_str(text).ok()?, received_ms, false).ok()?;
+    if !draft.is_understood() {
+        read_as_product(&mut draft);
+    }
+    Some(draft)
 }
 
 /// Parses a JSON object.
@@ -47,7 +80,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Map<String, Value>, RejectReason> {
 /// Returns an event with the fields of an object. `has_dots` says that dots in its names stand for nested objects.
 /// `unread` records that values were left out or invalid, or that the time of receipt replaces a missing time.
 pub(super) fn of_object(object: &Map<String, Value>, received_ms: u64, has_dots: bool) -> Result<Draft, RejectReason> {
-    let mut draft = Draft::default();
+    let mut draft = Draft::at(received_ms);
     draft.unread.field = !flat::flatten(object, &mut draft.fields);
     let time_ms = when(&draft.fields, received_ms);
     (draft.time_ms, draft.unread.time) = (time_ms.unwrap_or(received_ms), time_ms.is_none());
@@ -63,7 +96,7 @@ pub(super) fn of_object(object: &Map<String, Value>, received_ms: u64, has_dots:
         activity_id: draft.activity_id,
         os_type_id: draft.fields.get(source::OS_FIELD).and_then(Value::as_u64).unwrap_or(0),
     };
-    draft.logsource = source::of_object(object, &containers, class, &mut draft.fields);
+    (draft.logsource, draft.is_windows) = source::of_object(object, &containers, class, &mut draft.fields);
     draft.containers = Some(containers);
     // Only the audit stream may claim to be the platform, so that other sources cannot forge events for its rules.
     if draft.logsource.product.as_deref().is_some_and(source::is_own_product) {

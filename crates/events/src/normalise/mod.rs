@@ -1,19 +1,21 @@
 //! Normalisation of raw events to OCSF 1.x, with all fields flattened to dotted names.
 //!
-//! Start at [`normalise`]: the module of the event's format fills a `Draft`, which becomes the [`Event`]. It is pure
-//! and total: every raw event becomes an event, or a dead letter with its reason.
+//! Start at [`normalise`]: the module of the event's format fills a `Draft`, which becomes the [`Event`]. `syslog` and
+//! `shipper` take a message out of what carried it, and `products` has the parsers of messages. It is pure and total:
+//! every raw event becomes an event, or a dead letter with its reason.
 
 pub mod audit;
 mod badge;
 pub mod containers;
 mod draft;
 mod flat;
-pub mod journal;
 pub mod json;
 mod match_record;
 mod names;
 pub mod ocsf;
 mod otlp;
+pub mod products;
+pub mod shipper;
 pub mod source;
 mod syslog;
 pub mod windows;
@@ -37,8 +39,10 @@ pub fn normalise(raw: &RawEvent) -> Result<Event, Reject> {
 
 /// Like [`normalise`], but also returns which parts of the event could not be read.
 pub fn normalise_with_report(raw: &RawEvent) -> Result<(Event, Unread), Reject> {
-    if raw.bytes.len() > RAW_SIZE_BYTES_MAX {
-        return Err(Reject::of(raw, RejectReason::TooLarge { limit_bytes: RAW_SIZE_BYTES_MAX as u64 }));
+    // A parsed event has its original beside its fields, and escapes in both.
+    let limit_bytes = if raw.source == SourceKind::Parsed { 4 * RAW_SIZE_BYTES_MAX } else { RAW_SIZE_BYTES_MAX };
+    if raw.bytes.len() > limit_bytes {
+        return Err(Reject::of(raw, RejectReason::TooLarge { limit_bytes: limit_bytes as u64 }));
     }
     normalise_by_source(raw).map_err(|reason| Reject::of(raw, reason))
 }
@@ -48,9 +52,8 @@ fn normalise_by_source(raw: &RawEvent) -> Result<(Event, Unread), RejectReason> 
         SourceKind::Audit => audit::draft(&raw.bytes),
         SourceKind::Syslog => syslog::draft(&raw.bytes, raw.received_ms),
         SourceKind::SyslogFrom => syslog::draft_from(raw),
-        SourceKind::Ndjson => json::draft(&raw.bytes, raw.received_ms, false),
-        // `true`: a pipeline has flattened the event, so dots in names stand for nested objects.
-        SourceKind::Parsed => json::draft(&raw.bytes, raw.received_ms, true),
+        SourceKind::Ndjson => json::draft(&raw.bytes, raw.received_ms),
+        SourceKind::Parsed => json::parsed(&raw.bytes, raw.received_ms),
         SourceKind::Otlp => otlp::draft(&raw.bytes, raw.received_ms),
         SourceKind::Badge => badge::draft(&raw.bytes),
         SourceKind::Tuple => return Ok((match_record::event(raw)?, Unread::default())),

@@ -108,7 +108,7 @@ pub(super) fn draft(bytes: &[u8], received_ms: u64) -> Result<Draft, RejectReaso
     let rest = Map::from_iter([("resource".to_owned(), resource.into()), ("scope".to_owned(), scope.into())]);
     let rest = Map::from_iter([("unmapped".to_owned(), Value::Object(rest))]);
     draft.unread.field |= !super::flat::flatten(&rest, &mut draft.fields);
-    Ok(draft)
+    Ok(json::recognised(draft))
 }
 
 /// Returns the OCSF severity of a severity number: TRACE 1, DEBUG 5, INFO 9, WARN 13, ERROR 17, FATAL 21.

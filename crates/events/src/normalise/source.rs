@@ -36,6 +36,8 @@ const SERVICES: [(&str, &str); 11] = [
 ];
 /// The syslog facilities for logins and for messages with restricted access.
 const AUTH_FACILITIES: [u8; 2] = [4, 10];
+/// The product of lines that name no other.
+const LINUX: &str = "linux";
 /// The syslog facility for scheduled programs.
 const CRON_FACILITY: u8 = 9;
 
@@ -56,13 +58,14 @@ pub fn is_own_product(product: &str) -> bool {
     product.len() >= OWN_PRODUCT.len() && fold(product.trim()) == OWN_PRODUCT
 }
 
-/// Returns the log source of a JSON event. Fields of Windows events also get the names that rules use.
+/// Returns the log source of a JSON event, and whether it is an event of Windows. Fields of those also get the names
+/// that rules use.
 pub(super) fn of_object(
     object: &Map<String, Value>,
     containers: &BTreeSet<String>,
     class: Class,
     fields: &mut Fields,
-) -> LogSource {
+) -> (LogSource, bool) {
     let text = |name: &str| label(fields, name).and_then(Value::as_str).map(Arc::from);
     let mut categories = texts(fields, "category").into_iter();
     let source = LogSource {
@@ -72,7 +75,28 @@ pub(super) fn of_object(
         services: texts(fields, "service"),
     };
     let windows = windows::enrich(object, containers, fields);
-    complete(source, windows.as_ref(), class)
+    (complete(source, windows.as_ref(), class), windows.is_some())
+}
+
+/// Returns the log source of a message together with that of its carrier. A product that the carrier names counts,
+/// unless it is only the operating system that syslog implies.
+pub(super) fn merged(message: LogSource, mut carrier: LogSource) -> LogSource {
+    let named = carrier.product.clone().filter(|product| &**product != LINUX);
+    let mut categories: Vec<Arc<str>> = carrier.category.into_iter().chain(carrier.further_categories).collect();
+    let add = |all: &mut Vec<Arc<str>>, name: Arc<str>| {
+        if !all.contains(&name) {
+            all.push(name);
+        }
+    };
+    message.category.into_iter().chain(message.further_categories).for_each(|name| add(&mut categories, name));
+    message.services.into_iter().for_each(|name| add(&mut carrier.services, name));
+    let mut categories = categories.into_iter();
+    LogSource {
+        product: named.or(message.product).or(carrier.product),
+        category: categories.next(),
+        further_categories: categories.collect(),
+        services: carrier.services,
+    }
 }
 
 /// Returns the field `logsource.NAME`, or else `NAME`.
@@ -142,7 +166,7 @@ pub(super) fn of_syslog(program: &str, facility: Option<u8>) -> LogSource {
     if facility == Some(CRON_FACILITY) {
         add("cron");
     }
-    LogSource { product: Some("linux".into()), services, ..LogSource::default() }
+    LogSource { product: Some(LINUX.into()), services, ..LogSource::default() }
 }
 
 #[cfg(test)]

@@ -41,6 +41,15 @@ pub struct Syslog {
     pub repeated: Option<u32>,
 }
 
+impl Syslog {
+    /// Returns `sshd` for `sshd(pam_unix)`, `sshd-session` and `/usr/sbin/sshd`; empty if the line names no program.
+    pub fn base_program(&self) -> &str {
+        let program = self.program.as_deref().unwrap_or_default();
+        let program = program.rsplit('/').next().unwrap_or_default();
+        program.split(['(', '-']).next().unwrap_or_default()
+    }
+}
+
 /// Parses a line.
 ///
 /// # Errors
@@ -128,7 +137,8 @@ fn rfc5424(text: &str, received_ms: u64) -> Option<Syslog> {
                 process_id: given(process_id),
                 message_id: given(message_id),
                 parameters,
-                message: message.trim_start_matches('\u{feff}').to_owned(),
+                // rsyslog's template leaves the space that followed the tag.
+                message: message.trim_start().trim_start_matches('\u{feff}').trim_start().to_owned(),
                 ..Syslog::default()
             })
         }

@@ -1,0 +1,40 @@
+//! The parsers of products' messages. They do not know what carried a message, so it is the same event everywhere.
+//!
+//! A parser returns whether it knows the message, and leaves the draft untouched if it does not. Every event passes
+//! them in turn, so each rules out other products' messages by their first bytes or by one field.
+
+mod asterisk;
+mod auditd;
+mod freeswitch;
+mod kamailio;
+mod logins;
+mod objects;
+mod web;
+
+pub use objects::{WINDOWS_LOGONS, markers};
+
+use super::draft::Draft;
+use crate::event::PARSER_FIELD;
+use crate::source::syslog::Syslog;
+
+/// The parsers of lines, by name. A line from a program's own file has no program, and its whole text as the message.
+const OF_LINES: [(&str, fn(&Syslog, &mut Draft) -> bool); 6] = [
+    ("logins", logins::read),
+    ("auditd", auditd::read),
+    ("web", web::read),
+    ("asterisk", asterisk::read),
+    ("freeswitch", freeswitch::read),
+    ("kamailio", kamailio::read),
+];
+
+/// Fills an empty draft from a line's message. Returns whether a parser knew it.
+pub(super) fn of_line(line: &Syslog, draft: &mut Draft) -> bool {
+    let found = OF_LINES.iter().find(|(_, read)| read(line, draft));
+    found.inspect(|(name, _)| draft.set(PARSER_FIELD, *name)).is_some()
+}
+
+/// Adds OCSF's names, and those that public rules use, to a draft that has the fields of a JSON object. Returns whether
+/// a parser knew it.
+pub(super) fn of_object(draft: &mut Draft) -> bool {
+    objects::read(draft).inspect(|name| draft.set(PARSER_FIELD, *name)).is_some()
+}

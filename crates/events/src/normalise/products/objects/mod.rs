@@ -1,0 +1,37 @@
+//! The parsers of JSON events, and the fields by which they are found.
+
+use crate::normalise::draft::Draft;
+
+/// The ids of Windows' events about logons. No other event of Windows is given to a parser.
+pub const WINDOWS_LOGONS: [u32; 5] = [4624, 4625, 4768, 4771, 4776];
+
+/// A product that writes JSON.
+struct Product {
+    name: &'static str,
+    /// Fields with a value, of which each of its events has one. Detection reads an object without any of them on its
+    /// fast path, so they must be rare in other products' events.
+    markers: &'static [&'static str],
+    read: fn(&mut Draft) -> bool,
+}
+
+const PRODUCTS: &[Product] = &[
+    Product { name: "asterisk", markers: super::asterisk::MARKERS, read: super::asterisk::read_object },
+    Product { name: "freeswitch", markers: super::freeswitch::MARKERS, read: super::freeswitch::read_object },
+    Product { name: "web", markers: super::web::MARKERS, read: super::web::read_object },
+];
+
+/// Returns the fields without which no parser knows an object, apart from Windows' logons.
+pub fn markers() -> impl Iterator<Item = &'static str> {
+    PRODUCTS.iter().flat_map(|product| product.markers.iter().copied())
+}
+
+/// Returns the name of the parser that knew the object.
+pub(super) fn read(draft: &mut Draft) -> Option<&'static str> {
+    if draft.is_windows {
+        return windows::read(draft).then_some("windows");
+    }
+    let knows = |product: &&Product| {
+        product.markers.iter().any(|marker| draft.fields.contains_key(*marker)) && (product.read)(draft)
+    };
+    PRODUCTS.iter().find(knows).map(|product| product.name)
+}
