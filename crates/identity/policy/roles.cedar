@@ -39,7 +39,7 @@ permit (
   principal in Role::"soc",
   action in [
     Action::"incident.read", Action::"incident.manage", Action::"event.ingest", Action::"event.search",
-    Action::"cluster.read"
+    Action::"cluster.read", Action::"block.read"
   ],
   resource
 ) when { context.role == Role::"soc" };
@@ -54,3 +54,7 @@ permit (
 @id("provisioner")
 permit (principal in Role::"provisioner", action == Action::"user.provision", resource)
 when { context.role == Role::"provisioner" };
+
+@id("firewall")
+permit (principal in Role::"firewall", action == Action::"block.read", resource)
+when { context.role == Role::"firewall" };

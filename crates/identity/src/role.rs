@@ -52,6 +52,8 @@ words! {
         Auditor = "auditor",
         /// Reports joiners and leavers with SCIM: the role of a tenant's directory.
         Provisioner = "provisioner",
+        /// Fetches the list of blocked addresses: the role of a firewall or SIP proxy.
+        Firewall = "firewall",
     }
 }
 
@@ -93,6 +95,8 @@ words! {
         AuditValues = "audit.values",
         /// Creates, changes and ends accounts that log in at the tenant's identity provider. Gives no roles.
         UserProvision = "user.provision",
+        /// Reads a tenant's list of blocked addresses.
+        BlockRead = "block.read",
     }
 }
 

@@ -1,9 +1,14 @@
 //! The sections `[detection]` and `[archive]` of a node's configuration.
 
 use detection::rollout::RolloutLimits;
-use serde::Deserialize;
+use model::Network;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+
+/// The longest block in minutes: 30 days.
+pub(crate) const BLOCK_MINUTES_MAX: u64 = 30 * 24 * 60;
 
 /// Detection, its sources and its sinks.
 #[derive(Clone, Debug, Deserialize)]
@@ -14,6 +19,8 @@ pub struct DetectionConfig {
     pub rules: Option<PathBuf>,
     /// The rollout limits for changed rules, which first run in shadow mode and then raise alerts while watched.
     pub rollout: RolloutLimits,
+    /// The alerts that block addresses.
+    pub blocks: BlocksConfig,
     /// A list of networks (CSV or TOML: `network`, `country`) that locates the addresses of logins to the platform. The
     /// node reloads it when it changes.
     pub addresses: Option<PathBuf>,
@@ -37,6 +44,7 @@ impl Default for DetectionConfig {
         Self {
             rules: None,
             rollout: RolloutLimits::default(),
+            blocks: BlocksConfig::default(),
             addresses: None,
             pipeline: None,
             dead_letters_bytes_max: pipeline::dead::BYTES_MAX,
@@ -46,6 +54,45 @@ impl Default for DetectionConfig {
             webhook: None,
         }
     }
+}
+
+/// The blocks that alerts set. All nodes need the same settings.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields, default, expecting = "a section: [detection.blocks]")]
+pub struct BlocksConfig {
+    /// The names or ids of the rules whose alerts block. Without any, no alert does.
+    pub rules: Vec<String>,
+    /// The duration of such a block.
+    #[serde(deserialize_with = "block_minutes")]
+    pub minutes: u64,
+    /// The networks that are never blocked, such as those of trunks and proxies.
+    #[serde(deserialize_with = "networks")]
+    pub spare: Vec<Network>,
+}
+
+impl Default for BlocksConfig {
+    fn default() -> Self {
+        Self { rules: Vec::new(), minutes: 60, spare: Vec::new() }
+    }
+}
+
+fn block_minutes<'de, D: Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
+    match u64::deserialize(input)? {
+        minutes @ 1..=BLOCK_MINUTES_MAX => Ok(minutes),
+        minutes => Err(D::Error::custom(format!("minutes = {minutes}: between 1 and {BLOCK_MINUTES_MAX}"))),
+    }
+}
+
+fn networks<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Network>, D::Error> {
+    let parse = |text: &String| match text.trim().parse::<Network>() {
+        // Addresses are compared as IPv4, so such a network would spare nothing.
+        Ok(network) if network.parts().0 != network.parts().0.to_canonical() => {
+            Err(D::Error::custom(format!("'{text}' is IPv4 in the form of IPv6: leave out ::ffff:")))
+        }
+        Ok(network) => Ok(network),
+        Err(error) => Err(D::Error::custom(format!("'{text}' {error}"))),
+    };
+    Vec::<String>::deserialize(input)?.iter().map(parse).collect()
 }
 
 /// A webhook. Each revision of an incident is sent after it is stored, at least once.

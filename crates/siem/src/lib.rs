@@ -5,8 +5,10 @@
 //! - [`ingest::Ingestion`], and [`ingest::streams`], which everything after it reads;
 //! - [`search::Search`]: the archive of events;
 //! - [`detection::shard::Shard`]: events in, alerts out;
-//! - [`incidents::Incidents`]: alerts grouped into incidents, escalation, tickets and notifications.
+//! - [`incidents::Incidents`]: alerts grouped into incidents, escalation, tickets and notifications;
+//! - [`blocks::Blocks`]: the addresses that alerts block.
 
+pub mod blocks;
 pub mod config;
 pub mod detection;
 pub mod incidents;

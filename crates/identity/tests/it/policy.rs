@@ -22,9 +22,10 @@ fn each_role_may_do_this_in_its_tenant_and_nothing_else() {
         (Role::TenantAdmin, &[TableRead, TableManage, UserManage, TenantRead]),
         (Role::Agent, &[RecordRead, RecordWrite, RecordDelete, TableRead]),
         (Role::Reader, &[RecordRead, TableRead]),
-        (Role::Soc, &[IncidentRead, IncidentManage, EventIngest, EventSearch]),
+        (Role::Soc, &[IncidentRead, IncidentManage, EventIngest, EventSearch, BlockRead]),
         (Role::Auditor, &[AuditRead, AuditValues]),
         (Role::Provisioner, &[UserProvision]),
+        (Role::Firewall, &[BlockRead]),
     ];
     for (role, expected) in table {
         let account = account(5, vec![Grant::whole(*role)]);

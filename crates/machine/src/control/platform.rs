@@ -57,6 +57,8 @@ pub const VISITS: TableId = TableId::new(37);
 pub const CONTINUITY: TableId = TableId::new(38);
 /// The checkpoints of audit logs that other regions have countersigned, by log and region.
 pub const COUNTERSIGNATURES: TableId = TableId::new(39);
+/// Blocks of addresses, by tenant id, address, and alert or request.
+pub const BLOCKS: TableId = TableId::new(40);
 /// Saved searches, by tenant id and search id.
 pub const SEARCHES: TableId = TableId::new(32);
 

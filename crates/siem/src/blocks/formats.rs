@@ -1,0 +1,82 @@
+//! Writes blocked addresses as other programs load them. Only parsed addresses and numbers get into these texts.
+
+use api::types::BlockFormat;
+use model::duration::SECOND_MS;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+/// Addresses, each with the end of its last block in Unix milliseconds.
+pub(super) type Ends = BTreeMap<IpAddr, u64>;
+
+const TABLE: &str = "inet holdfast_blocks";
+const COLUMNS: &str = "key_name(string) key_type(int) value_type(int) key_value(string) expires(int)\n";
+
+pub(super) fn write(format: BlockFormat, ends: &Ends, now_ms: u64) -> String {
+    match format {
+        BlockFormat::Plain => ends.keys().map(|address| format!("{address}\n")).collect(),
+        BlockFormat::Nftables => {
+            let (ipv4, ipv6) = (set("ipv4", IpAddr::is_ipv4, ends, now_ms), set("ipv6", IpAddr::is_ipv6, ends, now_ms));
+            format!("add table {TABLE}\n{ipv4}{ipv6}")
+        }
+        BlockFormat::Kamailio => std::iter::once(COLUMNS.to_owned()).chain(ends.iter().map(row)).collect(),
+    }
+}
+
+/// Returns the commands that replace the elements of a set. `nft` applies a whole file in one transaction.
+fn set(name: &str, is_member: fn(&IpAddr) -> bool, ends: &Ends, now_ms: u64) -> String {
+    // A timeout of zero would never end.
+    let seconds = |until_ms: u64| until_ms.saturating_sub(now_ms).div_ceil(SECOND_MS).max(1);
+    let members = ends.iter().filter(|(address, _)| is_member(address));
+    let lines: Vec<String> = members.map(|(address, end)| format!("  {address} timeout {}s,\n", seconds(*end))).collect();
+    let empty = format!("add set {TABLE} {name} {{ type {name}_addr; flags timeout; }}\nflush set {TABLE} {name}\n");
+    if lines.is_empty() { empty } else { format!("{empty}add element {TABLE} {name} {{\n{}}}\n", lines.concat()) }
+}
+
+/// Returns a row of `db_text`, whose separator is the colon: a simple key (0) with an integer value (1), the end.
+fn row((address, until_ms): (&IpAddr, &u64)) -> String {
+    format!("{}:0:1:{}:0\n", address.to_string().replace(':', "\\:"), until_ms.div_ceil(SECOND_MS))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::process::Command;
+
+    fn ends(all: &[(&str, u64)]) -> Ends {
+        all.iter().map(|(address, until_ms)| (address.parse().unwrap(), *until_ms)).collect()
+    }
+
+    #[test]
+    fn kamailio_gets_escaped_keys_and_ends_in_seconds() {
+        let text = write(BlockFormat::Kamailio, &ends(&[("2001:db8::a7", 9_000), ("203.0.113.7", 4_001)]), 0);
+        assert_eq!(text, format!("{COLUMNS}203.0.113.7:0:1:5:0\n2001\\:db8\\:\\:a7:0:1:9:0\n"));
+    }
+
+    #[test]
+    fn nft_replaces_both_sets_and_keeps_the_rules() {
+        let is_possible = Command::new("unshare").args(["-n", "nft", "list", "tables"]).output();
+        if !is_possible.is_ok_and(|output| output.status.success()) {
+            eprintln!("skipped: needs root and the Debian package nftables");
+            return;
+        }
+        let folder = tempfile::tempdir().unwrap();
+        let script = |all: &[(&str, u64)]| write(BlockFormat::Nftables, &ends(all), 1_000);
+        for (name, text) in [
+            ("empty", script(&[])),
+            ("rules", include_str!("../../../../deploy/blocks/blocks.nft").to_owned()),
+            ("old", script(&[("203.0.113.7", 2_592_001_000), ("203.0.113.8", 90_000), ("2001:db8::8", 90_000)])),
+            ("new", script(&[("203.0.113.7", 60_500), ("2001:db8::a7", 3_601_000)])),
+        ] {
+            std::fs::write(folder.path().join(name), text).unwrap();
+        }
+        let steps = "for file in empty rules old new; do nft -f ./$file; done; nft list ruleset";
+        let output = Command::new("unshare").args(["-n", "sh", "-ec", steps]).current_dir(folder.path()).output();
+        let output = output.unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let listed = String::from_utf8(output.stdout).unwrap();
+        for expected in ["203.0.113.7 timeout 1m ", "2001:db8::a7 timeout 1h ", "ip saddr @ipv4 drop"] {
+            assert!(listed.contains(expected), "{listed}");
+        }
+        assert_eq!(listed.matches(" expires ").count(), 2, "{listed}");
+    }
+}

@@ -1,0 +1,52 @@
+//! Blocks: an alert or a person puts an address on a tenant's list for a while, and firewalls fetch that list.
+//!
+//! Start at [`task`]: it finds the `target` of each new alert, and writes a block to `stored`. Nothing here drops a
+//! packet, and no tenant's events change the list of another tenant or of the platform.
+
+mod formats;
+mod requests;
+pub mod routes;
+mod stored;
+mod target;
+pub mod task;
+
+use crate::config::BlocksConfig;
+use crate::rules::snapshot::RuleSnapshot;
+use model::address::Host;
+use parking_lot::Mutex;
+use replica::Node;
+use std::net::IpAddr;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// The handlers of requests about blocks.
+pub struct Blocks {
+    node: Arc<Node>,
+    rules: watch::Receiver<RuleSnapshot>,
+    config: Mutex<Arc<BlocksConfig>>,
+}
+
+impl Blocks {
+    pub fn new(node: Arc<Node>, rules: watch::Receiver<RuleSnapshot>, config: BlocksConfig) -> Self {
+        Self { node, rules, config: Mutex::new(Arc::new(config)) }
+    }
+
+    /// Replaces the settings. Addresses that they spare leave the lists at once.
+    pub fn configure(&self, config: BlocksConfig) {
+        *self.config.lock() = Arc::new(config);
+    }
+
+    fn config(&self) -> Arc<BlocksConfig> {
+        Arc::clone(&self.config.lock())
+    }
+
+    /// Returns whether an address, in its canonical form, must never be blocked.
+    fn is_spared(&self, address: IpAddr) -> bool {
+        let mut hosts = self.node.cluster.nodes().flat_map(|(_, node)| [&node.link, &node.api, &node.metrics]);
+        address.is_loopback()
+            || address.is_unspecified()
+            || address.is_multicast()
+            || hosts.any(|own| matches!(&own.host, Host::Ip(ip) if ip.to_canonical() == address))
+            || self.config().spare.iter().any(|network| network.contains(address))
+    }
+}

@@ -1,0 +1,94 @@
+//! The records of blocks, in the platform's table `BLOCKS` under the key `TENANT ID/ADDRESS/ID`.
+//!
+//! The id is that of the alert or request. The end is a field of its own in which the smallest value wins, and lifting
+//! moves it to the present. So a region that sets the same block concurrently cannot undo the lifting.
+
+use api::ApiResult;
+use machine::command::{Condition, OperationChange, RecordOperation};
+use machine::control::platform::{BLOCKS, ONLY};
+use model::{FieldId, FieldState, Merge, Record, TenantId, Value};
+use replica::Node;
+use replica::platform::decode_record;
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+
+/// The highest number of blocks in force of a tenant. Further ones are refused.
+pub(super) const BLOCKS_MAX: usize = 10_000;
+/// The field with the end of the block, in Unix milliseconds.
+const UNTIL_MS: FieldId = FieldId::new(2);
+
+/// The origin of a block.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Cause {
+    pub alert: Option<String>,
+    pub by: Option<String>,
+    pub why: Option<String>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Block {
+    pub tenant: TenantId,
+    pub address: IpAddr,
+    pub id: String,
+    pub until_ms: u64,
+    pub cause: Cause,
+}
+
+impl Block {
+    pub fn key(&self) -> String {
+        format!("{}/{}/{}", self.tenant.get(), self.address, self.id)
+    }
+
+    /// Returns its name in the audit log.
+    pub fn resource(&self) -> String {
+        format!("blocks/{}/{}", self.address, self.id)
+    }
+
+    /// Returns the operation that stores the block, unless it was stored before.
+    pub fn set(&self) -> RecordOperation {
+        let cause = Value::Text(serde_json::json!(self.cause).to_string());
+        self.operation(Condition::BeAbsent, vec![(ONLY, Merge::Lww, cause), end(self.until_ms)])
+    }
+
+    /// Returns the operation that ends the block.
+    pub fn lift(&self, now_ms: u64) -> RecordOperation {
+        self.operation(Condition::Exist, vec![end(now_ms)])
+    }
+
+    fn operation(&self, condition: Condition, set: Vec<(FieldId, Merge, Value)>) -> RecordOperation {
+        RecordOperation {
+            table: BLOCKS,
+            key: self.key(),
+            condition,
+            seen: None,
+            change: OperationChange::Upsert { set, increment: Vec::new() },
+            resource: self.resource(),
+            names: [(ONLY, "cause".to_owned()), (UNTIL_MS, "until_ms".to_owned())].into(),
+        }
+    }
+
+    fn of(key: &str, record: &Record) -> Option<Self> {
+        let (tenant, rest) = key.split_once('/')?;
+        let (address, id) = rest.split_once('/')?;
+        let Some(Value::Int(until_ms)) = record.fields.get(&UNTIL_MS).map(FieldState::value) else { return None };
+        Some(Self {
+            tenant: TenantId::new(tenant.parse().ok()?),
+            address: address.parse().ok()?,
+            id: id.to_owned(),
+            until_ms: u64::try_from(until_ms).ok()?,
+            cause: decode_record::<Cause>(key, record).map(|(_, cause)| cause).unwrap_or_default(),
+        })
+    }
+}
+
+fn end(until_ms: u64) -> (FieldId, Merge, Value) {
+    (UNTIL_MS, Merge::Min, Value::Int(i64::try_from(until_ms).unwrap_or(i64::MAX)))
+}
+
+/// Returns the blocks of a tenant or of all, including those that have ended and are not deleted yet.
+pub(super) fn read(node: &Node, tenant: Option<TenantId>) -> ApiResult<Vec<Block>> {
+    let prefix = tenant.map(|tenant| format!("{}/", tenant.get())).unwrap_or_default();
+    let mut blocks = Vec::new();
+    node.each_record(BLOCKS, &prefix, |key, record| blocks.extend(Block::of(&key, &record)))?;
+    Ok(blocks)
+}

@@ -1,0 +1,217 @@
+//! The leased task that sets the blocks of this region's alerts, and deletes blocks that have ended.
+//!
+//! It stores no position, so it writes nothing while there are no blocks. Only recent alerts block: a node that takes
+//! over reads those again, and the stored blocks tell which are done.
+
+use super::Blocks;
+use super::stored::{self, BLOCKS_MAX, Block, Cause};
+use super::target;
+use crate::incidents::change_log::{self, ChangeLogEntry};
+use api::problem::Problem;
+use async_trait::async_trait;
+use detection::Alert;
+use machine::command::{Command, RecordOperation, Transact};
+use machine::compat::since;
+use machine::control::platform::{ALERTS, BLOCKS, ONLY};
+use machine::draft::AuditDraft;
+use machine::forget::{Expired, PurgeCommand};
+use model::duration::{HOUR_MS, MINUTE_MS};
+use model::limit::TRANSACTION_OPERATIONS_MAX;
+use model::{Hlc, TenantId};
+use replica::Node;
+use replica::audit_log::record::draft;
+use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask, certainly};
+use replica::platform::transact;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use store::retention::erasure::task::is_erased;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+/// An alert blocks nothing if its last event is older than this.
+const AGE_MS_MAX: u64 = 10 * MINUTE_MS;
+/// The time for which an ended block is kept. It exceeds [`AGE_MS_MAX`], so its alert cannot set it again.
+const KEPT_MS: u64 = HOUR_MS;
+
+/// The reason why a round ended early.
+enum Stop {
+    Lost,
+    Unreadable(String),
+}
+
+impl From<LeaseLost> for Stop {
+    fn from(_: LeaseLost) -> Self {
+        Self::Lost
+    }
+}
+
+impl From<io::Error> for Stop {
+    fn from(error: io::Error) -> Self {
+        Self::Unreadable(error.to_string())
+    }
+}
+
+impl From<Problem> for Stop {
+    fn from(problem: Problem) -> Self {
+        Self::Unreadable(problem.to_string())
+    }
+}
+
+struct Blocker(Arc<Blocks>);
+
+pub fn tasks(blocks: &Arc<Blocks>) -> Vec<Arc<dyn LeasedTask>> {
+    vec![Arc::new(Blocker(Arc::clone(blocks)))]
+}
+
+#[async_trait]
+impl LeasedTask for Blocker {
+    fn task(&self) -> String {
+        "blocks".into()
+    }
+
+    async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
+        let (topic, node) = (&*self.0, &*self.0.node);
+        if let Some(name) = topic.unknown_rule() {
+            lease.degraded(format!("detection.blocks.rules: no rule has the name or id '{name}'")).await;
+        }
+        let (mut position, mut swept) = (None, node.world.clock.monotonic());
+        loop {
+            let mut done = topic.follow(&mut lease, &mut position).await;
+            if done.is_ok() && node.world.clock.monotonic() >= swept + SWEEP_INTERVAL {
+                swept = node.world.clock.monotonic();
+                done = topic.sweep(&mut lease).await;
+            }
+            match done {
+                Ok(()) if position.is_none() => tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await,
+                Ok(()) => change_log::wait_for_changes(node, node.world.until_beat(POLL_INTERVAL)).await,
+                Err(Stop::Lost) => return LeaseLost,
+                Err(Stop::Unreadable(error)) => {
+                    tracing::error!(%error, "alerts or blocks cannot be read; retrying");
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+            }
+        }
+    }
+}
+
+impl Blocks {
+    fn unknown_rule(&self) -> Option<String> {
+        let (rules, config) = (Arc::clone(&self.rules.borrow().rules), self.config());
+        config.rules.iter().find(|name| rules.header(name).is_none()).cloned()
+    }
+
+    /// Sets the blocks of the alerts after a position in the change log. There is no position while no rule blocks.
+    async fn follow(&self, lease: &mut LeaseHandle, position: &mut Option<u64>) -> Result<(), Stop> {
+        if self.config().rules.is_empty() || self.node.control().edition < since::REGISTERS {
+            *position = None;
+            return Ok(());
+        }
+        loop {
+            let from = position.map_or_else(|| last_old_change(&self.node), Ok)?;
+            let (entries, end) = change_log::after(&self.node, from)?;
+            let wanted: Vec<(Block, u64)> = entries.iter().filter_map(|entry| self.block_of(entry)).collect();
+            self.set(lease, wanted).await?;
+            *position = Some(end);
+            if end == from {
+                return Ok(());
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Returns the block that a new alert calls for, and the time of the alert's last event.
+    fn block_of(&self, entry: &ChangeLogEntry) -> Option<(Block, u64)> {
+        let alert: Alert = serde_json::from_str(entry.text(ONLY).filter(|_| entry.table == ALERTS)?).ok()?;
+        let (rules, config) = (Arc::clone(&self.rules.borrow().rules), self.config());
+        let name = rules.header(&alert.rule.id).and_then(|header| header.name.as_deref());
+        let rule = config.rules.iter().find(|rule| rule.as_str() == &*alert.rule.id || Some(rule.as_str()) == name)?;
+        let now_ms = self.node.world.clock.wall_ms();
+        // An event from a clock that is ahead did not happen after its alert.
+        let (last_ms, until_ms) = (alert.last_ms.min(entry.at_ms), entry.at_ms + config.minutes * MINUTE_MS);
+        if last_ms + AGE_MS_MAX < now_ms || until_ms <= now_ms {
+            return None;
+        }
+        let control = self.node.control();
+        let tenant = control.tenant(target::owner(&alert)?).filter(|tenant| tenant.allows(self.node.region.id))?.id;
+        let address = target::address(&alert).filter(|address| !self.is_spared(*address))?;
+        let cause = Cause { alert: Some(alert.id.to_string()), by: None, why: Some(rule.clone()) };
+        Some((Block { tenant, address, id: alert.id.to_string(), until_ms, cause }, last_ms))
+    }
+
+    /// Stores blocks, except for addresses that are blocked, or were until after the last event of the alert.
+    async fn set(&self, lease: &mut LeaseHandle, wanted: Vec<(Block, u64)>) -> Result<(), Stop> {
+        let (node, now_ms) = (&*self.node, self.node.world.clock.wall_ms());
+        let (mut lists, mut writes, mut full) = (BTreeMap::<TenantId, Vec<Block>>::new(), Vec::new(), None);
+        for (block, last_ms) in wanted {
+            let list = match lists.entry(block.tenant) {
+                Entry::Occupied(list) => list.into_mut(),
+                Entry::Vacant(list) => list.insert(stored::read(node, Some(block.tenant))?),
+            };
+            if list.iter().any(|other| other.address == block.address && other.until_ms >= last_ms) {
+                continue;
+            }
+            if list.iter().filter(|other| other.until_ms > now_ms).count() >= BLOCKS_MAX {
+                full = node.tenant_name(block.tenant);
+                continue;
+            }
+            writes.push(audited(node, audit::Action::BlockSet, &block, block.set()));
+            list.push(block);
+        }
+        if !writes.is_empty() {
+            lease.report(Vec::new(), writes).await?;
+        }
+        if let Some(tenant) = full {
+            lease.degraded(format!("{tenant} has {BLOCKS_MAX} blocks in force: further alerts block nothing")).await;
+        }
+        Ok(())
+    }
+
+    /// Lifts the blocks of addresses that are spared by now, and deletes old blocks and those of erased tenants.
+    async fn sweep(&self, lease: &mut LeaseHandle) -> Result<(), Stop> {
+        let (node, now_ms) = (&*self.node, self.node.world.clock.wall_ms());
+        let (mut lifts, mut keys) = (Vec::new(), Vec::new());
+        for block in stored::read(node, None)? {
+            let is_here = || node.control().tenants.get(&block.tenant).is_some_and(|of| of.allows(node.region.id));
+            if block.until_ms + KEPT_MS < now_ms || is_erased(node, block.tenant) {
+                keys.push(block.key());
+            } else if block.until_ms > now_ms && self.is_spared(block.address) && is_here() {
+                lifts.push(audited(node, audit::Action::BlockLift, &block, block.lift(now_ms)));
+            }
+        }
+        if !lifts.is_empty() {
+            lease.report(Vec::new(), lifts).await?;
+        }
+        // Unlike a transaction, a purge does not copy the values into the audit log.
+        for some in keys.chunks(TRANSACTION_OPERATIONS_MAX) {
+            let expired = Expired {
+                tenant: TenantId::PLATFORM,
+                table: BLOCKS,
+                schema_version: 1,
+                keys: some.to_vec(),
+                before: Hlc::new(now_ms, 0),
+                draft: draft(node, audit::Action::BlockPurge, "blocks".to_owned()),
+            };
+            certainly(node, &Command::Purge(PurgeCommand::Records(expired))).await;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the transaction of an operation, whose audit log entry belongs to the tenant of the block.
+fn audited(node: &Node, action: audit::Action, block: &Block, operation: RecordOperation) -> Transact {
+    let entry = AuditDraft { tenant: node.tenant_name(block.tenant), ..draft(node, action, block.resource()) };
+    transact(vec![operation], entry)
+}
+
+/// Returns the position of this region's last change that is too old to block.
+fn last_old_change(node: &Node) -> io::Result<u64> {
+    let (partition, origin) = (node.cluster.partition(TenantId::PLATFORM), node.region.origin());
+    let machine = &node.home().machine;
+    let head = machine.positions().remove(&partition).and_then(|mut all| all.remove(&origin));
+    let Some(head) = head else { return Ok(0) };
+    let time = Hlc::new(node.world.clock.wall_ms().saturating_sub(AGE_MS_MAX), 0);
+    Ok(machine.last_before(partition, origin, head, time)?.unwrap_or(0))
+}
