@@ -4,6 +4,7 @@
 
 use crate::resource::{Invalid, Resource};
 use crate::sink::SinkConfig;
+use crate::sink::webhook::WebhookConfig;
 use crate::source::SourceConfig;
 use crate::tls::ServerTls;
 use crate::topology::Topology;
@@ -64,9 +65,22 @@ pub fn of_sink(config: &SinkConfig) -> Option<Invalid> {
             is_anonymous.then(|| Invalid::new("authorization", advice))
         }
         SinkConfig::Syslog(_) | SinkConfig::Smtp(_) | SinkConfig::Otlp(_) => None,
-        // Requests to webhooks and buckets are always signed.
-        SinkConfig::Webhook(_) | SinkConfig::Parquet(_) | SinkConfig::Directory(_) => None,
+        SinkConfig::Webhook(webhook) => of_webhook(webhook),
+        // Requests to buckets are always signed.
+        SinkConfig::Parquet(_) | SinkConfig::Directory(_) => None,
     }
+}
+
+fn of_webhook(webhook: &WebhookConfig) -> Option<Invalid> {
+    // A proxy resolves the address, so that even `localhost` may be another machine.
+    let stays_here = webhook.proxy.is_none() && is_local_url(&webhook.url);
+    if !stays_here && !webhook.has_credentials() {
+        let advice = "requests are sent without credentials: name `secret`, or keep a secret address in `url_file`";
+        return Some(Invalid::new("url", advice));
+    }
+    let proxy = webhook.proxy.as_deref().filter(|_| webhook.proxy_login.is_some())?;
+    let is_protected = is_local_url(proxy) || reqwest::Url::parse(proxy).is_ok_and(|url| url.scheme() == "https");
+    (!is_protected).then(|| Invalid::new("proxy", "the proxy's login is sent in the clear: write https"))
 }
 
 /// Returns whether only this machine can reach an address.
@@ -123,5 +137,12 @@ mod tests {
         assert_eq!(key("otlp", "url = 'https://127.0.0.1.example/v1/logs'"), Some("authorization"));
         assert_eq!(key("otlp", "url = 'https://collector.example/v1/logs'\nauthorization = 't'"), None);
         assert_eq!(key("otlp", "url = 'http://[::1]:4318/v1/logs'"), None);
+        assert_eq!(key("smtp", &format!("{smtp}\nusername = 'u'\ntoken = 't'")), None);
+        let proxy = "proxy = 'http://proxy.example:3128'";
+        assert_eq!(key("webhook", "url = 'https://soc.example'\nsecret = 's'"), None);
+        assert_eq!(key("webhook", "format = 'slack'\nurl = 'https://chat.example/T/B/X'"), Some("url"));
+        assert_eq!(key("webhook", &format!("format = 'slack'\nurl = 'https://localhost'\n{proxy}")), Some("url"));
+        assert_eq!(key("webhook", &format!("format = 'slack'\nurl_file = 'u'\n{proxy}")), None);
+        assert_eq!(key("webhook", &format!("url_file = 'u'\n{proxy}\nproxy_login = 'l'")), Some("proxy"));
     }
 }

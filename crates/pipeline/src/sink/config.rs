@@ -13,7 +13,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum SinkConfig {
-    /// Signed HTTP POST requests.
+    /// HTTP POST requests.
     Webhook(webhook::WebhookConfig),
     /// Syslog over TCP or TLS.
     Syslog(syslog::SyslogConfig),

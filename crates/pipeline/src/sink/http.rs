@@ -14,6 +14,8 @@ pub const ATTEMPT_SECONDS_MAX: u64 = 300;
 pub const RESPONSE_SIZE_BYTES_MAX: usize = 64 * 1024;
 /// The maximum length of a receiver's error message, in characters.
 const REASON_CHARACTERS_MAX: usize = 200;
+/// The length from which a word of a secret is hidden in messages, in bytes.
+const SECRET_WORD_BYTES_MIN: usize = 6;
 /// The longest pause that a receiver can request.
 pub const WAIT_MAX: Duration = Duration::from_secs(3_600);
 
@@ -47,13 +49,40 @@ fn is_loopback(url: &reqwest::Url) -> bool {
 
 /// Creates a client without redirects and proxies, so that signed requests go only to the configured address.
 pub(super) fn client(tls: &ClientTls, timeout_seconds: u64) -> Result<reqwest::Client, OpenError> {
-    reqwest::Client::builder()
+    client_through(None, tls, timeout_seconds)
+}
+
+/// Like [`client`], with an optional proxy. Proxies of the environment are never used.
+pub(super) fn client_through(
+    proxy: Option<reqwest::Proxy>,
+    tls: &ClientTls,
+    timeout_seconds: u64,
+) -> Result<reqwest::Client, OpenError> {
+    let builder = reqwest::Client::builder()
         .tls_backend_preconfigured(tls.load()?)
         .redirect(reqwest::redirect::Policy::none())
         .no_proxy()
-        .timeout(Duration::from_secs(timeout_seconds))
-        .build()
-        .map_err(|error| OpenError::Invalid(Invalid::new("url", error.to_string())))
+        .timeout(Duration::from_secs(timeout_seconds));
+    let builder = proxy.into_iter().fold(builder, reqwest::ClientBuilder::proxy);
+    builder.build().map_err(|error| OpenError::Invalid(Invalid::new("url", error.to_string())))
+}
+
+/// The secret parts of a request, which a receiver may repeat in its error message.
+#[derive(Default)]
+pub(super) struct Secrets(Vec<String>);
+
+impl Secrets {
+    /// Adds an address or a header's value word by word, because a receiver may repeat only a part of it.
+    pub(super) fn add(&mut self, secret: &str) {
+        let words = secret.split(['/', '?', '&', '=', ':', ' ']).filter(|word| word.len() >= SECRET_WORD_BYTES_MIN);
+        self.0.extend(words.map(str::to_owned));
+        // A short word must not break up a longer one that contains it.
+        self.0.sort_by_key(|word| std::cmp::Reverse(word.len()));
+    }
+
+    pub(super) fn hide(&self, text: &str) -> String {
+        self.0.iter().fold(text.to_owned(), |text, word| text.replace(word.as_str(), "…"))
+    }
 }
 
 /// Converts a transport error. The request may have arrived, so it is sent again with the same key.
@@ -86,15 +115,22 @@ pub(super) async fn body(mut response: reqwest::Response) -> Result<Vec<u8>, req
 ///   address, which is not the notification's fault, and a conflict with an earlier attempt that is still being
 ///   processed.
 pub(super) async fn check_response(response: reqwest::Response) -> Result<Vec<u8>, Refused> {
+    check_response_hiding(response, &Secrets::default()).await
+}
+
+/// Like [`check_response`], with errors that contain none of the secrets.
+pub(super) async fn check_response_hiding(response: reqwest::Response, secrets: &Secrets) -> Result<Vec<u8>, Refused> {
     let (status, wait) = (response.status(), retry_after(response.headers()));
     // Reads the whole body, so that the connection can be reused.
     let body = body(response).await.unwrap_or_default();
     if status.is_success() {
         return Ok(body);
     }
+    // Secrets are hidden before the text is shortened, which could leave half of one.
+    let text = secrets.hide(std::str::from_utf8(&body).unwrap_or_default());
     let why = match status.is_redirection() {
         true => format!("status {status}: redirects are not followed"),
-        false => format!("answer {status}{}", reason(&body)),
+        false => format!("answer {status}{}", reason(text.as_bytes())),
     };
     match (is_permanent(status.as_u16()), wait) {
         (true, _) => Err(Refused::Never(why)),

@@ -3,14 +3,20 @@
 //! If the server's reply is lost, the mail is sent again with the same `Message-ID`. If the server refuses some
 //! recipients, the others still receive the mail. The content of a notification cannot add headers or SMTP commands.
 
+mod login;
+
+pub use login::OauthConfig;
+
 use super::{Notification, Refused, Sink, Topic, Wants};
-use crate::resource::{Invalid, OpenError, resolve, secret};
+use crate::resource::{Invalid, OpenError, resolve};
 use async_trait::async_trait;
 use lettre::message::header::{ContentType, Header, HeaderName, HeaderValue};
 use lettre::message::{Mailbox, Message};
-use lettre::transport::smtp::authentication::Credentials;
+use lettre::transport::smtp::AsyncSmtpTransportBuilder;
 use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsParameters};
+use lettre::transport::smtp::extension::ClientId;
 use lettre::{AsyncSmtpTransport, AsyncTransport, Tokio1Executor};
+use login::Login;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,6 +65,15 @@ pub struct SmtpConfig {
     /// The file with the password.
     #[serde(default)]
     pub password: Option<PathBuf>,
+    /// The file with an OAuth access token, which another program renews.
+    #[serde(default)]
+    pub token: Option<PathBuf>,
+    /// The client credentials with which the sink fetches access tokens itself.
+    #[serde(default)]
+    pub oauth: Option<OauthConfig>,
+    /// The name with which the sink greets the server; the domain of `from` by default.
+    #[serde(default)]
+    pub hello_name: Option<String>,
     pub from: String,
     /// The recipients of notifications that name none.
     #[serde(default)]
@@ -74,7 +89,9 @@ pub struct SmtpConfig {
 impl SmtpConfig {
     /// Makes relative paths absolute, based on `folder`.
     pub(super) fn resolve(&mut self, folder: &Path) {
-        self.ca.iter_mut().chain(&mut self.password).for_each(|path| resolve(path, folder));
+        let files = [&mut self.ca, &mut self.password, &mut self.token];
+        files.into_iter().flatten().for_each(|path| resolve(path, folder));
+        self.oauth.iter_mut().for_each(|oauth| oauth.resolve(folder));
     }
 
     /// Returns all errors in the settings.
@@ -91,8 +108,15 @@ impl SmtpConfig {
         if self.security == Security::None && !is_local {
             problems.push(Invalid::new("security", "mail to other machines needs \"tls\" or \"starttls\""));
         }
-        if self.username.is_some() != self.password.is_some() {
-            problems.push(Invalid::new("password", "name both `username` and `password` (a file), or neither"));
+        let ways = [self.password.is_some(), self.token.is_some(), self.oauth.is_some()];
+        if ways.into_iter().filter(|is_set| *is_set).count() != usize::from(self.username.is_some()) {
+            let advice = "name `username` and one of `password` (a file), `token` (a file) and `oauth`, or none";
+            problems.push(Invalid::new("password", advice));
+        }
+        problems.extend(self.oauth.iter().flat_map(OauthConfig::problems));
+        let is_name = |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_graphic());
+        if !self.hello_name.as_deref().is_none_or(is_name) {
+            problems.push(Invalid::new("hello_name", "write a host name in ASCII, such as soc.example.org"));
         }
         for (field, text) in [("from", &self.from)].into_iter().chain(self.to.iter().map(|to| ("to", to))) {
             if let Err(error) = text.parse::<Mailbox>() {
@@ -108,7 +132,9 @@ pub struct Mail {
     name: String,
     from: Mailbox,
     to: Vec<Mailbox>,
-    transport: AsyncSmtpTransport<Tokio1Executor>,
+    /// The connection without its login, because tokens change.
+    transport: AsyncSmtpTransportBuilder,
+    login: Option<(String, Login)>,
     timeout: Duration,
     wants: Wants,
     /// For each partly delivered notification, by key, the addresses that have received it.
@@ -131,18 +157,26 @@ impl Mail {
             Security::Starttls => Tls::Required(parameters(config)?),
         };
         let timeout = Duration::from_secs(config.timeout_seconds);
-        let mut builder = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(&config.host)
+        let from = address("from", &config.from)?;
+        // The library greets as `[127.0.0.1]`, which Google's relay refuses.
+        let hello_name = config.hello_name.clone().unwrap_or_else(|| ascii_domain(from.email.domain()));
+        let transport = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(&config.host)
             .port(config.port)
             .tls(tls)
+            .hello_name(ClientId::Domain(hello_name))
             .timeout(Some(timeout));
-        if let (Some(username), Some(password)) = (&config.username, &config.password) {
-            builder = builder.credentials(Credentials::new(username.clone(), secret(password)?));
-        }
+        let login = match (&config.password, &config.token, &config.oauth) {
+            (Some(path), ..) => Some(Login::password(path)?),
+            (_, Some(path), _) => Some(Login::TokenFile(path.clone())),
+            (.., Some(oauth)) => Some(Login::client(oauth, config.timeout_seconds)?),
+            (None, None, None) => None,
+        };
         Ok(Self {
             name: name.to_owned(),
-            from: address("from", &config.from)?,
+            from,
             to: config.to.iter().map(|to| address("to", to)).collect::<Result<_, _>>()?,
-            transport: builder.build(),
+            transport,
+            login: config.username.clone().zip(login),
             timeout,
             wants: config.wants.clone(),
             delivered: Mutex::default(),
@@ -222,12 +256,29 @@ impl Mail {
     async fn send(&self, notification: &Notification, to: &[Mailbox]) -> Result<(), Failure> {
         let other_failure = |refused| Failure { refused, is_rejection: false };
         let message = message(notification, &self.from, to).map_err(other_failure)?;
-        match tokio::time::timeout(self.timeout, self.transport.send(message)).await {
+        let mut builder = self.transport.clone();
+        if let Some((username, login)) = &self.login {
+            builder = login.apply(username, builder).await.map_err(other_failure)?;
+        }
+        let transport = builder.build::<Tokio1Executor>();
+        match tokio::time::timeout(self.timeout, transport.send(message)).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(failure(&error)),
+            Ok(Err(error)) => {
+                let failed = failure(&error);
+                if !failed.is_rejection {
+                    self.login.iter().for_each(|(_, login)| login.forget_token());
+                }
+                Err(failed)
+            }
             Err(_) => Err(other_failure(Refused::Later(format!("nothing within {} seconds", self.timeout.as_secs())))),
         }
     }
+}
+
+/// Returns an international domain in Punycode, and any other as it is.
+fn ascii_domain(domain: &str) -> String {
+    let url = reqwest::Url::parse(&format!("https://{domain}")).ok();
+    url.as_ref().and_then(reqwest::Url::domain).unwrap_or(domain).to_owned()
 }
 
 fn parameters(config: &SmtpConfig) -> Result<TlsParameters, OpenError> {
@@ -247,8 +298,7 @@ fn parameters(config: &SmtpConfig) -> Result<TlsParameters, OpenError> {
 /// login is a configuration error, so the notification is tried again.
 fn failure(error: &lettre::transport::smtp::Error) -> Failure {
     let code = error.status().map(|code| code.to_string());
-    // The replies for missing or failed authentication (RFC 4954).
-    let is_login = code.as_deref().is_some_and(|code| matches!(code, "530" | "534" | "535" | "538"));
+    let is_login = code.as_deref().is_some_and(|code| login::is_refusal(code, &error.to_string()));
     // 421 refers to the whole connection.
     let is_rejection = code.is_some_and(|code| !is_login && code != "421");
     let refused = match (error.is_permanent() && !is_login, is_rejection) {
@@ -383,6 +433,9 @@ mod tests {
             ca: None,
             username: None,
             password: None,
+            token: None,
+            oauth: None,
+            hello_name: None,
             from: "soc@example.org".to_owned(),
             to: vec!["duty@example.org".to_owned()],
             timeout_seconds: 1,

@@ -1,4 +1,4 @@
-//! Webhooks: notifications as signed HTTP POST requests with a deduplication key.
+//! Webhooks: notifications as HTTP POST requests with a deduplication key, in Holdfast's format or that of a service.
 //!
 //! The header `Holdfast-Signature: t=SECONDS,v1=HEX` has the signature. A receiver computes HMAC-SHA256 with the text
 //! of the secret as key over `SECONDS`, a dot and the unchanged body. It compares the result with `HEX` in constant
@@ -6,15 +6,20 @@
 //! notification; the time is not. If `quoted_key` is set, the key is in quotes, as in
 //! draft-ietf-httpapi-idempotency-key-header.
 
-use super::{Notification, Refused, Sink, Wants, http, message};
-use crate::resource::{Invalid, OpenError, resolve, secret};
-use crate::tls::ClientTls;
+mod config;
+mod format;
+
+pub use config::{Header, WebhookConfig};
+pub use format::Format;
+
+use super::http::{self, Secrets};
+use super::{Notification, Refused, Sink, Wants};
+use crate::resource::{Invalid, OpenError, secret};
 use async_trait::async_trait;
 use keyring::MacKey;
 use model::time::Clock;
-use reqwest::header::{CONTENT_TYPE, HeaderValue};
-use serde::{Deserialize, Serialize};
-use std::path::{Path, PathBuf};
+use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
+use std::path::Path;
 use std::sync::Arc;
 
 pub const SIGNATURE_HEADER: &str = "holdfast-signature";
@@ -23,44 +28,15 @@ pub const KEY_HEADER: &str = "idempotency-key";
 /// The minimum length of a secret, in bytes.
 pub const SECRET_SIZE_BYTES_MIN: usize = 16;
 
-/// The settings of a webhook.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct WebhookConfig {
-    /// The address: `https`, or `http` to this machine.
-    pub url: String,
-    /// The file with the secret for signatures.
-    pub secret: PathBuf,
-    #[serde(default)]
-    pub tls: ClientTls,
-    /// The time limit for one attempt, in seconds.
-    #[serde(default = "http::attempt_seconds")]
-    pub timeout_seconds: u64,
-    /// Whether the key is in quotes in its header, as a string of structured fields.
-    #[serde(default)]
-    pub quoted_key: bool,
-    /// The notifications that the sink accepts.
-    #[serde(default)]
-    pub wants: Wants,
-}
-
-impl WebhookConfig {
-    /// Makes relative paths absolute, based on `folder`.
-    pub(super) fn resolve(&mut self, folder: &Path) {
-        resolve(&mut self.secret, folder);
-        self.tls.resolve(folder);
-    }
-
-    /// Returns all errors in the settings.
-    pub fn problems(&self) -> Vec<Invalid> {
-        http::problems(&self.url, self.timeout_seconds).into_iter().chain(self.tls.problems()).collect()
-    }
-}
-
 pub struct Webhook {
     name: String,
     url: String,
-    key: MacKey,
+    format: Format,
+    /// Empty unless the format is PagerDuty's.
+    routing_key: String,
+    headers: HeaderMap,
+    key: Option<MacKey>,
+    secrets: Secrets,
     client: reqwest::Client,
     clock: Arc<dyn Clock>,
     quoted_key: bool,
@@ -68,18 +44,23 @@ pub struct Webhook {
 }
 
 impl Webhook {
-    /// Reads the secret and the certificates.
+    /// Reads the secrets and the certificates.
     pub fn open(name: &str, config: &WebhookConfig, clock: Arc<dyn Clock>) -> Result<Self, OpenError> {
-        let secret = secret(&config.secret)?;
-        if secret.len() < SECRET_SIZE_BYTES_MIN {
-            let advice = format!("the file holds {} bytes: write at least {SECRET_SIZE_BYTES_MIN}", secret.len());
-            return Err(Invalid::new("secret", advice).into());
-        }
+        let key = config.secret.as_deref().map(signing_key).transpose()?;
+        let mut secrets = Secrets::default();
+        let url = config.read_url(&mut secrets)?;
+        let headers = config.read_headers(&mut secrets)?;
+        let routing_key = config.routing_key.as_deref().map(secret).transpose()?.unwrap_or_default();
+        secrets.add(&routing_key);
         Ok(Self {
             name: name.to_owned(),
-            url: config.url.clone(),
-            key: MacKey::of_bytes(secret.as_bytes()),
-            client: http::client(&config.tls, config.timeout_seconds)?,
+            url,
+            format: config.format,
+            routing_key,
+            headers,
+            key,
+            secrets,
+            client: http::client_through(config.read_proxy()?, &config.tls, config.timeout_seconds)?,
             clock,
             quoted_key: config.quoted_key,
             wants: config.wants.clone(),
@@ -90,17 +71,31 @@ impl Webhook {
         let key = if self.quoted_key { quoted(&notification.key) } else { notification.key.clone() };
         let key = HeaderValue::from_str(&key)
             .map_err(|_| Refused::Never("the key has characters that no header may have".to_owned()))?;
-        let body = message::json(notification)?;
-        let request = self
-            .client
-            .post(&self.url)
-            .header(CONTENT_TYPE, "application/json")
-            .header(KEY_HEADER, key)
-            .header(SIGNATURE_HEADER, signature(&self.key, self.clock.wall_ms() / 1_000, body.as_bytes()))
-            .body(body);
-        let response = request.send().await.map_err(|error| http::transport_error(&error))?;
-        http::check_response(response).await.map(drop)
+        let body = self.format.body(notification, &self.routing_key)?;
+        let mut headers = self.headers.clone();
+        headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
+        headers.insert(KEY_HEADER, key);
+        headers.remove(SIGNATURE_HEADER);
+        let mut request = self.client.post(&self.url).headers(headers);
+        if let Some(key) = &self.key {
+            request = request.header(SIGNATURE_HEADER, signature(key, self.clock.wall_ms() / 1_000, body.as_bytes()));
+        }
+        let response = request.body(body).send().await.map_err(|error| match http::transport_error(&error.without_url()) {
+            Refused::Later(why) => Refused::Later(self.secrets.hide(&why)),
+            other => other,
+        })?;
+        let checked = http::check_response_hiding(response, &self.secrets).await;
+        self.format.outcome(checked)
     }
+}
+
+fn signing_key(path: &Path) -> Result<MacKey, OpenError> {
+    let secret = secret(path)?;
+    if secret.len() < SECRET_SIZE_BYTES_MIN {
+        let advice = format!("the file holds {} bytes: write at least {SECRET_SIZE_BYTES_MIN}", secret.len());
+        return Err(Invalid::new("secret", advice).into());
+    }
+    Ok(MacKey::of_bytes(secret.as_bytes()))
 }
 
 /// Formats a text as a string of structured fields (RFC 9651).

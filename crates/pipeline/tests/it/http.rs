@@ -214,3 +214,105 @@ fn a_description_that_cannot_be_says_what_to_do() {
         assert!(config.problems().iter().any(|problem| problem.field == field), "{settings}");
     }
 }
+
+/// Starts a source with a token. Returns it with a client.
+async fn with_token(authority: &Authority) -> (Running, reqwest::Client) {
+    std::fs::write(authority.path("token"), TOKEN).unwrap();
+    (Running::start(&format!("token = '{}'", authority.path("token").display())).await, client(authority, false))
+}
+
+async fn answer(request: reqwest::RequestBuilder) -> (u16, Value) {
+    let response = request.send().await.unwrap();
+    (response.status().as_u16(), response.json().await.unwrap())
+}
+
+#[tokio::test]
+async fn splunks_clients_get_its_codes_and_an_acknowledgement_once_events_are_durable() {
+    let (mut running, client) = with_token(&Authority::new()).await;
+    let base = format!("http://{}/services/collector", running.address);
+    let bare = |path: &str| client.post(format!("{base}{path}"));
+    let post = |path: &str, body: &str| bare(path).header("authorization", format!("Splunk {TOKEN}")).body(body.to_owned());
+    let two = r#"{"event":"one","host":"web1"}{"event":{"n":2},"time":1781489099}"#;
+    for path in ["", "/event", "/event/1.0"] {
+        let (said, (events, _)) = tokio::join!(answer(post(path, two)), running.take(true));
+        assert_eq!(said, (200, json!({"text": "Success", "code": 0})));
+        assert_eq!(events, [r#"{"message":"one","host":"web1"}"#, r#"{"n":2,"time":1781489099}"#]);
+    }
+    let raw = post("/raw?channel=c&host=web2", "").header("content-encoding", "gzip").body(gzip(b"a line\n"));
+    let ((_, said), (events, _)) = tokio::join!(answer(raw), running.take(true));
+    assert_eq!(events, [r#"{"message":"a line","host":"web2"}"#]);
+    let id = said["ackId"].as_u64().unwrap();
+    let (_, acks) = answer(post("/ack?channel=c", &json!({"acks": [id]}).to_string())).await;
+    assert_eq!(acks["acks"][id.to_string()], true);
+
+    let (said, (events, rejects)) = tokio::join!(answer(post("", r#"{"event":"a"}{"b":1}"#)), running.take(true));
+    assert_eq!(said, (400, json!({"text": "Event field is required", "code": 12, "invalid-event-number": 1})));
+    assert_eq!((events.len(), rejects), (1, vec![r#"{"b":1}"#.to_owned()]));
+    let ((status, said), _) = tokio::join!(answer(post("?channel=c", two)), running.take(false));
+    assert_eq!((status, &said["code"], &said["ackId"]), (503, &json!(9), &Value::Null));
+    for (request, status, code) in [
+        (bare(""), 401, 2),
+        (bare("").header("authorization", "Splunk another"), 403, 4),
+        (post("", " "), 400, 5),
+        (client.get(format!("{base}/health/1.0")), 200, 17),
+    ] {
+        let (got, said) = answer(request).await;
+        assert_eq!((got, &said["code"]), (status, &json!(code)));
+    }
+    assert!(running.batches.try_recv().is_err());
+}
+
+#[tokio::test]
+async fn each_item_of_a_bulk_request_has_its_result_and_no_action_becomes_an_event() {
+    let (mut running, client) = with_token(&Authority::new()).await;
+    let base = format!("http://{}", running.address);
+    let ask = |method, path: &str| client.request(method, format!("{base}{path}")).basic_auth("beats", Some(TOKEN));
+    let greeting = ask(reqwest::Method::GET, "/").send().await.unwrap();
+    assert_eq!(greeting.headers()["x-elastic-product"], "Elasticsearch");
+    assert_eq!(greeting.json::<Value>().await.unwrap()["version"]["number"], "8.19.0");
+    assert_eq!(answer(ask(reqwest::Method::PUT, "/_index_template/filebeat").body("{}")).await.0, 200);
+    assert_eq!(answer(client.post(format!("{base}/_bulk"))).await.0, 401);
+
+    let lines = [
+        r#"{"create":{}}"#,
+        r#"{"message":"one"}"#,
+        r#"{"delete":{"_id":"1"}}"#,
+        r#"{"update":{"_id":"1"}}"#,
+        r#"{"doc":{}}"#,
+        r#"{"index":{}}"#,
+        "no json",
+        r#"{"index":{"_index":"other"}}"#,
+        r#"{"index":{}}"#,
+    ];
+    let body = lines.join("\n") + "\n";
+    let request = ask(reqwest::Method::PUT, "/logs/_doc/_bulk").body(body.clone());
+    let ((status, said), (events, rejects)) = tokio::join!(answer(request), running.take(true));
+    assert_eq!((status, &said["errors"], rejects.len()), (200, &json!(true), 3));
+    assert_eq!(events, [r#"{"message":"one","_index":"logs"}"#, r#"{"index":{},"_index":"other"}"#]);
+    let results = [("create", 201), ("delete", 400), ("update", 400), ("index", 400), ("index", 201)];
+    for (place, (action, status)) in results.into_iter().enumerate() {
+        assert_eq!(said["items"][place][action]["status"], status, "{said}");
+    }
+    let (status, said) = answer(ask(reqwest::Method::POST, "/_bulk").body("{\"index\":{}}\n{}\n{\"a\":1}\n")).await;
+    assert!(status == 400 && said["error"]["reason"].as_str().unwrap().starts_with("line 3: "), "{said}");
+    let (status, said) = answer(ask(reqwest::Method::POST, "/v1/events").header("content-type", NDJSON).body(body)).await;
+    assert!(status == 400 && said["title"].as_str().unwrap().contains("/_bulk"), "{said}");
+    assert!(running.batches.try_recv().is_err());
+}
+
+#[tokio::test]
+async fn a_repeated_request_of_a_shipper_counts_once() {
+    let mut running = Running::start("").await;
+    let client = client(&Authority::new(), false);
+    let base = format!("http://{}", running.address);
+    let mut post = async |path: &str, body: &'static str| {
+        let taken = async { running.batches.recv().await.unwrap().events[0].id() };
+        tokio::join!(client.post(format!("{base}{path}")).body(body).send(), taken).1
+    };
+    let (hec, bulk) = (r#"{"event":"a","time":1781489099}"#, "{\"index\":{}}\n{\"@timestamp\":1781489099}\n");
+    for (path, elsewhere, body) in [("/services/collector", "/services/collector?host=b", hec), ("/_bulk", "/b/_bulk", bulk)] {
+        let first = post(path, body).await;
+        assert_eq!(post(path, body).await, first);
+        assert_ne!(post(elsewhere, body).await, first);
+    }
+}

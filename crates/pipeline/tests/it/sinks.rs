@@ -355,6 +355,11 @@ fn a_description_that_cannot_be_says_what_to_do() {
     check("type = 'webhook'\nurl = 'http://soc.example/hook'\nsecret = 's'", "url");
     check("type = 'webhook'\nurl = 'https://a:b@soc.example/hook'\nsecret = 's'", "url");
     check("type = 'webhook'\nurl = 'https://soc.example'\nsecret = 's'\ntls = { key = 'k' }", "tls");
+    check("type = 'webhook'\nurl = 'https://soc.example'", "secret");
+    check("type = 'webhook'\nurl = 'https://soc.example'\nurl_file = 'u'", "url");
+    check("type = 'webhook'\nurl_file = 'u'\nformat = 'pagerduty'", "routing_key");
+    check("type = 'webhook'\nurl_file = 'u'\nheaders = { 'a b' = 'c' }", "headers");
+    check("type = 'webhook'\nurl = 'http://localhost'\nsecret = 's'\nproxy = 'http://proxy.example'", "proxy");
     check("type = 'otlp'\nurl = 'ftp://soc.example'", "url");
     check("type = 'syslog'\nhost = 'a:1'\nport = 1", "host");
     check("type = 'smtp'\nhost = 'mail.example'\nport = 25\nsecurity = 'none'\nfrom = 'a@example.org'", "security");
@@ -367,4 +372,104 @@ fn a_description_that_cannot_be_says_what_to_do() {
             toml::from_str(&format!("type = 'webhook'\nurl = '{loopback}'\nsecret = 's'")).unwrap();
         assert_eq!(config.problems(), [], "{loopback}");
     }
+}
+
+#[tokio::test]
+async fn a_service_gets_the_secrets_from_files_and_no_error_repeats_them() {
+    let authority = Authority::new();
+    let echo = Deed::Answer(404, b"no /hook/hidden-path for hidden-token".to_vec());
+    let deeds = vec![echo, Deed::Answer(400, b"Invalid routing key".to_vec()), Deed::Answer(400, vec![])];
+    let receiver = Receiver::start(&authority, deeds).await;
+    let url = receiver.url("/hook/hidden-path");
+    for (name, text) in [("url", url.as_str()), ("key", "hidden-key"), ("login", "Bearer hidden-token")] {
+        std::fs::write(authority.path(name), text).unwrap();
+    }
+    let mut config: SinkConfig = toml::from_str(
+        "type = 'webhook'\nformat = 'pagerduty'\nurl_file = 'url'\nrouting_key = 'key'\ntls = { ca = 'ca.pem' }\n\
+         headers = { X-Team = 'soc', Authorization = { file = 'login' } }",
+    )
+    .unwrap();
+    config.resolve(authority.path("url").parent().unwrap());
+    let (sink, one) = (config.open("pager", &clock()).unwrap(), [notice("incident/1/2")]);
+    let why = "answer 404 Not Found: no /hook/… for …".to_owned();
+    assert_eq!(sink.deliver(&one).await, (0, Err(Refused::Later(why))));
+    later(sink.deliver(&one).await);
+    never(sink.deliver(&one).await);
+    assert_eq!(sink.deliver(&one).await, (1, Ok(())));
+    let request = receiver.requests().remove(3);
+    assert_eq!(request.line, "POST /hook/hidden-path HTTP/1.1");
+    assert_eq!([&request.headers["x-team"], &request.headers["authorization"]], ["soc", "Bearer hidden-token"]);
+    let body: serde_json::Value = serde_json::from_slice(&request.body).unwrap();
+    assert_eq!([&body["routing_key"], &body["dedup_key"]], ["hidden-key", "incident/1"]);
+    std::fs::write(authority.path("url"), "hidden-path").unwrap();
+    let error = config.open("pager", &clock()).err().unwrap().to_string();
+    assert!(error.starts_with("url_file: ") && !error.contains("hidden"), "{error}");
+}
+
+#[tokio::test]
+async fn a_proxy_gets_its_login_and_nothing_of_the_request() {
+    let authority = Authority::new();
+    let (receiver, _) = webhook(&authority, vec![]).await;
+    let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    std::fs::write(authority.path("login"), "soc:secret").unwrap();
+    let sink = open(&format!(
+        "type = 'webhook'\nformat = 'slack'\nurl = '{}'\nproxy = 'http://{}'\nproxy_login = '{}'\n\
+         timeout_seconds = {PATIENCE}\ntls = {{ ca = '{}' }}",
+        receiver.url("/hook"),
+        proxy.local_addr().unwrap(),
+        authority.path("login").display(),
+        authority.path("ca.pem").display()
+    ));
+    let tunnel = async {
+        let (mut client, _) = proxy.accept().await.unwrap();
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            head.push(char::from(client.read_u8().await.unwrap()));
+        }
+        assert!(head.starts_with("CONNECT localhost:") && head.contains("c29jOnNlY3JldA=="), "{head}");
+        tokio::io::AsyncWriteExt::write_all(&mut client, b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+        let mut server = tokio::net::TcpStream::connect(receiver.address).await.unwrap();
+        tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+    };
+    let one = [notice("a")];
+    let (outcome, _) = tokio::join!(sink.deliver(&one), tokio::time::timeout(support::SOON, tunnel));
+    assert_eq!(outcome, (1, Ok(())));
+    let body: serde_json::Value = serde_json::from_slice(&receiver.requests()[0].body).unwrap();
+    assert_eq!(body["text"], "Brute force");
+}
+
+#[tokio::test]
+async fn a_mail_waits_while_the_account_is_refused_and_then_has_a_new_token() {
+    let authority = Authority::new();
+    let token = |name: &str| Deed::Answer(200, format!(r#"{{"access_token":"{name}","expires_in":3599}}"#).into_bytes());
+    let provider = Receiver::start(&authority, vec![Deed::Answer(400, vec![]), token("old"), token("new")]).await;
+    let refusal = "550 5.7.30 Basic authentication is not supported for Client Submission";
+    let server = support::smtp::Server::start(&authority, true, vec![Some(refusal)]).await;
+    std::fs::write(authority.path("secret"), "a&b").unwrap();
+    let (ca, secret) = (authority.path("ca.pem"), authority.path("secret"));
+    let (ca, secret, port) = (ca.display(), secret.display(), server.address.port());
+    let base = format!(
+        "type = 'smtp'\nhost = 'localhost'\nport = {port}\nsecurity = 'starttls'\nca = '{ca}'\nusername = 'soc'\n\
+         from = 'soc@example.org'\nto = ['duty@example.org']\ntimeout_seconds = {PATIENCE}\n"
+    );
+    let sink = open(&format!(
+        "{base}[oauth]\nurl = '{}'\nclient_id = 'app'\nclient_secret = '{secret}'\n\
+         scope = 'mail'\ntls = {{ ca = '{ca}' }}",
+        provider.url("/token")
+    ));
+    let two = [notice("a"), notice("b")];
+    assert_eq!((later(sink.deliver(&two).await), later(sink.deliver(&two).await)), (0, 0));
+    assert_eq!(sink.deliver(&two).await, (2, Ok(())));
+    assert_eq!(provider.requests().len(), 3, "a good token is used again");
+    assert_eq!(provider.requests()[0].body, b"grant_type=client_credentials&client_id=app&client_secret=a%26b&scope=mail");
+
+    let sink = open(&format!("{base}token = '{secret}'\nhello_name = 'soc.example.org'"));
+    std::fs::write(authority.path("secret"), "renewed").unwrap();
+    assert_eq!(sink.deliver(&two[..1]).await, (1, Ok(())));
+    let mails = server.mails();
+    let login = |token: &str| Some(format!("user=soc\x01auth=Bearer {token}\x01\x01"));
+    let logins: Vec<_> = mails.iter().map(|mail| mail.login.clone()).collect();
+    assert_eq!(logins, ["old", "new", "new", "renewed"].map(login));
+    assert_eq!([&mails[0].hello, &mails[3].hello], ["example.org", "soc.example.org"]);
+    assert!(mails[0].text.lines().any(|line| line.starts_with("Date: ")));
 }

@@ -1,6 +1,7 @@
 //! A mail server with the part of SMTP that tests need, with TLS from the start or STARTTLS.
 
 use super::tls::Authority;
+use base64::Engine as _;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
@@ -11,6 +12,7 @@ use tokio_rustls::TlsAcceptor;
 /// A received mail.
 #[derive(Clone, Debug, Default)]
 pub struct Mail {
+    pub hello: String,
     pub login: Option<String>,
     pub to: Vec<String>,
     pub text: String,
@@ -80,19 +82,23 @@ async fn talk<S: AsyncRead + AsyncWrite + Unpin>(
     taken: &Mutex<Vec<Mail>>,
     ends: &Ends,
 ) -> Option<()> {
-    let (mut mail, mut login) = (Mail::default(), None);
+    let (mut mail, mut login, mut hello) = (Mail::default(), None, String::new());
     loop {
         let mut line = String::new();
         stream.read_line(&mut line).await.ok().filter(|size| *size > 0)?;
         let line = line.trim_end();
-        let answer = if line.starts_with("EHLO") {
-            "250-here\r\n250 AUTH PLAIN"
+        let answer = if let Some(name) = line.strip_prefix("EHLO ") {
+            hello = name.to_owned();
+            "250-here\r\n250 AUTH PLAIN XOAUTH2"
+        } else if let Some(words) = line.strip_prefix("AUTH XOAUTH2 ") {
+            login = String::from_utf8(base64::engine::general_purpose::STANDARD.decode(words).ok()?).ok();
+            "235 welcome"
         } else if let Some(words) = line.strip_prefix("AUTH PLAIN ") {
             login = Some(words.to_owned());
             // The base64 form of "\0soc\0secret".
             if words == "AHNvYwBzZWNyZXQ=" { "235 welcome" } else { "535 who?" }
         } else if line.starts_with("MAIL FROM:") {
-            mail = Mail { login: login.clone(), ..Mail::default() };
+            mail = Mail { hello: hello.clone(), login: login.clone(), ..Mail::default() };
             "250 ok"
         } else if let Some(to) = line.strip_prefix("RCPT TO:") {
             mail.to.push(to.to_owned());

@@ -1,0 +1,146 @@
+//! Logins at a mail server: by password, or by an OAuth access token (XOAUTH2).
+//!
+//! A failed login is never the fault of a mail, so every error here is temporary.
+
+use super::super::Refused;
+use super::super::http::{self, Secrets};
+use crate::resource::{Invalid, OpenError, resolve, secret};
+use crate::tls::ClientTls;
+use lettre::transport::smtp::AsyncSmtpTransportBuilder;
+use lettre::transport::smtp::authentication::{Credentials, Mechanism};
+use parking_lot::Mutex;
+use reqwest::header::CONTENT_TYPE;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The longest lifetime of a token that is believed, in seconds.
+const TOKEN_SECONDS_MAX: u64 = 3_600;
+/// The replies for missing or failed authentication (RFC 4954).
+const REFUSAL_CODES: [&str; 4] = ["530", "534", "535", "538"];
+/// The enhanced status codes with which Microsoft and Google refuse an account, under any reply: for its login, its
+/// right to the sender's address, or its daily quota.
+const REFUSAL_STATUSES: [&str; 8] = ["5.7.8", "5.7.9", "5.7.14", "5.7.30", "5.7.57", "5.7.60", "5.7.139", "5.4.5"];
+
+/// The client credentials of an application (RFC 6749, 4.4).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct OauthConfig {
+    /// The token endpoint: `https`, or `http` to this machine.
+    pub url: String,
+    pub client_id: String,
+    /// The file with the client's secret.
+    pub client_secret: PathBuf,
+    pub scope: String,
+    #[serde(default)]
+    pub tls: ClientTls,
+}
+
+impl OauthConfig {
+    pub(super) fn resolve(&mut self, folder: &Path) {
+        resolve(&mut self.client_secret, folder);
+        self.tls.resolve(folder);
+    }
+
+    pub(super) fn problems(&self) -> Vec<Invalid> {
+        let problems = http::problems(&self.url, http::ATTEMPT_SECONDS).into_iter().chain(self.tls.problems());
+        problems.map(|problem| Invalid::new("oauth", problem.to_string())).collect()
+    }
+}
+
+pub(super) enum Login {
+    Password(String),
+    /// A file that is read for each mail, because another program renews the token.
+    TokenFile(PathBuf),
+    Client(TokenClient),
+}
+
+pub(super) struct TokenClient {
+    url: String,
+    form: String,
+    secrets: Secrets,
+    client: reqwest::Client,
+    /// The last token, and the time until which it is used.
+    token: Mutex<Option<(String, Instant)>>,
+}
+
+impl Login {
+    pub(super) fn password(path: &Path) -> Result<Self, OpenError> {
+        secret(path).map(Self::Password)
+    }
+
+    pub(super) fn client(config: &OauthConfig, timeout_seconds: u64) -> Result<Self, OpenError> {
+        let client_secret = secret(&config.client_secret)?;
+        // A form is encoded like a query.
+        let mut form = reqwest::Url::parse(&config.url).map_err(|error| Invalid::new("oauth", error.to_string()))?;
+        form.query_pairs_mut()
+            .clear()
+            .append_pair("grant_type", "client_credentials")
+            .append_pair("client_id", &config.client_id)
+            .append_pair("client_secret", &client_secret)
+            .append_pair("scope", &config.scope);
+        let mut secrets = Secrets::default();
+        secrets.add(&client_secret);
+        Ok(Self::Client(TokenClient {
+            url: config.url.clone(),
+            form: form.query().unwrap_or_default().to_owned(),
+            secrets,
+            client: http::client(&config.tls, timeout_seconds)?,
+            token: Mutex::default(),
+        }))
+    }
+
+    /// Adds the present credentials to a connection.
+    pub(super) async fn apply(
+        &self,
+        username: &str,
+        builder: AsyncSmtpTransportBuilder,
+    ) -> Result<AsyncSmtpTransportBuilder, Refused> {
+        let credentials = |secret: String| Credentials::new(username.to_owned(), secret);
+        let token = match self {
+            Self::Password(password) => return Ok(builder.credentials(credentials(password.clone()))),
+            Self::TokenFile(path) => secret(path).map_err(|error| error.to_string()),
+            Self::Client(client) => client.token().await,
+        };
+        let token = token.map_err(|why| Refused::Later(format!("no access token: {why}")))?;
+        Ok(builder.credentials(credentials(token)).authentication(vec![Mechanism::Xoauth2]))
+    }
+
+    /// Makes the next mail fetch a new token.
+    pub(super) fn forget_token(&self) {
+        if let Self::Client(client) = self {
+            *client.token.lock() = None;
+        }
+    }
+}
+
+impl TokenClient {
+    async fn token(&self) -> Result<String, String> {
+        let kept = self.token.lock().clone();
+        if let Some((token, _)) = kept.filter(|(_, until)| Instant::now() < *until) {
+            return Ok(token);
+        }
+        let why = |refused: Refused| match refused {
+            Refused::Later(why) | Refused::After(_, why) | Refused::Aside(why) | Refused::Never(why) => why,
+        };
+        let request = self.client.post(&self.url).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let response = request.body(self.form.clone()).send().await;
+        let response = response.map_err(|error| why(http::transport_error(&error)))?;
+        let body = http::check_response_hiding(response, &self.secrets).await.map_err(why)?;
+        let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let token = body["access_token"].as_str().ok_or("the response has no access_token")?.to_owned();
+        // Half of the lifetime leaves room for slow deliveries.
+        let seconds = body["expires_in"].as_u64().unwrap_or(0).min(TOKEN_SECONDS_MAX) / 2;
+        *self.token.lock() = Some((token.clone(), Instant::now() + Duration::from_secs(seconds)));
+        Ok(token)
+    }
+}
+
+/// Returns whether a server's reply refuses the account, and not this mail or its recipient.
+pub(super) fn is_refusal(code: &str, text: &str) -> bool {
+    // Google's relay uses general codes, and says the cause in words.
+    let is_relay = ["Mail relay denied", "Invalid credentials for relay"].iter().any(|cause| text.contains(cause));
+    is_relay || REFUSAL_CODES.contains(&code) || text.split_whitespace().any(|word| REFUSAL_STATUSES.contains(&word))
+}

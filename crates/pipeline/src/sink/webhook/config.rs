@@ -1,0 +1,168 @@
+//! The settings of a webhook, and the files that they name. No error repeats the content of such a file.
+
+use super::super::Wants;
+use super::super::http::{self, Secrets};
+use super::format::Format;
+use crate::resource::{Invalid, OpenError, resolve, secret};
+use crate::tls::ClientTls;
+use reqwest::Url;
+use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+/// The headers that frame and route a request.
+const RESERVED_HEADERS: [&str; 4] = ["host", "content-length", "transfer-encoding", "connection"];
+
+/// The settings of a webhook.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct WebhookConfig {
+    /// The address: `https`, or `http` to this machine. Empty if `url_file` is set.
+    #[serde(default)]
+    pub url: String,
+    /// The file with the address, if that is a secret.
+    #[serde(default)]
+    pub url_file: Option<PathBuf>,
+    #[serde(default)]
+    pub format: Format,
+    /// The file with the secret for signatures.
+    #[serde(default)]
+    pub secret: Option<PathBuf>,
+    /// The file with PagerDuty's integration key.
+    #[serde(default)]
+    pub routing_key: Option<PathBuf>,
+    /// Further headers of each request.
+    #[serde(default)]
+    pub headers: BTreeMap<String, Header>,
+    /// The address of an HTTP proxy, through which the TLS connection is tunnelled.
+    #[serde(default)]
+    pub proxy: Option<String>,
+    /// The file with `USER:PASSWORD` for the proxy.
+    #[serde(default)]
+    pub proxy_login: Option<PathBuf>,
+    #[serde(default)]
+    pub tls: ClientTls,
+    /// The time limit for one attempt, in seconds.
+    #[serde(default = "http::attempt_seconds")]
+    pub timeout_seconds: u64,
+    /// Whether the key is in quotes in its header, as a string of structured fields.
+    #[serde(default)]
+    pub quoted_key: bool,
+    /// The notifications that the sink accepts.
+    #[serde(default)]
+    pub wants: Wants,
+}
+
+/// The value of a header.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged, deny_unknown_fields, expecting = "a header is a text, or a table with the key `file`")]
+pub enum Header {
+    Text(String),
+    File { file: PathBuf },
+}
+
+impl WebhookConfig {
+    /// Makes relative paths absolute, based on `folder`.
+    pub(in super::super) fn resolve(&mut self, folder: &Path) {
+        let files = [&mut self.url_file, &mut self.secret, &mut self.routing_key, &mut self.proxy_login];
+        files.into_iter().flatten().for_each(|path| resolve(path, folder));
+        for header in self.headers.values_mut() {
+            if let Header::File { file } = header {
+                resolve(file, folder);
+            }
+        }
+        self.tls.resolve(folder);
+    }
+
+    /// Returns whether the receiver can tell that a request comes from this sink.
+    pub fn has_credentials(&self) -> bool {
+        [&self.secret, &self.url_file, &self.routing_key, &self.tls.certificate].into_iter().any(Option::is_some)
+            || self.headers.values().any(|header| matches!(header, Header::File { .. }))
+    }
+
+    /// Returns all errors in the settings.
+    pub fn problems(&self) -> Vec<Invalid> {
+        let mut problems = match (self.url.is_empty(), &self.url_file) {
+            (false, None) => http::problems(&self.url, self.timeout_seconds),
+            (true, Some(_)) => http::timeout_problem(self.timeout_seconds).into_iter().collect(),
+            _ => vec![Invalid::new("url", "name either `url` or `url_file`")],
+        };
+        if self.format == Format::Holdfast && !self.has_credentials() {
+            problems.push(Invalid::new("secret", "name a file with a secret for signatures, or a header from a file"));
+        }
+        if (self.format == Format::Pagerduty) != self.routing_key.is_some() {
+            let advice = "name both `format = \"pagerduty\"` and `routing_key` (a file), or neither";
+            problems.push(Invalid::new("routing_key", advice));
+        }
+        problems.extend(self.headers.iter().filter_map(|(name, value)| match value {
+            Header::Text(text) => header(name, text).err(),
+            Header::File { .. } => header(name, "").err(),
+        }));
+        problems.extend(self.proxy_problem(&self.url));
+        problems.extend(self.tls.problems());
+        problems
+    }
+
+    fn proxy_problem(&self, url: &str) -> Option<Invalid> {
+        let Some(proxy) = &self.proxy else {
+            return self.proxy_login.is_some().then(|| Invalid::new("proxy", "`proxy_login` needs `proxy`"));
+        };
+        let advice = match Url::parse(proxy).ok().filter(|proxy| matches!(proxy.scheme(), "http" | "https")) {
+            None => "write http://HOST:PORT or https://HOST:PORT",
+            Some(proxy) if !proxy.username().is_empty() || proxy.password().is_some() => {
+                "take the login out of the address, and name a file with it in `proxy_login`"
+            }
+            Some(_) if Url::parse(url).is_ok_and(|url| url.scheme() != "https") => {
+                "the proxy could read requests: write https in the webhook's address"
+            }
+            Some(_) => return None,
+        };
+        Some(Invalid::new("proxy", advice))
+    }
+
+    pub(super) fn read_url(&self, secrets: &mut Secrets) -> Result<String, OpenError> {
+        let Some(path) = &self.url_file else { return Ok(self.url.clone()) };
+        let url = secret(path)?;
+        if !http::problems(&url, http::ATTEMPT_SECONDS).is_empty() {
+            let advice = "the file must hold one address without a password: https, or http to this machine";
+            return Err(Invalid::new("url_file", advice).into());
+        }
+        secrets.add(&url);
+        self.proxy_problem(&url).map_or(Ok(url), |problem| Err(problem.into()))
+    }
+
+    pub(super) fn read_headers(&self, secrets: &mut Secrets) -> Result<HeaderMap, OpenError> {
+        let mut headers = HeaderMap::new();
+        for (name, value) in &self.headers {
+            let text = match value {
+                Header::Text(text) => text.clone(),
+                Header::File { file } => secret(file).inspect(|text| secrets.add(text))?,
+            };
+            let (name, value) = header(name, &text)?;
+            headers.insert(name, value);
+        }
+        Ok(headers)
+    }
+
+    pub(super) fn read_proxy(&self) -> Result<Option<reqwest::Proxy>, OpenError> {
+        let Some(address) = &self.proxy else { return Ok(None) };
+        let proxy = reqwest::Proxy::all(address.as_str()).map_err(|error| Invalid::new("proxy", error.to_string()))?;
+        let Some(path) = &self.proxy_login else { return Ok(Some(proxy)) };
+        let login = secret(path)?;
+        let (user, password) =
+            login.split_once(':').ok_or_else(|| Invalid::new("proxy_login", "write USER:PASSWORD into the file"))?;
+        Ok(Some(proxy.basic_auth(user, password)))
+    }
+}
+
+fn header(name: &str, text: &str) -> Result<(HeaderName, HeaderValue), Invalid> {
+    let invalid = |advice: &str| Invalid::new("headers", format!("{name:?}: {advice}"));
+    let parsed = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid("write a name such as X-Api-Key"))?;
+    if RESERVED_HEADERS.contains(&parsed.as_str()) {
+        return Err(invalid("the sink sets this header itself: leave it out"));
+    }
+    let mut value = HeaderValue::from_str(text).map_err(|_| invalid("write the value on one line"))?;
+    value.set_sensitive(true);
+    Ok((parsed, value))
+}

@@ -1,0 +1,201 @@
+//! The bodies of webhooks, and the meaning of each service's responses.
+//!
+//! Pure. Subjects and names may be chosen by an attacker, so they never become markup.
+
+use super::super::{Notification, Refused, Topic, message};
+use detection::Severity;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+/// The maximum length of a Slack section before escaping, in bytes. Escaped it stays within Slack's 3,000 characters.
+const SECTION_BYTES_MAX: usize = 590;
+/// PagerDuty's limits for a summary and a deduplication key, in bytes.
+const SUMMARY_BYTES_MAX: usize = 1_024;
+const DEDUP_KEY_BYTES_MAX: usize = 255;
+/// The maximum size of an event's details, half of PagerDuty's limit for a request. Larger ones are left out.
+const DETAILS_BYTES_MAX: usize = 256 * 1024;
+
+/// The body of a webhook's requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Format {
+    /// The whole notification.
+    #[default]
+    Holdfast,
+    /// A message for an incoming webhook of Slack.
+    Slack,
+    /// An event of PagerDuty's Events API v2.
+    Pagerduty,
+}
+
+impl Format {
+    pub(super) fn body(self, notification: &Notification, routing_key: &str) -> Result<String, Refused> {
+        match self {
+            Self::Holdfast => message::json(notification),
+            Self::Slack => Ok(slack(notification).to_string()),
+            Self::Pagerduty => Ok(pagerduty(notification, routing_key).to_string()),
+        }
+    }
+
+    /// Corrects the outcome where a service reports wrong settings with a status that otherwise ends the attempts.
+    pub(super) fn outcome(self, response: Result<Vec<u8>, Refused>) -> Result<(), Refused> {
+        let has_failed = |body: &[u8]| serde_json::from_slice::<Value>(body).is_ok_and(|body| body["ok"] == false);
+        match (self, response) {
+            (Self::Slack, Ok(body)) if has_failed(&body) => {
+                Err(Refused::Later("Slack did not post the message: use the address of an incoming webhook".into()))
+            }
+            (Self::Pagerduty, Err(Refused::Never(why))) if why.replace('_', " ").contains("routing key") => {
+                Err(Refused::Later(why))
+            }
+            (_, response) => response.map(drop),
+        }
+    }
+}
+
+fn slack(notification: &Notification) -> Value {
+    let details: Value = serde_json::from_str(&notification.body).unwrap_or_default();
+    let observables = details["observables"].as_array().into_iter().flatten();
+    let about: Vec<&str> = observables.filter_map(|one| one["value"].as_str()).collect();
+    let Notification { severity, topic, tenant, key, .. } = notification;
+    let mut facts = vec![format!("{} {}", severity.name(), topic.name()), format!("tenant {tenant}")];
+    facts.extend(details["status"].as_str().map(|status| format!("status {status}")));
+    facts.extend(time(notification));
+    facts.push(key.clone());
+    let subject = escaped(summary(notification));
+    let texts = [subject.clone(), escaped(&facts.join(" · ")), escaped(&about.join(", "))];
+    // Slack finds no mentions, links or formatting in plain text. It refuses an empty section.
+    let plain = |text: String| json!({ "type": "plain_text", "text": text, "emoji": false });
+    let section = |text: String| json!({ "type": "section", "text": plain(text) });
+    let blocks: Vec<Value> = texts.into_iter().filter(|text| !text.is_empty()).map(section).collect();
+    json!({
+        "text": subject,
+        "blocks": blocks,
+        "mrkdwn": false,
+        "parse": "none",
+        "unfurl_links": false,
+        "unfurl_media": false,
+    })
+}
+
+/// Escapes Slack's control characters, and breaks up addresses, which its programs would make links.
+fn escaped(text: &str) -> String {
+    let text = line(text, SECTION_BYTES_MAX);
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace("://", "[:]//")
+}
+
+fn pagerduty(notification: &Notification, routing_key: &str) -> Value {
+    let details: Value = serde_json::from_str(&notification.body).unwrap_or_default();
+    // A notification has the incident's present status, so a late retry cannot undo a newer one. The ids are OCSF's.
+    let action = match (notification.topic, details["status_id"].as_u64()) {
+        (Topic::Incident, _) if details["unmapped"]["merged_into"].is_string() => "resolve",
+        (Topic::Incident, Some(4 | 5)) => "resolve",
+        (Topic::Incident, Some(2 | 3)) => "acknowledge",
+        _ => "trigger",
+    };
+    let dedup_key = dedup_key(notification, &details);
+    let mut event = json!({ "routing_key": routing_key, "event_action": action, "dedup_key": dedup_key });
+    if action != "trigger" {
+        return event;
+    }
+    let severity = match notification.severity {
+        Severity::Critical => "critical",
+        Severity::High => "error",
+        Severity::Medium => "warning",
+        Severity::Low | Severity::Informational => "info",
+    };
+    event["payload"] = json!({
+        "summary": line(summary(notification), SUMMARY_BYTES_MAX),
+        "source": "holdfast",
+        "severity": severity,
+        "group": notification.tenant,
+        "class": notification.topic.name(),
+    });
+    if let Some(time) = time(notification) {
+        event["payload"]["timestamp"] = time.into();
+    }
+    if details.is_object() && notification.body.len() <= DETAILS_BYTES_MAX {
+        event["payload"]["custom_details"] = details;
+    }
+    event
+}
+
+/// Returns one key for all changes and pages of an incident, and for anything else the notification's own.
+fn dedup_key(notification: &Notification, details: &Value) -> String {
+    let incident = match notification.topic {
+        Topic::Incident => notification.key.split('/').nth(1),
+        // The reminder of a deadline must wake somebody even if the incident is acknowledged.
+        Topic::Page if details["clock"].is_null() => details["incident"].as_str(),
+        _ => None,
+    };
+    let key = incident.map_or_else(|| notification.key.clone(), |id| format!("incident/{id}"));
+    if key.len() > DEDUP_KEY_BYTES_MAX { blake3::hash(key.as_bytes()).to_hex().to_string() } else { key }
+}
+
+/// Returns the subject, or the key in place of a blank one, which both services refuse.
+fn summary(notification: &Notification) -> &str {
+    let is_blank = notification.subject.chars().all(|character| character.is_whitespace() || character.is_control());
+    if is_blank { &notification.key } else { &notification.subject }
+}
+
+/// Returns the beginning of a text on one line.
+fn line(text: &str, bytes_max: usize) -> String {
+    let fitting = text.char_indices().take_while(|(at, character)| at + character.len_utf8() <= bytes_max);
+    fitting.map(|(_, character)| if character.is_control() { ' ' } else { character }).collect()
+}
+
+fn time(notification: &Notification) -> Option<String> {
+    let time = jiff::Timestamp::from_millisecond(i64::try_from(notification.at_ms).ok()?).ok()?;
+    Some(format!("{time:.0}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn notice(topic: Topic, key: &str, subject: &str, body: &Value) -> Notification {
+        Notification {
+            key: key.to_owned(),
+            topic,
+            tenant: "acme".to_owned(),
+            at_ms: 1_781_489_099_000,
+            severity: Severity::High,
+            subject: subject.to_owned(),
+            to: Vec::new(),
+            body: body.to_string(),
+        }
+    }
+
+    #[test]
+    fn a_name_cannot_ping_or_link_in_slack() {
+        let name = "<!channel> <https://evil.example|reset>";
+        let message = slack(&notice(Topic::Alert, "alert/1", name, &json!({"observables": [{"value": name}]})));
+        let shown = "&lt;!channel&gt; &lt;https[:]//evil.example|reset&gt;";
+        assert_eq!(message["text"], shown);
+        assert_eq!(message["blocks"][2]["text"], json!({"type": "plain_text", "text": shown, "emoji": false}));
+        assert_eq!(message["blocks"][1]["text"]["text"], "high alert · tenant acme · 2026-06-15T02:04:59Z · alert/1");
+        assert!(escaped(&"&".repeat(5_000)).len() <= 3_000);
+    }
+
+    #[test]
+    fn an_incident_is_triggered_acknowledged_and_resolved_under_one_key() {
+        for (topic, key, body, action) in [
+            (Topic::Incident, "incident/7/a", json!({"status_id": 1}), "trigger"),
+            (Topic::Page, "page/b", json!({"incident": "7"}), "trigger"),
+            (Topic::Incident, "incident/7/c", json!({"status_id": 2}), "acknowledge"),
+            (Topic::Incident, "incident/7/d", json!({"status_id": 5}), "resolve"),
+            (Topic::Incident, "incident/7/e", json!({"status_id": 1, "unmapped": {"merged_into": "8"}}), "resolve"),
+        ] {
+            let event = pagerduty(&notice(topic, key, "Brute force", &body), "R");
+            assert_eq!((&event["event_action"], &event["dedup_key"]), (&json!(action), &json!("incident/7")), "{key}");
+        }
+    }
+
+    #[test]
+    fn an_event_stays_within_the_limits_of_pagerduty() {
+        let long = "é".repeat(300_000);
+        let event = pagerduty(&notice(Topic::Alert, &long, &long, &json!({"text": long})), "R");
+        assert_eq!(event["payload"]["summary"], "é".repeat(512));
+        assert_eq!(event["payload"]["severity"], "error");
+        assert!(event["dedup_key"].as_str().unwrap().len() <= 255 && event.to_string().len() < 2_000);
+    }
+}

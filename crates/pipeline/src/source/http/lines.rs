@@ -1,0 +1,110 @@
+//! `POST /v1/events` with JSON, as one object a line (NDJSON) or in lists.
+//!
+//! Lines that are not objects are listed in the response. Equal lines within one request count separately.
+
+use super::super::handover::{BadFrame, Framed};
+use super::super::net::Peer;
+use super::elastic::is_bulk;
+use super::intake::{Intake, Refusal, json_response};
+use bytes::Bytes;
+use events::source::ndjson;
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::{Method, Request, Response, StatusCode};
+use serde::Serialize;
+use serde_json::json;
+use tonic::body::Body;
+
+/// The maximum number of bad lines in a response. The total count is included.
+pub const BAD_LINES_MAX: usize = 1_000;
+const PATH: &str = "/v1/events";
+/// The accepted content types. All of them may contain one object a line.
+const FORMATS: [&str; 4] = ["application/x-ndjson", "application/ndjson", "application/jsonl", "application/json"];
+
+/// The body of a successful response.
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+struct Summary {
+    /// The number of accepted events, which are durable when the response is sent.
+    taken: usize,
+    /// The number of lines that became dead letters.
+    rejected: usize,
+    /// The first of these lines, by line number.
+    lines: Vec<BadLine>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct BadLine {
+    line: u64,
+    reason: String,
+}
+
+pub(super) async fn respond(intake: &Intake, peer: Peer, request: Request<Incoming>) -> Response<Body> {
+    match handle(intake, peer, request).await {
+        Ok(summary) => json_response(StatusCode::OK, &summary),
+        Err(refusal) => {
+            let status = refusal.status();
+            let problem = json!({ "type": "about:blank", "status": status.as_u16(), "title": refusal.to_string() });
+            let mut response = intake.refuse(status, "Bearer", &problem);
+            response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
+            response
+        }
+    }
+}
+
+async fn handle(intake: &Intake, peer: Peer, request: Request<Incoming>) -> Result<Summary, Refusal> {
+    // First, so that clients without the token learn nothing else.
+    intake.authorize(request.headers())?;
+    if request.uri().path() != PATH {
+        return Err(Refusal::Path);
+    }
+    if request.method() != Method::POST {
+        return Err(Refusal::Method);
+    }
+    let kind = request.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+    if !FORMATS.iter().any(|name| kind.split(';').next().is_some_and(|kind| kind.trim().eq_ignore_ascii_case(name))) {
+        return Err(Refusal::Format);
+    }
+    let posted = intake.read(peer, request).await?;
+    if is_bulk(&posted.body) {
+        return Err(Refusal::Malformed("this is a bulk request of Elasticsearch: send it to /_bulk".to_owned()));
+    }
+    let (frames, summary) = split_body(&posted.body);
+    intake.submit(&posted, None, frames).await?;
+    Ok(summary)
+}
+
+/// Splits a body into events and bad lines.
+fn split_body(body: &Bytes) -> (Vec<Framed>, Summary) {
+    let mut summary = Summary::default();
+    let mut frames: Vec<Framed> = Vec::new();
+    for ndjson::Found { line, bytes, reason } in ndjson::read(body, ndjson::LINES_MAX) {
+        let Some(reason) = reason else {
+            summary.taken += 1;
+            frames.push(Ok(bytes));
+            continue;
+        };
+        summary.rejected += 1;
+        if summary.lines.len() < BAD_LINES_MAX {
+            summary.lines.push(BadLine { line, reason: reason.to_string() });
+        }
+        frames.push(Err(BadFrame::of(reason, &bytes)));
+    }
+    (frames, summary)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_line_has_its_verdict_and_the_dead_ones_their_beginning() {
+        let body = Bytes::from_static(b"{\"n\":1}\r\n\nno json\n[7]\n{\"n\":2}");
+        let (frames, summary) = split_body(&body);
+        assert_eq!((summary.taken, summary.rejected), (2, 2));
+        assert_eq!(summary.lines.iter().map(|bad_line| bad_line.line).collect::<Vec<_>>(), [3, 4]);
+        assert_eq!(summary.lines[1].reason, "not a JSON object");
+        assert_eq!(frames.iter().flatten().count(), 2);
+        let spoiled = frames[1].clone().unwrap_err();
+        assert_eq!(spoiled, BadFrame::of(spoiled.reason.clone(), &Bytes::from_static(b"no json")));
+    }
+}
