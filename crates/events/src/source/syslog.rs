@@ -17,6 +17,8 @@ const PROGRAM_BYTES_MAX: usize = 128;
 const UNSET_SKEW_MS: u64 = 24 * 60 * 60 * 1_000;
 /// The severities that some systems write before the program.
 const SEVERITIES: [&str; 10] = ["emerg", "alert", "crit", "err", "error", "warning", "warn", "notice", "info", "debug"];
+/// The further levels of applications' logs.
+const LEVELS: [&str; 7] = ["trace", "verbose", "fine", "severe", "critical", "fatal", "panic"];
 
 /// A parsed line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -221,11 +223,19 @@ fn after_time(time_ms: Option<u64>, rest: &str) -> Syslog {
     }
     // The first word is the host unless it reads as a program's tag. An IPv6 address, which may read so, is a host.
     match rest.split_once(' ').filter(|_| !rest.starts_with("last message repeated ")) {
+        Some((word, after)) if is_level(word, after) => after_host(time_ms, None, rest),
         Some((word, after)) if is_host(word) && (word.parse::<IpAddr>().is_ok() || tag(rest).is_none()) => {
             after_host(time_ms, Some(word), after)
         }
         _ => after_host(time_ms, None, rest),
     }
+}
+
+/// Returns whether a word is the level of an application's log. A host may be called `info`, in small letters, so that
+/// word is no level if a program follows.
+fn is_level(word: &str, after: &str) -> bool {
+    SEVERITIES.iter().chain(&LEVELS).any(|level| word.eq_ignore_ascii_case(level))
+        && (word.starts_with(char::is_uppercase) || tag(after).is_none())
 }
 
 /// Returns whether a word may be a host: a name or an address, or several that a relay has joined.

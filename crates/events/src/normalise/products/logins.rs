@@ -1,180 +1,141 @@
-//! Logins by sshd, su, sudo and PAM.
+//! Logins by sshd, su, sudo, login and PAM.
+//!
+//! One attempt leaves several lines. The line that is written for each attempt has the activity "logon", all others
+//! have "other", so that rules count it once.
+
+mod login;
+mod sshd;
 
 use crate::normalise::draft::{Draft, LOGOFF, LOGON, OTHER};
-use crate::normalise::ocsf::{UNKNOWN, class};
-use crate::normalise::source;
+use crate::normalise::source::AUTH_PROGRAMS;
 use crate::source::syslog::Syslog;
-use std::net::IpAddr;
+use login::Login;
 
 pub(super) fn read(line: &Syslog, draft: &mut Draft) -> bool {
-    if let Some(login) = login(line) {
-        draft.text("service.name", line.program.as_deref());
-        login.write(draft);
-    } else if let Some((user, command)) = sudo(line) {
-        draft.text("actor.user.name", Some(user));
-        draft.text("process.cmd_line", Some(command));
-    } else {
-        return false;
-    }
-    true
-}
-
-/// The login that a line reports.
-struct Login<'a> {
-    activity_id: u32,
-    succeeded: Option<bool>,
-    user: Option<&'a str>,
-    actor: Option<&'a str>,
-    origin: Option<&'a str>,
-    method: Option<&'a str>,
-}
-
-impl Login<'_> {
-    fn write(&self, draft: &mut Draft) {
-        draft.class_uid = class::AUTHENTICATION;
-        draft.activity_id = self.activity_id;
-        if let Some(succeeded) = self.succeeded {
-            draft.set("status_id", if succeeded { 1 } else { 2 });
-            draft.set("status", if succeeded { "Success" } else { "Failure" });
-            draft.severity_id = draft.severity_id.max(if succeeded { 1 } else { 2 });
-        }
-        draft.text("user.name", self.user);
-        if !draft.fields.contains_key("user.name") {
-            draft.text("user.uid", Some(UNKNOWN));
-        }
-        draft.text("actor.user.name", self.actor);
-        draft.text("auth_protocol", self.method);
-        if let Some(origin) = self.origin.filter(|origin| !origin.is_empty()) {
-            draft.text("src_endpoint.name", Some(origin));
-            if origin.parse::<IpAddr>().is_ok() {
-                draft.text("src_endpoint.ip", Some(origin));
-            }
-        }
-    }
-}
-
-fn login(line: &Syslog) -> Option<Login<'_>> {
-    let program = line.base_program();
-    if !source::AUTH_PROGRAMS.contains(&program) {
-        return None;
-    }
     let message = line.message.as_str();
     // Solaris adds an id to its messages: `[ID 800047 auth.info] …`.
     let message = message.strip_prefix("[ID ").and_then(|rest| rest.split_once("] ")).map_or(message, |(_, rest)| rest);
-    // Newer lines name the PAM module in the message. sshd then also logs each attempt itself, so the PAM line is a
-    // duplicate and must not count as a second logon.
-    let (message, is_duplicate) = match message.strip_prefix("pam_unix(") {
-        Some(rest) => (rest.split_once("): ")?.1, program == "sshd"),
-        None => (message, false),
+    let program = line.base_program();
+    let own = match program {
+        "su" => su(message),
+        "login" => console(message),
+        _ => None,
     };
-    pam(message, is_duplicate).or_else(|| sshd(message))
-}
-
-/// Returns the user and the command of a sudo line, whether or not the command was allowed:
-/// `ann : TTY=pts/0 ; PWD=/srv ; USER=root ; COMMAND=/usr/bin/id`.
-fn sudo(line: &Syslog) -> Option<(&str, &str)> {
-    let (user, rest) = line.message.trim_start().split_once(" : ")?;
-    let (_, command) = rest.split_once(" ; COMMAND=")?;
-    (line.base_program() == "sudo").then_some((user, command))
-}
-
-fn pam(message: &str, is_duplicate: bool) -> Option<Login<'_>> {
-    let blank = Login { activity_id: OTHER, succeeded: None, user: None, actor: None, origin: None, method: None };
-    if let Some(rest) = message.strip_prefix("authentication failure;") {
-        let value = |key: &str| rest.split(' ').find_map(|word| word.strip_prefix(key)).filter(|v| !v.is_empty());
-        return Some(Login {
-            activity_id: if is_duplicate { OTHER } else { LOGON },
-            succeeded: Some(false),
-            user: value("user="),
-            actor: value("ruser=").or_else(|| value("logname=")),
-            origin: value("rhost="),
-            method: Some("pam"),
-        });
+    if let Some((service, login)) = own.map(|login| (program, login)).or_else(|| pam(program, message)) {
+        login.write(service, draft);
+        return true;
     }
+    if program == "sudo" { sudo(message, draft).is_some() } else { sshd::read(line, message, draft) }
+}
+
+/// Parses a line of a PAM module, `pam_unix(su:auth): …`. Returns the service with the login.
+fn pam<'a>(program: &'a str, message: &'a str) -> Option<(&'a str, Login<'a>)> {
+    let Some(named) = message.strip_prefix("pam_") else {
+        // Old versions name the module in the program, `sshd(pam_unix)`, and their line may be the only one.
+        return AUTH_PROGRAMS.contains(&program).then(|| Some((program, pam_message(message, true)?)))?;
+    };
+    let (head, message) = named.split_once("): ")?;
+    let (module, service) = head.split_once('(').filter(|_| !head.contains(' '))?;
+    // `su-l` and `sudo-i` are the services of login shells.
+    let service = service.split([':', '-']).next().filter(|service| !service.is_empty())?;
+    let mut login = pam_message(message, module == "unix").unwrap_or(Login::NOTE);
+    let is_attempt = match login.succeeded {
+        // These two report each failure themselves, pam_unix only the first of a process.
+        Some(false) => !matches!(service, "sshd" | "login"),
+        // Sessions of cron and systemd follow no authentication.
+        _ => service != "sshd" && AUTH_PROGRAMS.contains(&service),
+    };
+    if login.activity_id == LOGON && !is_attempt {
+        login.activity_id = OTHER;
+    }
+    Some((service, login))
+}
+
+/// Parses the text of a module. `names_accounts` says that it writes only the names of existing users.
+fn pam_message(message: &str, names_accounts: bool) -> Option<Login<'_>> {
+    let success = |activity_id, user| Login { activity_id, succeeded: Some(true), user, ..Login::NOTE };
     if let Some(rest) = message.strip_prefix("session opened for user ") {
         let actor = rest.split_once(" by ").and_then(|(_, actor)| actor.split('(').next());
-        let activity_id = if is_duplicate { OTHER } else { LOGON };
-        let user = rest.split([' ', '(']).next();
-        return Some(Login { activity_id, succeeded: Some(true), user, actor, ..blank });
+        return Some(Login { actor, ..success(LOGON, rest.split([' ', '(']).next()) });
     }
     if let Some(user) = message.strip_prefix("session closed for user ") {
-        return Some(Login { activity_id: LOGOFF, succeeded: Some(true), user: user.split(' ').next(), ..blank });
+        return Some(success(LOGOFF, user.split(' ').next()));
     }
-    message.starts_with("check pass;").then_some(blank)
-}
-
-/// Parses `Failed password for invalid user ann from 203.0.113.9 port 22 ssh2` and similar lines.
-fn sshd(message: &str) -> Option<Login<'_>> {
-    let (succeeded, rest) = match message.split_once(' ')? {
-        ("Failed", rest) => (false, rest),
-        ("Accepted", rest) => (true, rest),
+    if message.starts_with("check pass;") {
+        return Some(Login::NOTE);
+    }
+    // The summary at the end of a process: `PAM 2 more authentication failures; …`.
+    let more = message.strip_prefix("PAM ").and_then(|rest| rest.split_once(" more "));
+    let (event, values) = more.map_or(message, |(_, rest)| rest).split_once(';')?;
+    let (activity_id, succeeded) = match event.strip_prefix(['a', 'A'])?.strip_prefix("uthentication ")? {
+        "failure" if more.is_none() => (LOGON, false),
+        "failure" | "failures" => (OTHER, false),
+        "success" => (OTHER, true),
         _ => return None,
     };
-    let (method, rest) = rest.split_once(" for ")?;
-    let rest = rest.strip_prefix("invalid user ").unwrap_or(rest);
-    // An attacker can choose a user name that contains " from ", so the last one counts.
-    let (user, rest) = rest.rsplit_once(" from ")?;
-    let origin = rest.split(' ').next();
+    // The client may choose the names on both sides of `rhost`, and write one into them.
+    let (before, host) = values.rsplit_once(" rhost=").unwrap_or((values, ""));
+    let is_certain = names_accounts || !before.contains(" rhost=");
+    let value = |key: &str| before.split(' ').find_map(|word| word.strip_prefix(key)).filter(|word| !word.is_empty());
+    let actor = value("ruser=").or_else(|| value("logname="));
     Some(Login {
-        activity_id: LOGON,
+        activity_id,
         succeeded: Some(succeeded),
-        user: Some(user),
-        actor: None,
-        origin,
-        method: Some(method),
+        user: host.split_once(" user=").map(|(_, user)| user.trim()).or_else(|| value("user=")),
+        actor,
+        origin: host.split(' ').next().filter(|_| is_certain),
+        method: Some("pam"),
+        ..Login::NOTE
     })
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const NOW_MS: u64 = 1_795_467_600_000;
-
-    #[track_caller]
-    fn check(line: &str, class: u32, activity: u32, fields: &[(&str, &str)]) {
-        let draft = crate::normalise::syslog::draft(line.as_bytes(), NOW_MS).unwrap();
-        assert_eq!((draft.class_uid, draft.activity_id), (class, activity), "{line}");
-        for (field, value) in fields {
-            assert_eq!(draft.fields.get(*field).and_then(|v| v.as_str()), Some(*value), "{field} of {line}");
-        }
-    }
-
-    #[test]
-    fn logins_are_found_in_lines_old_and_new() {
-        let old = "Jun 15 02:04:59 combo sshd(pam_unix)[20882]: authentication failure; logname= uid=0 euid=0 tty=NODEVssh ruser= rhost=220-135-151-1.hinet-ip.hinet.net  user=root";
-        check(
-            old,
-            3002,
-            1,
-            &[("user.name", "root"), ("src_endpoint.name", "220-135-151-1.hinet-ip.hinet.net"), ("status", "Failure")],
-        );
-        let invalid =
-            "<38>Jun 15 02:04:59 h sshd[1]: Failed password for invalid user a from b from 203.0.113.9 port 4 ssh2";
-        check(invalid, 3002, 1, &[("user.name", "a from b"), ("src_endpoint.ip", "203.0.113.9")]);
-        let accepted =
-            "<38>1 2026-06-15T02:04:59Z h sshd 1 - - Accepted publickey for ann from 2001:db8::1 port 4 ssh2";
-        check(accepted, 3002, 1, &[("user.name", "ann"), ("src_endpoint.ip", "2001:db8::1"), ("status", "Success")]);
-        let pam = "<38>Jun 15 02:04:59 h sshd[1]: pam_unix(sshd:auth): authentication failure; logname= uid=0 rhost=203.0.113.9  user=root";
-        check(pam, 3002, 99, &[("user.name", "root")]);
-        check(
-            "Jun 15 04:06:18 combo su(pam_unix)[21416]: session opened for user cyrus by (uid=0)",
-            3002,
-            1,
-            &[("user.name", "cyrus")],
-        );
-        check("Jun 15 04:06:19 combo su(pam_unix)[21416]: session closed for user cyrus", 3002, 2, &[]);
-        check(
-            "<85>Jun 15 04:06:19 h sudo:   ann : command not allowed ; TTY=pts/0 ; PWD=/ ; USER=root ; COMMAND=/bin/a ; b",
-            0,
-            0,
-            &[("actor.user.name", "ann"), ("process.cmd_line", "/bin/a ; b")],
-        );
-        check(
-            "Jun 15 04:06:20 combo logrotate: ALERT exited abnormally with [1]",
-            0,
-            0,
-            &[("process.name", "logrotate")],
-        );
-    }
+/// Parses `FAILED SU (to root) ann on pts/0` of util-linux and `FAILED su for root by ann` of shadow, and their
+/// successes. PAM has reported the attempt before.
+fn su(message: &str) -> Option<Login<'_>> {
+    let failed = message.strip_prefix("FAILED SU ").or_else(|| message.strip_prefix("FAILED su "));
+    let rest = failed.or_else(|| message.strip_prefix("Successful su ")).unwrap_or(message);
+    let (user, actor) = match rest.strip_prefix("(to ") {
+        Some(rest) => rest.split_once(") ")?,
+        None => rest.strip_prefix("for ")?.split_once(" by ")?,
+    };
+    Some(Login { succeeded: Some(failed.is_none()), user: Some(user), actor: actor.split(' ').next(), ..Login::NOTE })
 }
+
+/// Parses `FAILED LOGIN 1 FROM HOST FOR ann, REASON` of util-linux and
+/// `FAILED LOGIN (1) on 'TTY' from 'HOST' FOR 'ann', REASON` of shadow.
+fn console(message: &str) -> Option<Login<'_>> {
+    let rest = message.strip_prefix("FAILED LOGIN ").or_else(|| message.strip_prefix("TOO MANY LOGIN TRIES "))?;
+    let (place, rest) = rest.split_once(" FOR ")?;
+    let (user, detail) = rest.rsplit_once(", ").map_or((rest, None), |(user, detail)| (user, Some(detail)));
+    let host = place.split_once(" FROM ").or_else(|| place.split_once(" from "));
+    Some(Login {
+        activity_id: LOGON,
+        succeeded: Some(false),
+        user: Some(user.trim_matches('\'')).filter(|user| !matches!(*user, "UNKNOWN" | "(unknown)")),
+        // Without a host, util-linux names the terminal.
+        origin: host.map(|(_, host)| host.trim_matches('\'')).filter(|host| host.contains(['.', ':'])),
+        detail,
+        ..Login::NOTE
+    })
+}
+
+/// Reads a command, whether or not it was allowed: `ann : [REASON ; ]TTY=pts/0 ; PWD=/ ; USER=root ; COMMAND=/bin/id`.
+fn sudo(message: &str, draft: &mut Draft) -> Option<()> {
+    let (user, rest) = message.trim_start().split_once(" : ")?;
+    let (values, command) = rest.split_once(" ; COMMAND=")?;
+    let refusal = values.split(" ; ").next().filter(|first| !first.contains('='));
+    if let Some((count, _)) = refusal.and_then(|refusal| refusal.split_once(" incorrect password attempt")) {
+        // PAM has reported the first of them.
+        Login { succeeded: Some(false), user: Some(user), ..Login::NOTE }.write("sudo", draft);
+        count.parse::<u32>().into_iter().for_each(|count| draft.set("count", count));
+    }
+    draft.text("status_detail", refusal);
+    draft.text("actor.user.name", Some(user));
+    draft.text("process.cmd_line", Some(command));
+    // Public rules use sudo's own name for the target.
+    draft.text("USER", values.rsplit(" ; ").find_map(|value| value.strip_prefix("USER=")));
+    Some(())
+}
+
+#[cfg(test)]
+mod tests;

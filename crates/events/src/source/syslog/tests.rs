@@ -66,6 +66,31 @@ fn what_servers_send_is_read() {
 }
 
 #[test]
+fn a_level_is_no_host() {
+    for message in ["ERROR billing run failed", "WARNING billing: late", "Info [main] up", "fatal out of memory"] {
+        let line = parse(format!("2026-06-15 02:04:59,000 {message}").as_bytes(), NOW_MS).unwrap();
+        assert_eq!(said(&line), (Some(THEN_MS), None, None, message));
+    }
+    assert_eq!(parse(b"Jun 15 02:04:59 info sshd[1]: x", NOW_MS).unwrap().host.as_deref(), Some("info"));
+}
+
+#[test]
+fn the_templates_of_rsyslog_and_syslog_ng_give_the_same_line() {
+    for line in [
+        "Jun 15 02:04:59 h sshd[1]: Failed",
+        "2026-06-15T04:04:59.000000+02:00 h sshd[1]: Failed",
+        "<38>Jun 15 02:04:59 h sshd[1]: Failed\n",
+        "<38>2026-06-15T04:04:59.000000+02:00 h sshd[1]: Failed",
+        "<38>1 2026-06-15T04:04:59.000000+02:00 h sshd 1 - -  Failed\n",
+        "<38>1 2026-06-15T04:04:59+02:00 h sshd 1 - [meta sequenceId=\"1\"] \u{feff}Failed",
+        "2026 Jun 15 02:04:59 h sshd[1]: Failed",
+    ] {
+        let expect = (Some(THEN_MS), Some("h"), Some("sshd"), "Failed");
+        assert_eq!(said(&parse(line.as_bytes(), NOW_MS).unwrap()), expect, "{line}");
+    }
+}
+
+#[test]
 fn what_network_devices_send_is_read() {
     let then = Some(THEN_MS);
     let built = "%ASA-6-302013: Built";

@@ -4,7 +4,7 @@
 
 use encryption::Files;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -39,6 +39,10 @@ pub(super) struct FileEntry {
     pub(super) size: u64,
     /// The position up to which all records are durable in the pipeline.
     pub(super) place: Cursor,
+    /// The offsets after `place` at which joined records end because the file was quiet. A source that joins nothing
+    /// writes none, so earlier versions read its checkpoint.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) ends: BTreeSet<u64>,
 }
 
 impl FileEntry {
@@ -123,7 +127,8 @@ mod tests {
         let (mut new, is_new) = Checkpoint::load(&path, &files, 7).unwrap();
         assert!(is_new);
         let place = Cursor { offset: 3, lines: 1, skips: false, head: Digest::of(b"a\nb"), tail: Digest::of(b"b") };
-        new.files.insert(0, FileEntry { device: 1, inode: 2, path: "/var/log/a".into(), size: 9, place });
+        let ends = BTreeSet::from([9]);
+        new.files.insert(0, FileEntry { device: 1, inode: 2, path: "/var/log/a".into(), size: 9, place, ends });
         new.store(&path, &files).unwrap();
         assert_eq!(Checkpoint::load(&path, &files, 8).unwrap(), (new, false));
         std::fs::write(&path, b"{\"version\":1,").unwrap();

@@ -9,11 +9,15 @@ mod checkpoint;
 mod cut;
 mod find;
 mod follow;
+mod join;
+mod open;
+mod split;
 mod tail;
 
 pub(crate) use cut::{DELIMITERS, Framing, line_count};
 pub(super) use follow::Follow;
-use tail::Record;
+pub use join::Join;
+use split::Record;
 pub(super) use tail::{Chunk, Settings};
 
 use super::{Batch, Context, Last, Source};
@@ -65,6 +69,9 @@ pub struct FileConfig {
     /// The interval between checks for new data, in milliseconds.
     #[serde(default = "poll_milliseconds")]
     pub poll_milliseconds: u64,
+    /// The lines that form one event; by default each line is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub join: Option<Join>,
 }
 
 pub(super) fn poll_milliseconds() -> u64 {
@@ -74,7 +81,18 @@ pub(super) fn poll_milliseconds() -> u64 {
 impl FileConfig {
     /// Returns all errors in the settings.
     pub fn problems(&self) -> Vec<Invalid> {
-        problems(&self.paths, self.poll_milliseconds)
+        let mut problems = problems(&self.paths, self.poll_milliseconds);
+        problems.extend(self.join.as_ref().and_then(|join| join.compile().err()));
+        if self.join.is_some() && self.format == Format::Ndjson {
+            problems.push(Invalid::new("join", "remove it: the format \"ndjson\" finds the end of each object"));
+        }
+        problems
+    }
+
+    /// Returns the records of a file that has these lines.
+    pub(crate) fn records(&self, lines: &[String]) -> Vec<String> {
+        let joiner = self.join.as_ref().and_then(|join| join.compile().ok());
+        joiner.map_or_else(|| lines.to_vec(), |joiner| joiner.records(&(lines.join("\n") + "\n")))
     }
 
     /// Reads the checkpoint of earlier runs.
@@ -83,7 +101,8 @@ impl FileConfig {
             Format::Syslog => (SourceKind::Syslog, Framing::Lines),
             Format::Ndjson => (SourceKind::Ndjson, Framing::Json),
         };
-        let settings = settings(name, &self.paths, framing, self.from == Start::End, ctx);
+        let mut settings = settings(name, &self.paths, framing, self.from == Start::End, ctx);
+        settings.join = self.join.as_ref().map(Join::compile).transpose()?;
         let poll = Duration::from_millis(self.poll_milliseconds);
         // The last line of each file, to expand "last message repeated". Cleared to forget files that are gone.
         let mut last: BTreeMap<u64, Last> = BTreeMap::new();
@@ -127,6 +146,7 @@ pub(super) fn settings(name: &str, paths: &[PathBuf], framing: Framing, from_end
         // Paths that are not UTF-8 were rejected with the settings.
         patterns: paths.iter().filter_map(|path| path.to_str().map(str::to_owned)).collect(),
         framing,
+        join: None,
         from_end,
         quiet: QUIET,
         checkpoint: ctx.checkpoint(name),

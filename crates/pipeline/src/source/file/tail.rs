@@ -9,41 +9,34 @@
 //! is returned, so that a record always has the same position.
 //!
 //! A last record without a newline is returned when the file has not changed for a while. If it continues later, the
-//! whole record is returned again as another one.
+//! whole record is returned again as another one. A last record of joined lines also ends then. That end is stored
+//! first, because the record would otherwise be read again, after a crash, with more lines under the same position.
 
 use super::checkpoint::{Checkpoint, Cursor, Digest, FileEntry};
-use super::cut::{Framing, line_count, trimmed};
+use super::cut::{Framing, trimmed};
 use super::find;
+use super::join::Joiner;
+use super::open::{HEAD_SIZE_BYTES, OpenFile, TAIL_SIZE_BYTES, read_at};
+use super::split::{Record, Splitter};
 use bytes::Bytes;
 use encryption::Files;
-use events::RejectReason;
-use events::source::text::Encoding;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of records returned at once.
-const RECORDS_MAX: usize = super::super::BATCH_EVENTS_MAX;
 /// The number of bytes read at once, and the factor by which it grows while a record does not end within them.
 const CHUNK_SIZE_BYTES: usize = 256 * 1024;
 const CHUNK_GROWTH: usize = 8;
-/// The number of bytes from a file's beginning that accompany its records, if these need a header.
-const BEGINNING_SIZE_BYTES: usize = 64 * 1024;
-/// The time without changes after which a last record needs no newline.
-pub(crate) const FLUSH_AFTER: Duration = Duration::from_secs(5);
-/// The number of bytes at the beginning that identify a file.
-const HEAD_SIZE_BYTES: usize = 256;
-/// The number of bytes before the current position that identify a file.
-const TAIL_SIZE_BYTES: usize = 64;
 
 pub(crate) struct Settings {
     pub(crate) name: String,
     pub(crate) patterns: Vec<String>,
     pub(crate) framing: Framing,
+    pub(super) join: Option<Joiner>,
     /// Whether files that exist at the first start are read from their end.
     pub(crate) from_end: bool,
     /// The time without writes after which a file is closed if no pattern matches it any more.
@@ -51,15 +44,6 @@ pub(crate) struct Settings {
     pub(crate) checkpoint: PathBuf,
     /// The encryption of the checkpoint file.
     pub(crate) files: Files,
-}
-
-/// A record and its offset in the file.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Record {
-    pub(crate) offset: u64,
-    /// The number of its first line, from 1.
-    pub(crate) line: u64,
-    pub(crate) bytes: Result<Bytes, RejectReason>,
 }
 
 /// Records of one file, in order.
@@ -92,113 +76,6 @@ pub(crate) struct Tail {
     unreadable: BTreeSet<PathBuf>,
     /// The number of files that were removed or overwritten before their end was read.
     pub(crate) lost: u64,
-}
-
-struct OpenFile {
-    file: File,
-    /// The read position. It runs ahead of the durable position, `place` in the checkpoint.
-    cursor: Cursor,
-    /// The bytes whose hashes are in `cursor`.
-    head: Vec<u8>,
-    tail: Vec<u8>,
-    beginning: Bytes,
-    /// The size, and the time since which it has not changed.
-    stable: (u64, Duration),
-    /// The file size at which the last read found no complete record.
-    stalled_at: Option<u64>,
-    /// The time since which the file has been fully read and no pattern has matched it.
-    quiet_since: Option<Duration>,
-    /// Whether the rest of the file is returned as a record although it has no newline.
-    flush: bool,
-}
-
-impl OpenFile {
-    /// Continues a file at a position. Returns `None` if the file is not the one that the position belongs to.
-    fn at(file: File, cursor: Cursor) -> io::Result<Option<Self>> {
-        let (head, tail) = (cursor.head.size as usize, cursor.tail.size as usize);
-        if head > HEAD_SIZE_BYTES || tail > TAIL_SIZE_BYTES || tail as u64 > cursor.offset {
-            return Ok(None);
-        }
-        let head = read_at(&file, 0, head)?;
-        let tail = read_at(&file, cursor.offset - tail as u64, tail)?;
-        if file.metadata()?.len() < cursor.offset || !(is_match(&head, &cursor.head) && is_match(&tail, &cursor.tail)) {
-            return Ok(None);
-        }
-        let (beginning, stable) = (Bytes::new(), (0, Duration::ZERO));
-        Ok(Some(Self {
-            file,
-            cursor,
-            head,
-            tail,
-            beginning,
-            stable,
-            stalled_at: None,
-            quiet_since: None,
-            flush: false,
-        }))
-    }
-
-    /// Returns whether the identifying bytes are unchanged.
-    fn is_same_file(&self) -> io::Result<bool> {
-        let before = self.cursor.offset - self.tail.len() as u64;
-        Ok(self.file.metadata()?.len() >= self.cursor.offset
-            && read_at(&self.file, 0, self.head.len())? == self.head
-            && read_at(&self.file, before, self.tail.len())? == self.tail)
-    }
-
-    /// Advances the position over bytes that were read.
-    fn advance(&mut self, bytes: &[u8], lines: u64, skips: bool) {
-        let room = (HEAD_SIZE_BYTES - self.head.len()).min(bytes.len());
-        // The head is a prefix of the file, so it grows only while it contains all bytes read so far.
-        if self.head.len() as u64 == self.cursor.offset {
-            self.head.extend_from_slice(&bytes[..room]);
-        }
-        self.tail.extend_from_slice(&bytes[bytes.len().saturating_sub(TAIL_SIZE_BYTES)..]);
-        self.tail.drain(..self.tail.len().saturating_sub(TAIL_SIZE_BYTES));
-        self.cursor = Cursor {
-            offset: self.cursor.offset + bytes.len() as u64,
-            lines: self.cursor.lines + lines,
-            skips,
-            head: Digest::of(&self.head),
-            tail: Digest::of(&self.tail),
-        };
-    }
-
-    /// Returns whether the file has not changed for a while although its last record has no newline.
-    fn is_flush_due(&mut self, now: Duration) -> bool {
-        let size = self.file.metadata().map_or(0, |metadata| metadata.len());
-        if self.stable.0 != size {
-            self.stable = (size, now);
-        }
-        size > self.cursor.offset && now.saturating_sub(self.stable.1) >= FLUSH_AFTER
-    }
-
-    fn encoding(&self, next: &[u8]) -> Encoding {
-        Encoding::of(if self.cursor.offset == 0 { next } else { &self.head })
-    }
-
-    /// Returns the beginning of the file. Reads it again while the file is short.
-    fn beginning(&mut self, encoding: Encoding) -> io::Result<Bytes> {
-        if self.beginning.len() < BEGINNING_SIZE_BYTES / 2 {
-            self.beginning = encoding.decode(read_at(&self.file, 0, BEGINNING_SIZE_BYTES)?.into());
-        }
-        Ok(self.beginning.clone())
-    }
-
-    /// Returns the part of the current record that was returned before. It is empty unless that record was returned
-    /// without a newline and then continued.
-    fn prefix(&self, encoding: Encoding, framing: Framing) -> io::Result<Bytes> {
-        let tail = encoding.decode(Bytes::copy_from_slice(&self.tail));
-        // There is none inside a skipped line, after a line end (in CSV also a carriage return), or at the start.
-        let is_whole = self.cursor.skips || tail.ends_with(b"\n");
-        let is_row = matches!(framing, Framing::Csv { .. }) && tail.ends_with(b"\r");
-        if is_whole || is_row || self.cursor.offset == 0 {
-            return Ok(Bytes::new());
-        }
-        let size = self.cursor.offset.min(framing.size_bytes_max().min(BEGINNING_SIZE_BYTES) as u64);
-        let before = encoding.decode(read_at(&self.file, self.cursor.offset - size, size as usize)?.into());
-        Ok(before.slice(memchr::memrchr(b'\n', &before).map_or(0, |newline| newline + 1)..))
-    }
 }
 
 impl Tail {
@@ -264,6 +141,21 @@ impl Tail {
             }
         }
         self.is_first_scan = false;
+        if self.settings.join.is_some() {
+            self.end_joined(now);
+        }
+    }
+
+    /// Ends the last record of each file that has not changed for a while.
+    fn end_joined(&mut self, now: Duration) {
+        for (number, open) in &mut self.files {
+            let Some(entry) = self.state.files.get_mut(number) else { continue };
+            let (is_due, size) = (open.is_flush_due(now), open.stable.0);
+            entry.ends.retain(|end| (entry.place.offset + 1..=size).contains(end));
+            if is_due && open.next_end(&entry.ends).is_none() && entry.ends.insert(size) {
+                (self.is_changed, self.must_store) = (true, true);
+            }
+        }
     }
 
     /// Opens a file and continues at the stored position.
@@ -354,7 +246,8 @@ impl Tail {
         let Ok(Some(open)) = OpenFile::at(file, cursor.clone()) else { return };
         let number = self.state.next;
         self.state.next += 1;
-        self.state.files.insert(number, FileEntry { device, inode, path, size: cursor.offset, place: cursor });
+        let entry = FileEntry { device, inode, path, size: cursor.offset, place: cursor, ends: BTreeSet::new() };
+        self.state.files.insert(number, entry);
         self.files.insert(number, open);
         (self.is_changed, self.must_store) = (true, true);
     }
@@ -386,20 +279,20 @@ impl Tail {
     fn read(&mut self, number: u64) -> io::Result<Option<Chunk>> {
         let Some(open) = self.files.get_mut(&number) else { return Ok(None) };
         let (framing, size) = (self.settings.framing, open.file.metadata()?.len());
-        let left = usize::try_from(size.saturating_sub(open.cursor.offset)).unwrap_or(usize::MAX);
+        let join = self.settings.join.as_ref();
+        let stored_end = self.state.files.get(&number).and_then(|entry| open.next_end(&entry.ends));
+        let flush = stored_end.is_some() || open.flush && join.is_none();
+        let left = usize::try_from(stored_end.unwrap_or(size).saturating_sub(open.cursor.offset)).unwrap_or(usize::MAX);
+        let mut held = open.held.clone();
         let max = left.min(framing.size_bytes_max() + CHUNK_SIZE_BYTES);
         let (mut bytes, mut split, mut wanted) = (Bytes::new(), Splitter::default(), CHUNK_SIZE_BYTES.min(max));
         // Skipped if the file has not grown and no flush is due: the record that was incomplete still is.
-        while open.flush || open.stalled_at != Some(size) {
+        while flush || open.stalled_at != Some(size) {
             bytes = read_at(&open.file, open.cursor.offset, wanted)?.into();
             let encoding = open.encoding(&bytes);
-            split = Splitter {
-                skips: open.cursor.skips,
-                prefix: open.prefix(encoding, framing)?,
-                encoding,
-                ..Splitter::default()
-            };
-            split.run(&encoding.decode(bytes.clone()), framing, open.flush && bytes.len() == left, &open.cursor);
+            split = Splitter::new(encoding, open.cursor.skips, open.prefix(encoding, framing)?);
+            split.run(&encoding.decode(bytes.clone()), framing, join, flush && bytes.len() == left, &open.cursor);
+            held = Bytes::copy_from_slice(&bytes[split.consumed..][..split.held]);
             // Ends on progress, at the largest useful buffer, or if the file has shrunk.
             if split.consumed > 0 || wanted == max || bytes.len() < wanted {
                 break;
@@ -412,8 +305,9 @@ impl Tail {
         };
         // Checked after reading, so that data written after a truncation is not taken for the old file's.
         if !open.is_same_file()? {
-            return self.restart_truncated(number).map(|()| None);
+            return Ok(self.restart_truncated(number));
         }
+        open.held = held;
         if let Some(entry) = self.state.files.get_mut(&number) {
             entry.size = size;
         }
@@ -423,20 +317,25 @@ impl Tail {
         }
         open.stalled_at = None;
         open.advance(&bytes[..split.consumed], split.lines, split.skips);
-        let stream = format!("{}@{}/{number}", self.settings.name, self.state.born_ms).into();
         let (records, size_bytes, end) = (split.records, split.consumed, open.cursor.clone());
-        Ok(Some(Chunk { file: number, stream, beginning, records, size_bytes, end }))
+        Ok(Some(Chunk { file: number, stream: self.stream(number), beginning, records, size_bytes, end }))
     }
 
-    /// Treats a truncated file as a new one and reads it from its beginning.
-    fn restart_truncated(&mut self, number: u64) -> io::Result<()> {
-        let (Some(open), Some(entry)) = (self.files.remove(&number), self.state.files.remove(&number)) else {
-            return Ok(());
-        };
+    fn stream(&self, number: u64) -> Arc<str> {
+        format!("{}@{}/{number}", self.settings.name, self.state.born_ms).into()
+    }
+
+    /// Treats a truncated file as a new one and reads it from its beginning. Returns the lines that were held.
+    fn restart_truncated(&mut self, number: u64) -> Option<Chunk> {
+        let (open, entry) = self.files.remove(&number).zip(self.state.files.remove(&number))?;
         tracing::info!(path = %entry.path.display(), "a file was truncated: it is read from its beginning");
-        self.lost += u64::from(open.cursor.offset < entry.size);
+        self.lost += u64::from(open.cursor.offset + (open.held.len() as u64) < entry.size);
+        let (text, size_bytes) = (open.encoding(&open.held).decode(open.held.clone()), open.held.len());
         self.track(open.file, entry.path.clone(), entry.key(), false);
-        Ok(())
+        let bytes = (!text.trim_ascii().is_empty()).then(|| text.slice_ref(trimmed(&text)))?;
+        let records = vec![Record { offset: open.cursor.offset, line: open.cursor.lines + 1, bytes: Ok(bytes) }];
+        let (stream, beginning) = (self.stream(number), Bytes::new());
+        Some(Chunk { file: number, stream, beginning, records, size_bytes, end: open.cursor })
     }
 
     /// Confirms that all records before a position are durable.
@@ -466,92 +365,5 @@ impl Tail {
     }
 }
 
-fn is_match(bytes: &[u8], digest: &Digest) -> bool {
-    Digest::of(bytes) == *digest
-}
-
-/// Reads `size` bytes from an offset, or fewer at the end of the file.
-fn read_at(file: &File, offset: u64, size: usize) -> io::Result<Vec<u8>> {
-    let mut bytes = vec![0; size];
-    let mut filled = 0;
-    while filled < size {
-        match file.read_at(&mut bytes[filled..], offset + filled as u64) {
-            Ok(0) => break,
-            Ok(count) => filled += count,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    bytes.truncate(filled);
-    Ok(bytes)
-}
-
 #[cfg(test)]
 mod tests;
-
-/// Splits the bytes of one read into records. `skips` is set inside an oversized line, whose rest is discarded.
-struct Splitter {
-    encoding: Encoding,
-    /// The number of bytes processed: `at` after decoding to UTF-8, `consumed` as stored in the file (maybe UTF-16).
-    at: usize,
-    consumed: usize,
-    lines: u64,
-    skips: bool,
-    /// The part of the first record that was returned before.
-    prefix: Bytes,
-    records: Vec<Record>,
-}
-
-impl Default for Splitter {
-    fn default() -> Self {
-        let (encoding, prefix) = (Encoding::Bytes, Bytes::new());
-        Self { encoding, at: 0, consumed: 0, lines: 0, skips: false, prefix, records: Vec::new() }
-    }
-}
-
-impl Splitter {
-    /// Splits decoded bytes that begin at `from`. With `is_last`, an unterminated rest is a record too.
-    fn run(&mut self, bytes: &Bytes, framing: Framing, is_last: bool, from: &Cursor) {
-        let max = framing.size_bytes_max();
-        let too_large = RejectReason::TooLarge { limit_bytes: max as u64 };
-        while self.records.len() < RECORDS_MAX && self.at < bytes.len() {
-            let rest = &bytes[self.at..];
-            let (offset, line) = (from.offset + self.consumed as u64, from.lines + self.lines + 1);
-            let newline = memchr::memchr(b'\n', rest).map(|end| end + 1);
-            if self.skips {
-                self.consume(&rest[..newline.unwrap_or(rest.len())]);
-                self.skips = newline.is_none();
-                continue;
-            }
-            // `framing` finds the end of a line, CSV row or JSON object. Blank records are consumed but not returned.
-            let end = framing.end(rest).or(is_last.then_some(rest.len()));
-            match end {
-                Some(end) => {
-                    let record = trimmed(&rest[..end]);
-                    let prefix = std::mem::take(&mut self.prefix);
-                    if record.len() > max {
-                        self.records.push(Record { offset, line, bytes: Err(too_large.clone()) });
-                    } else if !record.iter().all(u8::is_ascii_whitespace) {
-                        let whole = || Bytes::from([&prefix, record].concat());
-                        let record = if prefix.is_empty() { bytes.slice_ref(record) } else { whole() };
-                        self.records.push(Record { offset, line, bytes: Ok(record) });
-                    }
-                    self.consume(&rest[..end]);
-                }
-                // The record has no end or an unclosed quote. Only its first line is rejected.
-                None if rest.len() > max => {
-                    self.records.push(Record { offset, line, bytes: Err(too_large.clone()) });
-                    self.consume(&rest[..newline.unwrap_or(rest.len())]);
-                    self.skips = newline.is_none();
-                }
-                None => return,
-            }
-        }
-    }
-
-    fn consume(&mut self, bytes: &[u8]) {
-        self.at += bytes.len();
-        self.consumed += self.encoding.width(bytes);
-        self.lines += line_count(bytes);
-    }
-}

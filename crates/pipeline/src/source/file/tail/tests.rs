@@ -1,5 +1,7 @@
 //! Tests with rotation, truncation, crashes and lost batches in any order.
 
+use super::super::Join;
+use super::super::open::FLUSH_AFTER;
 use super::*;
 use proptest::prelude::*;
 use std::io::Write;
@@ -11,6 +13,7 @@ const LINE_SIZE_BYTES_MAX: usize = 64 * 1024;
 struct World {
     folder: tempfile::TempDir,
     framing: Framing,
+    join: Option<Joiner>,
     pattern: &'static str,
     tail: Option<Tail>,
     now: Duration,
@@ -28,7 +31,11 @@ impl World {
         let folder = tempfile::tempdir().unwrap();
         let (taken, pending) = (BTreeMap::new(), Vec::new());
         let now = Duration::ZERO;
-        Self { folder, framing: Framing::Lines, pattern, tail: None, now, rotations: 0, written: 0, taken, pending }
+        Self { folder, framing: Framing::Lines, join: None, pattern, tail: None, now, rotations: 0, written: 0, taken, pending }
+    }
+    /// Returns a world in which a record begins with the line `header`.
+    fn joining() -> Self {
+        Self { join: Some(Join::Starts("^header".into()).compile().unwrap()), ..Self::new("log") }
     }
     fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
@@ -38,6 +45,7 @@ impl World {
             name: "t".into(),
             patterns: vec![self.path(self.pattern).to_str().unwrap().to_owned()],
             framing: self.framing,
+            join: self.join.clone(),
             from_end: false,
             quiet: QUIET,
             checkpoint: self.path("checkpoint"),
@@ -123,8 +131,8 @@ impl World {
     }
     /// Returns the numbers of all durable lines, including duplicates.
     fn lines(&self) -> Vec<u64> {
-        let mut lines: Vec<u64> =
-            self.taken.values().filter_map(|line| line.strip_prefix("line ")?.parse().ok()).collect();
+        let all = self.taken.values().flat_map(|record| record.lines());
+        let mut lines: Vec<u64> = all.filter_map(|line| line.strip_prefix("line ")?.parse().ok()).collect();
         lines.sort_unstable();
         lines
     }
@@ -199,6 +207,69 @@ proptest! {
         let lines = world.lines();
         prop_assert_eq!(lines, (1..=world.written).collect::<Vec<_>>());
     }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
+    #[test]
+    fn every_joined_line_is_taken_once_whatever_happens_to_files_and_readers(steps in steps()) {
+        let mut world = World::joining();
+        for step in steps {
+            match step {
+                Step::Write(count) => (0..count).for_each(|_| world.line()),
+                // The last record goes on, perhaps after it was returned.
+                Step::Partial | Step::Truncate => {
+                    world.written += 1;
+                    world.append(format!("line {}\n", world.written).as_bytes());
+                }
+                Step::Rename => world.rename(),
+                Step::Read(chunks) => world.read(chunks),
+                Step::Take => world.take(),
+                Step::Store => world.store(),
+                Step::Refuse => world.refuse(),
+                Step::Crash { reached } => world.crash(reached),
+                Step::Wait => {
+                    world.now += FLUSH_AFTER;
+                    world.read(1);
+                }
+            }
+        }
+        // Each stored end takes a round.
+        for _ in 0..3 {
+            world.drain();
+            world.now += FLUSH_AFTER;
+        }
+        prop_assert_eq!(world.lines(), (1..=world.written).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn a_joined_record_that_waited_has_the_same_lines_after_a_crash() {
+    let mut world = World::joining();
+    world.append(b"header\n a\nheader\n b\n");
+    world.drain();
+    assert_eq!(world.taken.len(), 1, "the second record may go on");
+    world.now += FLUSH_AFTER;
+    world.read(9);
+    world.crash(true);
+    world.append(b" c\nheader\n");
+    world.drain();
+    let texts: Vec<&str> = world.taken.values().map(String::as_str).collect();
+    assert_eq!(texts, ["header\n a", "header\n b", " c"]);
+}
+
+#[test]
+fn lines_that_wait_to_be_joined_outlast_a_truncation() {
+    let mut world = World::joining();
+    for text in ["header\n a\n", "header\n b\nheader\n c\n"] {
+        world.append(text.as_bytes());
+        world.drain();
+        world.truncate();
+    }
+    world.drain();
+    let texts: Vec<&str> = world.taken.values().map(String::as_str).collect();
+    assert_eq!(texts, ["header\n a", "header\n b", "header\n c"]);
+    assert_eq!(world.tail().lost, 0);
 }
 
 #[test]
@@ -331,6 +402,7 @@ fn reading_from_the_end_begins_with_the_next_whole_line() {
         name: "t".into(),
         patterns: settings,
         framing: Framing::Lines,
+        join: None,
         from_end: true,
         quiet: QUIET,
         checkpoint: world.path("other"),

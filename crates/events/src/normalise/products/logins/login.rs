@@ -1,0 +1,48 @@
+//! The facts that a line reports about a login, and their fields.
+
+use crate::normalise::draft::{Draft, OTHER};
+use crate::normalise::ocsf::class;
+
+#[derive(Clone, Copy)]
+pub(super) struct Login<'a> {
+    pub(super) activity_id: u32,
+    pub(super) succeeded: Option<bool>,
+    pub(super) user: Option<&'a str>,
+    pub(super) actor: Option<&'a str>,
+    pub(super) origin: Option<&'a str>,
+    pub(super) port: Option<u16>,
+    pub(super) method: Option<&'a str>,
+    pub(super) detail: Option<&'a str>,
+}
+
+impl Login<'_> {
+    /// A line that belongs to a login and reports nothing about it.
+    pub(super) const NOTE: Self = Self {
+        activity_id: OTHER,
+        succeeded: None,
+        user: None,
+        actor: None,
+        origin: None,
+        port: None,
+        method: None,
+        detail: None,
+    };
+
+    pub(super) fn write(&self, service: &str, draft: &mut Draft) {
+        draft.classify(class::AUTHENTICATION, self.activity_id);
+        // The carrier may not name the program.
+        draft.label(None, None, &[service, "auth"]);
+        draft.text("service.name", Some(service));
+        if let Some(succeeded) = self.succeeded {
+            draft.outcome(succeeded);
+        }
+        draft.user(self.user);
+        draft.origin(self.origin);
+        if let Some(port) = self.port {
+            draft.set("src_endpoint.port", port);
+        }
+        draft.text("actor.user.name", self.actor);
+        draft.text("auth_protocol", self.method);
+        draft.text("status_detail", self.detail);
+    }
+}

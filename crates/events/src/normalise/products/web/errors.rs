@@ -1,0 +1,82 @@
+//! The error logs of nginx and Apache.
+
+use crate::normalise::draft::{Draft, OTHER};
+use crate::normalise::ocsf::class;
+use crate::source::syslog::Syslog;
+use crate::source::time;
+
+/// The levels of both servers, with OCSF's severities.
+const LEVELS: [(&str, u32); 8] =
+    [("debug", 1), ("info", 1), ("notice", 2), ("warn", 3), ("error", 4), ("crit", 5), ("alert", 5), ("emerg", 6)];
+
+struct Entry<'a> {
+    service: &'static str,
+    /// The time as written. A line through syslog may have none.
+    at: Option<&'a str>,
+    severity_id: u32,
+    client: Option<&'a str>,
+    /// The user whose password was refused.
+    refused: Option<&'a str>,
+}
+
+pub(super) fn read(line: &Syslog, draft: &mut Draft) -> Option<()> {
+    let entry = nginx(&line.message).or_else(|| apache(&line.message))?;
+    if let Some(at) = entry.at {
+        draft.local_time(time::of_text(at, draft.received_ms.into())?);
+    }
+    draft.label(None, None, &[entry.service]);
+    draft.severity_id = entry.severity_id;
+    draft.origin(entry.client);
+    if entry.refused.is_some() {
+        // The access log has the attempt.
+        draft.classify(class::AUTHENTICATION, OTHER);
+        draft.text("service.name", Some("http"));
+        draft.user(entry.refused);
+        draft.outcome(false);
+    }
+    Some(())
+}
+
+fn severity(level: &str) -> Option<u32> {
+    LEVELS.iter().find(|(name, _)| *name == level).map(|(_, severity_id)| *severity_id)
+}
+
+/// Parses `2026/06/15 02:04:59 [error] 12#12: *1 TEXT, client: ADDRESS, server: …`.
+fn nginx(text: &str) -> Option<Entry<'_>> {
+    let (at, rest) = match text.split_at_checked("2026/06/15 02:04:59".len()) {
+        Some((at, rest)) if at.as_bytes()[4] == b'/' => (Some(at), rest.trim_start()),
+        _ => (None, text),
+    };
+    let (level, rest) = rest.strip_prefix('[')?.split_once("] ")?;
+    let (ids, message) = rest.split_once(": ")?;
+    ids.split_once('#').filter(|(process, thread)| process.parse::<u32>().is_ok() && thread.parse::<u64>().is_ok())?;
+    // The client chooses texts on both sides of its address, so of several none is believed.
+    let client = message.split_once(", client: ").filter(|(_, rest)| !rest.contains(", client: "));
+    let user = message.split_once(' ').and_then(|(_, rest)| rest.strip_prefix("user \""));
+    let refused = user.and_then(|rest| rest.split_once("\": password mismatch").or(rest.split_once("\" was not found")));
+    Some(Entry {
+        service: "nginx",
+        at,
+        severity_id: severity(level)?,
+        client: client.and_then(|(_, rest)| rest.split(',').next()),
+        refused: refused.map(|(user, _)| user),
+    })
+}
+
+/// Parses `[Mon Jun 15 02:04:59.000123 2026] [core:error] [pid 1:tid 2] [client ADDRESS:PORT] TEXT`. Version 2.2 writes
+/// no module, process or port.
+fn apache(text: &str) -> Option<Entry<'_>> {
+    let (first, rest) = text.strip_prefix('[')?.split_once("] ")?;
+    let has_time = first.as_bytes().get(3) == Some(&b' ') && first.as_bytes().get(7) == Some(&b' ');
+    let (level, rest) = if has_time { rest.strip_prefix('[')?.split_once("] ")? } else { (first, rest) };
+    let has_process = rest.starts_with("[pid ");
+    let severity_id = severity(level.rsplit(':').next()?).filter(|_| has_time || has_process)?;
+    let (client, message) = rest.split_once("[client ").and_then(|(_, rest)| rest.split_once("] ")).unzip();
+    let refused = message.and_then(|message| {
+        let user = message.strip_prefix("AH01617: ").or(message.strip_prefix("AH01618: ")).unwrap_or(message);
+        let user = user.strip_prefix("user ")?;
+        user.split_once(": authentication failure").or(user.split_once(" not found")).map(|(user, _)| user)
+    });
+    let client = client.map(|client| client.rsplit_once(':').filter(|_| has_process).map_or(client, |(host, _)| host));
+    Some(Entry { service: "apache", at: has_time.then_some(first), severity_id, client, refused })
+}

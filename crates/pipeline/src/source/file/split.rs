@@ -1,0 +1,97 @@
+//! The records in the bytes of one read, with their positions. Pure.
+
+use super::checkpoint::Cursor;
+use super::cut::{Framing, line_count, trimmed};
+use super::join::Joiner;
+use bytes::Bytes;
+use events::RejectReason;
+use events::source::text::Encoding;
+
+/// The maximum number of records returned at once.
+const RECORDS_MAX: usize = super::super::BATCH_EVENTS_MAX;
+
+/// A record and its offset in the file.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Record {
+    pub(crate) offset: u64,
+    /// The number of its first line, from 1.
+    pub(crate) line: u64,
+    pub(crate) bytes: Result<Bytes, RejectReason>,
+}
+
+/// Splits the bytes of one read into records. `skips` is set inside an oversized line, whose rest is discarded.
+pub(super) struct Splitter {
+    pub(super) encoding: Encoding,
+    /// The number of bytes processed: `at` after decoding to UTF-8, `consumed` as stored in the file (maybe UTF-16).
+    at: usize,
+    pub(super) consumed: usize,
+    pub(super) lines: u64,
+    pub(super) skips: bool,
+    /// The part of the first record that was returned before.
+    pub(super) prefix: Bytes,
+    pub(super) records: Vec<Record>,
+    /// The size in the file of the whole lines after `consumed` that wait for the rest of their joined record.
+    pub(super) held: usize,
+}
+
+impl Default for Splitter {
+    fn default() -> Self {
+        let (encoding, prefix) = (Encoding::Bytes, Bytes::new());
+        Self { encoding, at: 0, consumed: 0, lines: 0, skips: false, prefix, records: Vec::new(), held: 0 }
+    }
+}
+
+impl Splitter {
+    pub(super) fn new(encoding: Encoding, skips: bool, prefix: Bytes) -> Self {
+        Self { encoding, skips, prefix, ..Self::default() }
+    }
+
+    /// Splits decoded bytes that begin at `from`. With `is_last`, an unterminated rest is a record too.
+    pub(super) fn run(&mut self, bytes: &Bytes, framing: Framing, join: Option<&Joiner>, is_last: bool, from: &Cursor) {
+        let max = framing.size_bytes_max();
+        let too_large = RejectReason::TooLarge { limit_bytes: max as u64 };
+        while self.records.len() < RECORDS_MAX && self.at < bytes.len() {
+            let rest = &bytes[self.at..];
+            let (offset, line) = (from.offset + self.consumed as u64, from.lines + self.lines + 1);
+            let newline = memchr::memchr(b'\n', rest).map(|end| end + 1);
+            if self.skips {
+                self.consume(&rest[..newline.unwrap_or(rest.len())]);
+                self.skips = newline.is_none();
+                continue;
+            }
+            // `framing` finds the end of a line, CSV row or JSON object. Blank records are consumed but not returned.
+            let end = join.map_or_else(|| framing.end(rest), |join| join.end(rest, is_last));
+            match end.or(is_last.then_some(rest.len())) {
+                Some(end) => {
+                    let record = trimmed(&rest[..end]);
+                    let prefix = std::mem::take(&mut self.prefix);
+                    if record.len() > max {
+                        self.records.push(Record { offset, line, bytes: Err(too_large.clone()) });
+                    } else if !record.iter().all(u8::is_ascii_whitespace) {
+                        let whole = || Bytes::from([&prefix, record].concat());
+                        let record = if prefix.is_empty() { bytes.slice_ref(record) } else { whole() };
+                        self.records.push(Record { offset, line, bytes: Ok(record) });
+                    }
+                    self.consume(&rest[..end]);
+                }
+                // The record has no end or an unclosed quote. Only its first line is rejected.
+                None if rest.len() > max => {
+                    self.records.push(Record { offset, line, bytes: Err(too_large.clone()) });
+                    self.consume(&rest[..newline.unwrap_or(rest.len())]);
+                    self.skips = newline.is_none();
+                }
+                None => {
+                    let end = memchr::memrchr(b'\n', rest).filter(|_| join.is_some());
+                    self.held = end.map_or(0, |end| self.encoding.width(&rest[..=end]));
+                    return;
+                }
+            }
+        }
+    }
+
+    fn consume(&mut self, bytes: &[u8]) {
+        self.at += bytes.len();
+        self.consumed += self.encoding.width(bytes);
+        self.lines += line_count(bytes);
+    }
+}
