@@ -3,8 +3,11 @@
 //! A parser returns whether it knows the message, and leaves the draft untouched if it does not. Every event passes
 //! them in turn, so each rules out other products' messages by their first bytes or by one field.
 
+mod action;
 mod asterisk;
 mod auditd;
+mod devices;
+mod fields;
 mod freeswitch;
 mod kamailio;
 mod logins;
@@ -18,13 +21,14 @@ use crate::event::PARSER_FIELD;
 use crate::source::syslog::Syslog;
 
 /// The parsers of lines, by name. A line from a program's own file has no program, and its whole text as the message.
-const OF_LINES: [(&str, fn(&Syslog, &mut Draft) -> bool); 6] = [
+const OF_LINES: [(&str, fn(&Syslog, &mut Draft) -> bool); 7] = [
     ("logins", logins::read),
     ("auditd", auditd::read),
     ("web", web::read),
     ("asterisk", asterisk::read),
     ("freeswitch", freeswitch::read),
     ("kamailio", kamailio::read),
+    ("devices", devices::read),
 ];
 
 /// Fills an empty draft from a line's message. Returns whether a parser knew it.

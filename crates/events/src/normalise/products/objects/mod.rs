@@ -1,5 +1,14 @@
 //! The parsers of JSON events, and the fields by which they are found.
 
+mod aws;
+mod azure;
+mod google;
+mod kubernetes;
+mod microsoft_365;
+mod okta;
+mod sensors;
+mod windows;
+
 use crate::normalise::draft::Draft;
 
 /// The ids of Windows' events about logons. No other event of Windows is given to a parser.
@@ -15,6 +24,16 @@ struct Product {
 }
 
 const PRODUCTS: &[Product] = &[
+    Product { name: "aws", markers: &["eventSource"], read: aws::read },
+    Product { name: "okta", markers: &["legacyEventType", "actor.alternateId", "published"], read: okta::read },
+    Product { name: "kubernetes", markers: &["auditID", "objectRef.resource"], read: kubernetes::read },
+    Product { name: "google", markers: &["protoPayload.methodName", "protoPayload.serviceName"], read: google::read },
+    Product { name: "google", markers: &["id.applicationName"], read: google::read_report },
+    Product { name: "microsoft_365", markers: &["Workload"], read: microsoft_365::read },
+    Product { name: "azure", markers: azure::MARKERS, read: azure::read },
+    Product { name: "zeek", markers: &["id.orig_h", "certificate.serial"], read: sensors::zeek },
+    Product { name: "suricata", markers: &["dest_ip"], read: sensors::suricata },
+    Product { name: "osquery", markers: &["hostIdentifier"], read: sensors::osquery },
     Product { name: "asterisk", markers: super::asterisk::MARKERS, read: super::asterisk::read_object },
     Product { name: "freeswitch", markers: super::freeswitch::MARKERS, read: super::freeswitch::read_object },
     Product { name: "web", markers: super::web::MARKERS, read: super::web::read_object },
@@ -35,3 +54,6 @@ pub(super) fn read(draft: &mut Draft) -> Option<&'static str> {
     };
     PRODUCTS.iter().find(knows).map(|product| product.name)
 }
+
+#[cfg(test)]
+mod tests;

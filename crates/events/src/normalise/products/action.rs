@@ -1,0 +1,123 @@
+//! Logins, API calls and connections in OCSF's names, as the parsers of clouds, sensors and devices report them.
+
+use crate::normalise::draft::{Draft, LOGON, OTHER};
+use crate::normalise::ocsf::{OCSF_VERSION, UNKNOWN, class};
+use std::net::IpAddr;
+
+/// The words in the names of operations, for each activity of OCSF's API Activity class.
+const VERBS: [(u32, &[&str]); 4] = [
+    (4, &["delete", "remove"]),
+    (1, &["create", "insert", "add"]),
+    (3, &["update", "patch", "modify", "write", "put"]),
+    (2, &["get", "list", "describe", "read", "watch"]),
+];
+
+/// Something that a user did. Each part is missing if the event does not carry it.
+#[derive(Default)]
+pub(super) struct Action {
+    pub(super) user: Option<String>,
+    pub(super) address: Option<String>,
+    pub(super) operation: Option<String>,
+    pub(super) resource: Option<String>,
+    pub(super) has_succeeded: Option<bool>,
+    /// The reason for the outcome.
+    pub(super) detail: Option<String>,
+}
+
+impl Action {
+    /// Sets the fields, and leaves the class as it is.
+    pub(super) fn describe(&self, draft: &mut Draft) {
+        draft.text("user.name", self.user.as_deref());
+        draft.origin(self.address.as_deref());
+        draft.text("api.operation", self.operation.as_deref());
+        if let Some(has_succeeded) = self.has_succeeded {
+            draft.outcome(has_succeeded);
+        }
+        if self.has_succeeded != Some(true) {
+            draft.text("status_detail", self.detail.as_deref());
+        }
+    }
+
+    /// Reports a login. It counts as an attempt if it has an outcome and `is_attempt` says that no other event does.
+    pub(super) fn login(&self, draft: &mut Draft, service: &str, is_attempt: bool) {
+        let is_counted = is_attempt && self.has_succeeded.is_some();
+        draft.classify(class::AUTHENTICATION, if is_counted { LOGON } else { OTHER });
+        self.describe(draft);
+        draft.user(None);
+        draft.text("service.name", Some(service));
+    }
+
+    /// Reports a call of an API, with the user as its actor.
+    pub(super) fn call(&self, draft: &mut Draft) {
+        let operation = self.operation.as_deref().unwrap_or(UNKNOWN);
+        let verb = operation.rsplit(['.', '/']).next().unwrap_or_default().to_ascii_lowercase();
+        let activity = VERBS.iter().find(|(_, words)| words.iter().any(|word| verb.starts_with(*word)));
+        draft.classify(class::API_ACTIVITY, activity.map_or(OTHER, |(activity_id, _)| *activity_id));
+        self.describe(draft);
+        draft.text("api.operation", Some(operation));
+        draft.text("resources.name", self.resource.as_deref());
+        match self.user.as_deref() {
+            Some(user) => draft.text("actor.user.name", Some(user)),
+            None => draft.text("actor.user.uid", Some(UNKNOWN)),
+        }
+        // Clouds name their own services in place of an address. As addresses these would join unrelated alerts.
+        if !draft.fields.contains_key("src_endpoint.ip") {
+            match draft.fields.remove("src_endpoint.name") {
+                Some(service) => draft.set("src_endpoint.svc_name", service),
+                None => draft.text("src_endpoint.uid", Some(UNKNOWN)),
+            }
+        }
+    }
+}
+
+/// One end of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct End {
+    pub(super) address: IpAddr,
+    pub(super) port: Option<u16>,
+}
+
+impl End {
+    /// Reads an end from the fields for its address and its port.
+    pub(super) fn of(draft: &Draft, address: &str, port: &str) -> Option<Self> {
+        let port = super::fields::first(draft, &[port]).and_then(|port| port.parse().ok());
+        Some(Self { address: draft.get(address)?.parse().ok()?, port })
+    }
+
+    pub(super) fn set(self, draft: &mut Draft, endpoint: &str) {
+        draft.text(&format!("{endpoint}.ip"), Some(&self.address.to_canonical().to_string()));
+        if let Some(port) = self.port {
+            draft.set(&format!("{endpoint}.port"), port);
+        }
+    }
+}
+
+/// Reports a connection, with the word that a firewall or a sensor has for its fate.
+pub(super) fn connection(draft: &mut Draft, source: End, destination: Option<End>, action: &str) {
+    let (activity_id, is_allowed) = match action.to_ascii_lowercase().as_str() {
+        "accept" | "allow" | "allowed" | "permit" | "permitted" | "pass" | "passthrough" => (1, Some(true)),
+        "start" | "built" | "alert" | "encrypt" | "decrypt" | "trust" => (1, Some(true)),
+        "close" => (2, Some(true)),
+        "client-rst" | "server-rst" => (3, Some(true)),
+        "timeout" => (4, Some(true)),
+        "reset" | "reset-both" | "reset-client" | "reset-server" => (3, Some(false)),
+        "deny" | "denied" | "reject" | "rejected" | "refused" | "prevent" => (5, Some(false)),
+        other if other.starts_with("drop") || other.starts_with("block") => (5, Some(false)),
+        _ => (6, None),
+    };
+    draft.classify(class::NETWORK, activity_id);
+    source.set(draft, "src_endpoint");
+    if let Some(destination) = destination {
+        destination.set(draft, "dst_endpoint");
+    }
+    if let Some(is_allowed) = is_allowed {
+        draft.outcome(is_allowed);
+    }
+}
+
+/// Names the product in the log source and in OCSF's metadata.
+pub(super) fn label(draft: &mut Draft, product: &str, category: Option<&str>, services: &[&str]) {
+    draft.label(Some(product), category, services);
+    draft.text("metadata.version", Some(OCSF_VERSION));
+    draft.text("metadata.product.name", Some(product));
+}

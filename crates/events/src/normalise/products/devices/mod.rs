@@ -1,0 +1,57 @@
+//! The lines of routers and firewalls, and CEF.
+//!
+//! Each format is known by the beginning of its message, so that no text inside another program's message can pass for
+//! it.
+
+mod cef;
+mod cisco;
+mod firewalls;
+mod text;
+
+use crate::event::HOST_FIELD;
+use crate::normalise::draft::Draft;
+use crate::source::syslog::{self, Syslog};
+use std::borrow::Cow;
+
+/// Texts of which each format has one. Only a message with one of them is searched for a header.
+const SIGNS: [&str; 7] = [" %", "CEF:", "logid=", "1,20", "origin:\"", " src=", "_vpn_"];
+
+pub(super) fn read(line: &Syslog, draft: &mut Draft) -> bool {
+    if read_message(line, draft) {
+        return true;
+    }
+    // Shippers and relays leave the device's header in the message. Relays take a Cisco line's number for its program.
+    let has_program = line.program.as_deref().is_some_and(|program| program.parse::<u64>().is_err());
+    if has_program || !SIGNS.iter().any(|sign| line.message.contains(*sign)) {
+        return false;
+    }
+    let Ok(inner) = syslog::parse(line.message.as_bytes(), draft.received_ms) else { return false };
+    if !read_message(&inner, draft) {
+        return false;
+    }
+    if let Some(time_ms) = inner.time_ms.filter(|_| draft.unread.time || draft.is_local_time) {
+        draft.local_time(time_ms);
+    }
+    draft.device(HOST_FIELD, inner.host.as_deref());
+    draft.text("message", Some(&inner.message));
+    true
+}
+
+fn read_message(line: &Syslog, draft: &mut Draft) -> bool {
+    // Relays take the first word of a message without a program for one.
+    let message: Cow<'_, str> = match line.program.as_deref() {
+        Some("CEF") => format!("CEF:{}", line.message).into(),
+        Some(word) if word.starts_with('%') => format!("{word}: {}", line.message).into(),
+        Some(word) if word.contains(['=', ',']) => format!("{word} {}", line.message).into(),
+        _ => line.message.as_str().into(),
+    };
+    cisco::read(&message, draft)
+        || cef::read(&message, draft)
+        || firewalls::fortigate(&message, draft)
+        || firewalls::check_point(&message, line.program.as_deref(), draft)
+        || firewalls::palo_alto(&message, draft)
+        || line.program.is_none() && cisco::meraki(&message, draft)
+}
+
+#[cfg(test)]
+mod tests;

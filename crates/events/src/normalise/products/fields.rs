@@ -1,0 +1,69 @@
+//! Reading of a product's own fields, and copies of them under the names that public rules use.
+
+use crate::normalise::draft::Draft;
+use serde_json::Value;
+
+/// Returns the values of a field: none, one, or those of a list.
+pub(super) fn values<'a>(draft: &'a Draft, field: &str) -> &'a [Value] {
+    draft.fields.get(field).map(items).unwrap_or_default()
+}
+
+fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
+}
+
+/// Returns the first value of these fields as a text. Null and empty texts do not count.
+pub(super) fn first(draft: &Draft, fields: &[&str]) -> Option<String> {
+    fields.iter().flat_map(|field| values(draft, field)).find_map(|value| match value {
+        Value::String(text) => (!text.is_empty()).then(|| text.clone()),
+        Value::Null => None,
+        other => Some(other.to_string()),
+    })
+}
+
+/// Returns whether one of these fields exists.
+pub(super) fn has(draft: &Draft, fields: &[&str]) -> bool {
+    fields.iter().any(|field| draft.fields.contains_key(*field))
+}
+
+/// Returns the values of all fields whose names have this beginning and this end.
+pub(super) fn gathered(draft: &Draft, prefix: &str, suffix: &str) -> Vec<Value> {
+    let below = draft.fields.range(prefix.to_owned()..).take_while(|(name, _)| name.starts_with(prefix));
+    below.filter(|(name, _)| name.ends_with(suffix)).flat_map(|(_, value)| items(value)).cloned().collect()
+}
+
+/// Returns the value beside `name` in a list of objects with names and values. If some have no value, the positions in
+/// the two flattened lists differ, and all values are returned.
+pub(super) fn beside(names: &[Value], values: &[Value], name: &str) -> Vec<Value> {
+    match names.iter().position(|found| found.as_str() == Some(name)) {
+        Some(position) if names.len() == values.len() => vec![values[position].clone()],
+        Some(_) => values.to_vec(),
+        None => Vec::new(),
+    }
+}
+
+/// Adds a field with one value or a list, unless it exists or there are no values.
+pub(super) fn add(draft: &mut Draft, field: &str, mut values: Vec<Value>) {
+    match values.len() {
+        0 => {}
+        1 => draft.optional(field, values.remove(0)),
+        _ => draft.optional(field, values),
+    }
+}
+
+/// Copies each field to the name before it, unless that exists.
+pub(super) fn alias(draft: &mut Draft, pairs: &[(&str, &str)]) {
+    for (name, origin) in pairs {
+        let found = values(draft, origin).to_vec();
+        add(draft, name, found);
+    }
+}
+
+/// Returns the outcome for which a product has this word. Words for something unfinished have none.
+pub(super) fn outcome_of(word: &str) -> Option<bool> {
+    match word.to_ascii_lowercase().as_str() {
+        "success" | "succeeded" | "successful" | "partiallysucceeded" | "true" | "allow" => Some(true),
+        "failure" | "failed" | "fail" | "false" | "deny" | "denied" | "timeout" | "unauthorized" => Some(false),
+        _ => None,
+    }
+}
