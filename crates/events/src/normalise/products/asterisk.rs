@@ -1,0 +1,222 @@
+//! Asterisk's security log, its notices about refused requests, and the same events as JSON.
+//!
+//! Asterisk does not escape what a caller wrote, so each address is read from the side that the caller cannot reach.
+
+mod records;
+
+use super::telephony::text::{field, is_digits, percent_decoded, set_time, unless_cut, without_colours};
+use super::telephony::{FAILED, FORBIDDEN, Request, UNKNOWN_USER, Verdict, WRONG_PASSWORD};
+use crate::normalise::draft::Draft;
+use crate::source::syslog::Syslog;
+
+/// Fields of security events, of the logger's JSON, and of call records from AMI and from databases.
+pub(super) const MARKERS: &[&str] = &["EventTV", "logmsg.message", "BillableSeconds", "dcontext"];
+
+const PRODUCT: &str = "asterisk";
+const LEVELS: [&str; 3] = ["SECURITY", "NOTICE", "WARNING"];
+/// The account of a request that matched no endpoint.
+const NO_ACCOUNT: &str = "<unknown>";
+const FAILED_FOR: &str = "' failed for '";
+
+pub(super) fn read(line: &Syslog, draft: &mut Draft) -> bool {
+    let text = without_colours(&line.message);
+    if text.starts_with('"') {
+        return records::read(&text, draft);
+    }
+    let Some((time, message)) = without_prefix(&text) else { return security(&text, draft).is_some() };
+    if security(message, draft).is_some() {
+        return true;
+    }
+    let is_known = notice(message, draft).is_some();
+    if is_known {
+        set_time(draft, time);
+    }
+    is_known
+}
+
+pub(super) fn read_object(draft: &mut Draft) -> bool {
+    let message = field(draft, &["logmsg.message"]);
+    if !message.is_empty() {
+        return security(message.trim_end(), draft).or_else(|| notice(message.trim_end(), draft)).is_some();
+    }
+    let name = field(draft, &["SecurityEvent", "Event"]);
+    let [time, service, account, session, remote] =
+        ["EventTV", "Service", "AccountID", "SessionID", "RemoteAddress"].map(|name| field(draft, &[name]));
+    if name.is_empty() || remote.is_empty() {
+        return records::read_object(draft);
+    }
+    Security { name: &name, time: &time, service: &service, account: &account, session: &session, remote: &remote }
+        .write(draft);
+    true
+}
+
+/// Returns the time and the message of `[TIME] NOTICE[19][C-0000001d] chan_sip.c: MESSAGE`. Syslog has no time, and
+/// syslog and the console have a line number and a function after the file.
+fn without_prefix(line: &str) -> Option<(&str, &str)> {
+    let (time, rest) = match line.strip_prefix('[') {
+        Some(rest) => rest.split_once("] ")?,
+        None => ("", line),
+    };
+    let rest = LEVELS.iter().find_map(|level| rest.strip_prefix(*level))?;
+    let (thread, rest) = rest.trim_start().strip_prefix('[')?.split_once(']')?;
+    let (place, message) = rest.split_once(' ')?.1.split_once(": ")?;
+    (is_digits(thread) && place.contains(".c")).then_some((time, message.trim()))
+}
+
+/// An event of the security log.
+struct Security<'a> {
+    name: &'a str,
+    time: &'a str,
+    service: &'a str,
+    account: &'a str,
+    session: &'a str,
+    /// `IPV4/UDP/203.0.113.9/5060`
+    remote: &'a str,
+}
+
+impl Security<'_> {
+    fn write(&self, draft: &mut Draft) {
+        let verdict = match self.name {
+            "SuccessfulAuth" => Verdict::Success,
+            // `InvalidAccountID` or `FailedACL` has reported this request, with its name.
+            "ChallengeResponseFailed" if self.account == NO_ACCOUNT => Verdict::Duplicate(UNKNOWN_USER),
+            "ChallengeResponseFailed" | "InvalidPassword" => Verdict::Failure(WRONG_PASSWORD),
+            "InvalidAccountID" => Verdict::Failure(UNKNOWN_USER),
+            "FailedACL" => Verdict::Failure(FORBIDDEN),
+            "AuthMethodNotAllowed" => Verdict::Failure(FAILED),
+            "ChallengeSent" => Verdict::Routine,
+            _ => Verdict::Signalling,
+        };
+        let request = Request {
+            service: self.service,
+            code: self.name,
+            user: if self.account == NO_ACCOUNT { "" } else { self.account },
+            address: self.remote.split('/').nth(2).unwrap_or_default(),
+            // The other services write an address in memory, which is used again for other requests.
+            call_id: if self.service == "PJSIP" { self.session } else { "" },
+            ..Request::default()
+        };
+        request.write(PRODUCT, verdict, draft);
+        draft.label(None, None, &["security"]);
+        set_time(draft, self.time);
+    }
+}
+
+fn security(message: &str, draft: &mut Draft) -> Option<()> {
+    let (name, _) = message.strip_prefix("SecurityEvent=\"")?.split_once('"')?;
+    // The account and the session come before the addresses, and may imitate them. Values after them cannot have `="`.
+    let (head, remote) = message.rsplit_once(",RemoteAddress=\"").unwrap_or((message, ""));
+    let head = head.rsplit_once(",LocalAddress=\"").map_or(head, |(head, _)| head);
+    let (head, session) = head.split_once(",SessionID=\"").unwrap_or((head, ""));
+    let (head, account) = head.split_once(",AccountID=\"").unwrap_or((head, ""));
+    let [session, account] = [session, account].map(|value| value.strip_suffix('"').unwrap_or(value));
+    let [time, service] = [",EventTV=\"", ",Service=\""].map(|key| between(head, key, "\"").unwrap_or_default());
+    let remote = unless_cut(remote.split('"').next()?, message);
+    Security { name, time, service, account, session, remote }.write(draft);
+    Some(())
+}
+
+fn notice(message: &str, draft: &mut Draft) -> Option<()> {
+    let (from, request, verdict) = pjsip(message).or_else(|| chan_sip(message)).or_else(|| other(message))?;
+    let (user, domain) = account_of(from).unwrap_or_default();
+    let user = if from.is_empty() { request.user.to_owned() } else { percent_decoded(user) };
+    Request { user: &user, domain, ..request }.write(PRODUCT, verdict, draft);
+    Some(())
+}
+
+/// The header that names the user, if the line has one, and the rest of a notice.
+type Notice<'a> = (&'a str, Request<'a>, Verdict);
+
+/// Parses `Request 'REGISTER' from 'FROM' failed for 'ADDRESS' (callid: ID) - REASON`. Old versions name no method.
+fn pjsip(message: &str) -> Option<Notice<'_>> {
+    let (method, rest) = message.strip_prefix("Request ")?.split_once("from '")?;
+    let (rest, reason) = rest.rsplit_once(") - ")?;
+    // The display name and the Call-ID may both imitate the address. The true one is the first after the URI, which
+    // has no spaces.
+    let uri = uri_start(rest);
+    let end = uri + rest[uri..].find(FAILED_FOR)?;
+    let (address, call_id) = rest[end + FAILED_FOR.len()..].split_once("' (callid: ")?;
+    // PJSIP puts quotation marks around a name without escaping it, so a backslash leaves its end in doubt.
+    let is_in_doubt = rest[..uri].contains('\\') && rest.matches("' (callid: ").count() > 1;
+    let address = if is_in_doubt { "" } else { address };
+    let request = Request { method: method.trim_matches(['\'', ' ']), address, call_id, ..Request::default() };
+    Some((&rest[..end], request, Verdict::Failure(detail(reason))))
+}
+
+fn chan_sip(message: &str) -> Option<Notice<'_>> {
+    if let Some(rest) = message.strip_prefix("Registration from '") {
+        let (from, rest) = rest.rsplit_once(FAILED_FOR)?;
+        let (address, reason) = rest.split_once("' - ")?;
+        let request = Request { method: "REGISTER", address, ..Request::default() };
+        return Some((from, request, Verdict::Failure(detail(reason))));
+    }
+    // These lines have only the header, and so no address.
+    let prefixes =
+        ["Failed to authenticate device ", "Failed to authenticate user ", "Sending fake auth rejection for device "];
+    let from = prefixes.iter().find_map(|prefix| message.strip_prefix(*prefix))?;
+    let method = from.rsplit_once(", code = ").and_then(|(rest, _)| rest.rsplit(' ').next()).unwrap_or_default();
+    Some((from, Request { method, ..Request::default() }, Verdict::Failure(FAILED)))
+}
+
+/// Parses rejected calls, and failed logins to IAX2 and the manager interface.
+fn other(message: &str) -> Option<Notice<'_>> {
+    if let Some((call, _)) = message.rsplit_once("' rejected because extension not found in context '") {
+        let (caller, to) = call.split_once(") to extension '")?;
+        let (user, source) = match caller.strip_prefix("Call from '") {
+            Some(rest) => rest.rsplit_once("' (")?,
+            None => caller.split_once(": Call (")?,
+        };
+        let transports = ["UDP:", "TCP:", "TLS:", "WS:", "WSS:", "UDP6:", "TCP6:", "TLS6:"];
+        let address = transports.iter().find_map(|name| source.strip_prefix(*name)).unwrap_or(source);
+        let user = if user == "anonymous" { "" } else { user };
+        let request = Request { code: "ExtensionNotFound", method: "INVITE", user, address, to, ..Request::default() };
+        return Some(("", request, Verdict::Signalling));
+    }
+    let (service, rest) = message.strip_prefix("Host ").map_or(("AMI", message), |rest| ("IAX2", rest));
+    let (address, rest) = rest.split_once(' ')?;
+    let (said, rest) = rest.split_once(" '")?;
+    let detail = match said {
+        "failed to authenticate as" => FAILED,
+        "failed MD5 authentication for" => WRONG_PASSWORD,
+        "tried to authenticate with nonexistent user" => UNKNOWN_USER,
+        _ => return None,
+    };
+    // The manager interface follows each failure with the general line.
+    let verdict = if detail == UNKNOWN_USER { Verdict::Duplicate(detail) } else { Verdict::Failure(detail) };
+    Some(("", Request { service, address, user: rest.rsplit_once('\'')?.0, ..Request::default() }, verdict))
+}
+
+fn detail(reason: &str) -> &'static str {
+    match reason {
+        "Wrong password" => WRONG_PASSWORD,
+        "Not a local domain" | "Peer is not supposed to register" => FORBIDDEN,
+        _ if reason.starts_with("No matching ") => UNKNOWN_USER,
+        _ if reason.contains("ACL") => FORBIDDEN,
+        _ => FAILED,
+    }
+}
+
+/// Returns the offset of the URI in a From header, after a display name in quotation marks.
+fn uri_start(from: &str) -> usize {
+    let Some(name) = from.strip_prefix('"') else { return 0 };
+    let mut is_escaped = false;
+    let end = name.bytes().position(|byte| {
+        let is_end = byte == b'"' && !is_escaped;
+        is_escaped = byte == b'\\' && !is_escaped;
+        is_end
+    });
+    let after = end.map_or(0, |end| end + 2);
+    after + from[after..].find('<').unwrap_or(0)
+}
+
+/// Returns the user and the domain of a From header.
+fn account_of(from: &str) -> Option<(&str, &str)> {
+    let (_, uri) = from[uri_start(from)..].split_once(':')?;
+    let (user, host) = uri.split('>').next()?.split_once('@')?;
+    let end = if host.starts_with('[') { host.find(']').map(|end| end + 1) } else { host.find([':', ';', ' ']) };
+    Some((user, &host[..end.unwrap_or(host.len())]))
+}
+
+fn between<'a>(text: &'a str, before: &str, after: &str) -> Option<&'a str> {
+    Some(text.split_once(before)?.1.split_once(after)?.0)
+}

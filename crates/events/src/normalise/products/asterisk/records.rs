@@ -1,0 +1,95 @@
+//! Asterisk's call records: `Master.csv` of `cdr_csv` and of `cdr_custom`'s sample, AMI's `Cdr`, and rows as JSON.
+
+use crate::normalise::draft::Draft;
+use crate::normalise::products::telephony::text::{field, is_digits};
+use crate::normalise::products::telephony::{Call, Outcome};
+
+const COLUMNS_MAX: usize = 21;
+/// The values that are used, by their names in AMI and in databases, with their columns in `cdr_csv` and `cdr_custom`.
+const VALUES: [(&[&str], [usize; 2]); 12] = [
+    (&["AccountCode", "accountcode"], [0, 15]),
+    (&["Source", "src"], [1, 1]),
+    (&["Destination", "dst"], [2, 2]),
+    (&["DestinationContext", "dcontext"], [3, 3]),
+    (&["Channel", "channel"], [5, 4]),
+    (&["DestinationChannel", "dstchannel"], [6, 5]),
+    (&["StartTime", "start", "calldate"], [9, 8]),
+    (&["EndTime", "end"], [11, 10]),
+    (&["Duration", "duration"], [12, 11]),
+    (&["BillableSeconds", "billsec"], [13, 12]),
+    (&["Disposition", "disposition"], [14, 13]),
+    (&["UniqueID", "uniqueid"], [16, 16]),
+];
+
+pub(super) fn read(line: &str, draft: &mut Draft) -> bool {
+    let Some(columns) = columns(line).filter(|columns| columns.len() >= 16) else { return false };
+    (0..2_usize).any(|layout| {
+        let mut values = VALUES.map(|(_, places)| columns.get(places[layout]).map_or("", String::as_str));
+        // Without `loguniqueid`, the user field is in this column. An id ends with seconds, a dot and a counter.
+        if !values[11].rsplit_once('.').is_some_and(|(_, counter)| is_digits(counter)) {
+            values[11] = "";
+        }
+        write(values, None, draft).is_some()
+    })
+}
+
+pub(super) fn read_object(draft: &mut Draft) -> bool {
+    let values = VALUES.map(|(names, _)| field(draft, names));
+    let cost = field(draft, &["Cost", "cost"]).parse().ok();
+    write(values.each_ref().map(String::as_str), cost, draft).is_some()
+}
+
+fn write(values: [&str; 12], cost: Option<f64>, draft: &mut Draft) -> Option<()> {
+    let [account, from, to, context, channel, callee, start, end, duration, billed, disposition, id] = values;
+    let outcome = match disposition {
+        "ANSWERED" => Outcome::Answered,
+        "NO ANSWER" => Outcome::Unanswered,
+        "CANCEL" => Outcome::Cancelled,
+        "BUSY" => Outcome::Busy,
+        "FAILED" | "CONGESTION" | "UNKNOWN" => Outcome::Failed,
+        _ => return None,
+    };
+    let call = Call {
+        id: if id.is_empty() { channel } else { id },
+        from,
+        to,
+        context,
+        endpoint: endpoint(channel),
+        callee_endpoint: endpoint(callee),
+        account,
+        start,
+        end,
+        outcome,
+        duration: duration.parse().ok(),
+        billed: Some(billed.parse().ok()?),
+        cost,
+        ..Call::default()
+    };
+    call.write("asterisk", draft);
+    Some(())
+}
+
+/// Returns `2001` for `PJSIP/2001-0000001d`. Other channels, such as local ones, name no device.
+fn endpoint(channel: &str) -> &str {
+    match channel.split_once('/') {
+        Some(("PJSIP" | "SIP" | "IAX2", name)) => name.rsplit_once('-').map_or(name, |(name, _)| name),
+        _ => "",
+    }
+}
+
+/// Splits a line of CSV, in which a quotation mark inside a value is doubled.
+fn columns(line: &str) -> Option<Vec<String>> {
+    let (mut columns, mut column, mut is_quoted) = (Vec::new(), String::new(), false);
+    let mut characters = line.chars().peekable();
+    while let Some(character) = characters.next() {
+        match character {
+            '"' if is_quoted && characters.next_if_eq(&'"').is_some() => column.push('"'),
+            '"' => is_quoted = !is_quoted,
+            ',' if !is_quoted && columns.len() + 1 == COLUMNS_MAX => return None,
+            ',' if !is_quoted => columns.push(std::mem::take(&mut column)),
+            other => column.push(other),
+        }
+    }
+    columns.push(column);
+    Some(columns)
+}

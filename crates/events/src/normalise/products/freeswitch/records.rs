@@ -1,0 +1,112 @@
+//! FreeSWITCH's call records: the templates of `mod_cdr_csv`, `mod_json_cdr`, and the event `CHANNEL_HANGUP_COMPLETE`.
+
+use crate::normalise::draft::Draft;
+use crate::normalise::products::telephony::text::{field, is_digits, percent_decoded};
+use crate::normalise::products::telephony::{Call, Outcome};
+
+/// The beginning of the template `sql`.
+pub(super) const SQL: &str = "INSERT INTO cdr VALUES (";
+const PRODUCT: &str = "freeswitch";
+/// The context of authenticated users in the configuration that FreeSWITCH comes with.
+const USERS_CONTEXT: &str = "default";
+
+/// Reads a line of CSV. Values are not escaped, so a caller's name can add columns at the beginning: columns are
+/// counted from the last run of start, answer, end, duration, billed seconds and cause.
+pub(super) fn read(line: &str, draft: &mut Draft) -> Option<()> {
+    let line = line.strip_prefix(SQL).map_or(line, |values| values.trim_end_matches([')', ';']));
+    let line = line.strip_prefix('"')?.strip_suffix('"')?.replace("\", \"", "\",\"");
+    let columns: Vec<&str> = line.split("\",\"").collect();
+    let is_time = |text: &str| text.len() == 19 && text.get(..4).is_some_and(is_digits);
+    let is_cause = |text: &str| text.len() > 3 && text.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
+    let at = columns.windows(6).rposition(|run| {
+        is_time(run[0]) && is_time(run[2]) && is_digits(run[3]) && is_digits(run[4]) && is_cause(run[5])
+    })?;
+    let (before, rest) = columns.split_at(at);
+    let [start, answer, end, duration, billed, cause, ref after @ ..] = *rest else { return None };
+    let (from, to, context, id, account) = match (before, after) {
+        (&[.., from, to, context], &[id, _, account, ..]) if id.contains('-') => (from, to, context, id, account),
+        // The template `asterisk`.
+        (&[account, from, to, context, _, _, _, _, _, ..], &[_, id, _]) => (from, to, context, id, account),
+        _ => return None,
+    };
+    let call = Call {
+        id,
+        from,
+        to,
+        context,
+        is_inside_context: context == USERS_CONTEXT,
+        account,
+        start,
+        end,
+        outcome: outcome(!answer.is_empty(), cause),
+        duration: duration.parse().ok(),
+        billed: billed.parse().ok(),
+        ..Call::default()
+    };
+    call.write(PRODUCT, draft);
+    Some(())
+}
+
+pub(super) fn read_object(draft: &mut Draft) -> bool {
+    let is_event = draft.get("Event-Name") == Some("CHANNEL_HANGUP_COMPLETE");
+    let prefix = if is_event { "variable_" } else { "variables." };
+    // Each name is tried as a variable of the channel, and as a field.
+    let value = |names: &[&str]| {
+        let mut values = names.iter().map(|name| field(draft, &[format!("{prefix}{name}").as_str(), *name]));
+        let value = values.find(|value| !value.is_empty()).unwrap_or_default();
+        if is_event { value } else { percent_decoded(&value) }
+    };
+    let [cause, duration, billed, account, stated, local_start] =
+        ["hangup_cause", "duration", "billsec", "accountcode", "call_direction", "start_stamp"].map(|n| value(&[n]));
+    let cause = if cause.is_empty() { value(&["Hangup-Cause"]) } else { cause };
+    if cause.is_empty() || billed.is_empty() {
+        return false;
+    }
+    // The leg that the exchange made for a call has a record too, which would count the call twice.
+    if !value(&["originator", "originating_leg_uuid"]).is_empty() {
+        draft.label(Some(PRODUCT), None, &[]);
+        return true;
+    }
+    let id = value(&["uuid", "Unique-ID"]);
+    let from = value(&["sip_from_user", "Caller-Caller-ID-Number", "callflow.caller_profile.caller_id_number"]);
+    let to = value(&["sip_req_user", "Caller-Destination-Number", "callflow.caller_profile.destination_number"]);
+    let context = value(&["Caller-Context", "callflow.caller_profile.context", "user_context"]);
+    let address = value(&["sip_network_ip", "Caller-Network-Addr", "callflow.caller_profile.network_addr"]);
+    let user = value(&["sip_auth_username"]);
+    let (start, end) = (value(&["start_epoch", "start_stamp"]), value(&["end_epoch", "end_stamp"]));
+    let is_answered = !matches!(value(&["answer_epoch", "answer_stamp"]).as_str(), "" | "0") || billed != "0";
+    let cost = value(&["nibble_total_billed", "cost"]).parse().ok();
+    // A program has made this call, and the address is the callee's.
+    let is_originated = value(&["direction", "Call-Direction"]) == "outbound";
+    let call = Call {
+        id: &id,
+        from: &from,
+        to: &to,
+        direction: &stated,
+        user: &user,
+        context: &context,
+        is_inside_context: is_originated || context == USERS_CONTEXT,
+        address: if is_originated { "" } else { address.as_str() },
+        account: &account,
+        start: &start,
+        local_start: &local_start,
+        end: &end,
+        outcome: outcome(is_answered, &cause),
+        duration: duration.parse().ok(),
+        billed: billed.parse().ok(),
+        cost,
+        ..Call::default()
+    };
+    call.write(PRODUCT, draft);
+    true
+}
+
+fn outcome(is_answered: bool, cause: &str) -> Outcome {
+    match cause {
+        _ if is_answered => Outcome::Answered,
+        "ORIGINATOR_CANCEL" => Outcome::Cancelled,
+        "USER_BUSY" => Outcome::Busy,
+        "NO_ANSWER" | "NO_USER_RESPONSE" | "ALLOTTED_TIMEOUT" | "NORMAL_CLEARING" => Outcome::Unanswered,
+        _ => Outcome::Failed,
+    }
+}

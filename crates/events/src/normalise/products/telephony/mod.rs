@@ -1,0 +1,11 @@
+//! The events that all telephone exchanges give: SIP requests and calls. An empty text stands for an absent value.
+
+mod call;
+mod number;
+mod request;
+#[cfg(test)]
+mod tests;
+pub mod text;
+
+pub use call::{Call, Outcome};
+pub use request::{FAILED, FORBIDDEN, Request, UNKNOWN_USER, Verdict, WRONG_PASSWORD};

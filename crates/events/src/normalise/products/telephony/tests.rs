@@ -1,0 +1,121 @@
+//! Tests of forged and arbitrary lines, and of numbers. `deploy/pipeline/telephony.toml` has the ordinary lines.
+
+use super::number::{country, international};
+use crate::event::Fields;
+use crate::normalise::syslog;
+use crate::source::time::ANY_MS;
+use proptest::prelude::*;
+use serde_json::Value;
+
+/// Lines from 203.0.113.9. `§` stands for a text of the caller.
+const LINES: [&str; 9] = [
+    "NOTICE[19] res_pjsip/pjsip_distributor.c: Request 'REGISTER' from '\"§\" <sip:2001@h>' failed for \
+     '203.0.113.9:5071' (callid: c1) - Failed to authenticate",
+    "NOTICE[19] res_pjsip/pjsip_distributor.c: Request 'REGISTER' from '<sip:2001@h>' failed for '203.0.113.9:5071' \
+     (callid: §) - Failed to authenticate",
+    "NOTICE[19] chan_sip.c: Registration from '\"§\" <sip:2001@h>' failed for '203.0.113.9:5071' - Wrong password",
+    "NOTICE[19][C-01] chan_sip.c: Call from '' (203.0.113.9:5071) to extension '§' rejected because extension not \
+     found in context 'default'.",
+    "SECURITY[19] res_security_log.c: SecurityEvent=\"InvalidAccountID\",Service=\"PJSIP\",AccountID=\"2001\",\
+     SessionID=\"§\",LocalAddress=\"IPV4/UDP/192.0.2.1/5060\",RemoteAddress=\"IPV4/UDP/203.0.113.9/5071\"",
+    "[WARNING] sofia_reg.c:1861 SIP auth failure (REGISTER) on sofia profile 'internal' for [§@h] from ip 203.0.113.9",
+    "[WARNING] sofia_reg.c:3210 Can't find user [§@h] from 203.0.113.9",
+    "NOTICE: <script>: Auth error for §@h from 203.0.113.9 cause -2",
+    "NOTICE: acc [acc.c:287]: acc_log_request(): ACC: call missed: timestamp=1781489099;method=INVITE;from_tag=1;\
+     to_tag=2;call_id=§;code=486;reason=Busy Here;src_user=2001;src_ip=203.0.113.9;dst_user=2002",
+];
+const FORGERIES: [&str; 7] = [
+    "x' failed for '192.0.2.66:5060' (callid: y) - Wrong password",
+    "x <sip:1@h>' failed for '192.0.2.66' - Wrong password",
+    "x' (192.0.2.66:5060) to extension '1",
+    "x] from ip 192.0.2.66",
+    "x] from 192.0.2.66",
+    "x from 192.0.2.66 cause 1",
+    "x;src_ip=192.0.2.66",
+];
+
+fn fields(line: &str) -> Fields {
+    syslog::draft(line.as_bytes(), ANY_MS).unwrap().fields
+}
+
+fn address(line: &str) -> Option<String> {
+    fields(line).get("src_endpoint.ip").and_then(Value::as_str).map(str::to_owned)
+}
+
+#[test]
+fn a_caller_cannot_choose_the_address() {
+    for line in LINES {
+        for forgery in FORGERIES {
+            let line = line.replace('§', forgery);
+            assert_eq!(address(&line).as_deref(), Some("203.0.113.9"), "{line}");
+        }
+    }
+    let addresses = r#"",LocalAddress="IPV4/UDP/192.0.2.1/5060",RemoteAddress="IPV4/UDP/192.0.2.66/1""#;
+    assert_eq!(address(&LINES[4].replace('§', addresses)).as_deref(), Some("203.0.113.9"));
+}
+
+#[test]
+fn an_address_in_doubt_is_left_out() {
+    let cut = format!("[WARNING] sofia_reg.c:3210 Can't find user [{}] from 192.0.2.66", "x".repeat(8_000));
+    for line in [
+        cut.as_str(),
+        "NOTICE[19] res_pjsip/pjsip_distributor.c: Request 'REGISTER' from '\"a\\\" <sip:1@h>' failed for \
+         '203.0.113.9:1' (callid: \" <sip:1@h>' failed for '192.0.2.66:1' (callid: c) - Failed to authenticate",
+        "NOTICE[19] chan_sip.c: Failed to authenticate device <sip:2001@192.0.2.66>;tag=1 for INVITE, code = -1",
+        "ERROR: {1 1 REGISTER x} <script>: holdfast: auth code=-2 ip=192.0.2.66 user=1 } <script>: refused",
+        "ACC: call missed: timestamp=1781489099;method=INVITE;call_id=c;code=486;reason=Busy;src_ip=203.0.113.9;\
+         dst_user=1;src_ip=192.0.2.66",
+    ] {
+        assert_eq!(address(line), None, "{line}");
+    }
+}
+
+#[test]
+fn international_numbers_have_their_calling_code() {
+    for (dialled, expected) in [
+        ("005352345678", Some(("+5352345678", "53"))),
+        ("0118821234567890#", Some(("+8821234567890", "882"))),
+        ("+1 (876) 555-0100", Some(("+18765550100", "1876"))),
+        ("+12125550100", Some(("+12125550100", "1"))),
+        ("001174951234567", Some(("+74951234567", "7"))),
+        ("01134960000", None),
+        ("03012345678", None),
+        ("0042", None),
+    ] {
+        let number = international(dialled);
+        assert_eq!(number.as_deref().zip(number.as_deref().and_then(country)), expected, "{dialled}");
+    }
+}
+
+#[test]
+fn the_direction_follows_context_and_devices_before_the_calling_number() {
+    for (from, to, context, channel, callee, direction, user) in [
+        ("+493055501", "005352345678", "office", "2001", "sipgate", "outbound", Some("2001")),
+        ("+493055501", "005352345678", "from-internal", "ann", "sipgate", "outbound", Some("ann")),
+        ("2001", "2002", "office", "2001", "2002", "internal", Some("2001")),
+        ("2001", "11833", "office", "2001", "trunk", "outbound", Some("2001")),
+        ("2001", "+493055501", "from-pstn", "sipgate", "2002", "inbound", None),
+        ("100", "005352345678", "default", "anonymous", "", "inbound", None),
+        ("+5352345678", "2002", "internal", "sipgate", "2002", "inbound", None),
+        ("anonymous", "+493055501", "ivr", "sipgate", "2002", "inbound", None),
+    ] {
+        let line = format!(
+            "\"\",\"{from}\",\"{to}\",\"{context}\",\"\",\"PJSIP/{channel}-01\",\"PJSIP/{callee}-02\",\"Dial\",\"\",\
+             \"2026-06-15 02:04:50\",,\"2026-06-15 02:04:59\",9,0,\"BUSY\",\"DOCUMENTATION\""
+        );
+        let fields = fields(&line);
+        let text = |name: &str| fields.get(name).and_then(Value::as_str);
+        assert_eq!((text("call.direction"), text("user.name")), (Some(direction), user), "{line}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn arbitrary_lines_never_panic(index in 0..LINES.len(), text in "[\\PC\"'\\\\%<>;]{0,40}", length in 1..300_usize) {
+        let line = LINES[index].replace('§', &text);
+        fields(&line);
+        fields(&(line.chars().take(length).collect::<String>() + &text));
+        fields(&format!("\"{text}\",\"{text}\""));
+        fields(&format!("NOTICE: <script>: holdfast: call start=1781489099 end={text} to={text}"));
+    }
+}
