@@ -7,6 +7,7 @@ mod outage;
 mod proof;
 mod store;
 mod summary;
+mod telephony;
 mod tour;
 mod transfers;
 
@@ -134,7 +135,7 @@ async fn steps(tour: &mut Tour, binary: &Path, options: &Options, began: Instant
     outage::region(tour, &mut bank).await?;
     transfers::judge(tour, &bank).await?;
     tour.end(step);
-    let step = tour.begin("Attacks: failed logins here, and a log of another machine");
+    let step = tour.begin("Attacks: failed logins here, a log of another machine, and toll fraud");
     detect::step(tour).await?;
     tour.end(step);
     let step = tour.begin("The audit log: does it hold, and is everything in it");

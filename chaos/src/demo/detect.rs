@@ -1,7 +1,7 @@
-//! Step 4: detection. Attacks the platform's own API and replays a log; the alerts become incidents.
+//! Step 4: detection. Attacks the platform's own API and replays logs; the alerts become incidents.
 
-use super::log;
 use super::tour::Tour;
+use super::{log, telephony};
 use crate::access::attempt;
 use crate::client::{Client, call};
 use crate::report::date;
@@ -35,8 +35,10 @@ pub(super) async fn step(tour: &mut Tour) -> Result<()> {
         path.display(),
         began.elapsed().as_secs_f64()
     ));
+    telephony::replay(tour).await?;
     let incidents = settle(tour).await?;
-    let (ours, theirs): (Vec<&Value>, Vec<&Value>) = incidents.iter().partition(|one| is_ours(one));
+    let (of_calls, others): (Vec<&Value>, Vec<&Value>) = incidents.iter().partition(|one| telephony::is_about(one));
+    let (ours, theirs): (Vec<&Value>, Vec<&Value>) = others.into_iter().partition(|one| is_ours(one));
     tour.say(format!("{} incidents from our own API, {} from the log", ours.len(), theirs.len()));
     for (what, part) in [("the failed logins", &ours), ("the log", &theirs)] {
         if part.is_empty() {
@@ -48,9 +50,10 @@ pub(super) async fn step(tour: &mut Tour) -> Result<()> {
     for incident in &shown {
         show(tour, incident);
     }
-    if incidents.len() > shown.len() {
-        tour.say(format!("and {} more", incidents.len() - shown.len()));
+    if ours.len() + theirs.len() > shown.len() {
+        tour.say(format!("and {} more", ours.len() + theirs.len() - shown.len()));
     }
+    telephony::judge(tour, &of_calls);
     acknowledge(tour, &incidents).await?;
     let titles = incidents.iter().fold(BTreeMap::<String, u64>::new(), |mut count, one| {
         *count.entry(one["title"].as_str().unwrap_or_default().to_owned()).or_default() += 1;
@@ -98,8 +101,9 @@ async fn settle(tour: &mut Tour) -> Result<Vec<Value>> {
         if now != known {
             (known, changed) = (now, Instant::now());
         }
-        let is_some = known.as_array().is_some_and(|list| !list.is_empty());
-        if (is_some && changed.elapsed() >= QUIET) || began.elapsed() >= DETECTED_WITHIN {
+        // The calls were sent last.
+        let has_calls = known.as_array().is_some_and(|list| list.iter().any(telephony::names_a_number));
+        if (has_calls && changed.elapsed() >= QUIET) || began.elapsed() >= DETECTED_WITHIN {
             tour.measured("detected_within_ms", (changed - began).as_millis());
             break;
         }

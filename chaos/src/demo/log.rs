@@ -27,6 +27,12 @@ pub(super) async fn replay(tour: &Tour) -> Result<(PathBuf, usize)> {
         }
     };
     let bytes = std::fs::read(&path).with_context(|| format!("{}: cannot be read", path.display()))?;
+    let lines = send(tour, &bytes).await?;
+    Ok((path, lines))
+}
+
+/// Sends the lines of a text, and returns their number.
+pub(super) async fn send(tour: &Tour, bytes: &[u8]) -> Result<usize> {
     let lines: Vec<&[u8]> = bytes.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty()).collect();
     let send = async {
         let mut stream = TcpStream::connect(tour.syslog).await.context("eu-1 takes no syslog")?;
@@ -37,7 +43,7 @@ pub(super) async fn replay(tour: &Tour) -> Result<(PathBuf, usize)> {
         stream.shutdown().await.context("the log was not taken to its end")
     };
     tokio::time::timeout(SEND_WITHIN, send).await.context("the log was not taken in time")??;
-    Ok((path, lines.len()))
+    Ok(lines.len())
 }
 
 /// Generates a log as sshd writes it: normal logins, and one address that guesses passwords until it succeeds.

@@ -39,6 +39,57 @@
   events:
     - {count: 9, every_s: 60, audit: {action: record.query, outcome: success, user: ann, resource: "tenants/acme/tables/calls/records/*", count: 500}}
     - {after_s: 60, audit: {action: record.query, outcome: success, user: ann, resource: "tenants/acme/tables/calls/records/*", count: 250}}
+- name: one record 310 times
+  expect: []
+  near: [bulk_reads]
+  events:
+    - {count: 310, every_s: 0, audit: {action: record.view, outcome: success, user: ann, resource: "tenants/acme/tables/calls/records/1"}}
+- name: a service looks records up and lists a few
+  expect: []
+  near: [bulk_reads, bulk_export_by_program]
+  events:
+    - {count: 310, every_s: 0, audit: {action: record.view, outcome: success, user: billing, user_type: Service, resource: "tenants/acme/tables/calls/records/{n}"}}
+    - {count: 20, every_s: 60, audit: {action: record.query, outcome: success, user: billing, user_type: Service, resource: "tenants/acme/tables/calls/records/*", count: 500}}
+- name: a service pages through a table
+  expect: [bulk_export_by_program]
+  near: [bulk_export_by_query]
+  events:
+    - {count: 10, audit: {action: record.query, outcome: success, user: billing, user_type: Service, resource: "tenants/acme/tables/calls/records/*", count: 500}}
+- name: a service pages through a large table slowly
+  expect: [bulk_export_by_program]
+  events:
+    - {count: 200, every_s: 15, audit: {action: record.query, outcome: success, user: billing, user_type: Service, resource: "tenants/acme/tables/calls/records/*", count: 500}}
+- name: a service catches up with eight thousand changes
+  expect: []
+  near: [bulk_export_by_query, bulk_export_by_program]
+  events:
+    - {count: 16, audit: {action: record.query, outcome: success, user: billing, user_type: Service, resource: "tenants/acme/tables/calls/changes", count: 500}}
+- name: a person follows eight thousand changes
+  expect: []
+  near: [bulk_export_by_query]
+  events:
+    - {count: 100, audit: {action: record.query, outcome: success, user: ann, resource: "tenants/acme/tables/calls/changes", count: 80}}
+- name: a person downloads a table through its changes
+  expect: [bulk_export_by_query]
+  events:
+    - {count: 10, audit: {action: record.query, outcome: success, user: ann, resource: "tenants/acme/tables/calls/changes", count: 500}}
+- name: a service downloads a large table through its changes
+  expect: [bulk_export_by_program]
+  events:
+    - {count: 100, audit: {action: record.query, outcome: success, user: billing, user_type: Service, resource: "tenants/acme/tables/calls/changes", count: 1000}}
+- name: a person deletes five hundred records
+  expect: [mass_deletion]
+  events:
+    - {count: 500, audit: {action: record.delete, outcome: success, tenant: acme, user: ann, resource: "tenants/acme/tables/calls/records/{n}"}}
+- name: a service deletes five hundred records
+  expect: []
+  near: [mass_deletion, mass_deletion_by_service]
+  events:
+    - {count: 500, audit: {action: record.delete, outcome: success, tenant: acme, user: billing, user_type: Service, resource: "tenants/acme/tables/calls/records/{n}"}}
+- name: a service deletes two thousand records
+  expect: [mass_deletion_by_service]
+  events:
+    - {count: 2000, every_s: 0, audit: {action: record.delete, outcome: success, tenant: acme, user: billing, user_type: Service, resource: "tenants/acme/tables/calls/records/{n}"}}
 - name: a table begins to combine its reads
   expect: [reads_combined]
   events:

@@ -25,6 +25,9 @@ pub fn normalise(kind: EntityKind, name: &str) -> Option<Entity> {
         EntityKind::Badge => {
             plain.to_lowercase().chars().filter(|c| !c.is_whitespace() && !matches!(c, '-' | ':')).collect()
         }
+        EntityKind::Number => {
+            plain.to_lowercase().chars().filter(|c| !c.is_whitespace() && !matches!(c, '-' | '(' | ')')).collect()
+        }
         EntityKind::Address => address(plain)?,
     };
     let short: String = name.chars().take(SUMMARY_TEXT_CHARACTERS_MAX).collect();
@@ -37,7 +40,7 @@ pub fn normalise(kind: EntityKind, name: &str) -> Option<Entity> {
 }
 
 /// The names of entity kinds in API, policies and command line.
-const KINDS: [(&str, EntityKind); 8] = [
+const KINDS: [(&str, EntityKind); 9] = [
     ("user", EntityKind::User),
     ("address", EntityKind::Address),
     ("session", EntityKind::Session),
@@ -46,6 +49,7 @@ const KINDS: [(&str, EntityKind); 8] = [
     ("node", EntityKind::Node),
     ("region", EntityKind::Region),
     ("badge", EntityKind::Badge),
+    ("number", EntityKind::Number),
 ];
 
 pub fn kind_name(kind: EntityKind) -> &'static str {
@@ -94,6 +98,8 @@ pub fn joins_nothing(entity: &Entity) -> bool {
     match entity.kind {
         EntityKind::Address => &*entity.name == "localhost" || entity.name.parse().is_ok_and(loopback),
         EntityKind::Host => matches!(&*entity.name, "localhost" | "localhost.localdomain"),
+        // Callers who withhold their number have a word instead.
+        EntityKind::Number => !entity.name.contains(|c: char| c.is_ascii_digit()),
         // Windows' built-in accounts, with or without a domain.
         EntityKind::User => {
             let account = entity.name.rsplit('\\').next().unwrap_or_default();
@@ -127,6 +133,8 @@ pub enum EntityKind {
     Region,
     /// A badge of a person or visitor.
     Badge,
+    /// A telephone number. Nodes of older releases cannot decode it; see [`EntityCache::name_numbers`].
+    Number,
 }
 
 /// A person or thing that an alert concerns.
@@ -138,7 +146,7 @@ pub struct Entity {
 }
 
 /// The fields that name entities, with their kinds. OCSF's fields come first, then those of products with other names.
-const ENTITY_FIELDS: [(&str, EntityKind); 31] = [
+const ENTITY_FIELDS: [(&str, EntityKind); 33] = [
     ("user.name", EntityKind::User),
     ("actor.user.name", EntityKind::User),
     ("src_endpoint.ip", EntityKind::Address),
@@ -150,6 +158,9 @@ const ENTITY_FIELDS: [(&str, EntityKind); 31] = [
     ("metadata.tenant_uid", EntityKind::Tenant),
     ("unmapped.node", EntityKind::Node),
     ("cloud.region", EntityKind::Region),
+    // Calls.
+    ("call.destination", EntityKind::Number),
+    ("call.caller", EntityKind::Number),
     // Windows.
     ("TargetUserName", EntityKind::User),
     ("SubjectUserName", EntityKind::User),
@@ -187,14 +198,22 @@ pub fn fields_of(kind: EntityKind) -> impl Iterator<Item = &'static str> {
 
 /// A cache of recently named entities. Most events name the same few, which can then be shared.
 #[derive(Debug, Default)]
-pub struct EntityCache(Vec<Option<(Box<str>, Entity)>>);
+pub struct EntityCache {
+    slots: Vec<Option<(Box<str>, Entity)>>,
+    omits_numbers: bool,
+}
 
 impl EntityCache {
+    /// Sets whether telephone numbers are entities. They must not be stored while a node cannot decode them.
+    pub const fn name_numbers(&mut self, is_on: bool) {
+        self.omits_numbers = !is_on;
+    }
+
     /// Returns the entities that an event concerns.
     pub fn entities(&mut self, event: &Event) -> BTreeSet<Entity> {
         let named = ENTITY_FIELDS.iter().filter_map(|&(field, kind)| {
             let text = event.text(field).filter(|text| !text.is_empty())?;
-            Some(self.entity(kind, text))
+            (kind != EntityKind::Number || !self.omits_numbers).then(|| self.entity(kind, text))
         });
         named.collect()
     }
@@ -203,9 +222,9 @@ impl EntityCache {
         if text.len() > SUMMARY_TEXT_CHARACTERS_MAX {
             return entity(kind, text);
         }
-        self.0.resize(CACHE_SLOTS, None);
+        self.slots.resize(CACHE_SLOTS, None);
         let hash = FxBuildHasher.hash_one((kind, text));
-        let slot = &mut self.0[hash as usize % CACHE_SLOTS];
+        let slot = &mut self.slots[hash as usize % CACHE_SLOTS];
         match slot {
             Some((known, entity)) if entity.kind == kind && **known == *text => entity.clone(),
             _ => slot.insert((text.into(), entity(kind, text))).1.clone(),
@@ -242,6 +261,7 @@ mod tests {
         check(EntityKind::Address, "Host.Example.", Some("host.example"));
         check(EntityKind::User, " CORP\\Ann ", Some("corp\\ann"));
         check(EntityKind::Badge, "00-12 Ab", Some("0012ab"));
+        check(EntityKind::Number, "+53 (7) 555-0100", Some("+5375550100"));
         check(EntityKind::Session, "AbC", Some("AbC"));
         let long = "x".repeat(SUMMARY_TEXT_CHARACTERS_MAX - 1);
         check(EntityKind::User, &format!("{long} y"), Some(&long));
@@ -254,9 +274,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_normal_name_is_its_own_normal_name(kind in 0..8usize, name in "\\PC{0,300}|[0-9a-fA-F.:%\\[\\]]{0,24}") {
+        fn a_normal_name_is_its_own_normal_name(kind in 0..9usize, name in "\\PC{0,300}|[0-9a-fA-F.:%\\[\\]]{0,24}") {
             use EntityKind::*;
-            let kind = [User, Address, Session, Host, Tenant, Node, Region, Badge][kind];
+            let kind = [User, Address, Session, Host, Tenant, Node, Region, Badge, Number][kind];
             if let Some(entity) = normalise(kind, &name) {
                 prop_assert_eq!(normalised(&entity), Some(entity.clone()));
                 prop_assert!(entity.name.chars().count() <= SUMMARY_TEXT_CHARACTERS_MAX);

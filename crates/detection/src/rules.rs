@@ -67,6 +67,8 @@ pub struct CorrelationPlan {
     pub(crate) shape: Shape,
     pub(crate) timespan_ms: u64,
     pub(crate) group_by: Vec<String>,
+    /// The values of fields for events that lack them.
+    pub(crate) defaults: BTreeMap<String, String>,
     pub(crate) feeds: Vec<Feed>,
     /// The slot of each rule in the correlation's list (see [`Feed::slot`]).
     pub(crate) slots: Vec<u32>,
@@ -83,6 +85,10 @@ impl CorrelationPlan {
     /// Returns whether it raises alerts itself or only feeds other correlations.
     pub fn raises_alerts(&self) -> bool {
         self.alerts
+    }
+    /// Returns the value for an event that has none of these names of a field.
+    pub(crate) fn default_of(&self, names: &[String]) -> Option<String> {
+        names.iter().find_map(|name| self.defaults.get(name)).cloned()
     }
     /// Returns whether it reports only after the watermark has passed: it, or one that feeds it, is a closed shape.
     pub(crate) fn closes(&self) -> bool {
@@ -305,7 +311,7 @@ fn odd_aliases(set: &RuleSet, correlation: &Correlation, origins: &[Origin]) -> 
 /// Links one correlation. Its rules stop raising alerts of their own, unless `generate` or their `alerts` is set.
 fn plan(set: &mut RuleSet, correlation: Correlation, origins: &[Origin]) -> Result<CorrelationPlan, RuleError> {
     let odd_aliases = odd_aliases(set, &correlation, origins);
-    let Correlation { mut header, kind, rules, group_by, aliases, timespan_ms, generate } = correlation;
+    let Correlation { mut header, kind, rules, group_by, aliases, defaults, timespan_ms, generate } = correlation;
     // Temporal types (`is_about_rules`) tell rules apart, so the slot is the rule's first position in the list.
     let slot_of = |index: usize| {
         let first = origins.iter().position(|origin| *origin == origins[index]).unwrap_or(index);
@@ -394,6 +400,7 @@ fn plan(set: &mut RuleSet, correlation: Correlation, origins: &[Origin]) -> Resu
         shape,
         timespan_ms,
         group_by,
+        defaults,
         feeds,
         slots,
         alerts,

@@ -10,6 +10,7 @@ use crate::command::{Effect, IncidentCommand, Input};
 use crate::index::IncidentIndex;
 use crate::link::{Presence, joining, score};
 use crate::refusal::Refusal;
+use crate::sharing::is_shared;
 use crate::state::Incident;
 use crate::status::Status;
 use crate::{ALERTS_MAX, ALERTS_MERGED_MAX, ENTITIES_MAX, HISTORY_MAX, LOG_MAX, SPAN_MAX_MS};
@@ -205,7 +206,7 @@ impl IncidentEngine {
         }
         let window_ms = self.options.join_window_ms;
         let mut links: Vec<(u32, u64, Link)> = Vec::new();
-        for (id, entities) in shared {
+        for (id, mut entities) in shared {
             let Some(incident) = self.incidents.get(id) else { continue };
             // The time between the events of the alert and those of the incident; 0 if they overlap.
             let gap_ms = alert.first_ms.saturating_sub(incident.last_ms);
@@ -217,6 +218,7 @@ impl IncidentEngine {
                 && incident.alerts.len() < ALERTS_MAX
                 && incident.entities.union(&line.entities).count() <= ENTITIES_MAX
                 && incident.history.len() < HISTORY_MAX;
+            entities.retain(|entity| fits && is_shared(entity, line, incident));
             let (score, heaviest) = score(&self.presence, entities, gap_ms, window_ms);
             if let (true, Some(shared)) = (fits && score >= self.options.join_score_min, heaviest) {
                 links.push((score, incident.last_ms, Link { score, incident: id, shared: shared.clone() }));

@@ -23,6 +23,7 @@ mod refusal;
 mod request;
 pub mod risk;
 mod rules;
+mod sharing;
 mod state;
 mod status;
 pub mod timeline;

@@ -78,7 +78,7 @@ impl Presence {
 const fn weight_percent(kind: EntityKind) -> u32 {
     match kind {
         EntityKind::User | EntityKind::Session | EntityKind::Badge | EntityKind::Host | EntityKind::Node => 100,
-        EntityKind::Address => 80,
+        EntityKind::Address | EntityKind::Number => 80,
         EntityKind::Tenant | EntityKind::Region => 60,
     }
 }

@@ -30,6 +30,10 @@ pub(crate) enum Shape {
     Window { measure: Measure, bounds: Vec<Bound> },
     /// All positive rules of one of these terms, and none of its negated rules.
     Absent { terms: Vec<Term>, ordered: bool },
+    /// An entry without another in the timespan before it.
+    First,
+    /// A minimum number of intervals at one moment. An entry's value is the beginning of one, and its time the end.
+    Overlap { at_least: u32 },
 }
 
 /// The quantity by which a window is judged.
@@ -88,6 +92,8 @@ impl Shape {
             }
             CorrelationKind::Value { of, bounds, .. } => value(*of, bounds),
             CorrelationKind::Expression { condition, ordered } => expression(condition, *ordered, slots)?,
+            CorrelationKind::FirstSeen => Self::First,
+            CorrelationKind::Overlap { at_least, .. } => Self::Overlap { at_least: *at_least },
         })
     }
 
@@ -99,7 +105,7 @@ impl Shape {
     /// Returns whether the condition needs numeric values.
     pub(crate) fn wants_numbers(&self) -> bool {
         let measure = match self {
-            Self::Sum { .. } => return true,
+            Self::Sum { .. } | Self::Overlap { .. } => return true,
             Self::Window { measure, .. } => measure,
             _ => return false,
         };

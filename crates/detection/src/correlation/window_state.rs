@@ -6,9 +6,10 @@
 
 use super::absent::Absent;
 use super::entry::{Amount, Entry, OrderKey, Satisfied};
-use super::shape::Shape;
+use super::shape::{Shape, from_fixed};
 use super::window::Window;
 use crate::rules::CorrelationPlan;
+use crate::sigma::INTERVALS_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,8 +22,10 @@ type Prefixes = Vec<Option<Vec<Entry>>>;
 /// The state of one key after all entries read so far.
 #[derive(Clone, Debug)]
 pub(super) enum WindowState {
-    /// The newest K entries.
+    /// The newest K entries; for [`Shape::First`] the newest one.
     Count(VecDeque<Entry>),
+    /// The intervals that ended last.
+    Overlap(VecDeque<Entry>),
     /// The newest entry of each of the K newest distinct values.
     Distinct { newest: BTreeMap<OrderKey, Entry>, by_value: BTreeMap<Amount, OrderKey> },
     /// The partial sequences of each term, and the index of the term that was satisfied last.
@@ -57,7 +60,8 @@ pub(super) struct Step {
 impl WindowState {
     pub(super) fn new(plan: &CorrelationPlan) -> Self {
         match &plan.shape {
-            Shape::Count { .. } => Self::Count(VecDeque::new()),
+            Shape::Count { .. } | Shape::First => Self::Count(VecDeque::new()),
+            Shape::Overlap { .. } => Self::Overlap(VecDeque::new()),
             Shape::Distinct { .. } => Self::Distinct { newest: BTreeMap::new(), by_value: BTreeMap::new() },
             Shape::Ordered { terms } => {
                 Self::Ordered { terms: terms.iter().map(|term| vec![None; term.len()]).collect(), hit: 0 }
@@ -150,6 +154,15 @@ impl WindowState {
                 }
                 *sum >= *at_least
             }
+            (Self::Count(newest), Shape::First) => {
+                let previous = newest.pop_front();
+                previous.iter().for_each(&mut *on_drop);
+                newest.push_back(entry.clone());
+                previous.is_none_or(|previous| !within(&previous.key))
+            }
+            (Self::Overlap(newest), Shape::Overlap { at_least }) => {
+                add_interval(newest, entry, &within, on_drop) >= *at_least as usize
+            }
             (Self::Window(window), Shape::Window { measure, .. }) => {
                 lost = window.step(*measure, entry, on_drop);
                 false
@@ -234,7 +247,7 @@ impl WindowState {
     /// Returns the kept entries; an entry of a sequence may occur more than once.
     pub(super) fn entries(&self) -> Box<dyn Iterator<Item = &Entry> + '_> {
         match self {
-            Self::Count(newest) | Self::Sum { newest, .. } => Box::new(newest.iter()),
+            Self::Count(newest) | Self::Overlap(newest) | Self::Sum { newest, .. } => Box::new(newest.iter()),
             Self::Distinct { newest, .. } => Box::new(newest.values()),
             Self::Ordered { terms, .. } => Box::new(terms.iter().flatten().flatten().flatten()),
             Self::Either { newest, .. } => Box::new(newest.values()),
@@ -245,7 +258,7 @@ impl WindowState {
 
     pub(super) fn entry(&self, key: &OrderKey) -> Option<&Entry> {
         match self {
-            Self::Count(newest) | Self::Sum { newest, .. } => {
+            Self::Count(newest) | Self::Overlap(newest) | Self::Sum { newest, .. } => {
                 newest.get(newest.binary_search_by(|entry| entry.key.cmp(key)).ok()?)
             }
             Self::Distinct { newest, .. } => newest.get(key),
@@ -258,7 +271,7 @@ impl WindowState {
     /// Returns the approximate number of kept entries.
     pub(super) fn len(&self) -> usize {
         match self {
-            Self::Count(newest) | Self::Sum { newest, .. } => newest.len(),
+            Self::Count(newest) | Self::Overlap(newest) | Self::Sum { newest, .. } => newest.len(),
             Self::Distinct { newest, .. } => newest.len(),
             Self::Either { newest, .. } => newest.len(),
             Self::Window(window) => window.kept().len(),
@@ -270,7 +283,7 @@ impl WindowState {
     /// Returns the time of the newest kept entry, or 0.
     pub(super) fn newest_ms(&self) -> u64 {
         let newest = match self {
-            Self::Count(newest) | Self::Sum { newest, .. } => newest.back(),
+            Self::Count(newest) | Self::Overlap(newest) | Self::Sum { newest, .. } => newest.back(),
             Self::Distinct { newest, .. } => newest.values().next_back(),
             Self::Window(window) => window.kept().values().next_back(),
             Self::Absent(absent) => absent.kept().values().next_back(),
@@ -284,6 +297,7 @@ impl WindowState {
         let entries = match self {
             Self::Ordered { terms, hit } => terms[*hit].last().into_iter().flatten().flatten().collect(),
             Self::Either { newest, hit } => hit.iter().filter_map(|slot| newest.get(slot)).collect(),
+            Self::Overlap(newest) => overlapping_last(newest).collect(),
             all => all.entries().collect(),
         };
         Satisfied::with_limit(key, entries, events_max)
@@ -331,6 +345,38 @@ fn extend_sequence(
         replaced.extend(prefixes[step].replace(sequence).into_iter().flatten().map(|entry| (entry.key, entry)));
     }
     complete
+}
+
+/// Adds the interval that an entry ends. Returns the highest number of kept intervals at one moment of it.
+fn add_interval(
+    newest: &mut VecDeque<Entry>,
+    entry: &Entry,
+    within: &dyn Fn(&OrderKey) -> bool,
+    on_drop: &mut dyn FnMut(&Entry),
+) -> usize {
+    if start_ms(entry) >= entry.key.time_ms {
+        on_drop(entry);
+        return 0;
+    }
+    newest.push_back(entry.clone());
+    while newest.len() > INTERVALS_MAX || newest.front().is_some_and(|first| !within(&first.key)) {
+        newest.pop_front().iter().for_each(&mut *on_drop);
+    }
+    let mut starts: Vec<u64> = overlapping_last(newest).map(start_ms).collect();
+    starts.sort_unstable();
+    // The number is highest just before an end: all intervals that began earlier, less those that have ended.
+    let begun = overlapping_last(newest).map(|one| starts.partition_point(|start| *start < one.key.time_ms));
+    begun.enumerate().map(|(ended, begun)| begun.saturating_sub(ended)).max().unwrap_or(0)
+}
+
+/// Returns the last interval and those that overlap it, in the order of their ends.
+fn overlapping_last(newest: &VecDeque<Entry>) -> impl Iterator<Item = &Entry> {
+    let from_ms = newest.back().map_or(0, start_ms);
+    newest.range(newest.partition_point(|entry| entry.key.time_ms <= from_ms)..)
+}
+
+fn start_ms(entry: &Entry) -> u64 {
+    if let Some(Amount::Number(units)) = entry.value { from_fixed(units).round() as u64 } else { u64::MAX }
 }
 
 /// The current burst of a key. Satisfied windows that follow each other within the timespan form one burst.

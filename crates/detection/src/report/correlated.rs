@@ -142,7 +142,7 @@ fn explain_one(
     let mut groups: BTreeMap<Vec<String>, Vec<Entry>> = BTreeMap::new();
     let mut feeds = Vec::new();
     for feed in &plan.feeds {
-        let mut grouper = Grouper { feed, groups: &mut groups, left_out: 0, lacking: BTreeSet::new() };
+        let mut grouper = Grouper { plan, feed, groups: &mut groups, left_out: 0, lacking: BTreeSet::new() };
         let (header, matched) = match feed.origin {
             Origin::Rule(rule) => {
                 let indexes = hits.get(&rule).map_or(&[][..], Vec::as_slice);
@@ -192,6 +192,7 @@ fn explain_one(
 
 /// Adds the matches of a rule to groups, as the detector does.
 struct Grouper<'a> {
+    plan: &'a CorrelationPlan,
     feed: &'a Feed,
     groups: &'a mut BTreeMap<Vec<String>, Vec<Entry>>,
     left_out: usize,
@@ -200,7 +201,10 @@ struct Grouper<'a> {
 
 impl Grouper<'_> {
     fn entry(&mut self, time_ms: u64, text: &dyn Fn(&str) -> Option<String>) {
-        let first = |names: &Vec<String>| names.iter().find_map(|name| text(name)).ok_or_else(|| names.join(" or "));
+        let first = |names: &Vec<String>| {
+            let value = names.iter().find_map(|name| text(name)).or_else(|| self.plan.default_of(names));
+            value.ok_or_else(|| names.join(" or "))
+        };
         let all = |fields: &[Vec<String>]| fields.iter().map(first).collect::<Result<Vec<_>, _>>();
         match (all(&self.feed.group_fields), all(&self.feed.value_fields)) {
             (Ok(group), Ok(values)) => {
@@ -245,6 +249,8 @@ impl Describer<'_> {
         };
         match &self.plan.shape {
             Shape::Count { at_least } => format!("at least {at_least} events"),
+            Shape::First => "an event without another in the timespan before it".to_owned(),
+            Shape::Overlap { at_least } => format!("at least {at_least} intervals at one moment"),
             Shape::Distinct { at_least } if self.counts_rules() => format!("at least {at_least} of the rules"),
             Shape::Distinct { at_least } => format!("at least {at_least} different values"),
             Shape::Sum { at_least } => format!("values that sum up to {}", from_fixed(*at_least)),
@@ -295,6 +301,15 @@ impl Describer<'_> {
                 let positive = |entry: &Entry| entry.value.trim().parse().map_or(0, |real: f64| to_fixed(real)).max(0);
                 let most = windows().map(|window| window.iter().map(positive).sum::<i128>()).max().unwrap_or(0);
                 format!("at most {} of {} within the timespan", from_fixed(most), from_fixed(*at_least))
+            }
+            Shape::First => format!("{} events", entries.len()),
+            Shape::Overlap { at_least } => {
+                let has_begun = |entry: &Entry, at_ms: u64| {
+                    entry.value.trim().parse::<f64>().is_ok_and(|start_ms| start_ms < at_ms as f64)
+                };
+                let at_first_end =
+                    |window: &[Entry]| window.iter().filter(|entry| has_begun(entry, window[0].time_ms)).count();
+                format!("at most {} of {at_least} intervals at one moment", most(windows(), at_first_end))
             }
             Shape::Ordered { terms } => self.furthest(windows(), terms, true),
             Shape::Either { terms } => self.furthest(windows(), terms, false),

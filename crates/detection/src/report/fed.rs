@@ -62,6 +62,7 @@ fn is_enough(plan: &CorrelationPlan, live: &BTreeSet<u32>) -> bool {
         // At least one rule must match, because a group that was never seen has no window.
         Shape::Absent { terms, .. } => !live.is_empty() && terms.iter().any(|term| all(&term.positive)),
         Shape::Count { .. } | Shape::Distinct { .. } | Shape::Sum { .. } | Shape::Window { .. } => !live.is_empty(),
+        Shape::First | Shape::Overlap { .. } => !live.is_empty(),
     }
 }
 

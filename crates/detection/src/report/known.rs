@@ -29,11 +29,12 @@ pub struct Schema {
 }
 
 /// The fields of the platform's own events.
-pub(super) const OWN_FIELDS: [&str; 38] = [
+pub(super) const OWN_FIELDS: [&str; 39] = [
     "activity_id",
     "actor.app_name",
     "actor.session.uid",
     "actor.user.name",
+    "actor.user.type",
     "api.operation",
     "api.request.uid",
     "category_uid",

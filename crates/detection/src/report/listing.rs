@@ -64,6 +64,8 @@ fn kind(plan: &CorrelationPlan) -> &'static str {
         Shape::Sum { .. } | Shape::Window { measure: Measure::Sum, .. } => "value_sum",
         Shape::Window { measure: Measure::Average, .. } => "value_avg",
         Shape::Window { measure: Measure::Percentile(_) | Measure::Share, .. } => "value_percentile",
+        Shape::First => "first_seen",
+        Shape::Overlap { .. } => "overlap",
     }
 }
 

@@ -4,7 +4,7 @@ use super::error::Reason;
 use super::grammar::{self, Formula};
 use super::keys::{Failure, at, flag, header, missing, wrong};
 use super::yaml::{canonical, milliseconds, strings};
-use super::{Aggregate, Bound, Comparison, Correlation, CorrelationKind, RuleExpression, THRESHOLD_MAX};
+use super::{Aggregate, Bound, Comparison, Correlation, CorrelationKind, INTERVALS_MAX, RuleExpression, THRESHOLD_MAX};
 use crate::id::{Digest, SemanticHash};
 use serde_yaml_ng::{Mapping, Value};
 use std::collections::BTreeMap;
@@ -42,16 +42,19 @@ pub(super) fn correlation(file: &Arc<str>, line: u32, root: &Mapping, value: &Va
         None | Some(Value::Null) => BTreeMap::new(),
         Some(aliases) => self::aliases(aliases).ok_or_else(|| wrong("aliases", "fields by alias and rule"))?,
     };
+    let defaults = match body.get("defaults") {
+        None | Some(Value::Null) => BTreeMap::new(),
+        Some(defaults) => texts(defaults).ok_or_else(|| wrong("defaults", "a text for each field"))?,
+    };
     // The specification's schema has this key at the top level; some rules have it inside `correlation`.
     let generate = flag(root, "generate")? || flag(body, "generate")?;
     let mut hash = Digest::new("holdfast sigma correlation 1");
     hash.part(canonical(Some(value)).as_bytes());
     let header = header(file, line, root, SemanticHash::of(hash))?;
-    Ok(Correlation { header, kind, rules, group_by: list("group-by")?, aliases, timespan_ms, generate })
+    Ok(Correlation { header, kind, rules, group_by: list("group-by")?, aliases, defaults, timespan_ms, generate })
 }
 
 fn correlation_kind(kind: &str, condition: Option<&Value>, rules: &[String]) -> Result<CorrelationKind, Failure> {
-    let rule_count = u32::try_from(rules.len()).unwrap_or(THRESHOLD_MAX);
     let bounds = condition.and_then(Value::as_mapping).map(bounds).transpose()?;
     let required_bounds = || bounds.clone().filter(|bounds| !bounds.is_empty()).ok_or_else(|| missing("condition"));
     let fields = || {
@@ -78,33 +81,7 @@ fn correlation_kind(kind: &str, condition: Option<&Value>, rules: &[String]) -> 
                 None => CorrelationKind::Count { fields, bounds },
             })
         }
-        "temporal" | "temporal_ordered" => {
-            let ordered = kind == "temporal_ordered";
-            if let Some(text) = condition.and_then(expression_of) {
-                let condition = expression(text, rules).map_err(at("condition"))?;
-                let named = grammar::names(text);
-                if let Some(unnamed) = rules.iter().find(|rule| !named.contains(rule)) {
-                    return Err(at(unnamed)(Reason::UnnamedRule { name: unnamed.clone() }));
-                }
-                return Ok(CorrelationKind::Expression { condition, ordered });
-            }
-            if condition.is_some_and(|condition| !condition.is_mapping()) {
-                return Err(wrong("condition", "bounds, or an expression over rules"));
-            }
-            // Without bounds all rules must match. Bounds other than one minimum are judged at the window's end.
-            let at_least = match bounds.filter(|bounds| !bounds.is_empty()) {
-                None => rule_count,
-                Some(bounds) => match at_least(&bounds)? {
-                    Some(at_least) => at_least,
-                    None => return Ok(CorrelationKind::Rules { ordered, bounds }),
-                },
-            };
-            match ordered {
-                _ if at_least > rule_count => Err(wrong("condition", "at most the number of rules")),
-                false => Ok(CorrelationKind::Temporal { at_least }),
-                true => Ok(CorrelationKind::TemporalOrdered { at_least }),
-            }
-        }
+        "temporal" | "temporal_ordered" => temporal(kind == "temporal_ordered", condition, bounds.clone(), rules),
         "value_sum" => aggregate(Aggregate::Sum),
         "value_avg" => aggregate(Aggregate::Average),
         "value_median" => aggregate(Aggregate::Percentile(50.0)),
@@ -120,7 +97,48 @@ fn correlation_kind(kind: &str, condition: Option<&Value>, rules: &[String]) -> 
             };
             aggregate(of)
         }
+        "first_seen" if condition.is_some() => Err(wrong("condition", "left out for first_seen")),
+        "first_seen" => Ok(CorrelationKind::FirstSeen),
+        "overlap" => match at_least(&required_bounds()?)? {
+            Some(at_least) if at_least as usize <= INTERVALS_MAX => {
+                Ok(CorrelationKind::Overlap { field: field()?, at_least })
+            }
+            _ => Err(wrong("condition", "a field and gte with a number from 1 to 256")),
+        },
         _ => Err(wrong("type", "a type of correlation")),
+    }
+}
+
+fn temporal(
+    ordered: bool,
+    condition: Option<&Value>,
+    bounds: Option<Vec<Bound>>,
+    rules: &[String],
+) -> Result<CorrelationKind, Failure> {
+    let rule_count = u32::try_from(rules.len()).unwrap_or(THRESHOLD_MAX);
+    if let Some(text) = condition.and_then(expression_of) {
+        let condition = expression(text, rules).map_err(at("condition"))?;
+        let named = grammar::names(text);
+        if let Some(unnamed) = rules.iter().find(|rule| !named.contains(rule)) {
+            return Err(at(unnamed)(Reason::UnnamedRule { name: unnamed.clone() }));
+        }
+        return Ok(CorrelationKind::Expression { condition, ordered });
+    }
+    if condition.is_some_and(|condition| !condition.is_mapping()) {
+        return Err(wrong("condition", "bounds, or an expression over rules"));
+    }
+    // Without bounds all rules must match. Bounds other than one minimum are judged at the window's end.
+    let at_least = match bounds.filter(|bounds| !bounds.is_empty()) {
+        None => rule_count,
+        Some(bounds) => match at_least(&bounds)? {
+            Some(at_least) => at_least,
+            None => return Ok(CorrelationKind::Rules { ordered, bounds }),
+        },
+    };
+    match ordered {
+        _ if at_least > rule_count => Err(wrong("condition", "at most the number of rules")),
+        false => Ok(CorrelationKind::Temporal { at_least }),
+        true => Ok(CorrelationKind::TemporalOrdered { at_least }),
     }
 }
 
@@ -187,13 +205,11 @@ impl Formula for RuleExpression {
 }
 
 fn aliases(value: &Value) -> Option<BTreeMap<String, BTreeMap<String, String>>> {
+    value.as_mapping()?.iter().map(|(alias, fields)| Some((alias.as_str()?.to_owned(), texts(fields)?))).collect()
+}
+
+/// Reads a mapping from texts to texts.
+fn texts(value: &Value) -> Option<BTreeMap<String, String>> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
-    value
-        .as_mapping()?
-        .iter()
-        .map(|(alias, fields)| {
-            let fields = fields.as_mapping()?.iter().map(|(rule, field)| Some((text(rule)?, text(field)?)));
-            Some((text(alias)?, fields.collect::<Option<_>>()?))
-        })
-        .collect()
+    value.as_mapping()?.iter().map(|(key, value)| Some((text(key)?, text(value)?))).collect()
 }

@@ -162,6 +162,10 @@ pub enum CorrelationKind {
         /// Whether the rules must match in the order in which they are listed.
         ordered: bool,
     },
+    /// An event whose group had none within the timespan before it.
+    FirstSeen,
+    /// A minimum number of intervals at one moment. Each begins at the time in `field` and ends at that of its event.
+    Overlap { field: String, at_least: u32 },
 }
 
 impl CorrelationKind {
@@ -181,6 +185,8 @@ impl CorrelationKind {
             Self::Value { of: Aggregate::Percentile(_) | Aggregate::Share, .. } => "value_percentile",
             Self::Expression { ordered: false, .. } => "temporal with an extended condition",
             Self::Expression { ordered: true, .. } => "temporal_ordered with an extended condition",
+            Self::FirstSeen => "first_seen",
+            Self::Overlap { .. } => "overlap",
         }
     }
 
@@ -189,6 +195,7 @@ impl CorrelationKind {
         match self {
             Self::Temporal { .. } | Self::TemporalOrdered { .. } | Self::Rules { .. } | Self::Expression { .. } => true,
             Self::EventCount { .. } | Self::ValueCount { .. } | Self::Count { .. } | Self::Value { .. } => false,
+            Self::FirstSeen | Self::Overlap { .. } => false,
         }
     }
 
@@ -196,7 +203,7 @@ impl CorrelationKind {
     pub(crate) fn fields(&self) -> Vec<String> {
         match self {
             Self::ValueCount { fields, .. } | Self::Count { fields, .. } => fields.clone(),
-            Self::Value { field, .. } => vec![field.clone()],
+            Self::Value { field, .. } | Self::Overlap { field, .. } => vec![field.clone()],
             _ => Vec::new(),
         }
     }
@@ -277,6 +284,8 @@ pub struct Correlation {
     pub group_by: Vec<String>,
     /// For each alias, the field that it stands for in each rule, by the rule's id or name.
     pub aliases: BTreeMap<String, BTreeMap<String, String>>,
+    /// The values of fields for events that lack them.
+    pub defaults: BTreeMap<String, String>,
     /// The maximum time between the first and the last event.
     pub timespan_ms: u64,
     /// Whether all rules that it uses raise alerts of their own: `generate: true`.
@@ -285,3 +294,5 @@ pub struct Correlation {
 
 /// The maximum threshold of events, values or rules. The state of each group key can grow to that size.
 pub const THRESHOLD_MAX: u32 = 100_000;
+/// The maximum threshold of overlapping intervals, and the number of intervals that a group key keeps: the newest.
+pub const INTERVALS_MAX: usize = 256;

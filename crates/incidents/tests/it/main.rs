@@ -1,12 +1,14 @@
 //! Integration tests of the incidents crate, in one program to save link time.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 
+mod contact_centre;
 mod escalation_document;
 mod escalation_due;
 mod escalation_run;
 mod incident_life;
 mod incident_merge;
 mod incident_quiet;
+mod incident_sharing;
 mod incident_support;
 mod incidents;
 mod tickets;

@@ -1,9 +1,10 @@
 //! Converts the detector's results into transactions on the platform's tables of alerts and match records.
 
 use detection::engine::{Effect, coverage_degraded};
-use detection::{Alert, EntityCounts, MatchRecord};
+use detection::{Alert, Entity, EntityCounts, EntityKind, MatchRecord};
 use machine::Defect;
 use machine::command::{Condition, Transact, record};
+use machine::compat::since;
 use machine::control::platform::{self, ONLY};
 use model::{FieldId, Merge, Value};
 use replica::Node;
@@ -39,7 +40,11 @@ pub(crate) fn effect_transaction(node: &Node, effect: Effect) -> Option<Transact
             let by = Value::Text(by.to_string());
             (old, Condition::Exist, vec![(SUPERSEDED_BY, Merge::Lww, by)], audit::Action::AlertSuperseded)
         }
-        Effect::Extended { alert, count, last_ms, whom } => {
+        Effect::Extended { alert, count, last_ms, mut whom } => {
+            if node.edition() < since::REGISTERS {
+                let known = whom.iter().filter(|(entity, _)| is_no_number(entity));
+                whom = EntityCounts::of(known.map(|(entity, events)| (entity.clone(), events)), whom.beyond());
+            }
             let number = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
             let whom = Value::Text(format!("{count:0COUNT_DIGITS$}{}", serde_json::to_string(&whom).ok()?));
             let numbers = [(COUNT, count), (LAST_MS, last_ms)].map(|(field, of)| (field, Merge::Max, number(of)));
@@ -63,8 +68,23 @@ pub(crate) fn decode_entities(text: Option<&str>) -> EntityCounts {
 /// Returns the transaction that stores an alert, or `None` if it cannot be stored.
 pub fn alert_transaction(node: &Node, alert: &Alert) -> Option<Transact> {
     let draft = draft(node, audit::Action::AlertRaised, format!("alerts/{}", alert.id));
-    let set = vec![(ONLY, Merge::Lww, Value::Text(fitted_json(alert)?))];
+    let older = (node.edition() < since::REGISTERS).then(|| without_numbers(alert));
+    let set = vec![(ONLY, Merge::Lww, Value::Text(fitted_json(older.as_ref().unwrap_or(alert))?))];
     Some(record(platform::ALERTS, alert.id.to_string(), Condition::BeAbsent, set, draft))
+}
+
+/// Returns an alert that nodes of older releases can decode: they do not know telephone numbers as entities.
+fn without_numbers(alert: &Alert) -> Alert {
+    let mut alert = alert.clone();
+    alert.entities.retain(is_no_number);
+    for event in alert.events.iter_mut().filter(|event| !event.entities.iter().all(is_no_number)) {
+        Arc::make_mut(event).entities.retain(is_no_number);
+    }
+    alert
+}
+
+fn is_no_number(entity: &Entity) -> bool {
+    entity.kind != EntityKind::Number
 }
 
 /// Returns the transaction that stores a match record. The key depends only on event and rule, so an event that all
@@ -166,7 +186,7 @@ pub fn degraded(node: &Node, task: &str, text: String) -> Option<Transact> {
 mod tests {
     use super::*;
     use detection::alert::RuleReference;
-    use detection::{Entity, EntityKind, EventId, EventSummary, SemanticHash, Severity};
+    use detection::{EventId, EventSummary, SemanticHash, Severity};
     use proptest::prelude::*;
     use std::collections::BTreeMap;
 
@@ -211,6 +231,15 @@ mod tests {
         let other = stored(&alert(3, "ann", &("a".repeat(199_999) + "b"), "t"));
         assert_ne!(one.group_key, other.group_key, "what is cut is told apart by its hash");
         assert_eq!(one.events.len(), 3);
+    }
+
+    #[test]
+    fn older_nodes_get_an_alert_without_its_telephone_numbers() {
+        let plain = alert(2, "ann", "x", "t");
+        let (mut named, number) = (plain.clone(), Entity { kind: EntityKind::Number, name: "+5375550100".into() });
+        named.entities.insert(number.clone());
+        Arc::make_mut(&mut named.events[1]).entities.insert(number);
+        assert_eq!(without_numbers(&named), plain);
     }
 
     #[test]

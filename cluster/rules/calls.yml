@@ -1,0 +1,312 @@
+# Toll fraud and one-ring calls, from the records of finished calls.
+# The two filters at the end say which destinations are costly and which countries are usual.
+title: Call to a costly destination
+name: costly_call
+logsource: {category: call}
+detection:
+  selection:
+    call.direction: outbound
+  condition: selection
+level: informational
+---
+title: Answered call to a costly destination
+name: costly_call_answered
+logsource: {category: call}
+detection:
+  selection:
+    call.direction: outbound
+    call.outcome: answered
+  condition: selection
+level: informational
+---
+title: Call with a notable charge
+name: charged_call
+logsource: {category: call}
+detection:
+  selection:
+    call.direction: outbound
+    call.cost|gte: 0.5
+  condition: selection
+level: informational
+---
+title: Call in international form
+name: international_call
+logsource: {category: call}
+detection:
+  selection:
+    call.direction: outbound
+    call.country|exists: true
+  condition: selection
+level: informational
+---
+title: Answered call to an unusual country
+name: unusual_call
+logsource: {category: call}
+detection:
+  selection:
+    call.direction: outbound
+    call.country|exists: true
+    call.outcome: answered
+  condition: selection
+level: informational
+---
+title: Call to an unusual country out of hours
+name: unusual_call_out_of_hours
+logsource: {category: call}
+detection:
+  selection:
+    call.direction: outbound
+    call.country|exists: true
+  hours_night:
+    call.start_hour: [22, 23, 0, 1, 2, 3, 4, 5]
+  hours_weekend:
+    call.start_weekday: [6, 7]
+  condition: selection and 1 of hours_*
+level: informational
+---
+title: Call from an unusual country that rang once
+name: one_ring_call
+logsource: {category: call}
+detection:
+  selection:
+    call.direction: inbound
+    call.country|exists: true
+    call.outcome: [cancelled, unanswered]
+    call.ring_seconds|lte: 5
+  condition: selection
+level: informational
+---
+title: Costly destination called
+name: costly_destination_called
+references: [runbooks/costly_destination_called.md]
+description: An extension dialled a satellite, premium or other costly number.
+tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
+correlation:
+  type: event_count
+  rules: [costly_call]
+  group-by: [metadata.tenant_uid, user.name]
+  defaults: {metadata.tenant_uid: platform, user.name: '-'}
+  timespan: 1h
+  condition: {gte: 1}
+level: low
+---
+title: Costly calls answered
+name: costly_calls_answered
+correlation:
+  type: event_count
+  rules: [costly_call_answered]
+  group-by: [metadata.tenant_uid, user.name]
+  defaults: {metadata.tenant_uid: platform, user.name: '-'}
+  timespan: 1h
+  condition: {gte: 3}
+level: informational
+---
+title: Costly numbers tried
+name: costly_numbers_tried
+correlation:
+  type: value_count
+  rules: [costly_call]
+  group-by: [metadata.tenant_uid, user.name]
+  defaults: {metadata.tenant_uid: platform, user.name: '-'}
+  timespan: 1h
+  condition: {field: call.destination, gte: 5}
+level: informational
+---
+title: Costly minutes
+name: costly_minutes
+correlation:
+  type: value_sum
+  rules: [costly_call_answered]
+  group-by: [metadata.tenant_uid, user.name]
+  defaults: {metadata.tenant_uid: platform, user.name: '-'}
+  timespan: 4h
+  condition: {field: call.seconds, gte: 1800}
+level: informational
+---
+title: Toll fraud by calls to costly destinations
+name: toll_fraud_costly_calls
+references: [runbooks/toll_fraud_costly_calls.md]
+description: An extension calls costly destinations often or for long.
+tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
+correlation:
+  type: event_count
+  rules: [costly_calls_answered, costly_numbers_tried, costly_minutes]
+  group-by: [metadata.tenant_uid, user.name]
+  timespan: 1h
+  condition: {gte: 1}
+level: high
+---
+title: Toll fraud by many extensions
+name: toll_fraud_many_extensions
+references: [runbooks/toll_fraud_many_extensions.md]
+description: Many extensions of one tenant dial costly destinations.
+tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
+correlation:
+  type: value_count
+  rules: [costly_call]
+  group-by: [metadata.tenant_uid]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 1h
+  condition: {field: user.name, gte: 5}
+level: high
+---
+title: High call charges of an extension
+name: toll_fraud_extension_cost
+references: [runbooks/toll_fraud_extension_cost.md]
+description: The calls of one extension cost far more than an agent's do.
+tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
+correlation:
+  type: value_sum
+  rules: [charged_call]
+  group-by: [metadata.tenant_uid, user.name]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 1h
+  condition: {field: call.cost, gte: 50}
+level: high
+---
+title: High call charges of a tenant
+name: toll_fraud_tenant_cost
+references: [runbooks/toll_fraud_tenant_cost.md]
+description: The calls of one tenant cost far more than usual, over all of its extensions.
+tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
+correlation:
+  type: value_sum
+  rules: [charged_call]
+  group-by: [metadata.tenant_uid]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 1h
+  condition: {field: call.cost, gte: 300}
+level: high
+---
+title: Many minutes abroad by an extension
+name: toll_fraud_extension_minutes
+references: [runbooks/toll_fraud_extension_minutes.md]
+description: One extension talks to unusual countries for longer than a person can.
+tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
+correlation:
+  type: value_sum
+  rules: [unusual_call]
+  group-by: [metadata.tenant_uid, user.name]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 4h
+  condition: {field: call.seconds, gte: 14400}
+level: high
+---
+title: Many minutes abroad by a tenant
+name: toll_fraud_tenant_minutes
+references: [runbooks/toll_fraud_tenant_minutes.md]
+description: One tenant talks to unusual countries for many hours, over all of its extensions.
+tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
+correlation:
+  type: value_sum
+  rules: [unusual_call]
+  group-by: [metadata.tenant_uid]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 4h
+  condition: {field: call.seconds, gte: 72000}
+level: medium
+---
+title: Calls abroad out of hours
+name: toll_fraud_out_of_hours
+references: [runbooks/toll_fraud_out_of_hours.md]
+description: One extension places many calls to unusual countries at night or at the weekend.
+tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
+correlation:
+  type: event_count
+  rules: [unusual_call_out_of_hours]
+  group-by: [metadata.tenant_uid, user.name]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 1h
+  condition: {gte: 10}
+level: medium
+---
+title: Parallel calls abroad
+name: toll_fraud_parallel_calls
+references: [runbooks/toll_fraud_parallel_calls.md]
+description: One extension has several calls to unusual countries at the same time.
+tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
+correlation:
+  type: overlap
+  rules: [unusual_call]
+  group-by: [metadata.tenant_uid, user.name]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 4h
+  condition: {field: call.start_ms, gte: 4}
+level: high
+---
+title: First call to a country
+name: first_call_to_country
+references: [runbooks/first_call_to_country.md]
+description: A tenant calls a country that it has not called for 30 days.
+tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
+correlation:
+  type: first_seen
+  rules: [international_call]
+  group-by: [metadata.tenant_uid, call.country]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 30d
+level: low
+---
+title: One-ring calls
+name: one_ring_calls
+references: [runbooks/one_ring_calls.md]
+description: Many calls from one unusual country end after a ring, so that people call back (Wangiri).
+alerts: true
+tags: [attack.initial-access, attack.t1566.004, holdfast.shared]
+correlation:
+  type: event_count
+  rules: [one_ring_call]
+  group-by: [metadata.tenant_uid, call.country]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 30m
+  condition: {gte: 10}
+level: medium
+---
+title: One-ring call returned
+name: one_ring_call_returned
+references: [runbooks/one_ring_call_returned.md]
+description: A tenant called the country from which it had just received one-ring calls.
+tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
+correlation:
+  type: temporal_ordered
+  rules: [one_ring_calls, unusual_call]
+  group-by: [metadata.tenant_uid, call.country]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 12h
+level: high
+---
+title: Costly destinations
+name: costly_destinations
+logsource: {category: call}
+filter:
+  rules: [costly_call, costly_call_answered]
+  # Satellite networks and international services.
+  costly_networks:
+    call.destination|startswith: ['+870', '+878', '+881', '+882', '+883', '+979']
+  # Premium and personal numbers.
+  costly_services:
+    call.destination|startswith: ['+1900', '+3389', '+4470', '+449', '+49137', '+49900', '0900', '1900']
+  # Countries with high termination rates.
+  costly_countries:
+    call.destination|startswith: [
+      '+53', '+220', '+224', '+231', '+232', '+235', '+236', '+239', '+245', '+246', '+247', '+252', '+253', '+257',
+      '+261', '+269', '+290', '+291', '+500', '+670', '+672', '+674', '+675', '+677', '+678', '+681', '+682', '+683',
+      '+685', '+686', '+688', '+690', '+850', '+960', '+1268', '+1284', '+1473', '+1649', '+1664', '+1767', '+1876']
+  # From a list of rates, if the pipeline has one.
+  costly_risk:
+    rate.risk: high
+  costly_rate:
+    rate.per_minute|gte: 0.5
+  condition: 1 of costly_*
+---
+title: Usual countries
+name: usual_countries
+# National calls may be dialled in international form, so your own country must be among these.
+logsource: {category: call}
+filter:
+  rules: [unusual_call, unusual_call_out_of_hours, one_ring_call]
+  usual:
+    call.country: [
+      '1', '27', '30', '31', '32', '33', '34', '36', '39', '40', '41', '43', '44', '45', '46', '47', '48', '49',
+      '52', '55', '61', '63', '64', '65', '81', '91', '351', '352', '353', '358', '420', '421']
+  condition: not usual

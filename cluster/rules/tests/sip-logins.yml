@@ -1,0 +1,72 @@
+- name: ten wrong passwords in a minute, and a neighbour logs in
+  expect: [sip_guessing]
+  near: [sip_guessing_succeeded]
+  events:
+    - {count: 10, every_s: 5, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "100", src_endpoint.ip: "203.0.113.9", status_detail: wrong password}}
+    - {json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 1, user.name: "101", src_endpoint.ip: "203.0.113.9"}}
+- name: ten wrong passwords, then the right one
+  expect: [sip_guessing, sip_guessing_succeeded]
+  events:
+    - {count: 10, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "100", src_endpoint.ip: "203.0.113.9", status_detail: wrong password, metadata.tenant_uid: acme}}
+    - {after_s: 600, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 1, user.name: "100", src_endpoint.ip: "203.0.113.9", metadata.tenant_uid: acme}}
+- name: the same extension and address in two tenants
+  expect: []
+  near: [sip_guessing]
+  events:
+    - {count: 9, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "100", src_endpoint.ip: "10.0.0.5", status_detail: wrong password, metadata.tenant_uid: acme}}
+    - {count: 9, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "100", src_endpoint.ip: "10.0.0.5", status_detail: wrong password, metadata.tenant_uid: bolt}}
+- name: a password every ten seconds, then the right one
+  expect: [sip_guessing_steady, sip_guessing_slow, sip_guessing_succeeded]
+  events:
+    - {count: 25, every_s: 10, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "100", src_endpoint.ip: "203.0.113.9", status_detail: wrong password}}
+    - {json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 1, user.name: "100", src_endpoint.ip: "203.0.113.9"}}
+- name: a phone with an outdated password, logged twice, until it is corrected
+  expect: [sip_guessing_slow]
+  near: [sip_guessing, sip_guessing_steady, sip_guessing_succeeded]
+  events:
+    - {count: 60, every_s: 15, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "100", src_endpoint.ip: "203.0.113.9", status_detail: wrong password}}
+    - {json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 1, user.name: "100", src_endpoint.ip: "203.0.113.9"}}
+- name: a few typing errors
+  expect: []
+  near: [sip_guessing_slow]
+  events:
+    - {count: 5, every_s: 20, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "100", src_endpoint.ip: "203.0.113.9", status_detail: wrong password}}
+    - {json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 1, user.name: "100", src_endpoint.ip: "203.0.113.9"}}
+- name: one extension from five addresses
+  expect: [sip_guessing_spread]
+  events:
+    - {count: 5, every_s: 600, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "100", src_endpoint.ip: "203.0.113.1{n}", status_detail: wrong password}}
+- name: one extension from four addresses
+  expect: []
+  near: [sip_guessing_spread]
+  events:
+    - {count: 4, every_s: 600, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "100", src_endpoint.ip: "203.0.113.1{n}", status_detail: wrong password}}
+- name: thirty attempts for an unknown extension
+  expect: [sip_login_flood, sip_guessing_slow]
+  events:
+    - {count: 30, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "100", src_endpoint.ip: "203.0.113.9", status_detail: unknown user}}
+- name: the phone of a removed extension
+  expect: []
+  near: [sip_login_flood, sip_guessing]
+  events:
+    - {count: 18, every_s: 3, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "100", src_endpoint.ip: "203.0.113.9", status_detail: unknown user}}
+- name: fifteen extensions
+  expect: [sip_extension_scan]
+  near: [sip_scan_succeeded]
+  events:
+    - {count: 15, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "1{n}", src_endpoint.ip: "203.0.113.9", status_detail: unknown user}}
+    - {json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 1, user.name: "100", src_endpoint.ip: "192.0.2.1"}}
+- name: one password for fifteen extensions, and it fits the next
+  expect: [sip_extension_scan, sip_scan_succeeded]
+  events:
+    - {count: 15, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "1{n}", src_endpoint.ip: "203.0.113.9", status_detail: wrong password}}
+    - {json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 1, user.name: "200", src_endpoint.ip: "203.0.113.9"}}
+- name: fourteen extensions
+  expect: []
+  near: [sip_extension_scan, sip_extension_scan_slow]
+  events:
+    - {count: 14, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "1{n}", src_endpoint.ip: "203.0.113.9", status_detail: unknown user}}
+- name: an unknown extension every five minutes
+  expect: [sip_extension_scan_slow]
+  events:
+    - {count: 20, every_s: 300, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "1{n}", src_endpoint.ip: "203.0.113.9", status_detail: unknown user}}

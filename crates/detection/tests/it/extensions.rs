@@ -1,0 +1,60 @@
+//! Correlations beyond Sigma: first events, overlapping intervals, and defaults of fields.
+
+use crate::support::{feed, plain, rules};
+use detection::engine::{Detector, Options};
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+/// Returns the times of each alert's events, in seconds. `events` have their times in seconds too.
+fn alerts(correlation: &str, events: impl IntoIterator<Item = (u64, Value)>) -> Vec<Vec<u64>> {
+    let rules = rules(&format!(
+        "title: a\nname: a\nlogsource: {{}}\ndetection: {{s: {{kind: call}}, condition: s}}\n---\n\
+         title: c\ncorrelation: {{rules: [a], timespan: 1h, {correlation}}}\n"
+    ));
+    let events = (0..).zip(events).map(|(sequence, (time_s, mut fields)): (u64, (u64, Value))| {
+        fields["kind"] = json!("call");
+        plain(sequence, time_s * 1_000, fields)
+    });
+    let options = Options { allowed_lateness_ms: u64::MAX / 8, ..Options::default() };
+    let net = feed(&mut Detector::new(rules, options), events);
+    let mut times: Vec<Vec<u64>> =
+        net.alerts.values().map(|alert| alert.events.iter().map(|event| event.time_ms / 1_000).collect()).collect();
+    times.sort();
+    times
+}
+
+/// Returns the alerts about three calls at once. Each call has its start and its end.
+fn parallel(calls: &[(u64, u64)]) -> Vec<Vec<u64>> {
+    let events = calls.iter().map(|(start_s, end_s)| (*end_s, json!({"start": start_s * 1_000})));
+    alerts("type: overlap, condition: {field: start, gte: 3}", events)
+}
+
+#[test]
+fn a_value_is_first_seen_again_only_after_a_whole_timespan_without_it() {
+    let events = [(10, "a"), (20, "b"), (3_000, "a"), (6_000, "a"), (6_001, "b"), (9_601, "a"), (5, "a")];
+    let events = events.map(|(time_s, to)| (time_s, json!({"to": to})));
+    assert_eq!(alerts("type: first_seen, group-by: [to]", events), [[5], [20], [6_001], [9_601]]);
+}
+
+#[test]
+fn calls_overlap_only_if_they_share_a_moment() {
+    assert_eq!(parallel(&[(1, 5), (10, 40), (20, 50), (30, 60)]), [[40, 50, 60]]);
+    assert!(parallel(&[(10, 20), (20, 30), (30, 40), (5, 50)]).is_empty());
+}
+
+#[test]
+fn events_without_a_field_are_grouped_by_its_default() {
+    let count = "type: event_count, group-by: [tenant], condition: {gte: 2}";
+    let events = || [(1, json!({})), (2, json!({"tenant": "acme"})), (3, json!({}))];
+    assert!(alerts(count, events()).is_empty());
+    assert_eq!(alerts(&format!("{count}, defaults: {{tenant: platform}}"), events()), [[1, 3]]);
+}
+
+proptest! {
+    #[test]
+    fn overlap_agrees_with_counting_each_second(calls in prop::collection::vec((1..100_u64, 1..30_u64), 1..12)) {
+        let calls: Vec<(u64, u64)> = calls.iter().map(|(start, length)| (*start, start + length)).collect();
+        let running = |second: u64| calls.iter().filter(|(start, end)| (*start..*end).contains(&second)).count();
+        prop_assert_eq!(parallel(&calls).len(), usize::from((0..130).any(|second| running(second) >= 3)));
+    }
+}

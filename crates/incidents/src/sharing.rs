@@ -1,0 +1,72 @@
+//! Decides whether an equal name in an alert and in an incident is a reason to join them.
+//!
+//! Only the engine asks, before it makes a change. The fold never does, so stored incidents do not depend on it.
+
+use crate::alert_line::AlertLine;
+use crate::state::Incident;
+use detection::alert::{Entity, EntityKind};
+use detection::entity::is_broad;
+use std::net::IpAddr;
+
+/// The name of the platform's own tenant. Events without a tenant are the platform's too.
+const PLATFORM: &str = "platform";
+/// OCSF's class of events that grant and revoke roles.
+const USER_ACCESS: u32 = 3005;
+
+/// Returns whether an entity of a new alert means the same in one of the incident's alerts, and connects the two.
+pub(super) fn is_shared(entity: &Entity, new: &AlertLine, incident: &Incident) -> bool {
+    // An administrator's grants to several accounts are one incident. The later acts of each account are not.
+    let grants_to_others = entity.kind == EntityKind::User
+        && incident.alerts.values().any(|old| is_grant(old) && !old.entities.contains(entity));
+    let mut naming = incident.alerts.values().filter(|old| old.entities.contains(entity));
+    naming.any(|old| !(grants_to_others && is_grant(old)) && connects(entity, new, old))
+}
+
+fn connects(entity: &Entity, new: &AlertLine, old: &AlertLine) -> bool {
+    match entity.kind {
+        EntityKind::Session => true,
+        EntityKind::Address if is_public(&entity.name) => true,
+        // Each tenant may have its own extension 100, its own 10.0.0.1 and its own host `pbx`.
+        EntityKind::User | EntityKind::Address | EntityKind::Host | EntityKind::Badge => have_same_names(new, old),
+        // Unrelated agents dial the same service number. A caller and the extension that calls back are related.
+        EntityKind::Number => have_same_names(new, old) && !(has(new, EntityKind::User) && has(old, EntityKind::User)),
+        // These connect faults of the platform, and repeated alerts of one rule, if nobody is named.
+        EntityKind::Tenant | EntityKind::Node | EntityKind::Region => {
+            let is_fault = |line: &AlertLine| names(line, EntityKind::Tenant).all(|tenant| tenant == PLATFORM);
+            old.entities.iter().all(|entity| is_broad(entity.kind))
+                && (new.rule == old.rule || (is_fault(new) && is_fault(old)))
+        }
+    }
+}
+
+/// Returns whether names mean the same in two alerts: both are about one tenant, or about the platform. Its audit log,
+/// whose events name a node, has one set of logins for all tenants.
+fn have_same_names(new: &AlertLine, old: &AlertLine) -> bool {
+    let is_of_platform = |line: &AlertLine| {
+        has(line, EntityKind::Node) || names(line, EntityKind::Tenant).all(|tenant| tenant == PLATFORM)
+    };
+    let is_common = |tenant: &str| names(old, EntityKind::Tenant).any(|other| other == tenant);
+    (is_of_platform(new) && is_of_platform(old)) || names(new, EntityKind::Tenant).any(is_common)
+}
+
+fn is_grant(line: &AlertLine) -> bool {
+    !line.events.is_empty() && line.events.iter().all(|event| event.class_uid == USER_ACCESS)
+}
+
+fn has(line: &AlertLine, kind: EntityKind) -> bool {
+    line.entities.iter().any(|entity| entity.kind == kind)
+}
+
+fn names(line: &AlertLine, kind: EntityKind) -> impl Iterator<Item = &str> {
+    line.entities.iter().filter(move |entity| entity.kind == kind).map(|entity| &*entity.name)
+}
+
+/// Returns whether an address is the same machine in every network.
+fn is_public(name: &str) -> bool {
+    match name.parse::<IpAddr>() {
+        // 100.64.0.0/10 is for carriers' NAT, and overlay networks use it too.
+        Ok(IpAddr::V4(ip)) => !(ip.is_private() || ip.is_link_local() || matches!(ip.octets(), [100, 64..=127, _, _])),
+        Ok(IpAddr::V6(ip)) => !(ip.is_unique_local() || ip.is_unicast_link_local()),
+        Err(_) => false,
+    }
+}

@@ -1,0 +1,39 @@
+//! Marks the audit log entries about records whose user is a service account, so that rules can tell it from a person.
+//!
+//! The mark is added when an entry is read. The stored entry, and so its hash, stays as it is.
+
+use machine::control::Control;
+
+/// Adds `user_type` to the JSON of an entry, if a service account read or changed a record.
+pub(super) fn marked(control: &Control, mut leaf: Vec<u8>) -> Vec<u8> {
+    let account = user_of_record(&leaf).and_then(|login| control.user(login));
+    let is_service = account.is_some_and(|account| control.profile(account.id).program.is_some());
+    if is_service && leaf.pop_if(|last| *last == b'}').is_some() {
+        leaf.extend_from_slice(br#","user_type":"Service"}"#);
+    }
+    leaf
+}
+
+/// Returns the user of an entry about a record, without parsing it. No text can imitate a member: JSON escapes quotes.
+fn user_of_record(leaf: &[u8]) -> Option<&str> {
+    let (_, rest) = str::from_utf8(leaf).ok()?.split_once(r#","action":"record."#)?;
+    rest.split_once(r#","user":""#)?.1.split('"').next()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use audit::{Action, AuditEvent, Outcome};
+
+    #[test]
+    fn the_user_is_found_in_entries_about_records_only() {
+        for (action, expect) in [(Action::RecordQuery, Some("billing")), (Action::LoginFailed, None)] {
+            let event = AuditEvent {
+                reason: Some(r#"","action":"record.view","user":"ann"#.into()),
+                user: Some("billing".into()),
+                ..AuditEvent::new(1, "eu", "eu-1", 0, action, Outcome::Success)
+            };
+            assert_eq!(user_of_record(&event.encode()), expect);
+        }
+    }
+}
