@@ -4,7 +4,8 @@
 
 use crate::alert::Alert;
 use crate::correlation::{Measure, Shape, from_fixed, to_fixed};
-use crate::engine::{Detector, Effect, Input, Options, text_of};
+use crate::engine::{Detector, Effect, Input, Options};
+use crate::matched::text_of;
 use crate::rules::{CorrelationPlan, Feed, Origin, RuleSet};
 use events::Event;
 use serde::Serialize;
@@ -147,7 +148,7 @@ fn explain_one(
             Origin::Rule(rule) => {
                 let indexes = hits.get(&rule).map_or(&[][..], Vec::as_slice);
                 for event in indexes.iter().map(|index| &events[*index]) {
-                    grouper.entry(event.time_ms, &|field| text_of(&event.fields, field));
+                    grouper.entry(event.time_ms, &|field| text_of(event, field));
                 }
                 (&rules.rules[rule].header, indexes.len())
             }
