@@ -4,7 +4,9 @@
 
 mod cell;
 mod read;
+mod scales;
 mod write;
 
+pub use cell::Kind;
 pub use read::{Row, Rows, Table};
 pub use write::Writer;

@@ -1,20 +1,28 @@
 //! A streaming reader for CSV and JSON files, used to import records. It accepts files as spreadsheets save them: any
-//! common encoding, delimiter and line end, with or without rows above the header.
+//! common delimiter and line end, with or without rows above the header. [`Encoding`] decodes such a file, and
+//! [`workbook`] reads Excel's own format.
 
+mod encoding;
+mod split;
 mod text;
+mod western;
+pub mod workbook;
 
-use crate::source::Framing;
 use crate::table;
 use events::source::text::line;
+use split::{Cell, Split, split};
 use std::io::{self, Read};
-use text::{RawRecord, Text};
+use text::Text;
 
+pub use encoding::Encoding;
 pub use events::source::text::document;
 
 /// An iterator over the rows of a CSV file.
 pub struct Sheet {
     names: Vec<String>,
-    framing: Framing,
+    /// The position of the column that [`File::open`] looked for, unless its name has quotes: a program that quotes
+    /// everything means nothing by it.
+    key: Option<usize>,
     delimiter: u8,
     /// Whether a space follows each delimiter, as people type it.
     is_spaced: bool,
@@ -27,9 +35,13 @@ pub struct Row {
     pub line: u64,
     /// The cells, in the order of the names; fewer if the row ends early.
     pub cells: Vec<String>,
+    /// For each cell, whether it has quotes although the header has none.
+    pub quoted: Vec<bool>,
+    /// The line on which it ends.
+    pub last_line: u64,
     /// Whether no row follows.
     pub is_last: bool,
-    /// Whether a quote is never closed, so that the last cell holds the rest of the file.
+    /// Whether a quote is not closed at the end of a cell, so that the cells are not those that were meant.
     pub is_open: bool,
 }
 
@@ -48,6 +60,17 @@ pub enum OpenError {
     /// No row has the wanted column. These are the names in the first row.
     #[error("no such column: {}", .0.join(", "))]
     NoHeader(Vec<String>),
+}
+
+/// Returns the content of a gzip file.
+pub fn gunzip(from: impl Read + Send + 'static) -> Box<dyn Read + Send> {
+    Box::new(flate2::read::MultiGzDecoder::new(from))
+}
+
+/// Whether a text is read as it is written. Otherwise its combining accents are joined with their letters, except in a
+/// row whose key has quotes.
+pub fn is_normal(text: &str) -> bool {
+    line(text.as_bytes()) == text
 }
 
 impl File {
@@ -71,13 +94,23 @@ impl Sheet {
             let cells = table::cells(row, delimiter);
             let is_spaced = cells.len() > 1 && cells.iter().skip(1).all(|name| name.starts_with(' '));
             let names: Vec<String> = cells.iter().map(|name| name.trim().to_owned()).collect();
-            let has_column = names.iter().any(|name| name.eq_ignore_ascii_case(column));
-            if has_column { Ok((names, delimiter, is_spaced)) } else { Err(names) }
+            if !names.iter().any(|name| name.eq_ignore_ascii_case(column)) {
+                return Err(names);
+            }
+            // An export begins with `_key` if a field is named `key`.
+            let key = names.iter().position(|name| name.trim_start_matches('_').eq_ignore_ascii_case(column));
+            let header = split(row, delimiter, is_spaced).cells;
+            let key = key.filter(|key| header.get(*key).is_some_and(|cell| !cell.is_quoted));
+            Ok((names, key, delimiter, is_spaced))
         });
-        let ((names, delimiter, is_spaced), at) =
+        let ((names, key, delimiter, is_spaced), at) =
             found.map_err(|names| OpenError::NoHeader(names.unwrap_or_default()))?;
         text.skip(at);
-        Ok(Self { names, framing: Framing::Csv { delimiter }, delimiter, is_spaced, text })
+        Ok(Self { names, key, delimiter, is_spaced, text })
+    }
+
+    pub fn delimiter(&self) -> char {
+        self.delimiter.into()
     }
 
     /// Returns the names of the columns.
@@ -86,19 +119,38 @@ impl Sheet {
     }
 
     fn row(&mut self) -> io::Result<Option<Row>> {
-        while let Some(RawRecord { line, text, is_open }) = self.text.next(self.framing)? {
-            if is_open {
-                self.text.discard_rest();
+        loop {
+            let Split { cells, length, mut is_open } = split(self.text.buffered(), self.delimiter, self.is_spaced);
+            let may_go_on = length == self.text.buffered().len();
+            if may_go_on && self.text.read_more()? {
+                continue;
             }
-            let space = if self.is_spaced { " " } else { "" };
-            let cells = table::cells(&text, self.delimiter);
-            let cells: Vec<String> =
-                cells.iter().map(|cell| cell.strip_prefix(space).unwrap_or(cell).to_owned()).collect();
-            if cells.iter().any(|cell| !cell.trim().is_empty()) {
-                return Ok(Some(Row { line, cells, is_last: self.text.is_at_end()?, is_open }));
+            if length == 0 {
+                return Ok(None);
+            }
+            let line = self.text.line();
+            let has_end = matches!(self.text.buffered()[length - 1], b'\n' | b'\r');
+            self.text.skip(length);
+            if may_go_on {
+                is_open |= self.text.discard_rest();
+            }
+            let last_line = self.text.line() - u64::from(has_end);
+            let quoted: Vec<bool> = cells.iter().map(|cell| cell.is_quoted && self.key.is_some()).collect();
+            let key = self.key.and_then(|key| cells.get(key));
+            let is_verbatim = key.is_some_and(|key| key.is_quoted && !key.bytes.is_empty());
+            let cells: Vec<String> = cells.into_iter().map(|cell| decode(cell, is_verbatim)).collect();
+            if is_verbatim || cells.iter().any(|cell| !cell.trim().is_empty()) {
+                return Ok(Some(Row { line, cells, quoted, last_line, is_last: self.text.is_at_end()?, is_open }));
             }
         }
-        Ok(None)
+    }
+}
+
+fn decode(cell: Cell, is_verbatim: bool) -> String {
+    match String::from_utf8(cell.bytes) {
+        Ok(text) if is_verbatim || text.is_ascii() => text,
+        Ok(text) => line(text.as_bytes()).into_owned(),
+        Err(error) => line(error.as_bytes()).into_owned(),
     }
 }
 
@@ -121,7 +173,7 @@ impl Iterator for Objects {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let record = match self.text.next(Framing::Json) {
+            let record = match self.text.next_object() {
                 Ok(record) => record?,
                 Err(error) => return Some(Err(error)),
             };
@@ -172,6 +224,8 @@ mod tests {
         let open = |text: &'static str| sheet(text).unwrap().into_iter().map(|row| row.is_open).collect::<Vec<_>>();
         assert_eq!(open("id,a\n1,\"x\ny\"\n2,\"z\n\""), [false, false]);
         assert_eq!(open("id,a\n1,x\n2,\"y\n3,z\n"), [false, true]);
+        assert_eq!(open("id,a\n1,\"x\n2,\"y\"\n3,z\n"), [true, false]);
+        assert_eq!(open("id,a\n1,x;\"y\n2,z\n"), [false, false]);
     }
 
     #[test]

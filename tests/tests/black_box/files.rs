@@ -111,3 +111,24 @@ async fn a_row_that_only_the_cluster_can_refuse_is_named_too() {
         assert!(told.contains(part), "{told}");
     }
 }
+
+#[tokio::test]
+async fn a_dry_run_writes_nothing_and_large_rows_that_refer_to_earlier_ones_are_all_written() {
+    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let Tenant { admin, agent } = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await;
+    let fields = json!([{"name": "boss", "kind": "text"}, {"name": "tags", "kind": "list"}]);
+    admin.post("/v1/tenants/acme/tables", json!({"name": "staff", "fields": fields})).await.is(201);
+    let change = json!({"change_fields": [{"name": "boss", "kind": "text", "references": "staff"}]});
+    admin.patch("/v1/tenants/acme/tables/staff", change).await.is(200);
+    let (file, remote) = (bed.path("staff.ndjson"), remote(&bed, &agent));
+    let row = |row: usize| {
+        let boss = row.checked_sub(1).map(|boss| format!("s-{boss}"));
+        format!("{}\n", json!({"key": format!("s-{row}"), "boss": boss, "tags": ["x".repeat(13_000)]}))
+    };
+    std::fs::write(&file, (0..150).map(row).collect::<String>()).unwrap();
+    let dry = run(&["records", "import", "acme/staff", &file, "--dry-run"], &remote);
+    assert!(dry.status.success() && said(&dry).contains("150 records can be read"), "{}", said(&dry));
+    agent.get("/v1/tenants/acme/tables/staff/records/s-0").await.is(404);
+    let output = run(&["records", "import", "acme/staff", &file], &remote);
+    assert!(output.status.success() && said(&output).contains("150 records written"), "{}", said(&output));
+}

@@ -29,6 +29,37 @@ pub(super) enum Bytes {
     Uuid,
 }
 
+/// The meaning of the texts of a column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Whole or decimal numbers, with a point before the fraction.
+    Number,
+    /// Floating-point numbers that hold every whole number below 2 to the power of `bits`.
+    Float { bits: u32 },
+    /// Dates and times in ISO 8601; beyond the year 9999 in milliseconds since 1970.
+    Time,
+    Other,
+}
+
+impl Kind {
+    pub(super) fn of(kind: &DataType) -> Self {
+        match kind {
+            DataType::Float16 => Self::Float { bits: 11 },
+            DataType::Float32 => Self::Float { bits: f32::MANTISSA_DIGITS },
+            DataType::Float64 => Self::Float { bits: f64::MANTISSA_DIGITS },
+            DataType::Timestamp(..) | DataType::Date32 => Self::Time,
+            other if other.is_numeric() => Self::Number,
+            _ => Self::Other,
+        }
+    }
+}
+
+/// Whether a value is wanted as characters, but has other bytes.
+pub(super) fn is_garbled(array: &dyn Array, row: usize, bytes: Bytes) -> bool {
+    let binary = array.as_binary_opt::<i32>().filter(|_| bytes == Bytes::Text && array.is_valid(row));
+    binary.is_some_and(|binary| std::str::from_utf8(binary.value(row)).is_err())
+}
+
 /// Whether values of this type can be read.
 pub(super) fn is_known(kind: &DataType) -> bool {
     match kind {
@@ -157,9 +188,10 @@ fn time(ns: i128) -> Value {
     format_ns(ns, |civil| civil.time().to_string())
 }
 
-/// Formats nanoseconds since 1970 with `write`, or as a plain number if they are outside the range of dates.
+/// Formats nanoseconds since 1970 with `write`, or as milliseconds if they are outside the range of dates.
 fn format_ns(ns: i128, write: impl Fn(DateTime) -> String) -> Value {
     let since = i64::try_from(ns.div_euclid(1_000_000_000)).ok();
     let since = since.map(|seconds| SignedDuration::new(seconds, ns.rem_euclid(1_000_000_000) as i32));
-    since.and_then(|since| EPOCH.checked_add(since).ok()).map_or_else(|| ns.to_string(), write).into()
+    let civil = since.and_then(|since| EPOCH.checked_add(since).ok());
+    civil.map_or_else(|| ns.div_euclid(1_000_000).to_string(), write).into()
 }

@@ -1,14 +1,21 @@
 //! Reads a Parquet table row by row as text, with one batch in memory at a time.
 
-use super::cell::{self, Bytes};
+use super::cell::{self, Bytes, Kind};
+use super::scales::Scales;
 use crate::ArchiveError;
 use crate::read::guarded;
 use arrow_array::RecordBatch;
 use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder};
+use arrow_schema::DataType;
+use parquet::arrow::arrow_reader::{
+    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
+};
 use parquet::basic::LogicalType;
+use parquet::errors::ParquetError;
+use parquet::file::metadata::{FileMetaData, ParquetMetaData};
 use std::fs::File;
 use std::path::Path;
+use std::sync::Arc;
 
 /// The number of rows that are decoded at once.
 const BATCH_ROWS: usize = 256;
@@ -24,6 +31,8 @@ pub struct Row {
     pub number: u64,
     /// The values of the chosen columns.
     pub cells: Vec<Option<String>>,
+    /// The positions of the cells whose bytes were wanted as characters, but are not UTF-8.
+    pub garbled: Vec<usize>,
 }
 
 impl Table {
@@ -36,12 +45,17 @@ impl Table {
         let file = File::open(path).map_err(|error| ArchiveError::Disk { path: name.clone(), error })?;
         // Use Parquet's own types, and ignore the Arrow schema that some writers embed, which has many more variants.
         let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
-        let reader = guarded(&name, || ParquetRecordBatchReaderBuilder::try_new_with_options(file, options))?;
+        let footer = guarded(&name, || footer(&file, options))?;
+        let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(file, footer);
         Ok(Self { name, reader })
     }
 
     pub fn names(&self) -> Vec<String> {
         self.reader.schema().fields().iter().map(|field| field.name().clone()).collect()
+    }
+
+    pub fn kinds(&self) -> Vec<Kind> {
+        self.reader.schema().fields().iter().map(|field| Kind::of(field.data_type())).collect()
     }
 
     pub fn row_count(&self) -> u64 {
@@ -54,12 +68,16 @@ impl Table {
     /// [`ArchiveError::Broken`] if a chosen column has a type that cannot be formatted as text.
     pub fn rows(self, chosen: &[usize], is_text: impl Fn(usize) -> bool) -> Result<Rows, ArchiveError> {
         let (schema, columns) = (self.reader.schema().clone(), self.reader.parquet_schema());
-        let mut bytes = Vec::new();
+        let (mut bytes, mut scales) = (Vec::new(), Vec::new());
+        let entries = self.reader.metadata().file_metadata().key_value_metadata();
         for (index, field) in schema.fields().iter().enumerate().filter(|(index, _)| chosen.contains(index)) {
             if !cell::is_known(field.data_type()) {
                 let reason = format!("the column '{}' has the type {}", field.name(), field.data_type());
                 return Err(ArchiveError::Broken { path: self.name, reason });
             }
+            let entry = entries.into_iter().flatten().find(|entry| entry.key == Scales::key(field.name()));
+            let entry = entry.filter(|_| matches!(field.data_type(), DataType::Decimal128(..)));
+            scales.push(entry.and_then(|entry| entry.value.as_deref()).map(Scales::parse).unwrap_or_default());
             let logical_type = columns.root_schema().get_fields()[index].get_basic_info().logical_type_ref();
             bytes.push(match logical_type {
                 Some(LogicalType::Uuid) => Bytes::Uuid,
@@ -70,14 +88,28 @@ impl Table {
         let mask = ProjectionMask::roots(columns, chosen.iter().copied());
         let reader = self.reader.with_projection(mask).with_batch_size(BATCH_ROWS);
         let reader = guarded(&self.name, || reader.build())?;
-        Ok(Rows { name: self.name, reader, bytes, batch: None, index: 0, number: 0 })
+        Ok(Rows { name: self.name, reader, bytes, scales, batch: None, index: 0, number: 0 })
     }
+}
+
+/// Reads the footer, with the number of rows that its row groups have. Some programs write a wrong total, and the
+/// library reads nothing if that is 0.
+fn footer(file: &File, options: ArrowReaderOptions) -> Result<ArrowReaderMetadata, ParquetError> {
+    let footer = ArrowReaderMetadata::load(file, options.clone())?;
+    let (about, groups) = (footer.metadata().file_metadata(), footer.metadata().row_groups());
+    let rows = groups.iter().fold(0_i64, |rows, group| rows.saturating_add(group.num_rows()));
+    if rows == about.num_rows() {
+        return Ok(footer);
+    }
+    let about = FileMetaData::new(about.version(), rows, None, None, about.schema_descr_ptr(), None);
+    ArrowReaderMetadata::try_new(Arc::new(ParquetMetaData::new(about, groups.to_vec())), options)
 }
 
 pub struct Rows {
     name: String,
     reader: ParquetRecordBatchReader,
     bytes: Vec<Bytes>,
+    scales: Vec<Scales>,
     batch: Option<RecordBatch>,
     /// The index of the next row in the batch.
     index: usize,
@@ -95,10 +127,13 @@ impl Iterator for Rows {
             }
         }
         let batch = self.batch.as_ref()?;
-        let columns = batch.columns().iter().zip(&self.bytes);
-        let cells = columns.map(|(column, bytes)| cell::text(column, self.index, *bytes)).collect();
+        let (mut cells, mut garbled) = (Vec::new(), Vec::new());
+        for ((column, bytes), scales) in batch.columns().iter().zip(&self.bytes).zip(&mut self.scales) {
+            garbled.extend(cell::is_garbled(column, self.index, *bytes).then_some(cells.len()));
+            cells.push(scales.restore(cell::text(column, self.index, *bytes)));
+        }
         self.index += 1;
         self.number += 1;
-        Some(Ok(Row { number: self.number, cells }))
+        Some(Ok(Row { number: self.number, cells, garbled }))
     }
 }

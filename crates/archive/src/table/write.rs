@@ -1,5 +1,6 @@
 //! Writes records as a Parquet table with typed columns.
 
+use super::scales::Scales;
 use arrow_array::builder::{
     ArrayBuilder, BinaryBuilder, BooleanBuilder, Date32Builder, Decimal128Builder, Float64Builder, Int64Builder,
     StringBuilder, TimestampMillisecondBuilder,
@@ -10,6 +11,7 @@ use model::{FieldKind, Value, decimal};
 use parquet::arrow::ArrowWriter;
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::errors::ParquetError;
+use parquet::file::metadata::KeyValue;
 use parquet::file::properties::WriterProperties;
 use std::io::Write;
 use std::sync::Arc;
@@ -29,7 +31,7 @@ enum Column {
     Bytes(BinaryBuilder),
     Time(TimestampMillisecondBuilder),
     Date(Date32Builder),
-    Decimal(Decimal128Builder),
+    Decimal(Decimal128Builder, Scales),
     /// Text, and as JSON everything that has no type of its own.
     Text(StringBuilder),
 }
@@ -43,7 +45,9 @@ impl Column {
             FieldKind::Bytes => Self::Bytes(BinaryBuilder::new()),
             FieldKind::Time => Self::Time(TimestampMillisecondBuilder::new().with_timezone("UTC")),
             FieldKind::Date => Self::Date(Date32Builder::new()),
-            FieldKind::Decimal => Self::Decimal(Decimal128Builder::new().with_data_type(decimal_type())),
+            FieldKind::Decimal => {
+                Self::Decimal(Decimal128Builder::new().with_data_type(decimal_type()), Scales::default())
+            }
             _ => Self::Text(StringBuilder::new()),
         }
     }
@@ -56,7 +60,7 @@ impl Column {
             Self::Bytes(_) => DataType::Binary,
             Self::Time(_) => DataType::Timestamp(TimeUnit::Millisecond, Some("UTC".into())),
             Self::Date(_) => DataType::Date32,
-            Self::Decimal(_) => decimal_type(),
+            Self::Decimal(..) => decimal_type(),
             Self::Text(_) => DataType::Utf8,
         }
     }
@@ -84,8 +88,10 @@ impl Column {
             (Self::Date(column), value) => {
                 column.append_option(if let Value::Date(it) = value { Some(*it) } else { None })
             }
-            (Self::Decimal(column), value) => {
-                column.append_option(if let Value::Decimal(it) = value { Some(it.sortable()) } else { None });
+            (Self::Decimal(column, scales), value) => {
+                let number = if let Value::Decimal(it) = value { Some(*it) } else { None };
+                column.append_option(number.map(|number| number.sortable()));
+                scales.push(number.map(|number| number.to_string()).as_deref());
             }
         }
     }
@@ -98,7 +104,7 @@ impl Column {
             Self::Bytes(column) => ArrayBuilder::finish(column),
             Self::Time(column) => ArrayBuilder::finish(column),
             Self::Date(column) => ArrayBuilder::finish(column),
-            Self::Decimal(column) => ArrayBuilder::finish(column),
+            Self::Decimal(column, _) => ArrayBuilder::finish(column),
             Self::Text(column) => ArrayBuilder::finish(column),
         }
     }
@@ -153,6 +159,13 @@ impl<W: Write + Send> Writer<W> {
     /// Fails if `out` does.
     pub fn finish(mut self) -> Result<W, ParquetError> {
         self.encode()?;
+        for (field, column) in self.schema.fields().iter().zip(&self.columns) {
+            if let Column::Decimal(_, scales) = column
+                && let Some(text) = scales.text()
+            {
+                self.writer.append_key_value_metadata(KeyValue::new(Scales::key(field.name()), text));
+            }
+        }
         self.writer.into_inner()
     }
 }

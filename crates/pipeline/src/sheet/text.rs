@@ -1,4 +1,4 @@
-//! Streams a file of any size as raw records (CSV rows or JSON objects), decoded to UTF-8 without a byte-order mark.
+//! Streams a file of any size for the readers of CSV rows and JSON objects, decoded to UTF-8 without a byte-order mark.
 
 use crate::source::{Framing, line_count};
 use bytes::{Bytes, BytesMut};
@@ -28,8 +28,6 @@ pub(super) struct RawRecord {
     /// The line on which it begins, from 1.
     pub(super) line: u64,
     pub(super) text: Bytes,
-    /// Whether a quote or an object is never closed.
-    pub(super) is_open: bool,
 }
 
 impl Text {
@@ -63,24 +61,34 @@ impl Text {
         self.line += line_count(&skipped);
     }
 
-    /// Returns the next record; `None` at the end of the file.
-    pub(super) fn next(&mut self, framing: Framing) -> io::Result<Option<RawRecord>> {
+    /// Returns the line on which [`Self::buffered`] begins.
+    pub(super) fn line(&self) -> u64 {
+        self.line
+    }
+
+    /// Adds to [`Self::buffered`]. Returns false at the end of the file, and if no record can be so long.
+    pub(super) fn read_more(&mut self) -> io::Result<bool> {
+        if self.is_eof || self.text.len() > RECORD_BYTES_MAX {
+            return Ok(false);
+        }
+        self.fill().map(|()| true)
+    }
+
+    /// Returns the next piece of a JSON file; `None` at its end.
+    pub(super) fn next_object(&mut self) -> io::Result<Option<RawRecord>> {
         let end = loop {
-            match framing.end(&self.text) {
-                Some(end) => break Some(end),
-                None if self.is_eof || self.text.len() > RECORD_BYTES_MAX => break None,
-                None => self.fill()?,
+            let end = Framing::Json.end(&self.text);
+            if end.is_some() || !self.read_more()? {
+                break end;
             }
         };
         if self.text.is_empty() {
             return Ok(None);
         }
-        // A missing newline at the end of the file does not make a record open.
-        let is_open = end.is_none() && framing.end(&[&self.text, b"\n".as_slice()].concat()).is_none();
         let text = self.text.split_to(end.unwrap_or(self.text.len())).freeze();
         let line = self.line;
         self.line += line_count(&text);
-        Ok(Some(RawRecord { line, text, is_open }))
+        Ok(Some(RawRecord { line, text }))
     }
 
     /// Whether nothing follows but white space.
@@ -91,9 +99,10 @@ impl Text {
         Ok(self.text.trim_ascii().is_empty())
     }
 
-    pub(super) fn discard_rest(&mut self) {
+    /// Ends the file. Returns whether a part of it was not read.
+    pub(super) fn discard_rest(&mut self) -> bool {
         self.text.clear();
-        self.is_eof = true;
+        !std::mem::replace(&mut self.is_eof, true)
     }
 
     fn fill(&mut self) -> io::Result<()> {

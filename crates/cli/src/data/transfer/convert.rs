@@ -1,66 +1,164 @@
-//! Conversion between the cells of a CSV or Parquet file and the values of fields.
+//! Conversion between the cells of a file and the values of fields.
 
 use super::dates::{Order, to_iso};
 use super::numbers::{Mark, plain as plain_number};
-use jiff::civil::DateTime;
-use jiff::fmt::temporal::Pieces;
+use super::times::{self, Repeated, Unit};
 use jiff::tz::TimeZone;
 use model::{FieldKind, Value};
 use serde_json::Value as Json;
 
+/// The column with the keys in an export.
+pub(super) const KEY: &str = "key";
+/// Its name if a field is named `key`. The name of a field begins with a letter.
+pub(super) const OTHER_KEY: &str = "_key";
+/// The words with which spreadsheets begin a last row of sums.
+const TOTALS: [&str; 6] = ["total", "totals", "grand total", "sum", "summe", "gesamt"];
 /// The first characters that make a spreadsheet treat a cell as a formula (CSV injection).
 const FORMULAS: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
 const YES: [&str; 5] = ["true", "yes", "y", "1", "on"];
 const NO: [&str; 5] = ["false", "no", "n", "0", "off"];
 
-/// The options for parsing ambiguous cells: `--zone`, `--dates` and `--decimal`.
-#[derive(Clone, Default)]
+/// A cell of a file in any format.
+#[derive(Clone, Debug, Default)]
+pub(super) enum Cell {
+    #[default]
+    Empty,
+    /// A text of CSV or of a workbook. If it is blank, it is no value.
+    Written(String),
+    /// A text in quotes, which is a value even if it is blank.
+    Quoted(String),
+    /// A string of JSON or Parquet.
+    Exact(String),
+    /// A number of a format that has types. A point is its decimal mark, whatever the options say.
+    Number(String),
+    /// A value in the syntax of the API.
+    Json(Json),
+    /// The reason why the cell has no value.
+    Broken(String),
+}
+
+/// The way in which a column is written, as options or its cells decide it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Format {
+    pub(super) mark: Option<Mark>,
+    /// The order of dates with slashes or hyphens.
+    pub(super) order: Option<Order>,
+    /// The order of dates with dots.
+    pub(super) dotted: Order,
+    /// Whether one of its numbers does not look like milliseconds.
+    pub(super) has_doubtful_times: bool,
+    /// Whether the file has quotes that it does not need, so that `""` is an empty cell.
+    pub(super) has_idle_quotes: bool,
+}
+
+// The options for parsing ambiguous cells. A doc comment would become the help of the command.
+#[derive(Clone, Default, clap::Args)]
 pub(super) struct Cells {
+    /// The time zone of times without one, such as UTC or Europe/Zurich.
+    #[arg(long, value_parser = TimeZone::get)]
     pub(super) zone: Option<TimeZone>,
+    /// The meaning of local times that occur twice, when the clocks go back.
+    #[arg(long, value_name = "WHICH")]
+    pub(super) repeated_times: Option<Repeated>,
+    /// The meaning of numbers in columns of times.
+    #[arg(long, value_name = "UNIT")]
+    pub(super) times: Option<Unit>,
+    /// The part that comes first in dates such as 12/18/2026.
+    #[arg(long, value_name = "ORDER")]
     pub(super) dates: Option<Order>,
+    /// The decimal separator, for numbers such as 1,234.
+    #[arg(long, value_name = "MARK")]
     pub(super) decimal: Option<Mark>,
+    /// Keep the apostrophe of texts such as '=1, for a file that was exported with this option.
+    #[arg(long)]
+    pub(super) no_formula_guard: bool,
+}
+
+impl Cell {
+    /// Returns the cell for a floating-point number, in a format that holds every whole number below `exact`.
+    pub(super) fn float(text: String, exact: f64, kind: FieldKind) -> Self {
+        match (text.parse::<f64>(), kind) {
+            (Err(_), _) | (_, FieldKind::Float) => Self::Number(text),
+            (Ok(number), _) if number.abs() >= exact => Self::Broken(format!(
+                "{text} is a floating-point number that may have lost digits: store the column as text in the file"
+            )),
+            // pandas makes floats of whole numbers if one is missing.
+            (Ok(number), _) if number.fract() == 0.0 && kind != FieldKind::Decimal => {
+                Self::Number((number as i64).to_string())
+            }
+            _ => Self::Number(text),
+        }
+    }
+
+    /// Returns the text from which a number, a time or another value that is no text is parsed.
+    pub(super) fn text(&self) -> Option<&str> {
+        match self {
+            Self::Written(text) | Self::Quoted(text) | Self::Exact(text) | Self::Number(text) => {
+                Some(unescape_formula(text.trim()))
+            }
+            Self::Empty | Self::Json(_) | Self::Broken(_) => None,
+        }
+    }
 }
 
 impl Cells {
-    /// Parses a CSV cell into JSON; `None` if it is empty. The error says why the value does not fit the field.
-    pub(super) fn value(&self, kind: FieldKind, cell: &str) -> Result<Option<Json>, String> {
-        let plain = unescape_formula(cell.trim());
-        if plain.is_empty() {
-            return Ok(None);
-        }
-        let word = plain.to_lowercase();
-        let json = match kind {
-            FieldKind::Text => unescape_formula(cell).into(),
-            FieldKind::Bool if YES.contains(&word.as_str()) => true.into(),
-            FieldKind::Bool if NO.contains(&word.as_str()) => false.into(),
-            FieldKind::Float => number(&plain_number(plain, self.decimal)?).map_or_else(|| plain.into(), Json::from),
-            FieldKind::Int | FieldKind::Decimal => plain_number(plain, self.decimal)?.into(),
-            FieldKind::Date => strip_midnight(&to_iso(plain, self.dates)?).into(),
-            FieldKind::Time => self.with_zone(&to_iso(plain, self.dates)?)?.into(),
-            FieldKind::List | FieldKind::Map => serde_json::from_str(plain).unwrap_or_else(|_| plain.into()),
-            _ => plain.into(),
+    /// Parses a cell into JSON; `None` if it is empty. The error says why the value does not fit the field.
+    pub(super) fn value(&self, kind: FieldKind, cell: Cell, format: Format) -> Result<Option<Json>, String> {
+        let json: Json = match (cell, kind) {
+            (Cell::Broken(reason), _) => return Err(reason),
+            (Cell::Json(json), _) => json,
+            (Cell::Exact(text) | Cell::Number(text), FieldKind::Text) => text.into(),
+            (Cell::Quoted(text), FieldKind::Text) if !format.has_idle_quotes => self.unguarded(&text).into(),
+            (Cell::Written(text) | Cell::Quoted(text), FieldKind::Text) if !text.trim().is_empty() => {
+                self.unguarded(&text).into()
+            }
+            (Cell::Exact(text) | Cell::Quoted(text), FieldKind::Bytes) if text.is_empty() => {
+                return Ok((!format.has_idle_quotes).then(|| text.into()));
+            }
+            (Cell::Number(text), _) => self.parse(kind, &text, Format { mark: Some(Mark::Point), ..format })?,
+            (cell, _) => match cell.text() {
+                None | Some("") => return Ok(None),
+                Some(text) => self.parse(kind, text, format)?,
+            },
         };
         checked(kind, json).map(Some)
     }
 
-    /// Like [`Self::value`], for a Parquet cell: a text is taken verbatim, even an empty one.
-    pub(super) fn typed(&self, kind: FieldKind, cell: String) -> Result<Option<Json>, String> {
-        if kind == FieldKind::Text { checked(kind, cell.into()).map(Some) } else { self.value(kind, &cell) }
+    /// Returns a text of CSV without the apostrophe that an export puts before a formula.
+    pub(super) fn unguarded<'t>(&self, text: &'t str) -> &'t str {
+        if self.no_formula_guard { text } else { unescape_formula(text) }
     }
 
-    /// Converts a local time to UTC, by `--zone`. Any other text is returned unchanged.
-    fn with_zone(&self, text: &str) -> Result<String, String> {
-        let Ok(local) = text.parse::<DateTime>() else { return Ok(text.to_owned()) };
-        let has_zone = Pieces::parse(text).is_ok_and(|pieces| pieces.offset().is_some());
-        match &self.zone {
-            _ if has_zone => Ok(text.to_owned()),
-            None => Err(format!("'{text}' has no zone; --zone names that of all such times, for example --zone UTC")),
-            Some(zone) => match zone.to_timestamp(local) {
-                Ok(moment) => Ok(moment.to_string()),
-                Err(error) => Err(format!("'{text}': {error}")),
+    fn parse(&self, kind: FieldKind, text: &str, format: Format) -> Result<Json, String> {
+        let is_among = |words: [&str; 5]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
+        Ok(match kind {
+            FieldKind::Bool if is_among(YES) => true.into(),
+            FieldKind::Bool if is_among(NO) => false.into(),
+            FieldKind::Float => match number(&plain_number(text, format.mark)?) {
+                Some(number) => number.into(),
+                None => return Err(format!("'{text}' is not a number")),
             },
+            FieldKind::Int | FieldKind::Decimal => plain_number(text, format.mark)?.into(),
+            FieldKind::Date => strip_midnight(&self.moment(text, format)?).into(),
+            FieldKind::Time => {
+                times::to_utc(&self.moment(text, format)?, self.zone.as_ref(), self.repeated_times)?.into()
+            }
+            FieldKind::List | FieldKind::Map => serde_json::from_str(text).unwrap_or_else(|_| text.into()),
+            _ => text.into(),
+        })
+    }
+
+    /// Rewrites a date or a time in ISO 8601, or as milliseconds.
+    fn moment(&self, text: &str, format: Format) -> Result<String, String> {
+        match times::from_number(text, self.times, format.has_doubtful_times)? {
+            Some(moment) => Ok(moment),
+            None => Ok(to_iso(text, format.order, format.dotted)?.into_owned()),
         }
     }
+}
+
+pub(super) fn is_total(key: &str) -> bool {
+    TOTALS.iter().any(|word| word.eq_ignore_ascii_case(key))
 }
 
 /// Returns the JSON unchanged if it is a valid value of this kind.
@@ -91,19 +189,20 @@ fn strip_midnight(text: &str) -> &str {
     if is_midnight { &text[..10] } else { text }
 }
 
-/// Returns a cell of a CSV file for a value of this kind. A text that a spreadsheet would take for a formula gets an
+/// Returns a cell of a CSV file. With `is_guarded`, a text that a spreadsheet would take for a formula gets an
 /// apostrophe in front.
-pub(super) fn cell(kind: FieldKind, value: &Json) -> String {
+pub(super) fn cell(value: &Json, is_guarded: bool) -> String {
     let text = match value {
         Json::Null => return String::new(),
-        Json::String(text) if kind == FieldKind::Text && is_formula(text) => format!("'{text}"),
+        Json::String(text) if is_guarded && is_formula(text) => format!("'{text}"),
         Json::String(text) => text.clone(),
         other => other.to_string(),
     };
-    if text.contains(['"', ',', ';', '\n', '\r']) || text.trim() != text {
-        return format!("\"{}\"", text.replace('"', "\"\""));
-    }
-    text
+    if needs_quotes(&text) { format!("\"{}\"", text.replace('"', "\"\"")) } else { text }
+}
+
+pub(super) fn needs_quotes(text: &str) -> bool {
+    text.is_empty() || text.contains(['"', ',', ';', '\n', '\r']) || text.trim() != text
 }
 
 /// Returns whether a text begins with a formula, or with apostrophes and a formula.
@@ -112,15 +211,18 @@ fn is_formula(text: &str) -> bool {
 }
 
 /// Returns a text without the apostrophe in front of a formula.
-pub(super) fn unescape_formula(text: &str) -> &str {
+fn unescape_formula(text: &str) -> &str {
     text.strip_prefix('\'').filter(|_| is_formula(text)).unwrap_or(text)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
     use serde_json::json;
+
+    fn value(cells: &Cells, kind: FieldKind, text: &str) -> Result<Option<Json>, String> {
+        cells.value(kind, Cell::Written(text.into()), Format::default())
+    }
 
     #[test]
     fn cells_are_read_as_people_write_them() {
@@ -143,41 +245,27 @@ mod tests {
         ];
         let cells = Cells::default();
         for (kind, cell, expected) in good {
-            assert_eq!(cells.value(kind, cell), Ok(Some(expected)), "{cell}");
+            assert_eq!(value(&cells, kind, cell), Ok(Some(expected)), "{cell}");
         }
-        assert_eq!(cells.value(FieldKind::Text, "  "), Ok(None));
-        assert_eq!(cells.typed(FieldKind::Text, "'=1".into()), Ok(Some(json!("'=1"))));
-        assert!(cells.value(FieldKind::Int, "many").unwrap_err().contains("not a whole number"));
+        assert_eq!(value(&cells, FieldKind::Text, "  "), Ok(None));
+        assert!(value(&cells, FieldKind::Int, "many").unwrap_err().contains("not a whole number"));
         for (kind, cell) in [
             (FieldKind::Bool, "perhaps"),
             (FieldKind::Float, "x"),
             (FieldKind::Date, "2026-12-18 01:00:00"),
             (FieldKind::List, "['a']"),
         ] {
-            assert!(cells.value(kind, cell).is_err(), "{cell}");
+            assert!(value(&cells, kind, cell).is_err(), "{cell}");
         }
     }
 
     #[test]
     fn a_time_without_a_zone_needs_one() {
         let text = "2026-07-18 01:00:00";
-        assert!(Cells::default().value(FieldKind::Time, text).unwrap_err().contains("--zone"));
+        assert!(value(&Cells::default(), FieldKind::Time, text).unwrap_err().contains("--zone"));
         let cells = Cells { zone: Some(TimeZone::get("Europe/Zurich").unwrap()), ..Cells::default() };
-        assert_eq!(cells.value(FieldKind::Time, text), Ok(Some(json!("2026-07-17T23:00:00Z"))));
-        assert_eq!(cells.value(FieldKind::Time, "18.07.2026 01:00"), Ok(Some(json!("2026-07-17T23:00:00Z"))));
-        assert_eq!(cells.value(FieldKind::Time, "2026-07-18T01:00Z"), Ok(Some(json!("2026-07-18T01:00Z"))));
-    }
-
-    proptest! {
-        #[test]
-        fn a_text_comes_back_and_is_never_a_formula(text in "['=+@a\",;\\n -]{1,6}") {
-            prop_assume!(!text.trim().is_empty());
-            let line = format!("id,t\n1,{}\n", cell(FieldKind::Text, &json!(text)));
-            let Ok(pipeline::sheet::File::Sheet(mut sheet)) = pipeline::sheet::File::open(std::io::Cursor::new(line), "id")
-            else { panic!("it is a sheet") };
-            let row = sheet.next().unwrap().unwrap();
-            prop_assert!(!row.cells[1].starts_with(FORMULAS));
-            prop_assert_eq!(Cells::default().value(FieldKind::Text, &row.cells[1]), Ok(Some(json!(text))));
-        }
+        assert_eq!(value(&cells, FieldKind::Time, text), Ok(Some(json!("2026-07-17T23:00:00Z"))));
+        assert_eq!(value(&cells, FieldKind::Time, "18.07.2026 01:00"), Ok(Some(json!("2026-07-17T23:00:00Z"))));
+        assert_eq!(value(&cells, FieldKind::Time, "2026-07-18T01:00Z"), Ok(Some(json!("2026-07-18T01:00Z"))));
     }
 }

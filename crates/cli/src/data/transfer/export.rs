@@ -1,6 +1,6 @@
 //! `holdfast records export`: writes all records of a table to a file, or prints them.
 
-use super::convert::{cell, read};
+use super::convert::{KEY, OTHER_KEY, cell, is_total, read};
 use crate::connection::Client;
 use crate::data::name::TableName;
 use anyhow::{Context as _, Result, ensure};
@@ -8,15 +8,13 @@ use api::headers::NO_RECIPIENT;
 use api::types::{FieldSpec as Field, TableView};
 use archive::table;
 use clap::{Args, ValueEnum};
-use holdfast_client::{Find, Record};
+use holdfast_client::Find;
 use model::sensitive::MASKED;
 use model::{FieldKind, Value};
-use serde_json::Value as Json;
+use pipeline::sheet::is_normal;
+use serde_json::{Map, Value as Json};
 use std::io::{BufWriter, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
-
-/// The column with the keys.
-const KEY: &str = "key";
 
 #[derive(Args)]
 #[command(
@@ -42,10 +40,13 @@ pub struct Export {
     /// The fields to export, separated by commas. Default: all that you may read.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     fields: Vec<String>,
+    /// Write texts such as +4411 and =1 without an apostrophe, for programs. A spreadsheet would run them as formulas.
+    #[arg(long)]
+    no_formula_guard: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Format {
+pub(super) enum Format {
     /// Rows with commas, and a header.
     Csv,
     /// A JSON object on each line.
@@ -55,8 +56,8 @@ enum Format {
     Parquet,
 }
 
-enum Writer<W: Write + Send> {
-    Csv(W),
+pub(super) enum Writer<W: Write + Send> {
+    Csv { out: W, is_guarded: bool },
     Ndjson(W),
     Parquet(table::Writer<W>),
 }
@@ -102,62 +103,85 @@ async fn write(client: &Client, export: &Export, format: Format, out: impl Write
     let mut records = client.retrying().cluster().table(&table.tenant, &table.table).find(find);
     // A refused export prints nothing, not even the header.
     let mut next = records.next().await?;
-    let mut writer = Writer::new(format, out, &fields)?;
+    let mut writer = Writer::new(format, out, &fields, !export.no_formula_guard)?;
     while let Some(record) = next {
-        writer.push(&fields, record)?;
+        writer.push(&fields, record.key, record.fields)?;
         next = records.next().await?;
     }
     writer.finish()
 }
 
 impl<W: Write + Send> Writer<W> {
-    fn new(format: Format, mut out: W, fields: &[Field]) -> Result<Self> {
+    pub(super) fn new(format: Format, mut out: W, fields: &[Field], is_guarded: bool) -> Result<Self> {
         Ok(match format {
             Format::Csv => {
                 let names: Vec<&str> = fields.iter().map(|field| field.name.as_str()).collect();
-                writeln!(out, "{KEY},{}", names.join(","))?;
-                Self::Csv(out)
+                writeln!(out, "{},{}", key_column(fields), names.join(","))?;
+                Self::Csv { out, is_guarded }
             }
             Format::Ndjson => Self::Ndjson(out),
             Format::Parquet => {
                 let columns = fields.iter().map(|field| (field.name.as_str(), field.kind));
-                let columns: Vec<_> = std::iter::once((KEY, FieldKind::Text)).chain(columns).collect();
+                let columns: Vec<_> = std::iter::once((key_column(fields), FieldKind::Text)).chain(columns).collect();
                 Self::Parquet(table::Writer::new(out, &columns)?)
             }
         })
     }
 
-    fn push(&mut self, fields: &[Field], mut record: Record) -> Result<()> {
+    pub(super) fn push(&mut self, fields: &[Field], key: String, mut values: Map<String, Json>) -> Result<()> {
         match self {
-            Self::Csv(out) => {
-                let value = |field: &Field| record.fields.get(&field.name).unwrap_or(&Json::Null);
-                let cells: Vec<String> = fields.iter().map(|field| cell(field.kind, value(field))).collect();
-                writeln!(out, "{},{}", cell(FieldKind::Text, &record.key.into()), cells.join(","))?;
-            }
+            Self::Csv { out, is_guarded } => writeln!(out, "{}", csv_row(fields, key, &values, *is_guarded))?,
             Self::Ndjson(out) => {
-                record.fields.insert(KEY.to_owned(), record.key.into());
-                writeln!(out, "{}", Json::from(record.fields))?;
+                values.insert(key_column(fields).to_owned(), key.into());
+                writeln!(out, "{}", json_row(values))?;
             }
             Self::Parquet(out) => {
                 // A column of numbers cannot hold the text that stands for a masked one.
                 let is_masked = |json: &Json| json.as_str().is_some_and(|text| text.contains(MASKED));
-                let values = fields.iter().map(|field| {
-                    let json = record.fields.get(&field.name);
+                let typed = fields.iter().map(|field| {
+                    let json = values.get(&field.name);
                     read(field.kind, json.filter(|json| field.kind == FieldKind::Text || !is_masked(json)))
                 });
-                let values: Vec<Option<Value>> = values.collect::<Result<_>>()?;
-                let key = Value::Text(record.key);
-                out.push(std::iter::once(Some(&key)).chain(values.iter().map(Option::as_ref)))?;
+                let typed: Vec<Option<Value>> = typed.collect::<Result<_>>()?;
+                let key = Value::Text(key);
+                out.push(std::iter::once(Some(&key)).chain(typed.iter().map(Option::as_ref)))?;
             }
         }
         Ok(())
     }
 
-    fn finish(self) -> Result<()> {
+    pub(super) fn finish(self) -> Result<()> {
         match self {
-            Self::Csv(mut out) | Self::Ndjson(mut out) => out.flush()?,
+            Self::Csv { mut out, .. } | Self::Ndjson(mut out) => out.flush()?,
             Self::Parquet(out) => out.finish()?.flush()?,
         }
         Ok(())
     }
+}
+
+fn key_column(fields: &[Field]) -> &'static str {
+    if fields.iter().any(|field| field.name == KEY) { OTHER_KEY } else { KEY }
+}
+
+fn csv_row(fields: &[Field], key: String, values: &Map<String, Json>, is_guarded: bool) -> String {
+    let value = |field: &Field| {
+        cell(values.get(&field.name).unwrap_or(&Json::Null), is_guarded && field.kind == FieldKind::Text)
+    };
+    let cells: Vec<String> = fields.iter().map(value).collect();
+    // Quotes around the key make an import take the row as it is.
+    let is_plain = is_normal(&key) && cells.iter().all(|cell| is_normal(cell.trim_start_matches('"')));
+    let is_delicate = is_total(&key) || !is_plain;
+    let key = cell(&key.into(), is_guarded);
+    let quote = if is_delicate && !key.starts_with('"') { "\"" } else { "" };
+    format!("{quote}{key}{quote},{}", cells.join(","))
+}
+
+/// Returns an object on one line. If an import would join its accents with their letters, they are escaped.
+fn json_row(values: Map<String, Json>) -> String {
+    let row = Json::from(values).to_string();
+    if is_normal(&row) {
+        return row;
+    }
+    let escaped = |unit: u16| if unit < 0x80 { char::from(unit as u8).to_string() } else { format!("\\u{unit:04x}") };
+    row.encode_utf16().map(escaped).collect()
 }

@@ -1,23 +1,26 @@
 //! `holdfast records import`: writes the rows of a file as records, with memory that does not depend on its size.
 //!
-//! The file is read twice: first to find duplicate keys, then to write. Rows are validated here, where their line
-//! numbers are known, and written in concurrent transactions. Repeating one is harmless: it writes the same fields.
+//! The file is read several times: to decide its formats, to find duplicate keys, and to write. Rows are validated
+//! here, where their line numbers are known, and written in concurrent transactions. Repeating one is harmless: it
+//! writes the same fields.
 
-use super::convert::{Cells, cell};
-use super::progress::{Progress, ProgressFile, Subject};
+use super::convert::{Cells, KEY, cell};
+use super::input::Input;
+use super::lines::Layout;
+use super::preview;
+use super::progress::{Progress, ProgressFile, Refused, Subject};
 use super::repeated::Keys;
-use super::rows::{Refused, RowReader, Rows, ValidRow};
-use super::{dates, numbers};
+use super::rows::{RowReader, Rows, ValidRow};
 use crate::connection::Client;
 use crate::data::name::TableName;
+use crate::terminal::show::plain;
 use anyhow::{Context as _, Result, bail};
 use api::types::{FieldSpec as Field, TableView};
 use clap::Args;
 use futures::{StreamExt as _, stream};
 use holdfast_client::{Kind, Problem, Violation};
 use indicatif::{ProgressBar, ProgressStyle};
-use jiff::tz::TimeZone;
-use model::FieldKind;
+use pipeline::sheet::Encoding;
 use serde_json::json;
 use std::collections::HashMap;
 use std::fs::File;
@@ -26,15 +29,16 @@ use std::path::{Path, PathBuf};
 
 /// The number of records, or of refused values, at which a batch is full.
 const BATCH_RECORDS: usize = 100;
-/// The size of the fields at which a batch is full, in bytes.
+/// The size of the keys and of the fields in JSON at which a batch is full, in bytes.
 const BATCH_BYTES: usize = 256 * 1024;
 const CONCURRENCY: usize = 8;
 
 #[derive(Args)]
 #[command(
     after_help = "A record gets exactly the fields of its row, whether it exists or not, so an import can be repeated.\n\
-    Empty cells are left out. Text files may have any encoding and delimiter.\n\nExamples:\n  \
-    holdfast records import acme/contacts contacts.csv --key id\n  \
+    A cell that could mean two things is refused, with the option that decides it.\n\nExamples:\n  \
+    holdfast records import acme/contacts contacts.csv --key id --dry-run\n  \
+    holdfast records import acme/contacts contacts.xlsx --sheet Customers\n  \
     holdfast records import acme/calls calls.ndjson --refused refused.csv\n  \
     holdfast records import acme/visits visits.parquet --zone UTC"
 )]
@@ -42,10 +46,10 @@ pub struct Import {
     /// The table.
     #[arg(value_name = "TENANT/TABLE")]
     table: TableName,
-    /// The file: CSV with a header, JSON objects, one on each line or in a list, or Parquet.
+    /// The file: CSV with a header, JSON objects, Parquet or .xlsx; text may be packed with gzip. - is standard input.
     file: PathBuf,
     /// The column with the keys of the records.
-    #[arg(long, default_value = "key")]
+    #[arg(long, default_value = KEY)]
     key: String,
     /// Begin at this line, or at this row of a Parquet file.
     #[arg(long, default_value_t = 1)]
@@ -56,15 +60,17 @@ pub struct Import {
     /// Leave out columns that the table does not have.
     #[arg(long)]
     skip_unknown: bool,
-    /// The time zone of times without one, such as UTC or Europe/Zurich.
-    #[arg(long, value_parser = TimeZone::get)]
-    zone: Option<TimeZone>,
-    /// The part that comes first in dates such as 12/18/2026.
-    #[arg(long, value_name = "ORDER")]
-    dates: Option<dates::Order>,
-    /// The decimal separator, for numbers such as 1,234.
-    #[arg(long, value_name = "MARK")]
-    decimal: Option<numbers::Mark>,
+    /// Show how the file and its first rows are read, check all rows, and write no record.
+    #[arg(long, conflicts_with = "resume")]
+    dry_run: bool,
+    /// The encoding of a text file, such as windows-1250. Default: Unicode, or Windows-1252 if that is plausible.
+    #[arg(long, value_name = "NAME")]
+    encoding: Option<Encoding>,
+    /// The sheet of a workbook. Default: the only one that has the column with the keys.
+    #[arg(long, value_name = "NAME")]
+    sheet: Option<String>,
+    #[command(flatten)]
+    cells: Cells,
     /// Also write the refused rows to this file: line, column and reason.
     #[arg(long, value_name = "FILE")]
     refused: Option<PathBuf>,
@@ -82,11 +88,11 @@ struct Batch {
 impl Import {
     pub async fn run(&self, client: &Client) -> Result<()> {
         let (file, fields) = (self.file.as_path(), client.read::<TableView>(&self.table.path()).await?.fields);
-        // A pipe is copied to a temporary file, because it must be read twice. Its progress is not saved.
-        let spooled = if file.is_file() { None } else { Some(spool(file)?) };
+        // A pipe is copied to a temporary file, because it is read several times. Its progress is not saved.
+        let spooled = if file.is_file() && !is_standard_input(file) { None } else { Some(spool(file)?) };
         let input = spooled.as_ref().map_or(file, |spooled| spooled.path());
         let subject = Subject::of(input, self.table.to_string(), &self.key)?;
-        let mut saved = spooled.is_none().then(|| ProgressFile::beside(file));
+        let mut saved = (spooled.is_none() && !self.dry_run).then(|| ProgressFile::beside(file));
         let earlier = match &saved {
             Some(saved) if self.resume => saved.load(&subject)?,
             _ => None,
@@ -95,14 +101,20 @@ impl Import {
         let report_from = earlier.as_ref().map_or(0, |progress| progress.next_line);
         let mut progress = earlier.unwrap_or_else(|| Progress::new(subject, self.from_line));
         let mut report = Report::open(self.refused.as_deref(), &mut progress)?;
-        let reader = self.reader(&fields);
+        let reader = self.reader(input, &fields).with_context(|| file.display().to_string())?;
         let (repeated, count) = scan(&reader, input, progress.next_line)?;
+        if self.dry_run {
+            println!("{}", preview::describe(&reader)?);
+        }
 
         let (bar, before) = (bar("writing", count)?, progress.written + progress.refused);
-        let rows = reader.open(input, &ProgressBar::hidden())?;
+        let rows = reader.open(&ProgressBar::hidden())?;
         let batches = batches(rows, progress.next_line, report_from, |row| self.refuse_duplicate(row, &repeated));
+        // A row may refer to one of the batch before, which must be written by then.
+        let is_chained = fields.iter().any(|field| field.references.as_ref() == Some(&self.table.table));
+        let concurrency = if is_chained { 1 } else { CONCURRENCY };
         // `buffered` yields the batches in order, so all rows before `progress.next_line` are done.
-        let mut written = stream::iter(batches).map(|batch| self.write(client, batch)).buffered(CONCURRENCY);
+        let mut written = stream::iter(batches).map(|batch| self.write(client, batch)).buffered(concurrency);
         while let Some(done) = written.next().await {
             // Refused rows are reported before the progress moves on. An error saves the progress, and ends the import.
             let done = match done.and_then(|batch| report.add(&batch, &mut progress).map(|()| batch)) {
@@ -123,12 +135,18 @@ impl Import {
         drop(written);
         bar.finish_and_clear();
         saved.iter().for_each(ProgressFile::remove);
-        print_summary(&progress)
+        print_summary(&progress, self.dry_run)
     }
 
-    fn reader<'a>(&'a self, fields: &'a [Field]) -> RowReader<'a> {
-        let cells = Cells { zone: self.zone.clone(), dates: self.dates, decimal: self.decimal };
-        RowReader { key: &self.key, fields, skips_unknown: self.skip_unknown, cells }
+    fn reader<'a>(&'a self, file: &Path, fields: &'a [Field]) -> Result<RowReader<'a>> {
+        let bar = bar("reading", std::fs::metadata(file)?.len())?;
+        let input = Input::new(file, &self.key, self.encoding, self.sheet.as_deref());
+        // The error may have names from the file.
+        let input = input.map_err(|error| anyhow::Error::msg(plain(&format!("{error:#}"))))?;
+        let layout = Layout { key: &self.key, fields, skips_unknown: self.skip_unknown };
+        let reader = RowReader::new(input, layout, &self.cells, &bar);
+        bar.finish_and_clear();
+        reader
     }
 
     /// Refuses a row whose key an earlier one has.
@@ -138,12 +156,23 @@ impl Import {
         Err(vec![Refused { line: row.line, column: self.key.to_owned(), reason }])
     }
 
-    /// Writes a batch. If the cluster refuses some rows, moves them to `refused` and retries with the others.
+    /// Writes a batch. If the cluster refuses some rows, moves them to `refused` and retries with the others. If it
+    /// finds the transaction too large, writes it in parts.
     async fn write(&self, client: &Client, batch: Result<Batch>) -> Result<Batch> {
         let mut batch = batch?;
-        while let Err(error) = self.transact(client, &batch.rows).await {
+        let (mut done, mut count) = (0, batch.rows.len());
+        while done < batch.rows.len() && !self.dry_run {
+            let rows = &batch.rows[done..batch.rows.len().min(done + count)];
+            let Err(error) = self.transact(client, rows).await else {
+                done += rows.len();
+                continue;
+            };
             let Some(holdfast_client::Error::Refused(problem)) = error.downcast_ref() else { return Err(error) };
-            let refused = refused(problem, &batch.rows);
+            if matches!(problem.kind, Kind::TooLarge) && rows.len() > 1 {
+                count = rows.len() / 2;
+                continue;
+            }
+            let refused = refused(problem, rows);
             if refused.is_empty() {
                 return Err(error);
             }
@@ -155,9 +184,6 @@ impl Import {
     }
 
     async fn transact(&self, client: &Client, rows: &[ValidRow]) -> Result<()> {
-        if rows.is_empty() {
-            return Ok(());
-        }
         let TableName { tenant, table } = &self.table;
         let operation = |row: &ValidRow| json!({"op": "put", "table": table, "key": row.key, "fields": row.fields, "overwrite": true});
         let body = json!({"operations": rows.iter().map(operation).collect::<Vec<_>>()});
@@ -165,20 +191,28 @@ impl Import {
     }
 }
 
+fn is_standard_input(file: &Path) -> bool {
+    file == Path::new("-") || file == Path::new("/dev/stdin")
+}
+
 /// Copies a pipe into a temporary file.
 fn spool(file: &Path) -> Result<tempfile::NamedTempFile> {
     let mut spooled = tempfile::NamedTempFile::new()?;
-    let mut from = File::open(file).with_context(|| file.display().to_string())?;
-    std::io::copy(&mut from, &mut spooled).with_context(|| file.display().to_string())?;
+    let copied = if is_standard_input(file) {
+        std::io::copy(&mut std::io::stdin(), &mut spooled)
+    } else {
+        File::open(file).and_then(|mut from| std::io::copy(&mut from, &mut spooled))
+    };
+    copied.with_context(|| file.display().to_string())?;
     Ok(spooled)
 }
 
-/// The first pass. Returns a map from each line with a duplicate key to the first line with that key, and the number of
-/// rows from `from_line` on.
+/// Returns a map from each line with a duplicate key to the first line with that key, and the number of rows
+/// from `from_line` on.
 fn scan(reader: &RowReader<'_>, file: &Path, from_line: u64) -> Result<(HashMap<u64, u64>, u64)> {
     let bar = bar("checking", std::fs::metadata(file)?.len())?;
     let (mut keys, mut count) = (Keys::new()?, 0);
-    for row in reader.open(file, &bar)? {
+    for row in reader.open(&bar)? {
         let line = match row? {
             Ok(row) => {
                 keys.add(&row.key, row.line)?;
@@ -204,7 +238,7 @@ fn refused(problem: &Problem, rows: &[ValidRow]) -> Vec<Refused> {
         Some(Refused { line, column: column.to_owned(), reason: reason.to_owned() })
     };
     match (problem.kind, problem.operation) {
-        (Kind::Conflict, _) if rows.len() == 1 => refusal(0, "all", &problem.detail).into_iter().collect(),
+        (Kind::Conflict | Kind::TooLarge, _) if rows.len() == 1 => refusal(0, "all", &problem.detail).into_iter().collect(),
         (Kind::Conflict, Some(index)) => {
             let prefix = format!("operations[{index}]: ");
             let reason = problem.detail.strip_prefix(&prefix).unwrap_or(&problem.detail);
@@ -242,8 +276,8 @@ fn batches<'a>(
                     Ok(row) if row.line < from_line => continue,
                     Err(refused) if refused[0].line < report_from => continue,
                     Ok(row) => {
-                        let size = row.fields.values().map(|value| value.as_str().map_or(8, str::len)).sum::<usize>();
-                        batch.size_bytes += size;
+                        let size = serde_json::to_vec(&row.fields).map_or(0, |json| json.len());
+                        batch.size_bytes += row.key.len() + size;
                         batch.rows.push(row);
                         batch.rows[batch.rows.len() - 1].line
                     }
@@ -282,7 +316,7 @@ impl Report {
     }
 
     fn add(&mut self, batch: &Batch, progress: &mut Progress) -> Result<()> {
-        let text = |text: &str| cell(FieldKind::Text, &json!(text));
+        let text = |text: &str| cell(&json!(text), true);
         let line = |one: &Refused| format!("{},{},{}\n", one.line, text(&one.column), text(&one.reason));
         if batch.refused.is_empty() {
             Ok(())
@@ -299,13 +333,14 @@ impl Report {
     }
 }
 
-fn print_summary(progress: &Progress) -> Result<()> {
-    println!("{} records written", progress.written);
+fn print_summary(progress: &Progress, is_dry: bool) -> Result<()> {
+    let verb = if is_dry { "can be read; this dry run wrote none, and checked no rules" } else { "written" };
+    println!("{} records {verb}", progress.written);
     if progress.refused == 0 {
         return Ok(());
     }
     for one in &progress.shown {
-        println!("line {}, {}: {}", one.line, one.column, crate::terminal::show::plain(&one.reason));
+        println!("line {}, {}: {}", one.line, plain(&one.column), plain(&one.reason));
     }
     let more = progress.reasons - progress.shown.len() as u64;
     if more > 0 {

@@ -12,33 +12,40 @@ pub enum Mark {
 /// Characters that separate thousands and are never a decimal mark.
 const GROUP_SEPARATORS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
 
-/// Removes thousands separators, and makes the decimal mark a point. Any other text is returned unchanged. Without
-/// `mark`, the decimal mark is inferred; `1,234` is ambiguous and an error, but `1.234` is a fraction.
+/// Removes thousands separators, and makes the decimal mark a point. Any other text is returned unchanged. `mark` is
+/// that of the column; without it, `1,234` and `1.234` are errors.
 pub(super) fn plain(text: &str, mark: Option<Mark>) -> Result<String, String> {
+    match (read(text, Mark::Comma), read(text, Mark::Point), mark) {
+        (Some(comma), Some(point), None) if comma != point => Err(format!(
+            "'{text}' can mean two numbers: --decimal says whether a comma or a point is before fractions"
+        )),
+        (Some(number), _, Some(Mark::Comma) | None) | (_, Some(number), _) => Ok(number),
+        _ => Ok(text.to_owned()),
+    }
+}
+
+/// Returns the only decimal mark with which a text is a number.
+pub(super) fn proven(text: &str) -> Option<Mark> {
+    match (read(text, Mark::Comma), read(text, Mark::Point)) {
+        (Some(_), None) => Some(Mark::Comma),
+        (None, Some(_)) => Some(Mark::Point),
+        _ => None,
+    }
+}
+
+fn read(text: &str, mark: Mark) -> Option<String> {
     let unsigned = text.trim_start_matches(['-', '+']);
-    let (commas, points) = (unsigned.matches(',').count(), unsigned.matches('.').count());
-    let mark = match mark {
-        Some(mark) => mark,
-        None if commas == 1 && points == 0 && is_grouped(unsigned, ',') => {
-            return Err(format!(
-                "'{text}' can mean two numbers: --decimal says whether a comma or a point is before fractions"
-            ));
-        }
-        // The comma is the mark in `1,5` and in `1.234,5`, and also if several points can only be grouping.
-        None if commas == 1 && points == 0 || points > 1 => Mark::Comma,
-        None if commas == 1 && unsigned.rfind(',') > unsigned.rfind('.') => Mark::Comma,
-        None => Mark::Point,
-    };
     let (decimal, grouping) = if mark == Mark::Comma { (',', '.') } else { ('.', ',') };
     let (whole, fraction) = unsigned.split_once(decimal).map_or((unsigned, None), |(whole, rest)| (whole, Some(rest)));
     let found = whole.chars().find(|letter| *letter == grouping || GROUP_SEPARATORS.contains(letter));
     let whole = match found {
         Some(found) if is_grouped(whole, found) => whole.replace(found, ""),
-        Some(_) => return Ok(text.to_owned()),
+        Some(_) => return None,
         None => whole.to_owned(),
     };
     let sign = &text[..text.len() - unsigned.len()];
-    Ok(fraction.map_or_else(|| format!("{sign}{whole}"), |fraction| format!("{sign}{whole}.{fraction}")))
+    let number = fraction.map_or_else(|| format!("{sign}{whole}"), |fraction| format!("{sign}{whole}.{fraction}"));
+    number.parse::<f64>().is_ok().then_some(number)
 }
 
 /// Returns whether a text is an integer in groups of three digits, such as `1,234,567`.
@@ -68,7 +75,7 @@ mod tests {
             ("1,234,567", "1234567"),
             ("1'234.5", "1234.5"),
             ("1\u{a0}234,5", "1234.5"),
-            ("1.234", "1.234"),
+            ("0.234", "0.234"),
             ("-2.5e-3", "-2.5e-3"),
             ("12,34.5", "12,34.5"),
             ("1 2", "1 2"),
@@ -77,6 +84,7 @@ mod tests {
         ] {
             assert_eq!(plain(text, None).as_deref(), Ok(expected), "{text}");
         }
+        assert!(plain("1.234", None).unwrap_err().contains("--decimal"));
         assert!(plain("1,234", None).unwrap_err().contains("--decimal"));
         assert_eq!(plain("1,234", Some(Mark::Comma)).as_deref(), Ok("1.234"));
         assert_eq!(plain("1,234", Some(Mark::Point)).as_deref(), Ok("1234"));

@@ -1,6 +1,5 @@
 //! The progress of an import, in a small file beside the imported one, so that an interrupted import can continue.
 
-use super::rows::Refused;
 use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -12,6 +11,14 @@ const SUFFIX: &str = ".progress";
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of refused values that the final summary lists.
 const SHOWN_MAX: usize = 20;
+
+/// A refused value, with its position in the file. The column `all` stands for the whole row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Refused {
+    pub(super) line: u64,
+    pub(super) column: String,
+    pub(super) reason: String,
+}
 
 /// Identifies an import: the table, the key column, and the size and modification time of the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,0 +1,322 @@
+//! Maps the columns of a file in any format to the key and the fields of a table. Start at [`Layout::open`].
+
+use super::convert::{Cell, KEY, OTHER_KEY, needs_quotes};
+use super::input::{Input, Opened};
+use super::progress::Refused;
+use crate::terminal::show::plain;
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use api::types::FieldSpec as Field;
+use archive::table::{Kind, Table};
+use indicatif::ProgressBar;
+use model::FieldKind;
+use pipeline::sheet::{self, OpenError, workbook};
+use serde::Deserializer as _;
+use serde::de::{MapAccess, Visitor};
+use serde_json::Value as Json;
+use serde_json::value::RawValue;
+
+/// The beginning of the names of columns that pandas adds for its row numbers.
+const INDEX: &str = "__index_level_";
+/// Spreadsheets keep 15 digits of a number, and replace further ones with zeros.
+const SPREADSHEET_EXACT: f64 = 1e15;
+
+/// A row of a file, whose cells are not parsed yet.
+#[derive(Default)]
+pub(super) struct Line {
+    pub(super) number: u64,
+    pub(super) key: Cell,
+    /// The cells, each with the position of its field in the table.
+    pub(super) cells: Vec<(usize, Cell)>,
+    pub(super) refused: Vec<Refused>,
+    /// The number of empty cells beyond the header; `None` if the row ends early, or its format is not CSV.
+    pub(super) surplus: Option<usize>,
+    /// Whether the format has a cell for each field, so that a row of empty ones is a record of nulls.
+    pub(super) is_whole: bool,
+    /// Whether it is the last row of a sheet, where sums are.
+    pub(super) is_last: bool,
+}
+
+pub(super) struct Lines<'a> {
+    pub(super) style: Style,
+    /// The names of the columns that are not imported.
+    pub(super) left_out: Vec<String>,
+    /// An error means that the file cannot be read any further.
+    pub(super) rows: Box<dyn Iterator<Item = Result<Line>> + 'a>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Style {
+    Delimited(char),
+    /// JSON or Parquet.
+    Typed,
+    Workbook,
+}
+
+/// The settings that map columns to a table.
+#[derive(Clone, Copy)]
+pub(super) struct Layout<'a> {
+    /// The column with the keys.
+    pub(super) key: &'a str,
+    pub(super) fields: &'a [Field],
+    /// Whether columns that the table lacks are left out.
+    pub(super) skips_unknown: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Column {
+    Key,
+    Field(usize),
+    /// A column without a name, as spreadsheets leave them behind.
+    Unnamed,
+    Skipped,
+}
+
+impl Line {
+    pub(super) fn refuse(&mut self, column: &str, reason: impl Into<String>) {
+        self.refused.push(Refused { line: self.number, column: column.to_owned(), reason: reason.into() });
+    }
+
+    /// Whether a cell has quotes that it does not need.
+    pub(super) fn has_idle_quotes(&self) -> bool {
+        let is_idle = |text: &str| !needs_quotes(text) && !text.contains(['\t', '|']);
+        self.cells.iter().any(|(_, cell)| matches!(cell, Cell::Quoted(text) if is_idle(text)))
+    }
+
+    fn set(&mut self, column: Column, cell: Cell) {
+        match column {
+            Column::Key => self.key = cell,
+            Column::Field(field) => self.cells.push((field, cell)),
+            Column::Unnamed | Column::Skipped => {}
+        }
+    }
+
+    /// Refuses a value in a column without a name, except for the row numbers that pandas and R write first.
+    fn check_unnamed(&mut self, at: usize, text: &str) {
+        let text = text.trim();
+        if !text.is_empty() && (at > 0 || text.parse::<u64>().is_err()) {
+            let reason = "a value has no column: name the column, or put quotes around values with the delimiter";
+            self.refuse(&format!("column {}", at + 1), reason);
+        }
+    }
+}
+
+impl<'a> Layout<'a> {
+    pub(super) fn open(self, input: &Input, bar: &ProgressBar) -> Result<Lines<'a>> {
+        match input.open(bar)? {
+            Opened::Text(text) => self.text(text),
+            Opened::Parquet(table) => self.parquet(table, bar.clone()),
+            Opened::Workbook(mut rows) => {
+                let names = rows.next().context("the sheet is empty")??.names();
+                let (columns, left_out) = self.columns(&names)?;
+                let mut rows = rows.peekable();
+                let rows = std::iter::from_fn(move || {
+                    let row = rows.next()?;
+                    Some(row.map(|row| Line { is_last: rows.peek().is_none(), ..self.workbook_line(row, &columns) }))
+                });
+                Ok(Lines { style: Style::Workbook, left_out, rows: Box::new(rows) })
+            }
+        }
+    }
+
+    fn text(self, text: Box<dyn std::io::Read + Send>) -> Result<Lines<'a>> {
+        match sheet::File::open(text, self.key) {
+            Ok(sheet::File::Objects(objects)) => {
+                let rows = objects.map(move |object| anyhow::Ok(object.map(|(at, text)| self.json_line(at, &text))?));
+                Ok(Lines { style: Style::Typed, left_out: Vec::new(), rows: Box::new(rows) })
+            }
+            Ok(sheet::File::Sheet(sheet)) => {
+                let (style, (columns, left_out)) = (Style::Delimited(sheet.delimiter()), self.columns(sheet.names())?);
+                let rows = sheet.map(move |row| anyhow::Ok(self.csv_line(row?, &columns)));
+                Ok(Lines { style, left_out, rows: Box::new(rows) })
+            }
+            Err(OpenError::NoHeader(names)) => Err(self.no_key(&names)),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn parquet(self, table: Table, bar: ProgressBar) -> Result<Lines<'a>> {
+        let ((columns, left_out), kinds) = (self.columns(&table.names())?, table.kinds());
+        bar.set_length(table.row_count());
+        let is_read = |at: &usize| matches!(columns[*at], Column::Key | Column::Field(_));
+        let chosen: Vec<usize> = (0..columns.len()).filter(is_read).collect();
+        let rows = table.rows(&chosen, |at| self.kind(columns[at]) != FieldKind::Bytes)?.map(move |row| {
+            let row = row?;
+            bar.set_position(row.number);
+            let mut line = Line { number: row.number, is_whole: true, ..Line::default() };
+            for (place, (at, text)) in chosen.iter().zip(row.cells).enumerate() {
+                let (column, kind) = (columns[*at], self.kind(columns[*at]));
+                let cell = match (text, kinds[*at]) {
+                    (None, _) => Cell::Empty,
+                    _ if row.garbled.contains(&place) => Cell::Broken("the bytes are not UTF-8".into()),
+                    (Some(text), Kind::Number) => Cell::Number(text),
+                    (Some(text), Kind::Float { bits }) => Cell::float(text, (1_u64 << bits) as f64, kind),
+                    (Some(text), Kind::Time) if kind == FieldKind::Time && text.parse::<i64>().is_ok() => {
+                        Cell::Json(text.into())
+                    }
+                    (Some(text), _) => Cell::Exact(text),
+                };
+                line.set(column, cell);
+            }
+            anyhow::Ok(line)
+        });
+        Ok(Lines { style: Style::Typed, left_out, rows: Box::new(rows) })
+    }
+
+    fn kind(self, column: Column) -> FieldKind {
+        if let Column::Field(field) = column { self.fields[field].kind } else { FieldKind::Text }
+    }
+
+    fn no_key(self, names: &[String]) -> anyhow::Error {
+        if names.iter().any(|name| name.contains(|letter: char| letter.is_control() && !letter.is_whitespace())) {
+            return anyhow!("the file is not CSV, JSON, Parquet or an .xlsx workbook");
+        }
+        let names = plain(&names.join(", "));
+        anyhow!("no column is named '{}'; --key names the one with the keys: {names}", self.key)
+    }
+
+    /// Returns the name of the column with the keys, among those of a file.
+    fn key_among<'n>(self, mut names: impl Iterator<Item = &'n String>) -> &'a str {
+        let is_field = self.key == KEY && self.fields.iter().any(|field| field.name == KEY);
+        if is_field && names.any(|name| name == OTHER_KEY) { OTHER_KEY } else { self.key }
+    }
+
+    /// Returns the meaning of each column, and the names of those that are left out.
+    fn columns(self, names: &[String]) -> Result<(Vec<Column>, Vec<String>)> {
+        let key = self.key_among(names.iter());
+        let key = names.iter().position(|name| name.eq_ignore_ascii_case(key)).ok_or_else(|| self.no_key(names))?;
+        let (mut columns, mut left_out) = (Vec::new(), Vec::new());
+        for (at, name) in names.iter().enumerate() {
+            let snake = name.to_lowercase().replace(' ', "_");
+            let has_name = |field: &Field| field.name.eq_ignore_ascii_case(name) || field.name == snake;
+            let column = match self.fields.iter().position(has_name) {
+                _ if at == key => Column::Key,
+                Some(field) => Column::Field(field),
+                None if name.is_empty() => Column::Unnamed,
+                None if self.skips_unknown || name.starts_with(INDEX) => Column::Skipped,
+                None => {
+                    let known: Vec<&str> = self.fields.iter().map(|field| field.name.as_str()).collect();
+                    bail!(
+                        "the table has no field '{}', only {}: add it, or leave the column out with --skip-unknown",
+                        plain(name),
+                        known.join(", ")
+                    );
+                }
+            };
+            let is_repeated = matches!(column, Column::Field(_)) && columns.contains(&column);
+            ensure!(!is_repeated, "column {}, '{}', repeats an earlier one: rename or remove it", at + 1, plain(name));
+            left_out.extend((column == Column::Skipped).then(|| name.clone()));
+            columns.push(column);
+        }
+        Ok((columns, left_out))
+    }
+
+    fn csv_line(self, row: sheet::Row, columns: &[Column]) -> Line {
+        let mut line = Line { number: row.line, is_last: row.is_last, ..Line::default() };
+        if row.is_open {
+            let reason = format!(
+                "a quote is not closed at the end of its cell, so nothing up to line {} is read: close it, and double \
+                 the quotes inside a cell",
+                row.last_line
+            );
+            line.refuse("all", reason);
+            return line;
+        }
+        let surplus = row.cells.len().checked_sub(columns.len());
+        for (at, (text, is_quoted)) in row.cells.into_iter().zip(row.quoted).enumerate() {
+            match columns.get(at) {
+                Some(Column::Unnamed) if self.skips_unknown => {}
+                None | Some(Column::Unnamed) => line.check_unnamed(at, &text),
+                Some(column) => line.set(*column, if is_quoted { Cell::Quoted(text) } else { Cell::Written(text) }),
+            }
+        }
+        Line { surplus: surplus.filter(|_| line.refused.is_empty()), is_whole: surplus.is_some(), ..line }
+    }
+
+    fn workbook_line(self, row: workbook::Row, columns: &[Column]) -> Line {
+        let mut line = Line { number: row.line, ..Line::default() };
+        for (at, cell) in row.cells {
+            let column = columns.get(at).copied().unwrap_or(Column::Unnamed);
+            let kind = self.kind(column);
+            let cell = match cell {
+                workbook::Cell::Text(text) => Cell::Written(text),
+                workbook::Cell::Error(reason) => Cell::Broken(reason),
+                workbook::Cell::Number { value, .. } if kind == FieldKind::Float => Cell::Number(value.to_string()),
+                workbook::Cell::Number { value, width } => {
+                    // A spreadsheet shows 15 digits; further ones are noise of its arithmetic.
+                    let shown = format!("{value:.14e}").parse::<f64>().unwrap_or(value);
+                    let width = if kind == FieldKind::Text && shown.fract() == 0.0 { width } else { 0 };
+                    match Cell::float(shown.to_string(), SPREADSHEET_EXACT, kind) {
+                        Cell::Number(digits) if shown >= 0.0 => Cell::Number(format!("{digits:0>width$}")),
+                        other => other,
+                    }
+                }
+            };
+            if column == Column::Unnamed && !self.skips_unknown {
+                line.check_unnamed(at, cell.text().unwrap_or("an error"));
+            }
+            line.set(column, cell);
+        }
+        line
+    }
+
+    fn json_line(self, number: u64, text: &str) -> Line {
+        let mut line = Line { number, ..Line::default() };
+        let mut parser = serde_json::Deserializer::from_str(text);
+        let members = (&mut parser).deserialize_map(Members).and_then(|members| parser.end().map(|()| members));
+        let members = members.unwrap_or_else(|error| {
+            line.refuse("all", format!("no JSON object, or more than one on a line: {error}"));
+            Vec::new()
+        });
+        let key = self.key_among(members.iter().map(|(name, _)| name));
+        let mut seen = std::collections::HashSet::new();
+        for (name, raw) in &members {
+            let column = match self.fields.iter().position(|field| field.name == *name) {
+                _ if name == key => Column::Key,
+                Some(field) => Column::Field(field),
+                None if self.skips_unknown => continue,
+                None => {
+                    line.refuse(name, "the table has no such field");
+                    continue;
+                }
+            };
+            if !seen.insert(name) {
+                line.refuse(name, "the object has this name twice");
+            }
+            line.set(column, json_cell(raw.get(), self.kind(column)));
+        }
+        line
+    }
+}
+
+/// Converts a member of an object. Numbers are taken from their digits, since a parser rounds long ones.
+fn json_cell(raw: &str, kind: FieldKind) -> Cell {
+    match (serde_json::from_str::<Json>(raw), kind) {
+        (Err(error), _) => Cell::Broken(error.to_string()),
+        (Ok(Json::String(text)), FieldKind::Text | FieldKind::Bytes) => Cell::Exact(text),
+        (Ok(Json::String(text)), _) if text.trim().is_empty() => Cell::Json(Json::Null),
+        // Some programs write every value as text.
+        (Ok(Json::String(text)), _) => Cell::Exact(text),
+        (Ok(Json::Number(_)), FieldKind::Text) if raw.ends_with(".0") || raw.contains(['e', 'E']) => {
+            Cell::float(raw.to_owned(), (1_u64 << f64::MANTISSA_DIGITS) as f64, kind)
+        }
+        // `12.50` and `12.5` are the same JSON, and so the same decimal.
+        (Ok(Json::Number(number)), FieldKind::Decimal) if raw.len() <= 15 => Cell::Number(number.to_string()),
+        (Ok(Json::Number(_)), _) if kind != FieldKind::Bytes => Cell::Number(raw.to_owned()),
+        (Ok(other), _) => Cell::Json(other),
+    }
+}
+
+/// Reads the members of an object as they are written, also repeated ones.
+struct Members;
+
+impl<'de> Visitor<'de> for Members {
+    type Value = Vec<(String, &'de RawValue)>;
+
+    fn expecting(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Self::Value, A::Error> {
+        std::iter::from_fn(|| object.next_entry::<String, &'de RawValue>().transpose()).collect()
+    }
+}

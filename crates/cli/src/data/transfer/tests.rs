@@ -1,0 +1,281 @@
+//! Whole files are read as they were meant or refused, and an export comes back equal.
+
+use super::convert::Cells;
+use super::export::{Format, Writer};
+use super::input::Input;
+use super::lines::Layout;
+use super::numbers::Mark;
+use super::rows::{Checked, RowReader};
+use super::times::{Repeated, Unit};
+use anyhow::Result;
+use api::types::FieldSpec as Field;
+use indicatif::ProgressBar;
+use jiff::tz::TimeZone;
+use model::{FieldKind as Kind, Value};
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use serde_json::{Map, Value as Json, json};
+
+/// The fields of the table. Those of `tests/tables/make.py` come first.
+const FIELDS: [(&str, Kind); 16] = [
+    ("active", Kind::Bool),
+    ("small", Kind::Int),
+    ("large", Kind::Int),
+    ("huge", Kind::Int),
+    ("price", Kind::Decimal),
+    ("ratio", Kind::Float),
+    ("at", Kind::Time),
+    ("seen", Kind::Time),
+    ("day", Kind::Date),
+    ("kind", Kind::Text),
+    ("note", Kind::Text),
+    ("tags", Kind::List),
+    ("calls", Kind::Int),
+    ("name", Kind::Text),
+    ("city", Kind::Text),
+    ("first_name", Kind::Text),
+];
+
+fn fields(kinds: &[(&str, Kind)]) -> Vec<Field> {
+    kinds.iter().map(|&(name, kind)| Field { name: name.into(), kind, ..Field::default() }).collect()
+}
+
+fn import(file: &[u8], layout: Layout<'_>, cells: &Cells, sheet: Option<&str>) -> Result<Vec<Checked>> {
+    let (saved, bar) = (tempfile::NamedTempFile::new()?, ProgressBar::hidden());
+    std::fs::write(&saved, file)?;
+    let reader = RowReader::new(Input::new(saved.path(), layout.key, None, sheet)?, layout, cells, &bar)?;
+    let rows: Vec<Checked> = reader.open(&bar)?.collect::<Result<_>>()?;
+    Ok(rows)
+}
+
+/// Returns each row as `KEY FIELD=JSON…`, or as `line N, COLUMN: REASON`.
+fn shown(file: &[u8], key: &str, cells: &Cells, sheet: Option<&str>) -> Result<Vec<String>> {
+    let fields = fields(&FIELDS);
+    let show = |row: Checked| match row {
+        Ok(row) => fields.iter().fold(row.key.clone(), |text, field| match row.fields.get(&field.name) {
+            Some(json) => {
+                format!("{text} {}={}", field.name, Value::from_json(field.kind, json).unwrap().to_text_json())
+            }
+            None => text,
+        }),
+        Err(refused) => format!("line {}, {}: {}", refused[0].line, refused[0].column, refused[0].reason),
+    };
+    let rows = import(file, Layout { key, fields: &fields, skips_unknown: false }, cells, sheet)?;
+    Ok(rows.into_iter().map(show).collect())
+}
+
+/// Compares the rows of a file. Of a refusal, `expected` has the beginning, `…` and a part of the reason.
+#[track_caller]
+fn check(file: impl AsRef<[u8]>, cells: &Cells, expected: &[&str]) {
+    let rows = shown(file.as_ref(), "key", cells, None).unwrap();
+    let matches = |(row, expected): (&String, &&str)| match expected.split_once('…') {
+        Some((start, part)) => row.starts_with(start) && row.contains(part),
+        None => row == expected,
+    };
+    assert!(rows.len() == expected.len() && rows.iter().zip(expected).all(matches), "{rows:#?}");
+}
+
+fn in_zone(name: &str) -> Cells {
+    Cells { zone: Some(TimeZone::get(name).unwrap()), ..Cells::default() }
+}
+
+fn fixture(name: &str) -> Vec<u8> {
+    std::fs::read(format!("tests/tables/{name}")).unwrap()
+}
+
+fn export(format: Format, fields: &[Field], records: &[(String, Map<String, Json>)], is_guarded: bool) -> Vec<u8> {
+    let mut file = Vec::new();
+    let mut writer = Writer::new(format, &mut file, fields, is_guarded).unwrap();
+    for (key, values) in records {
+        writer.push(fields, key.clone(), values.clone()).unwrap();
+    }
+    writer.finish().unwrap();
+    file
+}
+
+/// Returns a Parquet file with one column beside the keys 1, 2, ….
+fn parquet(name: &str, kind: Kind, values: &[Json]) -> Vec<u8> {
+    let record = |(at, value): (usize, &Json)| ((at + 1).to_string(), Map::from_iter([(name.to_owned(), value.clone())]));
+    let records: Vec<(String, Map<String, Json>)> = values.iter().enumerate().map(record).collect();
+    export(Format::Parquet, &fields(&[(name, kind)]), &records, true)
+}
+
+#[test]
+fn csv_and_json_give_the_same_records_and_name_what_is_wrong() {
+    let (none, ann) = (Cells::default(), r#"7 calls="40" first_name="Ann""#);
+    let sheet = "KEY;First Name;CALLS;\n7;Ann;40;\n8;Bob;old;\n;Eve;1;\n";
+    check(sheet, &none, &[ann, "line 3, calls…whole number", "line 4, key…1 to 512"]);
+    let objects = "{\"key\":7,\"first_name\":\"Ann\",\"calls\":\"40\"}\n{\"x\":1}\nno\n{\"key\":1,\"key\":2}\n";
+    check(objects, &none, &[ann, "line 2, x…no such field", "line 3, all…no JSON", "line 4, key…twice"]);
+    check("key,calls\ntotal,1\nTotal,1\n", &none, &[r#"total calls="1""#, "line 3, key…sum"]);
+    check(r#"{"key":89441000301234567890,"name":"SIM"}"#, &none, &[r#"89441000301234567890 name="SIM""#]);
+    assert!(shown(b"key,name,Name\n1,a,b\n", "key", &none, None).unwrap_err().to_string().contains("repeats"));
+}
+
+#[test]
+fn no_cell_is_dropped() {
+    let none = Cells::default();
+    let extra = "key,name,city\n1,Smith, John,Leeds\n2,Smith, John,\n3,Ann,Bern\n";
+    check(extra, &none, &["line 2, column 4…no column", "line 3, all…more cells", r#"3 name="Ann" city="Bern""#]);
+    check("key,name\n1,Ann,\n2,Bob,\n", &none, &[r#"1 name="Ann""#, r#"2 name="Bob""#]);
+    let open = "key,name,city\n1,\"Ann,Bern\n2,Bob,Lyon\n3,\"Eve\",Delft\n4,Max,Basel\n";
+    check(open, &none, &["line 2, all…up to line 4", r#"4 name="Max" city="Basel""#]);
+    let empty = "key,name,city\n1,\"\",Bern\n2,,\n";
+    check(empty, &none, &[r#"1 name="" city="Bern""#, "2 name=null city=null"]);
+    for header in ["key,name,city", "\"key\",\"name\",\"city\""] {
+        check(format!("{header}\n\"1\",\"\",\"Bern\"\n"), &none, &[r#"1 city="Bern""#]);
+    }
+}
+
+#[test]
+fn the_whole_column_decides_its_numbers_and_dates() {
+    let none = Cells::default();
+    let thousands = "key;price;calls\n1;2.500;15.000\n2;1.234,50;7\n";
+    check(thousands, &none, &[r#"1 price="2500" calls="15000""#, r#"2 price="1234.50" calls="7""#]);
+    check("key;price\n1;2.500\n2;7\n", &none, &["line 2, price…--decimal", r#"2 price="7""#]);
+    check("key,calls\n1,15.000\n", &none, &["line 2, calls…--decimal"]);
+    check("key,price\n1,1.125\n", &none, &[r#"1 price="1.125""#]);
+    check("key,day\n1,05/12/2026\n2,12/18/2026\n", &none, &[r#"1 day="2026-05-12""#, r#"2 day="2026-12-18""#]);
+    check("key,day\n1,05/12/2026\n", &none, &["line 2, day…--dates"]);
+}
+
+#[test]
+fn times_are_not_guessed() {
+    let (utc, london) = (in_zone("UTC"), in_zone("Europe/London"));
+    for (number, unit, time) in [
+        ("1797555600", Unit::Seconds, "01:00"),
+        ("1797555600000000", Unit::Microseconds, "01:00"),
+        ("46374.5", Unit::Spreadsheet, "12:00"),
+        ("20261218134500", Unit::Digits, "13:45"),
+    ] {
+        let (file, expected) = (format!("key,at\n1,{number}\n"), format!("1 at=\"2026-12-18T{time}:00.000Z\""));
+        check(&file, &utc, &["line 2, at…--times"]);
+        check(&file, &Cells { times: Some(unit), ..utc.clone() }, &[expected.as_str()]);
+    }
+    let file = "key,at\n1,2026-10-25 01:30:00\n2,2026-03-29 01:30:00\n";
+    check(file, &london, &["line 2, at…twice", "line 3, at…does not exist"]);
+    let earlier = Cells { repeated_times: Some(Repeated::Earlier), ..london };
+    check(file, &earlier, &[r#"1 at="2026-10-25T00:30:00.000Z""#, "line 3, at…does not exist"]);
+}
+
+#[test]
+fn typed_numbers_keep_their_values() {
+    let comma = Cells { decimal: Some(Mark::Comma), ..Cells::default() };
+    check(parquet("price", Kind::Decimal, &[json!("1.125")]), &comma, &[r#"1 price="1.125""#]);
+    let phones = parquet("name", Kind::Float, &[json!(441_134_960_000.0), json!(8.9e19)]);
+    check(phones, &comma, &[r#"1 name="441134960000""#, "line 2, name…lost digits"]);
+}
+
+#[test]
+fn a_footer_that_counts_no_rows_hides_none() {
+    let mut file = parquet("calls", Kind::Int, &[json!(5), json!(6)]);
+    // In Thrift: the number 2, and the beginning of the list of row groups.
+    let at = file.windows(4).position(|bytes| bytes == [0x16, 4, 0x19, 0x1c]).unwrap();
+    file[at + 1] = 0;
+    check(file, &Cells::default(), &[r#"1 calls="5""#, r#"2 calls="6""#]);
+}
+
+#[test]
+fn workbooks_and_packed_files_are_known_by_their_content() {
+    let (utc, book) = (in_zone("UTC"), fixture("contacts.xlsx"));
+    let expected = [
+        r#"441134960000 price="0.3" at="2026-12-18T12:00:00.000Z" name="Zoë" city="01067""#,
+        "line 4, key…lost digits",
+        "line 5, price…#DIV/0!",
+        "line 6, price…no saved value",
+    ];
+    check(&book, &utc, &expected);
+    assert_eq!(shown(&book, "key", &utc, Some("old")).unwrap(), [r#"a name="Bob""#]);
+    assert!(shown(&book, "key", &utc, Some("x")).unwrap_err().to_string().contains("Notes, Contacts, Old"));
+    check(fixture("contacts.csv.gz"), &utc, &[r#"1 name="Müller""#]);
+}
+
+#[test]
+fn tables_of_other_programs_give_the_same_records_as_their_csv() {
+    let records = |name: &str| shown(&fixture(name), "id", &in_zone("UTC"), None).unwrap();
+    for (table, sheet) in [
+        ("pandas.parquet", "pandas.csv"),
+        ("duckdb.parquet", "duckdb.csv"),
+        ("polars.parquet", "polars.csv"),
+        ("spark-times.parquet", "polars.csv"),
+    ] {
+        let (typed, plain) = (records(table), records(sheet));
+        assert_eq!(typed[0], format!(r#"{} tags=["a","b\""]"#, plain[0]), "{table}");
+        assert_eq!((plain[0].matches('=').count(), &typed[2]), (11, &plain[2]), "{table}");
+        assert!(typed[1].contains(", huge: ") && plain[1].contains(", huge: "), "{table}");
+    }
+}
+
+#[test]
+fn csv_guards_formulas_unless_that_is_switched_off() {
+    let records = [("k".to_owned(), Map::from_iter([("name".to_owned(), json!("+4411"))]))];
+    let csv = |is_guarded| export(Format::Csv, &fields(&[("name", Kind::Text), ("at", Kind::Time)]), &records, is_guarded);
+    assert_eq!(csv(true), b"key,name,at\nk,'+4411,\n");
+    assert_eq!(csv(false), b"key,name,at\nk,+4411,\n");
+}
+
+const ALL: [(&str, Kind); 11] = [
+    ("bool", Kind::Bool),
+    ("int", Kind::Int),
+    ("float", Kind::Float),
+    ("text", Kind::Text),
+    ("bytes", Kind::Bytes),
+    ("time", Kind::Time),
+    ("date", Kind::Date),
+    ("decimal", Kind::Decimal),
+    ("list", Kind::List),
+    ("map", Kind::Map),
+    ("key", Kind::Text),
+];
+const TEXT: &str = "['=+@au1\",;|#\\t\\r\\n \\x{308}\\x{feff}\\x{a0}ü😀-]{0,5}";
+
+fn value(kind: Kind) -> BoxedStrategy<Value> {
+    match kind {
+        Kind::Bool => any::<bool>().prop_map(Value::Bool).boxed(),
+        Kind::Int => any::<i64>().prop_map(Value::Int).boxed(),
+        Kind::Float => {
+            let finite = any::<f64>().prop_filter("finite", |number| number.is_finite());
+            prop_oneof![finite, Just(1.125)].prop_map(Value::Float).boxed()
+        }
+        Kind::Text => TEXT.prop_map(Value::Text).boxed(),
+        Kind::Bytes => prop::collection::vec(any::<u8>(), 0..4).prop_map(Value::Bytes).boxed(),
+        Kind::Time => (-70_000_000_000_000_i64..300_000_000_000_000).prop_map(Value::Time).boxed(),
+        Kind::Date => (-719_528_i32..2_932_896).prop_map(Value::Date).boxed(),
+        Kind::Decimal => {
+            "-?[0-9]{1,20}(\\.[05]{1,18})?".prop_map(|text| Value::Decimal(text.parse().unwrap())).boxed()
+        }
+        Kind::List => (TEXT, -1e9_f64..1e9).prop_map(|(text, number)| Value::List(json!([text, number]).to_string())).boxed(),
+        Kind::Map => TEXT.prop_map(|text| Value::Map(json!({"a": [text, null]}).to_string())).boxed(),
+    }
+}
+
+fn record() -> impl Strategy<Value = (String, Vec<Option<Value>>)> {
+    let key = prop_oneof![TEXT, "total|Sum"].prop_map(|key: String| if key.is_empty() { "k".to_owned() } else { key });
+    let values: Vec<_> = ALL.iter().map(|(_, kind)| prop::option::of(value(*kind))).collect();
+    (key, prop_oneof![4 => values, 1 => Just(vec![None::<Value>; ALL.len()])])
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 100, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #[test]
+    fn an_export_comes_back_equal(records in prop::collection::vec(record(), 1..4), has_key: bool, is_guarded: bool) {
+        let fields = fields(&ALL[..ALL.len() - usize::from(!has_key)]);
+        let json = |value: &Option<Value>| value.as_ref().map_or(Json::Null, Value::to_text_json);
+        let named = |values: &[Option<Value>]| -> Map<String, Json> {
+            fields.iter().zip(values).map(|(field, value)| (field.name.clone(), json(value))).collect()
+        };
+        let records: Vec<_> = records.iter().map(|(key, values)| (key.clone(), named(values))).collect();
+        let layout = Layout { key: "key", fields: &fields, skips_unknown: false };
+        let cells = Cells { no_formula_guard: !is_guarded, ..Cells::default() };
+        for format in [Format::Csv, Format::Ndjson, Format::Parquet] {
+            let rows = import(&export(format, &fields, &records, is_guarded), layout, &cells, None).unwrap();
+            let found: Vec<_> = rows.into_iter().map(|row| {
+                let row = row.unwrap();
+                let value = |field: &Field| Some(Value::from_json(field.kind, row.fields.get(&field.name)?).unwrap());
+                let values: Vec<Option<Value>> = fields.iter().map(value).collect();
+                (row.key.clone(), named(&values))
+            }).collect();
+            prop_assert_eq!(&found, &records);
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Times that are written as numbers, and local times.
+
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::{AmbiguousOffset, TimeZone};
+use model::Decimal;
+
+/// The number 1 in the scale of [`Decimal::sortable`].
+const ONE: i128 = 10_i128.pow(model::decimal::SCALE_MAX as u32);
+/// Day 0 of spreadsheets, for days after February 1900.
+const DAY_ZERO: DateTime = DateTime::constant(1899, 12, 30, 0, 0, 0, 0);
+/// The milliseconds of 1973 to 2286, which are no plausible time in another unit.
+const CLEAR_MS: std::ops::Range<i128> = 100_000_000_000..10_000_000_000_000;
+
+/// The meaning of a number in a column of times.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Unit {
+    /// 1797555600, since 1970 UTC
+    Seconds,
+    /// 1797555600000
+    Milliseconds,
+    /// 1797555600000000
+    Microseconds,
+    /// 1797555600000000000
+    Nanoseconds,
+    /// 46374.5, days since 1900 in local time
+    Spreadsheet,
+    /// 20261218134500, in local time
+    Digits,
+}
+
+/// One of the two moments of a local time in the hour in which clocks go back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Repeated {
+    /// Before the clocks go back.
+    Earlier,
+    /// After it.
+    Later,
+}
+
+/// Whether a text is a number that is more likely a time in another unit than in milliseconds, the unit of the API.
+pub(super) fn is_doubtful(text: &str) -> bool {
+    let Ok(number) = text.parse::<Decimal>().map(Decimal::sortable) else { return false };
+    let whole = number / ONE;
+    // These are the years 1989 to 2103 in microseconds and in nanoseconds.
+    let is_finer = [whole, whole / 1_000].iter().any(|count| (600_000_000_000_000..4_200_000_000_000_000).contains(count));
+    number % ONE != 0 || (10_000..10_000_000_000).contains(&whole.abs()) || is_finer || digits(text).is_some()
+}
+
+/// Rewrites a number as milliseconds or as a local time; `None` if the text is no number. `has_doubts` says that its
+/// column has a number that [`is_doubtful`].
+pub(super) fn from_number(text: &str, unit: Option<Unit>, has_doubts: bool) -> Result<Option<String>, String> {
+    let Ok(number) = text.replace(',', ".").parse::<Decimal>().map(Decimal::sortable) else { return Ok(None) };
+    let is_doubted = has_doubts && !CLEAR_MS.contains(&(number / ONE)) || text.contains(',');
+    let unit = match unit {
+        Some(unit) => unit,
+        // ISO 8601 has this form of a date.
+        None if text.len() == "20261218".len() && digits(text).is_some() => Unit::Digits,
+        None if is_doubted || is_doubtful(text) => {
+            return Err(format!("'{text}': --times says how such numbers count time, for example --times seconds"));
+        }
+        None => Unit::Milliseconds,
+    };
+    let counted = |per_ms: i128| Some(number.div_euclid(per_ms).to_string());
+    let time = match unit {
+        Unit::Seconds => counted(ONE / 1_000),
+        Unit::Milliseconds => counted(ONE),
+        Unit::Microseconds => counted(ONE * 1_000),
+        Unit::Nanoseconds => counted(ONE * 1_000_000),
+        Unit::Spreadsheet => serial(number).map(|local| local.to_string()),
+        Unit::Digits => digits(text).map(|local| local.to_string()),
+    };
+    time.map(Some).ok_or_else(|| format!("'{text}' is not a time of the kind that --times names"))
+}
+
+fn serial(days: i128) -> Option<DateTime> {
+    let since_ms = days.checked_mul(86_400_000).filter(|_| days >= 61 * ONE)?.checked_add(ONE / 2)? / ONE;
+    DAY_ZERO.checked_add(SignedDuration::from_millis(i64::try_from(since_ms).ok()?)).ok()
+}
+
+/// Parses `YYYYMMDD`, `YYYYMMDDhhmm` or `YYYYMMDDhhmmss`.
+fn digits(text: &str) -> Option<DateTime> {
+    if ![8, 12, 14].contains(&text.len()) || !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    let (date, time) = text.split_at(8);
+    format!("{date}T{time:0<6}").parse::<DateTime>().ok().filter(|local| (1900..2100).contains(&local.year()))
+}
+
+/// Converts a local time to UTC. Any other text is returned unchanged.
+pub(super) fn to_utc(text: &str, zone: Option<&TimeZone>, repeated: Option<Repeated>) -> Result<String, String> {
+    let Ok(local) = text.parse::<DateTime>() else { return Ok(text.to_owned()) };
+    if text.parse::<i64>().is_ok() || Pieces::parse(text).is_ok_and(|pieces| pieces.offset().is_some()) {
+        return Ok(text.to_owned());
+    }
+    let Some(zone) = zone else {
+        return Err(format!("'{text}' has no zone; --zone names that of all such times, for example --zone UTC"));
+    };
+    let found = zone.to_ambiguous_timestamp(local);
+    let moment = match (found.offset(), repeated) {
+        (AmbiguousOffset::Gap { .. }, _) => {
+            return Err(format!("'{text}' does not exist in this zone, whose clocks go forward then: check --zone"));
+        }
+        (AmbiguousOffset::Fold { .. }, None) => {
+            return Err(format!(
+                "'{text}' occurs twice, as the clocks go back: add its offset, or --repeated-times earlier or later"
+            ));
+        }
+        (_, Some(Repeated::Later)) => found.later(),
+        _ => found.earlier(),
+    };
+    moment.map(|moment| moment.to_string()).map_err(|error| format!("'{text}': {error}"))
+}

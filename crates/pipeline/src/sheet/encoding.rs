@@ -1,0 +1,224 @@
+//! Finds the encoding of a text file, and decodes it. No byte is ever replaced: a file is read or refused.
+
+use super::western;
+use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use events::source::text;
+use std::io::{self, BufRead as _, BufReader, Read};
+
+/// The number of bytes that are decoded at once. A longer line is judged in pieces.
+const CHUNK_BYTES: u64 = 64 * 1024;
+/// One word in so many may look foreign, such as a name or a typing error.
+const WORDS_PER_ODD: u64 = 20;
+const EXAMPLES: &str = "windows-1252 (Western Europe), windows-1250 (Central Europe), windows-1251 (Cyrillic), \
+    macintosh or shift_jis";
+
+/// An encoding of the WHATWG Encoding Standard. `None` is for files with lines in UTF-8 and lines in Windows-1252.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Encoding(Option<&'static encoding_rs::Encoding>);
+
+impl std::str::FromStr for Encoding {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        let label = match name.to_ascii_lowercase().replace(['-', '_'], "").as_str() {
+            "macroman" => "macintosh",
+            "cp932" => "shift_jis",
+            "latin1" => "latin1",
+            _ => name,
+        };
+        let found = encoding_rs::Encoding::for_label_no_replacement(label.as_bytes());
+        found.map(|found| Self(Some(found))).ok_or_else(|| format!("expected a name such as utf-8, {EXAMPLES}"))
+    }
+}
+
+impl Encoding {
+    /// Reads a whole file to find its encoding.
+    ///
+    /// # Errors
+    /// Fails with advice if the file is neither Unicode nor plausible in Windows-1252.
+    pub fn detect(mut from: impl Read) -> io::Result<Self> {
+        let mut line = Vec::new();
+        (&mut from).take(4).read_to_end(&mut line)?;
+        match text::Encoding::of(&line) {
+            text::Encoding::Utf16Le => return Ok(Self(Some(UTF_16LE))),
+            text::Encoding::Utf16Be => return Ok(Self(Some(UTF_16BE))),
+            text::Encoding::Bytes => {}
+        }
+        let mut from = BufReader::new(io::Cursor::new(std::mem::take(&mut line)).chain(from));
+        let (mut evidence, mut number) = (Evidence::default(), 1);
+        loop {
+            let length = (&mut from).take(CHUNK_BYTES).read_until(b'\n', &mut line)?;
+            if line.is_empty() {
+                return evidence.verdict();
+            }
+            // A character that the end of a piece cuts belongs to the next piece.
+            let is_full = length as u64 == CHUNK_BYTES;
+            let cut = std::str::from_utf8(&line).err().filter(|error| is_full && error.error_len().is_none());
+            let rest = line.split_off(cut.map_or(line.len(), |error| error.valid_up_to()));
+            evidence.add(&line, number);
+            number += u64::from(line.ends_with(b"\n"));
+            line = rest;
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        self.0.map_or("UTF-8, with lines in windows-1252", |encoding| encoding.name())
+    }
+
+    /// Returns the text for [`super::File::open`]. Reading fails at bytes that the encoding does not have.
+    pub fn decode(self, from: impl Read + Send + 'static) -> Box<dyn Read + Send> {
+        let Some(encoding) = self.0 else { return Box::new(from) };
+        let decoder = encoding.new_decoder();
+        Box::new(Decoded { from, decoder, text: String::new(), at: 0, line: 1, is_done: false })
+    }
+}
+
+#[derive(Default)]
+struct Evidence {
+    /// Whether a line has characters in UTF-8 outside ASCII.
+    has_unicode: bool,
+    /// Whether a line is not UTF-8.
+    has_other: bool,
+    /// Whether such a line cannot be Windows-1252 either.
+    is_impossible: bool,
+    words: u64,
+    odd_words: u64,
+    /// The first line that speaks against Windows-1252.
+    odd_line: Option<u64>,
+}
+
+impl Evidence {
+    fn add(&mut self, line: &[u8], number: u64) {
+        if line.is_ascii() {
+            return;
+        }
+        let is_unicode = |letter: char| !letter.is_ascii() && !is_accidental(letter);
+        let has_unicode = line.utf8_chunks().any(|chunk| chunk.valid().chars().any(is_unicode));
+        if std::str::from_utf8(line).is_ok() {
+            self.has_unicode |= has_unicode;
+            return;
+        }
+        let (text, _) = WINDOWS_1252.decode_without_bom_handling(line);
+        self.has_other = true;
+        self.is_impossible |= has_unicode || text.contains(|letter: char| !letter.is_ascii() && letter.is_control());
+        for word in western::words(&text) {
+            self.words += 1;
+            self.odd_words += u64::from(!western::is_plausible(word));
+        }
+        if self.is_impossible || self.odd_words > 0 {
+            self.odd_line.get_or_insert(number);
+        }
+    }
+
+    fn verdict(&self) -> io::Result<Encoding> {
+        match self.odd_line {
+            Some(line) if self.is_impossible || self.odd_words * WORDS_PER_ODD > self.words => {
+                Err(io::Error::other(format!(
+                    "line {line} is not UTF-8, and does not look like Western European text: --encoding names the \
+                     encoding, such as {EXAMPLES}; --dry-run shows the result"
+                )))
+            }
+            _ if !self.has_other => Ok(Encoding(Some(UTF_8))),
+            _ => Ok(Encoding((!self.has_unicode).then_some(WINDOWS_1252))),
+        }
+    }
+}
+
+/// Whether the bytes of a character in UTF-8 are also usual in Windows-1252, as in `ß“`, `É»` and `é »`.
+fn is_accidental(letter: char) -> bool {
+    matches!(letter.encode_utf8(&mut [0; 4]).as_bytes(), [0xc9 | 0xdf, _] | [0xe0 | 0xe9, 0xa0, _])
+}
+
+struct Decoded<R> {
+    from: R,
+    decoder: Decoder,
+    text: String,
+    /// The number of bytes of `text` that were returned.
+    at: usize,
+    /// The line on which `text` ends.
+    line: usize,
+    is_done: bool,
+}
+
+impl<R: Read> Decoded<R> {
+    fn fill(&mut self) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        self.is_done = (&mut self.from).take(CHUNK_BYTES).read_to_end(&mut bytes)? == 0;
+        self.at = 0;
+        self.text.clear();
+        self.text.reserve(self.decoder.max_utf8_buffer_length(bytes.len()).unwrap_or_default());
+        let (result, _) = self.decoder.decode_to_string_without_replacement(&bytes, &mut self.text, self.is_done);
+        self.line += memchr::memchr_iter(b'\n', self.text.as_bytes()).count();
+        if matches!(result, DecoderResult::InputEmpty) {
+            return Ok(());
+        }
+        let (line, name) = (self.line, self.decoder.encoding().name());
+        Err(io::Error::other(format!("line {line} is not {name}: mend it, or name another encoding with --encoding")))
+    }
+}
+
+impl<R: Read> Read for Decoded<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        while self.at == self.text.len() && !self.is_done {
+            self.fill()?;
+        }
+        let mut rest = &self.text.as_bytes()[self.at..];
+        let length = rest.read(out)?;
+        self.at += length;
+        Ok(length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn read(bytes: &[u8], name: Option<&str>) -> io::Result<String> {
+        let encoding = name.map_or_else(|| Encoding::detect(bytes), |name| Ok(name.parse().unwrap()))?;
+        io::read_to_string(encoding.decode(io::Cursor::new(bytes.to_vec())))
+    }
+
+    fn saved(text: &str, name: &str) -> Vec<u8> {
+        name.parse::<Encoding>().unwrap().0.unwrap().encode(text).0.into_owned()
+    }
+
+    #[test]
+    fn western_text_needs_no_option() {
+        let texts = "Müller|Straße|MÜLLER|Françoise Lefèvre|cœur|Muñoz|¿Qué?|Conceição|Simões|Søren Kjær|Åsa|Þórður|\
+            Niccolò|Forlì|O’Brien|Ann’s|dell’arte|£5|5 m³|20 °C|€|nº 1|„Gruß“ für|Mo–Fr|Škoda|Hämäläinen|José";
+        for text in texts.split('|') {
+            assert_eq!(read(&saved(text, "cp1252"), None).unwrap(), text);
+        }
+    }
+
+    #[test]
+    fn other_text_is_refused_until_its_encoding_is_named() {
+        for (name, texts) in [
+            ("windows-1250", "Łukasz|Dvořák|Michał|Kamiński|Wiśniewski|Dąbrowski|Němec|Černý|Jiří|Petrović|Győr"),
+            ("windows-1251", "Иван Петров|Лев"),
+            ("shift_jis", "山田太郎|田中|さくら|タナカ"),
+            ("mac-roman", "Müller|José|Köln|Bär|Muñoz|García|López|Straße|François|Genève"),
+        ] {
+            for text in texts.split('|').map(|text| format!("key,name\n1,{text}\n")) {
+                let advice = read(&saved(&text, name), None).expect_err(&text).to_string();
+                assert!(advice.contains("line 2") && advice.contains("--encoding"), "{advice}");
+                assert_eq!(read(&saved(&text, name), Some(name)).unwrap(), text);
+            }
+        }
+        assert!(read(b"a\nM\xfcller\n", Some("utf-8")).unwrap_err().to_string().contains("line 2 is not UTF-8"));
+    }
+
+    #[test]
+    fn a_long_line_in_utf_8_is_not_cut_inside_a_character() {
+        let text = "€".repeat(50_000);
+        assert!(read(text.as_bytes(), None).unwrap() == text);
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_are_read_or_refused(bytes: Vec<u8>) {
+            let _ = read(&bytes, None);
+        }
+    }
+}
