@@ -101,7 +101,7 @@ impl Plan {
         for (name, inputs) in order {
             let target = match find_transform(name) {
                 Some(entry) => {
-                    let transform = entry.config.open(&topology.folder);
+                    let transform = topology.open(entry);
                     let transform = transform.map_err(|why| PlanError::Transform { name: Arc::clone(name), why })?;
                     let names = entry.config.outputs();
                     let hops = match names.is_empty() {
@@ -253,18 +253,6 @@ impl Plan {
             result.arrived.insert(Arc::clone(name), records.into_iter().map(record).collect());
         }
         Some(result)
-    }
-
-    /// Reloads the files that transforms read, if they have changed. Returns the transforms with changed files, and the
-    /// error if a file cannot be used. The old content then stays in use.
-    pub fn reload(&self) -> Vec<(Arc<str>, Result<(), BadTransform>)> {
-        let all = self.steps.iter().map(|step| (Arc::clone(&step.name), step.transform.reload()));
-        all.filter_map(|(name, done)| match done {
-            Ok(false) => None,
-            Ok(true) => Some((name, Ok(()))),
-            Err(error) => Some((name, Err(error))),
-        })
-        .collect()
     }
 }
 

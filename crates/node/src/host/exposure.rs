@@ -12,6 +12,7 @@ use pipeline::topology::Topology;
 use replica::Node;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The interval at which the published exposures are compared. A region that catches up may get an older record.
@@ -46,6 +47,35 @@ pub(crate) fn find(config: &Config, sockets: Sockets, topology: &Topology) -> Ve
     found
 }
 
+/// Does [`run`] for the exposures of the topology in use, until the node stops.
+pub(crate) async fn follow(
+    node: Arc<Node>,
+    gate: Gate,
+    config: Config,
+    sockets: Sockets,
+    mut topologies: watch::Receiver<Topology>,
+) {
+    loop {
+        let exposures = find(&config, sockets, &topologies.borrow_and_update());
+        for exposure in &exposures {
+            tracing::warn!("{exposure}; strict mode refuses it");
+        }
+        let changed = async {
+            let differs = |topology: &Topology| find(&config, sockets, topology) != exposures;
+            let is_over = topologies.wait_for(differs).await.is_err();
+            if is_over {
+                // The pipeline has stopped, and the gate still guards the rest.
+                std::future::pending::<()>().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = changed => {}
+            () = run(Arc::clone(&node), gate.clone(), exposures.clone()) => return,
+        }
+    }
+}
+
 /// Operates the gate, publishes the exposures and audits their use, until the node stops.
 pub(crate) async fn run(node: Arc<Node>, gate: Gate, exposures: Vec<String>) {
     tokio::join!(operate(&node, &gate, &exposures), publish(&node, &exposures), record_use(&node, &gate, &exposures));
@@ -53,6 +83,8 @@ pub(crate) async fn run(node: Arc<Node>, gate: Gate, exposures: Vec<String>) {
 
 async fn operate(node: &Node, gate: &Gate, exposures: &[String]) {
     if exposures.is_empty() {
+        // Nothing follows strict mode from here on, so an exposure that a reload brings must wait for a new decision.
+        gate.set(Passage::Undecided);
         return;
     }
     let mut changes = node.control.machine.changes();

@@ -2,18 +2,20 @@
 //!
 //! The sockets are read from the kernel, so a port that a library has opened is found too.
 
-use crate::config::{Config, Sockets};
+use crate::config::Sockets;
 use audit::bia::{Bia, Listener, Port, Protocol};
 use backup::schedule::destination::{CONTINUITY, Destination};
 use controls::continuity;
 use model::TenantId;
 use pipeline::resource::Resource;
+use pipeline::topology::Topology;
 use replica::Node;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// The kernel's tables of sockets, each with the state of one that listens: `TCP_LISTEN`, and for UDP `TCP_CLOSE`,
@@ -28,7 +30,7 @@ const TABLES: [(&str, Protocol, &str); 4] = [
 type Socket = (Protocol, SocketAddr);
 
 /// A listener of the configuration.
-pub(crate) struct Configured {
+struct Configured {
     service: String,
     socket: Socket,
     /// Whether strict mode closes it.
@@ -44,14 +46,13 @@ impl Configured {
 }
 
 /// Returns the listeners of a configuration.
-pub(crate) fn configured(config: &Config, sockets: Sockets) -> anyhow::Result<Vec<Configured>> {
+fn configured(sockets: Sockets, topology: &Topology) -> Vec<Configured> {
     let own = |service: &str, socket: Socket| Configured { service: service.to_owned(), socket, is_exposed: false };
     let mut all = vec![
         own("link", (Protocol::Udp, sockets.link)),
         own("api", (Protocol::Tcp, sockets.api)),
         own("metrics", (Protocol::Tcp, sockets.metrics)),
     ];
-    let topology = siem::ingest::topology::topology(&config.detection)?;
     for source in &topology.sources {
         let is_exposed = pipeline::exposure::of_source(&source.config).is_some();
         for resource in source.config.resources() {
@@ -63,12 +64,17 @@ pub(crate) fn configured(config: &Config, sockets: Sockets) -> anyhow::Result<Ve
             all.push(Configured { service: format!("sources.{}", source.name), socket, is_exposed });
         }
     }
-    Ok(all)
+    all
 }
 
 /// Stores the observation `listeners`, and publishes the listeners with the analysis that this node's backups follow.
 /// Runs until the node stops.
-pub(crate) async fn run(node: Arc<Node>, configured: Vec<Configured>, backup: Option<Arc<Destination>>) {
+pub(crate) async fn run(
+    node: Arc<Node>,
+    sockets: Sockets,
+    topologies: watch::Receiver<Topology>,
+    backup: Option<Arc<Destination>>,
+) {
     let built_in = || Bia::parse(CONTINUITY).expect("the built-in analysis is tested");
     let bia = backup.map_or_else(built_in, |destination| destination.bia.clone());
     loop {
@@ -77,6 +83,7 @@ pub(crate) async fn run(node: Arc<Node>, configured: Vec<Configured>, backup: Op
             continue;
         }
         let real = tokio::task::spawn_blocking(listening).await.unwrap_or_else(|error| Err(io::Error::other(error)));
+        let configured = configured(sockets, &topologies.borrow());
         let is_strict = node.control().is_strict(TenantId::PLATFORM);
         let finding = match real {
             Ok(real) => {

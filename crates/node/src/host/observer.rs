@@ -4,14 +4,16 @@
 //! A check without a result stores nothing: its last finding ages, and the measure then lacks evidence.
 
 use super::certificates::{self, ApiCertificate};
-use super::{census, handshakes};
-use crate::config::{self, Config};
+use super::{census, exposure, handshakes};
+use crate::config::{self, Config, Sockets};
 use crate::keys::data_keys::blocking;
+use pipeline::topology::Topology;
 use replica::Node;
 use replica::observation::REFRESH_MS;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use transport::QuicLink;
 
@@ -67,13 +69,14 @@ pub(super) struct Observer {
     pub certificate: Arc<ApiCertificate>,
     /// Whether the node has a store key.
     pub has_key: bool,
-    /// The number of listeners and sinks that lack TLS or authentication.
-    pub exposures: usize,
+    pub sockets: Sockets,
+    /// The pipeline's topology in use.
+    pub topologies: watch::Receiver<Topology>,
 }
 
 impl Observer {
     /// Waits until the probes are set up, and then observes until the node stops.
-    pub(super) async fn run(self) {
+    pub(super) async fn run(mut self) {
         let mut changes = self.node.control.machine.changes();
         let mut due = Check::ALL.map(|check| (check, Instant::now()));
         loop {
@@ -82,8 +85,9 @@ impl Observer {
                     return;
                 }
             }
+            let is_reloaded = self.topologies.borrow_and_update().has_changed();
             for (check, at) in &mut due {
-                if *at > Instant::now() {
+                if *at > Instant::now() && !(is_reloaded && matches!(check, Check::Exposure)) {
                     continue;
                 }
                 match self.observe(*check).await {
@@ -131,7 +135,8 @@ impl Observer {
     }
 
     fn exposure(&self) -> Finding {
-        match self.exposures {
+        let exposures = exposure::find(&self.config, self.sockets, &self.topologies.borrow());
+        match exposures.len() {
             0 => Ok("each listener and sink has TLS and authentication, or stays on the machine".into()),
             count => Err(format!("listeners or sinks beyond the machine without TLS or authentication: {count}")),
         }

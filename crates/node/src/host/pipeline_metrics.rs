@@ -2,7 +2,9 @@
 
 use pipeline::runtime::{Monitor, Status};
 use pipeline::source::GAUGES as GAUGES_OF_SOURCES;
-use prometheus::{Counter, CounterVec, Encoder, IntGaugeVec, Opts, Registry, TextEncoder};
+use prometheus::{CounterVec, Encoder, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
+use siem::ingest::Ingestion;
+use std::sync::Arc;
 
 /// The counters: name in the pipeline, factor to the metric's unit, metric name and help text.
 const COUNTERS: [(&str, f64, &str, &str); 10] = [
@@ -26,16 +28,38 @@ const GAUGES: [(&str, &str, &str); 3] = [
 /// The metrics of a running pipeline. There are few time series, because the configuration defines the components.
 pub struct PipelineMetrics {
     monitor: Monitor,
+    ingestion: Arc<Ingestion>,
+}
+
+impl PipelineMetrics {
+    pub fn new(monitor: Monitor, ingestion: Arc<Ingestion>) -> Self {
+        Self { monitor, ingestion }
+    }
+
+    /// Returns the components with a task that ended unexpectedly.
+    pub fn down(&self) -> Vec<Arc<str>> {
+        self.monitor.down()
+    }
+
+    /// Returns the current metrics in text format.
+    pub fn render(&self) -> String {
+        Families::new().render(self.monitor.status(), self.ingestion.faults().len())
+    }
+}
+
+/// The metrics of one request. None outlives it, so components that a reload has removed leave no series.
+struct Families {
     registry: Registry,
     counters: Vec<(&'static str, f64, CounterVec)>,
     gauges: Vec<(&'static str, IntGaugeVec)>,
     sources: CounterVec,
     sources_now: IntGaugeVec,
     dead_letters: IntGaugeVec,
+    refused_files: IntGauge,
 }
 
-impl PipelineMetrics {
-    pub fn new(monitor: Monitor) -> Self {
+impl Families {
+    fn new() -> Self {
         let registry = Registry::new();
         let options = |name: &str, help: &str| Opts::new(format!("holdfast_pipeline_{name}"), help);
         let counter = |name: &str, help: &str, labels: &[&str]| {
@@ -54,22 +78,20 @@ impl PipelineMetrics {
         let sources_now =
             gauge("source_now", "Gauges specific to a source: connections, files.", &["component", "what"]);
         let dead_letters = gauge("dead_letters", "Dead letters: bytes stored, and files purged.", &["what"]);
+        let refused = options("refused_files", "Topology and lists whose files are bad, and are not in use.");
+        let refused_files = IntGauge::with_opts(refused).expect("the name is well formed");
+        registry.register(Box::new(refused_files.clone())).expect("every name is registered once");
         let (counters, gauges) = (counters.into(), gauges.into());
-        Self { monitor, registry, counters, gauges, sources, sources_now, dead_letters }
+        Self { registry, counters, gauges, sources, sources_now, dead_letters, refused_files }
     }
 
-    /// Returns the components with a task that ended unexpectedly.
-    pub fn down(&self) -> Vec<std::sync::Arc<str>> {
-        self.monitor.down()
-    }
-
-    /// Returns the current metrics in text format.
-    pub fn render(&self) -> String {
-        let Status { components, sources, dead_letters_bytes, dead_letters_files_lost } = self.monitor.status();
+    fn render(self, status: Status, refused_files: usize) -> String {
+        let Status { components, sources, dead_letters_bytes, dead_letters_files_lost } = status;
+        self.refused_files.set(refused_files as i64);
         for (component, counts) in &components {
             for (what, value) in counts.named() {
                 if let Some((_, factor, counter)) = self.counters.iter().find(|(name, ..)| *name == what) {
-                    catch_up(&counter.with_label_values(&[&**component]), value as f64 * factor);
+                    counter.with_label_values(&[&**component]).inc_by(value as f64 * factor);
                 } else if let Some((_, gauge)) = self.gauges.iter().find(|(name, _)| *name == what) {
                     gauge.with_label_values(&[&**component]).set(value.cast_signed());
                 }
@@ -81,7 +103,7 @@ impl PipelineMetrics {
                     self.sources_now.with_label_values(&[&**component, what]).set(value.cast_signed());
                     continue;
                 }
-                catch_up(&self.sources.with_label_values(&[&**component, what]), *value as f64);
+                self.sources.with_label_values(&[&**component, what]).inc_by(*value as f64);
             }
         }
         for (what, value) in [("bytes", dead_letters_bytes), ("files_lost", dead_letters_files_lost)] {
@@ -91,9 +113,4 @@ impl PipelineMetrics {
         TextEncoder::new().encode(&self.registry.gather(), &mut text).expect("writing to memory cannot fail");
         String::from_utf8(text).expect("the encoder writes text")
     }
-}
-
-/// Increases a counter to a value that was counted elsewhere.
-fn catch_up(counter: &Counter, to: f64) {
-    counter.inc_by((to - counter.get()).max(0.0));
 }

@@ -48,8 +48,6 @@ pub struct Prepared {
     pub defect: model::Planted,
     pub(crate) folder_state: FolderState,
     pub(crate) bootstrap: Option<FirstState>,
-    /// The listeners and sinks that strict mode refuses. They are among the `concerns` too.
-    pub(crate) exposures: Vec<String>,
     /// The hash of the token for `/metrics`.
     pub(crate) metrics_token: Option<blake3::Hash>,
     pub(crate) audit_key: SigningKey,
@@ -58,16 +56,14 @@ pub struct Prepared {
     pub(crate) api: Arc<ApiCertificate>,
     pub(crate) leaked: Option<Leaked>,
     pub(crate) logins: Logins,
-    pub(crate) addresses: Option<Arc<Addresses>>,
     pub(crate) source: Option<RuleSource>,
     pub(crate) rules: RuleSet,
     pub(crate) refused_rules: Vec<RuleError>,
-    /// The addresses that the node listens on.
-    listens: Vec<Resource>,
 }
 
 impl Prepared {
-    /// Reads all files that the configuration names, and inspects the data folder. Changes nothing.
+    /// Reads the files that the configuration names, except for the pipeline's topology and lists, and inspects the
+    /// data folder. Changes nothing.
     ///
     /// # Errors
     /// The first problem that would prevent the start, with its file.
@@ -104,20 +100,12 @@ impl Prepared {
         let backup = config.backup.as_ref().map(destination).transpose()?.map(Arc::new);
         concerns.extend(backup.iter().flat_map(|backup| backup.concerns.clone()));
         let api = ApiCertificate::read(&config.tls)?;
-        // Checks the event pipeline: its sources and sinks, their secrets and certificates, and the webhook.
-        let topology = topology::topology(&config.detection)?;
-        let file = config.detection.pipeline.as_deref().unwrap_or(Path::new("[detection]"));
-        let missing = topology::look(&topology, &file.display().to_string());
-        if !missing.is_empty() {
-            bail!("{}", missing.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"));
+        // A topology in a file of its own never prevents a start. The one that keys of `[detection]` make does.
+        if config.detection.pipeline.is_none() {
+            listens(&config, &cluster, &topology::topology(&config.detection)?)?;
         }
         topology::webhook(&config.detection, &(Arc::new(SystemClock::new()) as Arc<dyn Clock>))?;
-        let listens = listens(&config, &cluster, &topology)?;
         let metrics_token = scrapers::read_token(&config.metrics)?;
-        let exposures = exposure::find(&config, config.listen.sockets(member), &topology);
-        concerns.extend(exposures.iter().map(|exposure| format!("{exposure}; strict mode refuses it")));
-        let addresses = config.detection.addresses.as_deref().map(Addresses::open).transpose();
-        let addresses = addresses.context("detection.addresses")?.map(Arc::new);
         let source = config.rule_source();
         let (rules, refused_rules) = match &source {
             Some(source) => source.load().context("detection.rules")?,
@@ -135,7 +123,6 @@ impl Prepared {
             defect: model::Planted::NONE,
             folder_state,
             bootstrap,
-            exposures,
             metrics_token,
             audit_key,
             root_key,
@@ -143,11 +130,9 @@ impl Prepared {
             api,
             leaked,
             logins,
-            addresses,
             source,
             rules,
             refused_rules,
-            listens,
         })
     }
 
@@ -155,8 +140,9 @@ impl Prepared {
     /// them. Problems that may not exist on the node's real machine become warnings. Needs a Tokio runtime.
     ///
     /// # Errors
-    /// The first problem that would prevent the start.
+    /// The first problem that would prevent the start, or that the pipeline would go on with.
     pub fn try_out(&mut self) -> anyhow::Result<()> {
+        let addresses = self.check_pipeline()?;
         self.concerns.extend(telemetry::check(&self.config.telemetry)?);
         let files = data_keys::look(&self.config.data, self.root_key.as_ref(), &entropy())?.unwrap_or_default();
         let inspected = storage::rocks::look(&self.config.data, &files);
@@ -173,7 +159,7 @@ impl Prepared {
                 self.config.data.display()
             ));
         }
-        for listens in &self.listens {
+        for listens in &addresses {
             let bound = match listens {
                 Resource::Tcp(address) => TcpListener::bind(address).map(drop),
                 Resource::Udp(address) => UdpSocket::bind(address).map(drop),
@@ -190,6 +176,22 @@ impl Prepared {
             }
         }
         Ok(())
+    }
+
+    /// Checks the topology with its lists, secrets and certificates. Returns all addresses that the node listens on.
+    fn check_pipeline(&mut self) -> anyhow::Result<Vec<Resource>> {
+        let config = &self.config;
+        let topology = topology::topology(&config.detection)?;
+        let file = config.detection.pipeline.as_deref().unwrap_or(Path::new("[detection]"));
+        let missing = topology::look(&topology, &file.display().to_string());
+        if !missing.is_empty() {
+            bail!("{}", missing.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"));
+        }
+        config.detection.addresses.as_deref().map(Addresses::open).transpose().context("detection.addresses")?;
+        let (_, member) = self.cluster.node_named(&config.node).context("the configuration was checked")?;
+        let exposures = exposure::find(config, config.listen.sockets(member), &topology);
+        self.concerns.extend(exposures.iter().map(|exposure| format!("{exposure}; strict mode refuses it")));
+        listens(config, &self.cluster, &topology)
     }
 }
 

@@ -21,7 +21,7 @@ use backup::restore::region;
 use backup::schedule::Events;
 use consensus::Timing;
 use encryption::Files;
-use iam::access::{notifications, reminders, uses};
+use iam::access::{reminders, uses};
 use model::cluster::Cluster;
 use model::entropy::Entropy;
 use model::time::Clock;
@@ -31,7 +31,7 @@ use replica::auth::confirmation::Confirmation;
 use replica::world::{SystemClock, SystemEntropy, World};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use siem::detection::reload;
-use siem::ingest::topology::Intake;
+use siem::ingest::intake::Intake;
 use siem::rules::snapshot::RuleSnapshot;
 use siem::search::archiver;
 use std::net::SocketAddr;
@@ -43,6 +43,7 @@ use storage::rocks::Options;
 use storage::{Engine as _, RocksEngine};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Handle;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use transport::{QuicLink, QuicOptions};
@@ -71,7 +72,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle) -> anyhow
     for concern in &prepared.concerns {
         tracing::warn!("{concern}");
     }
-    let mut signals = Signals::listen()?;
+    let (mut signals, hangup) = (Signals::listen()?, signal(SignalKind::hangup())?);
     prepared.folder_state.prepare()?;
     let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
     let files = data_keys::open(&prepared.config, prepared.root_key.as_ref(), &entropy)?;
@@ -79,7 +80,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle) -> anyhow
     let rocks = Arc::clone(&engine);
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     // The event pipeline. Its sinks are opened now, and its sources start last.
-    let mut intake = Intake::load(&prepared.config.detection, prepared.addresses.clone(), &clock)?.behind(&gate);
+    let intake = Intake::load(&prepared.config.detection, (&prepared.config.data, &files), &clock, &gate)?;
     let cluster = Arc::new(prepared.cluster.clone());
     let (_, member) = cluster.node_named(&prepared.config.node).context("the configuration was checked")?;
     let sockets = prepared.config.listen.sockets(member);
@@ -92,8 +93,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle) -> anyhow
     let link = bind_link(&prepared.config, &cluster, member.id, &clock)?;
     let world = World { clock, entropy, engine, background, link: Arc::clone(&link) as Arc<dyn transport::Link> };
     let (rules_sender, rules) = watch::channel(RuleSnapshot::of(std::mem::take(&mut prepared.rules)));
-    let start = start_parameters(&mut prepared, &cluster, world, &mut intake, rules, &files)?;
-    let sinks = start.settings.sinks.clone();
+    let start = start_parameters(&mut prepared, &cluster, world, &intake, rules, &files);
     let (stop, stopped) = watch::channel(false);
     let until = |mut stopped: watch::Receiver<bool>| async move {
         let _ = stopped.wait_for(|stopped| *stopped).await;
@@ -174,9 +174,10 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle) -> anyhow
         api: api.local_addr().with_context(api_context)?,
         certificate: Arc::clone(&certificate),
         has_key: files.key().is_some(),
-        exposures: prepared.exposures.len(),
+        sockets,
+        topologies: intake.topologies(),
     };
-    tasks.spawn(exposure::run(Arc::clone(&node), gate, prepared.exposures));
+    tasks.spawn(exposure::follow(Arc::clone(&node), gate, config.clone(), sockets, intake.topologies()));
     tasks.spawn(FolderState::delete_secrets(config.data.clone(), Arc::clone(&node)));
     let origins = api::Origins::parse(&config.api.origins).map_err(anyhow::Error::msg)?;
     let api = api.listen(LISTEN_BACKLOG).with_context(api_context)?;
@@ -195,7 +196,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle) -> anyhow
     tasks.spawn(uses::run(Arc::clone(&node)));
     tasks.spawn(iam::accounts::open_sessions::run(Arc::clone(&node)));
     tasks.spawn(super::user_recovery::run(Arc::clone(&topics.accounts), config.data.clone()));
-    tasks.spawn(notifications::run(Arc::clone(&node), sinks));
+    tasks.spawn(tasks::notify(Arc::clone(&node), topics.incidents.sinks.clone()));
     tasks.spawn(reminders::run(Arc::clone(&node)));
     tasks.spawn(super::program::run(Arc::clone(&node), config.data.clone()));
     tasks.spawn(restore::record_restore(Arc::clone(&node), config.data.clone()));
@@ -207,20 +208,17 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle) -> anyhow
         tasks.spawn_on(forecasting, &node.world.background);
         tasks.spawn(reload::watch(source, prepared.refused_rules, rules_sender, Arc::clone(&node)));
     }
-    if let Some(addresses) = prepared.addresses {
-        tasks.spawn(tasks::reload(addresses));
-    }
     node.metrics.start_seconds.set(node.world.clock.wall_ms() as f64 / 1_000.0);
-    let (pipeline, piped) = intake.start(&node, &config.detection, &config.data, files).await?;
-    topics.ingestion.piped.get_or_init(|| piped);
-    let listeners = super::listeners::configured(&config, sockets)?;
-    tasks.spawn(super::listeners::run(Arc::clone(&node), listeners, topics.backups.destination().cloned()));
-    server.open(Arc::clone(&topics.overview), PipelineMetrics::new(pipeline.monitor()));
+    let backup = topics.backups.destination().cloned();
+    tasks.spawn(super::listeners::run(Arc::clone(&node), sockets, intake.topologies(), backup));
+    let mut pipeline = intake.start(&topics.ingestion, &topics.incidents.sinks).await?;
+    server.open(Arc::clone(&topics.overview), PipelineMetrics::new(pipeline.monitor(), Arc::clone(&topics.ingestion)));
     tokio::select! {
         biased;
         () = signals.next() => {}
         // Acknowledged writes are safe on other nodes. This one must acknowledge no more, so it stops at once.
         fault = tasks::fault(&node, &topics.links) => bail!("{fault}; this node stops"),
+        () = pipeline.keep_current(hangup) => {}
     }
     let notice = Duration::from_millis(config.stop.notice_ms);
     tracing::info!(?notice, "stopping: /readyz reports it, and requests are still accepted for a short time");
@@ -252,15 +250,13 @@ fn start_parameters(
     prepared: &mut Prepared,
     cluster: &Arc<Cluster>,
     world: World,
-    intake: &mut Intake,
+    intake: &Intake,
     rules: watch::Receiver<RuleSnapshot>,
     files: &Files,
-) -> anyhow::Result<Start> {
+) -> Start {
     let config = &prepared.config;
-    let sinks = intake.outbound()?;
-
     let raft = config.raft;
-    Ok(Start {
+    Start {
         cluster: Arc::clone(cluster),
         name: config.node.clone(),
         world,
@@ -276,10 +272,10 @@ fn start_parameters(
             password_cost: identity::password::Cost::Standard,
             rules,
             limits: config.detection.rollout.clone(),
-            addresses: prepared.addresses.clone(),
-            sinks,
+            blocks: config.detection.blocks.clone(),
+            addresses: intake.addresses.clone(),
+            sinks: intake.outbound(),
             backup: prepared.backup.clone(),
-            pipeline_tasks: std::mem::take(&mut intake.works),
         },
         journals: Arc::new(DiskJournals { folder: config.data.join("reads"), files: files.clone() }),
         disk: disk(config, cluster, &prepared.folder_state),
@@ -287,7 +283,7 @@ fn start_parameters(
         bootstrap: prepared.bootstrap.take_if(|first| !first.is_strict).map(|first| (first.key, first.account)),
         sizes: machine::Sizes::default(),
         defect: prepared.defect,
-    })
+    }
 }
 
 /// Translates the state of the data folder for [`Running::start`].

@@ -1,13 +1,14 @@
-//! Background tasks of a node on a real machine: recovery, reloads, metrics, merges of files, faults and signals.
+//! Background tasks of a node on a real machine: recovery, notices, metrics, merges of files, faults and signals.
 
-use pipeline::transform::enrich::Addresses;
+use iam::access::notifications;
+use pipeline::switch::Outlets;
 use replica::Node;
 use std::sync::Arc;
 use std::time::Duration;
 use store::replication::links::Links;
 use tokio::signal::unix::{self, Signal, SignalKind};
 
-/// The interval at which the list of addresses and the sizes of keyspaces are checked.
+/// The interval at which the sizes of keyspaces are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval between two searches for small files of audit logs.
 const MERGE_INTERVAL: Duration = Duration::from_secs(60);
@@ -26,15 +27,18 @@ pub async fn recover(node: &Node) {
     }
 }
 
-/// Reloads a list of addresses when it has changed. Runs until the node stops.
-pub(crate) async fn reload(addresses: Arc<Addresses>) {
+/// Stores the notifications about access that the current sinks want. Runs until the node stops.
+pub(crate) async fn notify(node: Arc<Node>, sinks: Outlets) {
+    let mut changes = sinks.changes();
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let list = Arc::clone(&addresses);
-        match tokio::task::spawn_blocking(move || list.reload()).await {
-            Ok(Ok(true)) => tracing::info!("detection.addresses was reloaded"),
-            Ok(Ok(false)) | Err(_) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "detection.addresses was not reloaded: the old list stays in use"),
+        let notifying = async {
+            notifications::run(Arc::clone(&node), sinks.current()).await;
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            biased;
+            _ = changes.changed() => {}
+            () = notifying => {}
         }
     }
 }

@@ -1,8 +1,7 @@
-//! Background tasks: reloading the lists of transforms, replaying dead letters, and auditing operations on them.
+//! Background tasks: replaying dead letters, and auditing operations on them.
 
 use super::pump::Shared;
 use crate::dead::{self, Act};
-use crate::plan::Plan;
 use crate::record::Record;
 use async_trait::async_trait;
 use encryption::Files;
@@ -12,8 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The interval between checks for changed lists.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval between checks for operations on dead letters.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -22,26 +19,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub trait Witness: Send + Sync + 'static {
     /// Records an operation. Returns false if that failed; the caller then tries again.
     async fn saw(&self, act: &Act) -> bool;
-}
-
-/// Reloads changed lists of transforms at intervals.
-pub(super) async fn reload(plan: Arc<Plan>) {
-    loop {
-        tokio::time::sleep(RELOAD_INTERVAL).await;
-        let (plan, again) = (Arc::clone(&plan), RELOAD_INTERVAL);
-        let found = tokio::task::spawn_blocking(move || {
-            plan.reload()
-                .into_iter()
-                .map(|(name, done)| (name, done.map_err(|error| error.to_string())))
-                .collect::<Vec<_>>()
-        });
-        for (name, done) in found.await.unwrap_or_default() {
-            match done {
-                Ok(()) => tracing::info!(transform = %name, "a list was read again"),
-                Err(error) => tracing::warn!(transform = %name, error, ?again, "the old list stays in use"),
-            }
-        }
-    }
 }
 
 /// Polls the folder of dead letters, `root`, in which operators' commands leave a file for each operation ([`Act`]) and
@@ -100,7 +77,7 @@ async fn audit_acts(witness: &dyn Witness, folder: &Path, keys: &Files) {
 async fn replay_all(shared: &Shared, letters: Vec<dead::DeadLetter>) -> bool {
     let mut by_component: BTreeMap<Arc<str>, Vec<Record>> = BTreeMap::new();
     for letter in letters {
-        if shared.plan.entry(&letter.component).is_none() {
+        if shared.entry(&letter.component).is_none() {
             tracing::warn!(component = %letter.component, "kept a dead letter whose component is gone");
             shared.dead_letters.append_again(letter).await;
         } else if let Ok(record) = Record::try_from(letter.event.clone()) {
@@ -113,7 +90,8 @@ async fn replay_all(shared: &Shared, letters: Vec<dead::DeadLetter>) -> bool {
         }
     }
     for (component, records) in by_component {
-        let Some(entry) = shared.plan.entry(&component) else { continue };
+        // A reload has just removed the component. The next round keeps its letters.
+        let Some(entry) = shared.entry(&component) else { return false };
         // The records enter at the component that failed. `done` is dropped unsent if any of them is lost.
         let (done, acked) = oneshot::channel();
         shared.run(&entry, records, Some(done)).await;

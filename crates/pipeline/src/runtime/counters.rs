@@ -1,6 +1,7 @@
 //! Counters of each component: events received, sent and waiting, and how long others waited for it.
 
-use std::collections::BTreeMap;
+use parking_lot::RwLock;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -89,6 +90,11 @@ impl Counters {
         self.down.fetch_sub(1, Ordering::Relaxed);
         self.restarts.fetch_add(1, Ordering::Relaxed);
     }
+    /// Forgets the failures and the disk buffer of tasks that were stopped.
+    pub(super) fn tasks_stopped(&self) {
+        self.down.store(0, Ordering::Relaxed);
+        self.set_on_disk(0, 0);
+    }
     pub(super) fn hold(&self, events: u64, bytes: u64) {
         self.buffered_events.fetch_add(events, Ordering::Relaxed);
         self.buffered_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -145,19 +151,25 @@ impl Counts {
 
 /// The counters of all components, by name.
 #[derive(Clone, Debug, Default)]
-pub struct ComponentCounters(Arc<BTreeMap<Arc<str>, Arc<Counters>>>);
+pub struct ComponentCounters(Arc<RwLock<BTreeMap<Arc<str>, Arc<Counters>>>>);
 
 impl ComponentCounters {
-    pub(super) fn new(names: impl IntoIterator<Item = Arc<str>>) -> Self {
-        Self(Arc::new(names.into_iter().map(|name| (name, Arc::default())).collect()))
+    /// Adds the counters that these components lack, and removes those of all others.
+    pub(super) fn set_names(&self, names: BTreeSet<Arc<str>>) {
+        let mut all = self.0.write();
+        all.retain(|name, _| names.contains(name));
+        for name in names {
+            all.entry(name).or_default();
+        }
     }
 
+    /// The last batches of a component that a reload has removed are counted nowhere.
     pub(super) fn of(&self, name: &str) -> Arc<Counters> {
-        Arc::clone(self.0.get(name).expect("every component of the topology has counters"))
+        self.0.read().get(name).cloned().unwrap_or_default()
     }
 
     /// Returns a snapshot for every component.
     pub fn read(&self) -> BTreeMap<Arc<str>, Counts> {
-        self.0.iter().map(|(name, counters)| (Arc::clone(name), counters.read())).collect()
+        self.0.read().iter().map(|(name, counters)| (Arc::clone(name), counters.read())).collect()
     }
 }

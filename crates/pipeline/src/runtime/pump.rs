@@ -13,6 +13,7 @@ use crate::plan::{Entry, Plan, Processed};
 use crate::record::Record;
 use crate::source::Batch;
 use crate::transform::Refusal;
+use arc_swap::ArcSwapOption;
 use events::SourceKind;
 use events::{RawEvent, Reject};
 use std::collections::BTreeMap;
@@ -26,20 +27,33 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The state that the tasks of all sources share.
 #[derive(Clone)]
 pub(super) struct Shared {
-    pub(super) plan: Arc<Plan>,
+    /// `None` before the start and after the stop.
+    pub(super) routes: Arc<ArcSwapOption<Routes>>,
     pub(super) metrics: ComponentCounters,
     pub(super) dead_letters: Arc<DeadLetterQueue>,
-    pub(super) queues: Arc<BTreeMap<Arc<str>, queue::Sender>>,
+}
+
+/// The parts that a reload replaces at once. A batch passes through either the old or the new ones.
+pub(super) struct Routes {
+    pub(super) plan: Arc<Plan>,
+    pub(super) queues: BTreeMap<Arc<str>, queue::Sender>,
     /// The tenant of each source that has one.
-    pub(super) tenants: Arc<BTreeMap<Arc<str>, Arc<str>>>,
+    pub(super) tenants: BTreeMap<Arc<str>, Arc<str>>,
 }
 
 impl Shared {
+    /// Returns the entry point for replaying a component's records, or `None` if there is no such component.
+    pub(super) fn entry(&self, name: &Arc<str>) -> Option<Entry> {
+        self.routes.load_full()?.plan.entry(name)
+    }
+
     /// Passes records through the transforms (`plan`) to the queues, and writes refused ones as dead letters. `done` is
     /// notified when every sink has marked its [`Branch`] as durable; a branch dropped before that loses the batch.
     pub(super) async fn run(&self, entry: &Entry, records: Vec<Record>, done: Option<oneshot::Sender<()>>) {
         let ack = BatchAck::new(done);
-        let Some(processed) = self.plan.run(entry, records) else {
+        let routes = self.routes.load_full();
+        let processed = routes.as_ref().and_then(|routes| routes.plan.run(entry, records));
+        let (Some(routes), Some(processed)) = (routes, processed) else {
             ack.mark_lost();
             return;
         };
@@ -61,17 +75,16 @@ impl Shared {
         for (sink, records) in arrived {
             let branch = Branch::of(&ack);
             // A sink that only alerts or incidents reach has no queue: the outbox delivers to it.
-            let Some(queue) = self.queues.get(&sink) else { continue };
-            if queue.send(records, branch).await.is_err() {
-                return;
-            }
+            let Some(queue) = routes.queues.get(&sink) else { continue };
+            // A reload may have removed this sink. The others still get their records.
+            let _ = queue.send(records, branch).await;
         }
     }
 
     /// Converts events into records that belong to the source's tenant, or to the one that an audit entry names.
     fn records(&self, source: &str, events: Vec<RawEvent>) -> Vec<Record> {
-        let tenant = self.tenants.get(source);
-        let owner = |raw: &RawEvent| audit_tenant(raw).or_else(|| tenant.cloned());
+        let tenant = self.routes.load_full().and_then(|routes| routes.tenants.get(source).cloned());
+        let owner = |raw: &RawEvent| audit_tenant(raw).or_else(|| tenant.clone());
         events.into_iter().map(|raw| Record { tenant: owner(&raw), ..Record::from(raw) }).collect()
     }
 

@@ -7,6 +7,7 @@ pub use super::finding::{Finding, Problem};
 use super::parts::{ALERTS, AUDIT, BUILTIN_SINKS, BUILTIN_SOURCES, COPIES_MAX, DETECTOR, INCIDENTS, Kind, Topology};
 use crate::resource::Resource;
 use crate::sink::SinkConfig;
+use crate::transform::TransformConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -37,6 +38,7 @@ pub(super) fn check(topology: &Topology, file: &str, findings: &mut Vec<Finding>
         }
         checker.settings();
         checker.transforms();
+        checker.missing_lists();
         checker.tests();
     }
     findings.append(&mut checker.findings);
@@ -207,8 +209,38 @@ impl Checker<'_> {
 
     fn transforms(&mut self) {
         for transform in &self.topology.transforms {
-            if let Err(error) = transform.config.open(&self.topology.folder) {
+            if let Err(error) = self.topology.open(transform) {
                 self.report(transform.line, &transform.name, Problem::DoesNotOpen { why: error.to_string() });
+            }
+        }
+    }
+
+    /// Reports a list that a node would go on without, if the condition of a `redact` may depend on it.
+    fn missing_lists(&mut self) {
+        let topology = self.topology;
+        if !topology.lists.all().iter().any(|list| list.is_missing()) {
+            return;
+        }
+        for transform in &topology.transforms {
+            let TransformConfig::Enrich(config) = &transform.config else { continue };
+            let Ok(enrich) = config.open_in(&topology.folder, &topology.lists) else { continue };
+            let Some(fault) = enrich.file().verdict().fault.filter(|_| enrich.file().is_missing()) else { continue };
+            // `chosen` are the transforms behind the list whose records, or whose work, a condition selects.
+            let (mut behind, mut chosen) = (BTreeSet::from([&*transform.name]), BTreeSet::<&str>::new());
+            for (name, inputs) in topology.in_order() {
+                let Some(next) = topology.transforms.iter().find(|next| next.name == *name) else { continue };
+                if !inputs.iter().any(|input| behind.contains(input.component())) {
+                    continue;
+                }
+                behind.insert(&*next.name);
+                let has_condition = next.lines.contains_key("where") || !next.config.outputs().is_empty();
+                if has_condition || inputs.iter().any(|input| chosen.contains(input.component())) {
+                    chosen.insert(&*next.name);
+                }
+                if matches!(next.config, TransformConfig::Redact(_)) && chosen.contains(&*next.name) {
+                    let why = format!("{fault}; without this list '{name}' might not redact");
+                    self.report(transform.line, &transform.name, Problem::DoesNotOpen { why });
+                }
             }
         }
     }

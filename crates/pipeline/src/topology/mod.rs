@@ -18,6 +18,7 @@ pub use parts::{
 pub(crate) use read::tests;
 
 use crate::resource::OpenError;
+use crate::transform::enrich::Lists;
 use model::time::Clock;
 use parts::Lines;
 use std::path::PathBuf;
@@ -27,7 +28,13 @@ impl Topology {
     /// Reads and checks a topology. Returns all components that could be read, and the findings sorted by line. The
     /// topology may run only if there are no findings.
     pub fn read(file: &str, text: &str, folder: PathBuf) -> (Self, Vec<Finding>) {
+        Self::read_with(file, text, folder, Lists::default())
+    }
+
+    /// Like [`Self::read`], and opens the lists of transforms in `lists`.
+    pub fn read_with(file: &str, text: &str, folder: PathBuf, lists: Lists) -> (Self, Vec<Finding>) {
         let (mut topology, mut findings) = read::read(file, text, folder);
+        topology.lists = lists;
         let folder = topology.folder.clone();
         topology.sources.iter_mut().for_each(|source| source.config.resolve(&folder));
         topology.sinks.iter_mut().flat_map(|sink| &mut sink.config).for_each(|config| config.resolve(&folder));

@@ -3,7 +3,8 @@
 use crate::buffer::BufferConfig;
 use crate::sink::SinkConfig;
 use crate::source::SourceConfig;
-use crate::transform::TransformConfig;
+use crate::transform::enrich::Lists;
+use crate::transform::{BadTransform, Transform, TransformConfig};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -41,6 +42,18 @@ pub struct Topology {
     pub sinks: Vec<SinkEntry>,
     /// The user's tests in the same file.
     pub tests: Vec<Case>,
+    /// The lists that its transforms have opened. Clones share them.
+    pub lists: Lists,
+}
+
+impl Topology {
+    /// Compiles a transform of this topology.
+    pub(crate) fn open(&self, transform: &TransformEntry) -> Result<Box<dyn Transform>, BadTransform> {
+        match &transform.config {
+            TransformConfig::Enrich(config) => Ok(Box::new(config.open_in(&self.folder, &self.lists)?)),
+            config => config.open(&self.folder),
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -64,6 +77,7 @@ pub struct TransformEntry {
     pub line: u32,
     pub inputs: Vec<Input>,
     pub config: TransformConfig,
+    pub(crate) lines: Lines,
 }
 
 /// A configured or built-in sink.

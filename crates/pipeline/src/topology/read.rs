@@ -146,7 +146,7 @@ impl<'t> Parser<'t> {
             "transforms" => {
                 let Some(config) = self.config(&name, line, settings) else { return };
                 let inputs = inputs.unwrap_or_default();
-                topology.transforms.push(TransformEntry { name, line, inputs, config });
+                topology.transforms.push(TransformEntry { name, line, inputs, config, lines });
             }
             _ => {
                 let Some(config) = self.config(&name, line, settings) else { return };

@@ -1,30 +1,46 @@
 //! The transform `enrich`: looks up a field's value in a list and adds the columns of the matching row to the event,
 //! such as the owner of a host or the location of a network.
 //!
-//! Lists are CSV files with a header, or TOML files with `[[row]]`. A changed list is reloaded. If the new one is
-//! invalid, the old one stays in use.
+//! `file` keeps a list current, `list` tells its formats apart, and `index` has its rows.
 
+mod file;
+mod index;
+mod lines;
 mod list;
+mod mmdb;
+mod ranges;
+mod shape;
 
-pub use list::Matches;
+pub use file::{ListFile, Lists};
+pub use shape::Matches;
 
 use super::{BadTransform, Outputs, Transform};
 use crate::record::Record;
-use arc_swap::ArcSwap;
 use events::RejectReason;
 use events::event::FIELDS_MAX;
-use list::{Columns, List, Stamp};
+use index::Row;
+use list::List;
 use serde::Deserialize;
 use serde_json::Value;
+use shape::{LISTED, Shape};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The countries that Tor and IP2Location give to addresses that have none.
+const NO_COUNTRY: [&str; 2] = ["??", "-"];
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EnrichConfig {
-    /// The list: a `.csv` or `.toml` file.
+    /// The file of the list.
     list: PathBuf,
-    /// The column that is compared.
-    key: String,
+    /// The column that is compared; the first by default.
+    key: Option<String>,
+    /// The column with the last address of each range.
+    key_end: Option<String>,
+    /// The names of the columns, for a file without a header.
+    #[serde(default)]
+    header: Vec<String>,
     /// The field whose value is looked up.
     field: String,
     /// The prefix of the fields that are added for the other columns.
@@ -32,76 +48,103 @@ pub struct EnrichConfig {
     /// The columns to add; all by default.
     #[serde(default)]
     columns: Vec<String>,
+    /// The columns that are added as numbers.
+    #[serde(default)]
+    numbers: Vec<String>,
     #[serde(default)]
     matches: Matches,
+    /// Whether the list may lose most or all of its rows at once.
+    #[serde(default)]
+    may_shrink: bool,
 }
 
 impl EnrichConfig {
     pub(super) fn open(&self, folder: &Path) -> Result<Enrich, BadTransform> {
-        let path = folder.join(&self.list);
-        let read = List::read(&path, &self.key, &self.columns, self.matches, |_, _| Ok(()))?;
-        let config = self.clone();
-        Ok(Enrich { config, path, list: ArcSwap::from_pointee(read) })
+        self.open_in(folder, &Lists::default())
+    }
+
+    /// Opens the transform with one of `lists`, which is added to them if it is new.
+    pub(crate) fn open_in(&self, folder: &Path, lists: &Lists) -> Result<Enrich, BadTransform> {
+        let Self { list, key, key_end, header, field, into, columns, numbers, matches, may_shrink } = self.clone();
+        let prefix = format!("{into}.");
+        if key_end.is_some() && matches != Matches::Network {
+            return Err(BadTransform::Setting { key: "key_end", why: "is for matches = \"network\"" });
+        }
+        // A database does not list its columns, so all fields below `into` would be cleared.
+        if list::is_database(&list.to_string_lossy()) && columns.is_empty() && field.starts_with(&prefix) {
+            return Err(BadTransform::Setting { key: "columns", why: "is needed if `into` has other fields" });
+        }
+        let shape = Shape { key, key_end, header, columns, numbers, matches, may_shrink, is_countries: false };
+        Ok(Enrich { field, prefix, file: lists.open(&folder.join(list), shape)? })
     }
 }
 
-/// The column with the country of an address.
-const COUNTRY: &str = "country";
-/// The maximum length of a country, in bytes.
-const COUNTRY_BYTES_MAX: usize = 64;
-
 pub struct Enrich {
-    config: EnrichConfig,
-    path: PathBuf,
-    /// The rows by key, the columns that they can add, and the modification time and size of the file.
-    list: ArcSwap<(List, Columns, Stamp)>,
+    field: String,
+    /// The beginning of the names of the added fields.
+    prefix: String,
+    file: Arc<ListFile>,
+}
+
+impl Enrich {
+    pub(crate) fn file(&self) -> &ListFile {
+        &self.file
+    }
+
+    fn look_up(&self, list: &List, value: &Value) -> Option<Row> {
+        let find = |text: &str| list.find(text, &self.file.shape);
+        match value {
+            Value::String(text) => find(text),
+            // Of several values, the first one that has a row is used.
+            Value::Array(values) => values.iter().filter_map(Value::as_str).find_map(find),
+            Value::Number(number) => find(&number.to_string()),
+            _ => None,
+        }
+    }
+
+    /// Returns whether only the list may set a field.
+    fn is_target(&self, list: Option<&List>, name: &str) -> bool {
+        let shape = &self.file.shape;
+        let is_offered = |column: &str| match list {
+            Some(list) => list.offers(column, shape),
+            None => column == LISTED || shape.columns.iter().chain(&shape.header).any(|known| known == column),
+        };
+        name != self.field && name.strip_prefix(self.prefix.as_str()).is_some_and(is_offered)
+    }
 }
 
 impl Transform for Enrich {
     fn apply(&self, mut record: Record, out: &mut Outputs) {
-        let loaded = self.list.load();
-        let (list, columns, _) = &**loaded;
-        let values = match record.fields().get(&self.config.field) {
-            Some(Value::String(text)) => list.find(text),
-            // Of several values, the first one that has a row is used.
-            Some(Value::Array(values)) => values.iter().filter_map(Value::as_str).find_map(|text| list.find(text)),
-            Some(Value::Number(number)) => list.find(&number.to_string()),
-            _ => None,
+        let loaded = self.file.list.load_full();
+        let list = loaded.as_deref();
+        // The event's own values of the list's fields are removed even if no row matches.
+        if let Some(own) = &mut record.fields {
+            own.retain(|name, _| !self.is_target(list, name));
+        }
+        let (found, is_forged) = {
+            let view = record.view();
+            let value = view.get(&self.field).or_else(|| record.fields().get(&self.field));
+            let found = list.zip(value).and_then(|(list, value)| self.look_up(list, value)).unwrap_or_default();
+            (found, view.keys().any(|name| self.is_target(list, name)))
         };
-        let name = |column: &str| format!("{}.{column}", self.config.into);
-        let found: Vec<(String, Value)> =
-            values.into_iter().flatten().map(|(column, value)| (name(column), value.clone())).collect();
-        if let Some(fields) = &mut record.fields {
-            // Only the list may set these fields, so the event's own values are removed, even if no row matches.
-            for name in columns.iter().map(|column| name(column)).filter(|name| *name != self.config.field) {
-                fields.remove(&name);
+        // The view takes such values from the original, until it is the record's own.
+        if is_forged {
+            record.adopt_view();
+        }
+        if is_forged || !found.is_empty() {
+            let fields = record.fields_mut();
+            fields.retain(|name, _| !self.is_target(list, name));
+            if fields.len() + found.len() > FIELDS_MAX {
+                return out.refused.push((record, RejectReason::TooManyFields.into()));
             }
-        }
-        if record.fields().len() + found.len() > FIELDS_MAX {
-            return out.refused.push((record, RejectReason::TooManyFields.into()));
-        }
-        if !found.is_empty() {
-            record.fields.get_or_insert_default().extend(found);
+            fields.extend(found.into_iter().map(|(column, value)| (format!("{}{column}", self.prefix), value)));
         }
         out.pass(record);
     }
-
-    fn reload(&self) -> Result<bool, BadTransform> {
-        if Stamp::of(&self.path).is_ok_and(|stamp| stamp == self.list.load().2) {
-            return Ok(false);
-        }
-        let config = &self.config;
-        let read = List::read(&self.path, &config.key, &config.columns, config.matches, |_, _| Ok(()))?;
-        self.list.store(std::sync::Arc::new(read));
-        Ok(true)
-    }
 }
 
-/// The countries of addresses: a list with the columns `network` and `country`.
-pub struct Addresses {
-    path: PathBuf,
-    list: ArcSwap<(List, Stamp)>,
-}
+/// The countries of addresses: a list with the columns `network` and `country`, ranges, or a database.
+pub struct Addresses(Arc<ListFile>);
 
 impl Addresses {
     /// Reads the list.
@@ -109,41 +152,21 @@ impl Addresses {
     /// # Errors
     /// The list cannot be read or is invalid.
     pub fn open(path: &Path) -> Result<Self, BadTransform> {
-        Ok(Self { path: path.to_owned(), list: ArcSwap::from_pointee(Self::read(path)?) })
+        Self::open_in(path, &Lists::default())
     }
 
-    fn read(path: &Path) -> Result<(List, Stamp), BadTransform> {
-        let (list, _, stamp) = List::read(path, "network", &[COUNTRY.to_owned()], Matches::Network, check_country)?;
-        if list.is_empty() {
-            let (path, why) = (path.display().to_string(), format!("no row has a '{COUNTRY}'"));
-            return Err(BadTransform::Line { path, line: 1, why });
-        }
-        Ok((list, stamp))
+    /// Reads the list as one of `lists`.
+    ///
+    /// # Errors
+    /// The list is bad, and `lists` are not those of a node.
+    pub fn open_in(path: &Path, lists: &Lists) -> Result<Self, BadTransform> {
+        lists.open(path, Shape::countries()).map(Self)
     }
 
     /// Returns the country of an address as written in the list.
     pub fn country(&self, address: &str) -> Option<String> {
-        let loaded = self.list.load();
-        loaded.0.find(address)?.iter().find_map(|(_, value)| value.as_str().map(str::to_owned))
-    }
-
-    /// Reloads the list if it has changed. Returns whether it had.
-    ///
-    /// # Errors
-    /// The new list cannot be read or is invalid. The old one stays in use.
-    pub fn reload(&self) -> Result<bool, BadTransform> {
-        if Stamp::of(&self.path).is_ok_and(|stamp| stamp == self.list.load().1) {
-            return Ok(false);
-        }
-        self.list.store(std::sync::Arc::new(Self::read(&self.path)?));
-        Ok(true)
-    }
-}
-
-fn check_country(_: &str, value: &Value) -> Result<(), String> {
-    match value.as_str() {
-        Some(text) if text.len() <= COUNTRY_BYTES_MAX => Ok(()),
-        _ => Err(format!("a {COUNTRY} is a text of at most {COUNTRY_BYTES_MAX} bytes, such as \"DE\"")),
+        let country = self.0.list.load_full()?.country(address)?;
+        (!NO_COUNTRY.contains(&country.as_str())).then_some(country)
     }
 }
 
@@ -160,10 +183,9 @@ mod tests {
     use serde_json::json;
 
     fn look_up(enrich: &Enrich, field: &str, value: Value) -> Value {
-        let raw = Default::default();
-        let mut record =
-            Record { source: SourceKind::Syslog, received_ms: 0, position: None, tenant: None, raw, fields: None };
-        record.set(field, value);
+        let raw = RawEvent { source: SourceKind::Syslog, received_ms: 0, position: None, bytes: Default::default() };
+        let mut record = Record::from(raw);
+        record.fields = Some([(field.to_owned(), value)].into());
         let mut out = Outputs::default();
         enrich.apply(record, &mut out);
         let mut fields = out.passed.pop().unwrap().1.fields.unwrap();
@@ -173,6 +195,12 @@ mod tests {
 
     fn open(folder: &Path, config: &str) -> Result<Enrich, BadTransform> {
         toml::from_str::<EnrichConfig>(config).unwrap().open(folder)
+    }
+
+    /// Reads a list again, and returns whether it is good.
+    fn reloads(file: &ListFile) -> bool {
+        file.reload();
+        file.verdict().fault.is_none()
     }
 
     #[test]
@@ -205,9 +233,8 @@ mod tests {
             let raw =
                 RawEvent { source: SourceKind::Ndjson, received_ms: 0, position: None, bytes: Default::default() };
             let mut record = Record::from(raw);
-            for (field, value) in [("login", login), ("person.kind", "admin"), ("person.team", "red"), ("a", "b")] {
-                record.set(field, value);
-            }
+            let own = [("login", login), ("person.kind", "admin"), ("person.team", "red"), ("a", "b")];
+            record.fields = Some(own.into_iter().map(|(field, value)| (field.to_owned(), value.into())).collect());
             let mut out = Outputs::default();
             enrich.apply(record, &mut out);
             json!(out.passed.pop().unwrap().1.fields.unwrap())
@@ -224,12 +251,11 @@ mod tests {
         let config = "list = 'users.toml'\nkey = 'login'\nfield = 'user.name'\ninto = 'user.hr'";
         let enrich = open(folder.path(), config).unwrap();
         assert_eq!(look_up(&enrich, "user.name", json!("ANN")), json!({"user.hr.level": 3}));
-        assert!(!enrich.reload().unwrap());
         std::fs::write(&path, "[[row]]\nlogin = 'ann'\nlevel = 12\nteam = 'red'\n").unwrap();
-        assert!(enrich.reload().unwrap());
+        assert!(reloads(&enrich.file));
         assert_eq!(look_up(&enrich, "user.name", json!("ann")), json!({"user.hr.level": 12, "user.hr.team": "red"}));
         std::fs::write(&path, "[[row]]\nnobody = 'x'\n").unwrap();
-        assert!(enrich.reload().is_err());
+        assert!(!reloads(&enrich.file));
         assert_eq!(
             look_up(&enrich, "user.name", json!(["bob", "ann"])),
             json!({"user.hr.level": 12, "user.hr.team": "red"})
@@ -261,9 +287,8 @@ mod tests {
         };
         write("a,b\n1,2\n");
         assert_eq!(reason("same").unwrap(), ":1: there is no column 'k'");
-        write("k,b\nx,1\nX,2\n");
-        assert_eq!(reason("same").unwrap(), ":3: 'X' is there twice");
-        assert_eq!(reason("exactly"), None);
+        write("k,b\n49,1\nCuba,2\n");
+        assert_eq!(reason("prefix").unwrap(), ":3: 'Cuba' is not the beginning of a telephone number");
         write("k,b\n10.0.0.0/33,1\n");
         assert_eq!(reason("network").unwrap(), ":2: '10.0.0.0/33' is not an IP address or network");
         write("k,b\nx\n");
@@ -282,17 +307,16 @@ mod tests {
             (of("198.51.100.7").as_deref(), of("198.51.100.8"), of("192.0.2.1"), of("x")),
             (Some("DE"), None, None, None)
         );
-        assert!(!list.reload().unwrap());
         let long = format!("network,country\n198.51.100.0/24,{}\n", "x".repeat(65));
         for wrong in
             ["network,land\n198.51.100.0/24,FR\n", "network,country\n", "network,country\n192.0.2.1,\n", &long, "", "x"]
         {
             write(wrong);
-            assert!(list.reload().is_err() && Addresses::open(&path).is_err(), "{wrong}");
+            assert!(!reloads(&list.0) && Addresses::open(&path).is_err(), "{wrong}");
             assert_eq!(of("198.51.100.7").as_deref(), Some("DE"));
         }
         write("network,country\n198.51.100.0/24,FRA\n");
-        assert!(list.reload().unwrap());
+        assert!(reloads(&list.0));
         assert_eq!(of("198.51.100.7").as_deref(), Some("FRA"));
         let toml = folder.path().join("addresses.toml");
         std::fs::write(&toml, "[[row]]\nnetwork = '192.0.2.0/24'\ncountry = 276\n").unwrap();

@@ -42,6 +42,7 @@ impl Ingestion {
             components: components.into_iter().map(view).collect(),
             dead_letters_bytes: status.dead_letters_bytes,
             dead_letters_files_lost: status.dead_letters_files_lost,
+            faults: self.faults(),
         })
     }
 

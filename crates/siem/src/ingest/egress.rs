@@ -11,7 +11,7 @@ use model::TenantId;
 use model::sensitive::Inspection;
 use pipeline::sink::{Bulk, Notification, Refused, Roll, Sink, Topic, inspect};
 use replica::Node;
-use replica::ledger::{Amount, SINK, SinkSummary};
+use replica::ledger::{Amount, SINK};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -26,25 +26,22 @@ const NOT_RUNNING: &str = "the node is not running";
 pub struct Egress {
     /// The node owns the tasks that own the sinks, so this is weak.
     node: watch::Sender<Option<Weak<Node>>>,
-    sinks: Vec<SinkSummary>,
 }
 
 impl Default for Egress {
     fn default() -> Self {
-        Self { node: watch::Sender::new(None), sinks: Vec::new() }
+        Self { node: watch::Sender::new(None) }
     }
 }
 
 impl Egress {
-    /// Returns a sink of the type `kind` that delivers only what its recipient may get.
-    pub fn check(&mut self, sink: Arc<dyn Sink>, kind: &'static str, recipient: Option<String>) -> Arc<dyn Sink> {
-        self.sinks.push(SinkSummary { kind, recipient: recipient.clone() });
+    /// Returns a sink that delivers only what its recipient may get.
+    pub fn check(&self, sink: Arc<dyn Sink>, recipient: Option<String>) -> Arc<dyn Sink> {
         Arc::new(CheckedSink { way: format!("{SINK}{}", sink.name()), sink, recipient, node: self.node.subscribe() })
     }
 
-    pub fn open(self, node: &Arc<Node>) {
+    pub fn open(&self, node: &Arc<Node>) {
         self.node.send_replace(Some(Arc::downgrade(node)));
-        node.ledger.sinks.get_or_init(|| self.sinks);
     }
 }
 

@@ -1,17 +1,22 @@
-//! Ingestion: events from the API and from the pipeline ([`topology`]) go into the region's [`event_log`].
+//! Ingestion: events from the API and from the pipeline ([`intake`]) go into the region's [`event_log`].
 //!
 //! Detection and the archive read that log, and the audit logs, through [`streams`].
 
+mod user_type;
 mod audit_source;
 mod dead_letters;
 pub mod egress;
 pub mod event_log;
+pub mod intake;
+mod loader;
 mod requests;
 pub mod routes;
 pub mod streams;
 pub mod topology;
 
+use parking_lot::Mutex;
 use replica::Node;
+use replica::leases::handle::LeasedTask;
 use std::sync::{Arc, OnceLock};
 use topology::RunningPipeline;
 
@@ -19,11 +24,23 @@ use topology::RunningPipeline;
 pub struct Ingestion {
     node: Arc<Node>,
     /// The running pipeline. Simulated nodes have none.
-    pub piped: OnceLock<RunningPipeline>,
+    piped: OnceLock<RunningPipeline>,
+    tasks: Mutex<Vec<Arc<dyn LeasedTask>>>,
+    faults: Mutex<Vec<String>>,
 }
 
 impl Ingestion {
     pub fn new(node: Arc<Node>) -> Self {
-        Self { node, piped: Default::default() }
+        Self { node, piped: OnceLock::new(), tasks: Mutex::default(), faults: Mutex::default() }
+    }
+
+    /// Returns the leased tasks that the pipeline needs now.
+    pub fn tasks(&self) -> Vec<Arc<dyn LeasedTask>> {
+        self.tasks.lock().clone()
+    }
+
+    /// Returns the reasons why the files of the topology or of lists are not in use as they are now.
+    pub fn faults(&self) -> Vec<String> {
+        self.faults.lock().clone()
     }
 }

@@ -1,8 +1,6 @@
-//! The node's event pipeline: reads its topology from the configuration, opens its sinks, and passes events to the
-//! region's event log for detection.
+//! The parts of the node's event pipeline: its topology as the configuration names it, and the region's event log, to
+//! which it passes events for detection.
 
-use super::audit_source;
-use super::egress::Egress;
 use super::event_log::{Dedup, Taken, append};
 use crate::config::DetectionConfig;
 use anyhow::{Context, bail};
@@ -13,20 +11,15 @@ use machine::command::Identity;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::time::Clock;
+use parking_lot::RwLock;
 use pipeline::dead::{Act, Doing};
-use pipeline::exposure;
-use pipeline::gate::{Gate, Passage};
-use pipeline::outbound::{open_sinks, outbound};
-use pipeline::plan::Plan;
-use pipeline::runtime::{Host, Inlet, Monitor, Pipeline, Sinks, Witness, dead_letters_folder};
+use pipeline::runtime::{Inlet, Monitor, Witness};
 use pipeline::sink::webhook::WebhookConfig;
 use pipeline::sink::{Refused, Sink, SinkConfig, Topic, Wants};
-use pipeline::source::Source;
 use pipeline::tls::ClientTls;
-use pipeline::topology::{AUDIT, DETECTOR, Finding, Topology};
-use pipeline::transform::enrich::Addresses;
+use pipeline::topology::{Finding, Topology};
+use pipeline::transform::enrich::Lists;
 use replica::Node;
-use replica::leases::handle::LeasedTask;
 use replica::world::SystemClock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -35,7 +28,7 @@ use std::sync::Arc;
 /// The time limit of one attempt to call the webhook, in seconds.
 const WEBHOOK_SECONDS: u64 = 5;
 /// The tenant that owns the pipeline's events by default.
-const TENANT: &str = "platform";
+pub(super) const TENANT: &str = "platform";
 
 /// Returns the folder for the pipeline's files inside the node's data.
 pub fn folder(data: &Path) -> PathBuf {
@@ -44,18 +37,23 @@ pub fn folder(data: &Path) -> PathBuf {
 
 /// Reads and checks the topology of a configuration. The error lists all faults, one per line.
 pub fn topology(config: &DetectionConfig) -> anyhow::Result<Topology> {
-    let (name, text, folder) = match &config.pipeline {
-        Some(path) => {
-            let folder = path.parent().unwrap_or(Path::new(".")).to_owned();
-            (
-                path.display().to_string(),
-                std::fs::read_to_string(path).with_context(|| path.display().to_string())?,
-                folder,
-            )
-        }
-        None => ("[detection]".to_owned(), default_topology(config)?, PathBuf::from(".")),
-    };
-    let (topology, findings) = Topology::read(&name, &text, folder);
+    parse(config, &text(config)?, Lists::default())
+}
+
+/// Returns the text of a configuration's topology.
+pub(super) fn text(config: &DetectionConfig) -> anyhow::Result<String> {
+    match &config.pipeline {
+        Some(path) => std::fs::read_to_string(path).with_context(|| path.display().to_string()),
+        None => default_topology(config),
+    }
+}
+
+/// Checks a text as the topology of a configuration.
+pub(super) fn parse(config: &DetectionConfig, text: &str, lists: Lists) -> anyhow::Result<Topology> {
+    let path = config.pipeline.as_deref();
+    let name = path.map_or_else(|| "[detection]".to_owned(), |path| path.display().to_string());
+    let folder = path.and_then(Path::parent).unwrap_or(Path::new(".")).to_owned();
+    let (topology, findings) = Topology::read_with(&name, text, folder, lists);
     if findings.is_empty() {
         return Ok(topology);
     }
@@ -96,7 +94,13 @@ pub fn webhook(config: &DetectionConfig, clock: &Arc<dyn Clock>) -> anyhow::Resu
     let topics = BTreeSet::from([Topic::Incident, Topic::Page, Topic::Ticket]);
     let described = SinkConfig::Webhook(WebhookConfig {
         url: webhook.url.clone(),
-        secret: webhook.secret.clone(),
+        secret: Some(webhook.secret.clone()),
+        url_file: None,
+        format: pipeline::sink::webhook::Format::Holdfast,
+        routing_key: None,
+        headers: std::collections::BTreeMap::new(),
+        proxy: None,
+        proxy_login: None,
         tls: ClientTls::default(),
         timeout_seconds: WEBHOOK_SECONDS,
         quoted_key: false,
@@ -117,98 +121,8 @@ pub struct RunningPipeline {
     pub(crate) lock: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// A topology with its open sinks.
-pub struct Intake {
-    topology: Topology,
-    sinks: Sinks,
-    /// The webhook of `[detection]`, which is not in the topology.
-    webhook: Option<Arc<dyn Sink>>,
-    egress: Egress,
-    own_sources: BTreeMap<Arc<str>, Box<dyn Source>>,
-    gate: Gate,
-    /// The leased tasks that the pipeline needs.
-    pub works: Vec<Arc<dyn LeasedTask>>,
-}
-
-impl Intake {
-    /// Reads the topology of a configuration and opens its sinks. Fails if it is invalid or a sink cannot be opened.
-    pub fn load(
-        config: &DetectionConfig,
-        addresses: Option<Arc<Addresses>>,
-        clock: &Arc<dyn Clock>,
-    ) -> anyhow::Result<Self> {
-        let topology = topology(config)?;
-        let mut sinks =
-            open_sinks(&topology, clock).map_err(|(name, error)| anyhow::anyhow!("sink {name}: {error}"))?;
-        let mut egress = Egress::default();
-        for entry in &topology.sinks {
-            if let (Some(described), Some(sink)) = (&entry.config, sinks.get_mut(&entry.name)) {
-                *sink = egress.check(Arc::clone(sink), described.kind(), entry.recipient.clone());
-            }
-        }
-        let recipient = config.webhook.as_ref().and_then(|webhook| webhook.recipient.clone());
-        let webhook = webhook(config, clock)?.map(|sink| egress.check(sink, "webhook", recipient));
-        let (mut own_sources, mut works) = (BTreeMap::new(), Vec::new());
-        // The audit logs are read only if the topology routes the source `audit` to some sink.
-        if !Plan::new(&topology)?.reached_from(AUDIT).is_empty() {
-            let (stream, reader) = audit_source::open(addresses);
-            own_sources.insert(AUDIT.into(), Box::new(stream) as Box<dyn Source>);
-            works.push(Arc::new(reader) as Arc<dyn LeasedTask>);
-        }
-        Ok(Self { topology, sinks, webhook, egress, own_sources, gate: Gate::new(Passage::Open), works })
-    }
-
-    /// Puts the exposed sources and sinks behind a gate.
-    #[must_use]
-    pub fn behind(mut self, gate: &Gate) -> Self {
-        for entry in &self.topology.sinks {
-            if entry.config.as_ref().and_then(exposure::of_sink).is_some()
-                && let Some(sink) = self.sinks.get_mut(&entry.name)
-            {
-                *sink = gate.guard(Arc::clone(sink));
-            }
-        }
-        Self { gate: gate.clone(), ..self }
-    }
-
-    /// Returns the sinks for notifications about alerts and incidents. Fails if a transform cannot be opened.
-    pub fn outbound(&self) -> anyhow::Result<Vec<Arc<dyn Sink>>> {
-        Ok(outbound(&self.topology, &self.sinks)?.into_iter().chain(self.webhook.clone()).collect())
-    }
-
-    /// Starts the pipeline. Fails if a component cannot be opened.
-    pub async fn start(
-        self,
-        node: &Arc<Node>,
-        config: &DetectionConfig,
-        data: &Path,
-        files: Files,
-    ) -> anyhow::Result<(Pipeline, RunningPipeline)> {
-        self.egress.open(node);
-        let folder = folder(data);
-        let log = RegionLog { node: Arc::clone(node), topology: self.topology.clone() };
-        let host = Host {
-            clock: Arc::clone(&node.world.clock),
-            folder,
-            files: files.clone(),
-            node: node.local.name.as_str().into(),
-            tenant: TENANT.into(),
-            dead_letters_bytes_max: config.dead_letters_bytes_max,
-            inlets: BTreeMap::from([(DETECTOR.into(), Arc::new(log) as Arc<dyn Inlet>)]),
-            own_sources: self.own_sources,
-            sinks: self.sinks,
-            witness: Some(Arc::new(DeadLetterAudit(Arc::clone(node)))),
-            gate: self.gate,
-        };
-        let dead_letters = dead_letters_folder(&host.folder);
-        let pipeline = Pipeline::start(&self.topology, host).await.context("the pipeline")?;
-        let running = RunningPipeline { monitor: pipeline.monitor(), dead_letters, files, lock: Arc::default() };
-        Ok((pipeline, running))
-    }
-}
-
 /// Writes operations on dead letters to the audit log.
-struct DeadLetterAudit(Arc<Node>);
+pub(super) struct DeadLetterAudit(pub(super) Arc<Node>);
 
 #[async_trait]
 impl Witness for DeadLetterAudit {
@@ -240,9 +154,10 @@ fn identity(event: &RawEvent) -> Identity {
 }
 
 /// The region's event log, which detection reads.
-struct RegionLog {
+pub(super) struct RegionLog {
     node: Arc<Node>,
-    topology: Topology,
+    /// The topology whose sources send events here; during a reload, the old and the new one.
+    topologies: RwLock<Vec<Topology>>,
 }
 
 fn with_tenant(tenant: &str, events: impl IntoIterator<Item = RawEvent>) -> Vec<Taken> {
@@ -250,6 +165,18 @@ fn with_tenant(tenant: &str, events: impl IntoIterator<Item = RawEvent>) -> Vec<
 }
 
 impl RegionLog {
+    pub(super) fn new(node: &Arc<Node>) -> Self {
+        Self { node: Arc::clone(node), topologies: RwLock::default() }
+    }
+
+    pub(super) fn follow(&self, topologies: &[&Topology]) {
+        *self.topologies.write() = topologies.iter().copied().cloned().collect();
+    }
+
+    fn is_read_again(&self, stream: &str) -> bool {
+        self.topologies.read().iter().any(|topology| topology.is_read_again(stream))
+    }
+
     /// Refuses events of tenants that do not exist or whose data must not be stored in this region.
     fn admit(&self, tenant: &str) -> Result<(), Refused> {
         let control = self.node.control();
@@ -273,7 +200,7 @@ impl Inlet for RegionLog {
         let mut others = Vec::new();
         for event in events {
             let stream = event.position.as_ref().map(|position| Arc::clone(&position.stream));
-            match stream.filter(|stream| self.topology.is_read_again(stream)) {
+            match stream.filter(|stream| self.is_read_again(stream)) {
                 Some(stream) => streams.entry(stream).or_default().push(event),
                 None => others.push(event),
             }
@@ -300,6 +227,8 @@ impl Inlet for RegionLog {
 mod tests {
     use super::*;
     use detection::{Position, SourceKind};
+    use pipeline::plan::Plan;
+    use pipeline::topology::DETECTOR;
 
     #[test]
     fn an_event_that_comes_again_is_known_by_its_place_or_else_by_what_it_says() {

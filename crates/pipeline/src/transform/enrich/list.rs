@@ -1,215 +1,151 @@
-//! Lists for lookups, loaded completely from disk.
+//! One version of a list, in any of its formats. Pure.
 
-use crate::table;
-use crate::transform::BadTransform;
+use super::index::{Builder, Index, Row};
+use super::lines;
+use super::mmdb::Database;
+use super::shape::{BadLine, Shape, no_column, quoted};
+use bytes::Bytes;
 use events::source::text;
-use model::Network;
-use serde::Deserialize;
 use serde_json::{Map, Value};
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::net::{IpAddr, Ipv6Addr};
-use std::path::Path;
-use std::time::SystemTime;
+use std::io::Read as _;
 
-/// The maximum number of rows in a list.
-const ROWS_MAX: usize = 1_000_000;
-/// The maximum size of a list, in bytes.
-const BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// The maximum size of a list, packed and unpacked, in bytes.
+pub(super) const BYTES_MAX: u64 = 512 * 1024 * 1024;
+/// A list of at least this many rows is not expected to lose half of them at once.
+const STEADY_ROWS_MIN: u32 = 100;
+const GZIP: [u8; 2] = [0x1f, 0x8b];
 
-/// The values of a row with their columns.
-type Row = Vec<(Box<str>, Value)>;
-
-/// A check of a column's value. Returns the error, if there is one.
-pub(super) type Check = fn(&str, &Value) -> Result<(), String>;
-
-/// The columns that rows of a list can add.
-pub(super) type Columns = BTreeSet<String>;
-
-/// A list, indexed for lookups.
 #[derive(Debug)]
-pub(super) enum List {
-    /// Rows by key, trimmed and in lower case.
-    Folded(BTreeMap<Box<str>, Row>),
-    Exact(BTreeMap<Box<str>, Row>),
-    /// Rows by prefix length, longest first, and by address bits. IPv4 addresses are mapped to IPv6.
-    Networks(BTreeMap<std::cmp::Reverse<u8>, BTreeMap<u128, Row>>),
+pub(super) struct List {
+    content: Content,
+    /// Whether the file is text that is not packed, and its last line has no end.
+    ends_in_line: bool,
 }
 
-/// File metadata that reveals whether a file has changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stamp {
-    modified: Option<SystemTime>,
-    size_bytes: u64,
+#[derive(Debug)]
+enum Content {
+    Rows(Index),
+    Database(Database),
 }
 
-impl Stamp {
-    pub(super) fn of(path: &Path) -> io::Result<Self> {
-        let found = std::fs::metadata(path)?;
-        Ok(Self { modified: found.modified().ok(), size_bytes: found.len() })
-    }
+pub(super) fn is_database(name: &str) -> bool {
+    name.trim_end_matches(".gz").ends_with(".mmdb")
 }
 
 impl List {
-    /// Loads a list, indexed by the column `key`. Keeps only `columns`, or all columns if that is empty.
-    pub(super) fn read(
-        path: &Path,
-        key: &str,
-        columns: &[String],
-        matches: Matches,
-        check: Check,
-    ) -> Result<(Self, Columns, Stamp), BadTransform> {
-        let file = |error| BadTransform::File { path: path.display().to_string(), error };
-        let bad = |(line, why)| BadTransform::Line { path: path.display().to_string(), line, why };
-        let stamp = Stamp::of(path).map_err(file)?;
-        if stamp.size_bytes > BYTES_MAX {
-            return Err(bad((1, format!("larger than {BYTES_MAX} bytes"))));
+    /// Parses the content of the file `name`.
+    pub(super) fn parse(name: &str, bytes: Bytes, shape: &Shape) -> Result<Self, BadLine> {
+        let is_packed = bytes.starts_with(&GZIP);
+        let bytes = if is_packed { unpack(&bytes).map_err(|why| (1, why))? } else { bytes };
+        if is_database(name) {
+            let database = Database::open(bytes).map_err(|why| (1, why))?;
+            return Ok(Self { content: Content::Database(database), ends_in_line: false });
         }
-        let text = text::document(std::fs::read(path).map_err(file)?);
-        let is_toml = path.extension().is_some_and(|extension| extension == "toml");
-        let (list, offered) = Self::parse(&text, is_toml, key, columns, matches, check).map_err(bad)?;
-        Ok((list, offered, stamp))
-    }
-
-    /// Parses the text of a list. An error has the line and the reason.
-    fn parse(
-        text: &str,
-        is_toml: bool,
-        key: &str,
-        columns: &[String],
-        matches: Matches,
-        check: Check,
-    ) -> Result<(Self, Columns), (u64, String)> {
-        let rows = if is_toml { toml_rows(text) } else { csv_rows(text, key, columns) }?;
-        let mut list = match matches {
-            Matches::Same => Self::Folded(BTreeMap::new()),
-            Matches::Exactly => Self::Exact(BTreeMap::new()),
-            Matches::Network => Self::Networks(BTreeMap::new()),
+        let text = text::whole(bytes);
+        let index = if name.trim_end_matches(".gz").ends_with(".toml") {
+            toml_rows(&text::line(&text), shape)?
+        } else {
+            check_is_list(text.trim_ascii_start(), shape).map_err(|why| (1, why))?;
+            if text.starts_with(b"{\"") { json_rows(&text, shape)? } else { lines::read(&text, shape)? }
         };
-        let mut offered = Columns::new();
-        for (line, row) in rows {
-            let wanted = row.keys().filter(|column| *column != key && is_wanted(column, columns));
-            offered.extend(wanted.filter(|column| !offered.contains(column.as_str())).cloned().collect::<Vec<_>>());
-            list.add(row, key, columns, check).map_err(|why| (line, why))?;
+        Ok(Self { content: Content::Rows(index), ends_in_line: !is_packed && !text.ends_with(b"\n") })
+    }
+
+    /// Checks that this is not what a failed download has left of the list `before`.
+    pub(super) fn check_follows(&self, before: &Self) -> Result<(), String> {
+        let (now, then) = (self.count(), before.count());
+        if (now == 0 && then > 0) || (then >= STEADY_ROWS_MIN && now < then / 2) {
+            let advice = "if that is meant, give the file another name, or set may_shrink in its transform";
+            return Err(format!("has {now} rows after {then}, as if it were cut off: {advice}"));
         }
-        Ok((list, offered))
+        if now <= then && self.ends_in_line && !before.ends_in_line {
+            return Err("ends within a line, as if it were cut off: end it with a line break".into());
+        }
+        Ok(())
     }
 
-    fn add(&mut self, mut row: Map<String, Value>, key: &str, columns: &[String], check: Check) -> Result<(), String> {
-        let key = match row.remove(key) {
-            Some(Value::String(text)) => text,
-            Some(Value::Number(number)) => number.to_string(),
-            _ => return Err(no_column(key)),
-        };
-        let is_empty = |value: &Value| value.as_str() == Some("");
-        let row = row.into_iter().filter(|(column, value)| is_wanted(column, columns) && !is_empty(value));
-        let row: Row = row.map(|(column, value)| (column.into_boxed_str(), value)).collect();
-        row.iter().try_for_each(|(column, value)| check(column, value))?;
-        let earlier = match self {
-            Self::Folded(rows) => rows.insert(fold(&key).into(), row),
-            Self::Exact(rows) => rows.insert(key.as_str().into(), row),
-            Self::Networks(rows) => {
-                let (bits, length) = network(&key).ok_or_else(|| format!("'{key}' is not an IP address or network"))?;
-                rows.entry(std::cmp::Reverse(length)).or_default().insert(bits, row)
-            }
-        };
-        if earlier.is_some() { Err(format!("'{key}' is there twice")) } else { Ok(()) }
-    }
-
-    /// Returns whether no row has any value.
-    pub(super) fn is_empty(&self) -> bool {
-        match self {
-            Self::Folded(rows) | Self::Exact(rows) => rows.values().all(Vec::is_empty),
-            Self::Networks(rows) => rows.values().flat_map(BTreeMap::values).all(Vec::is_empty),
+    fn count(&self) -> u32 {
+        match &self.content {
+            Content::Rows(index) => index.count,
+            Content::Database(database) => database.count(),
         }
     }
 
-    pub(super) fn find(&self, value: &str) -> Option<&Row> {
-        match self {
-            Self::Folded(rows) => rows.get(fold(value).as_str()),
-            Self::Exact(rows) => rows.get(value),
-            Self::Networks(rows) => {
-                let bits = bits(value.parse().ok()?);
-                rows.iter().find_map(|(length, rows)| rows.get(&(bits & mask(length.0))))
-            }
+    /// Returns whether a row can add this column.
+    pub(super) fn offers(&self, column: &str, shape: &Shape) -> bool {
+        match &self.content {
+            Content::Rows(index) => index.columns.contains(column),
+            Content::Database(_) => shape.wants(column),
+        }
+    }
+
+    pub(super) fn find(&self, value: &str, shape: &Shape) -> Option<Row> {
+        match &self.content {
+            Content::Rows(index) => index.find(value),
+            Content::Database(database) => database.find(value, shape),
+        }
+    }
+
+    /// Returns the country of an address in a list of [`Shape::countries`].
+    pub(super) fn country(&self, address: &str) -> Option<String> {
+        match &self.content {
+            Content::Rows(index) => index.find(address)?.first()?.1.as_str().map(str::to_owned),
+            Content::Database(database) => database.country(address),
         }
     }
 }
 
-fn is_wanted(column: &String, columns: &[String]) -> bool {
-    columns.is_empty() || columns.contains(column)
-}
-
-fn no_column(key: &str) -> String {
-    format!("there is no column '{key}'")
-}
-
-fn fold(text: &str) -> String {
-    text.trim().to_lowercase()
-}
-
-fn bits(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
-        IpAddr::V6(address) => Ipv6Addr::to_bits(address),
+fn unpack(packed: &[u8]) -> Result<Bytes, String> {
+    let mut bytes = Vec::new();
+    let read = flate2::read::MultiGzDecoder::new(packed).take(BYTES_MAX + 1).read_to_end(&mut bytes);
+    match read.map_err(|error| format!("not a whole gzip file: {error}"))? as u64 {
+        size if size > BYTES_MAX => Err(format!("larger than {BYTES_MAX} bytes when unpacked")),
+        _ => Ok(bytes.into()),
     }
 }
 
-fn mask(length: u8) -> u128 {
-    if length == 0 { 0 } else { u128::MAX << (128 - u32::from(length)) }
-}
-
-/// Returns the address bits of a network and the length of its prefix. IPv4 is mapped into `::ffff:0:0/96`.
-fn network(text: &str) -> Option<(u128, u8)> {
-    let (address, length) = text.trim().parse::<Network>().ok()?.parts();
-    let length = if address.is_ipv4() { 96 + length } else { length };
-    Some((bits(address) & mask(length), length))
-}
-
-/// Parsed rows, each with its line number.
-type Rows = Vec<(u64, Map<String, Value>)>;
-
-fn csv_reader(delimiter: u8, text: &[u8]) -> csv::Reader<&[u8]> {
-    let mut reader = csv::ReaderBuilder::new();
-    let reader = reader.has_headers(false).flexible(true).trim(csv::Trim::All).comment(Some(b'#'));
-    reader.delimiter(delimiter).from_reader(text)
-}
-
-/// Returns the rows after the header, which is the first row that contains the key's name. Configured names match in
-/// any case.
-fn csv_rows(text: &str, key: &str, columns: &[String]) -> Result<Rows, (u64, String)> {
-    let found = table::find(text.as_bytes(), b',', |row, delimiter, line| {
-        let first = csv_reader(delimiter, row).into_records().next().and_then(Result::ok).unwrap_or_default();
-        let configured_name = |name: &str| {
-            let mut known = std::iter::once(key).chain(columns.iter().map(String::as_str));
-            known.find(|known| fold(known) == fold(name)).unwrap_or(name).to_owned()
-        };
-        let header: Vec<String> = first.iter().map(configured_name).collect();
-        let end = line + memchr::memchr_iter(b'\n', row).count() as u64;
-        if header.iter().any(|name| name == key) { Ok((header, delimiter, end)) } else { Err(()) }
-    });
-    // `first` and `begin` are the line number and the offset at which the rows after the header start.
-    let Ok(((header, delimiter, first), begin)) = found else { return Err((1, no_column(key))) };
-    let mut rows = Vec::new();
-    for record in csv_reader(delimiter, &text.as_bytes()[begin..]).into_records() {
-        let record = record.map_err(|error| (first, error.to_string()))?;
-        let line = first - 1 + record.position().map_or(1, csv::Position::line);
-        if record.iter().all(str::is_empty) {
-            continue;
-        }
-        if record.len() != header.len() {
-            return Err((line, "has not as many columns as the header".to_owned()));
-        }
-        if rows.len() >= ROWS_MAX {
-            return Err((line, format!("more than {ROWS_MAX} rows")));
-        }
-        let row = header.iter().zip(&record).map(|(column, value)| (column.clone(), Value::from(value)));
-        rows.push((line, row.collect()));
+/// Refuses what a server or a full disk leaves in the place of a list.
+fn check_is_list(text: &[u8], shape: &Shape) -> Result<(), String> {
+    let is_one_line = memchr::memchr(b'\n', text.trim_ascii_end()).is_none();
+    let is_status = matches!(text, [b'4' | b'5', b'0'..=b'9', b'0'..=b'9', b':' | b' ', ..]);
+    let start = text[..text.len().min(9)].to_ascii_lowercase();
+    let is_markup = ["<!", "<?xml", "<html", "<head", "<body", "<h1"].iter().any(|tag| start.starts_with(tag.as_bytes()));
+    if text.is_empty() && !shape.may_shrink {
+        Err("is empty: a list without rows has a header or a comment".into())
+    } else if is_markup || (is_status && is_one_line && shape.is_text()) {
+        Err(format!("is a server's page and no list: {}", quoted(&text::line(&text[..text.len().min(60)]))))
+    } else if memchr::memchr(0, text).is_some() {
+        Err("is not text: unpack archives other than .gz, and end the name of a database with .mmdb".into())
+    } else {
+        Ok(())
     }
-    Ok(rows)
 }
 
-fn toml_rows(text: &str) -> Result<Rows, (u64, String)> {
+fn add_object(builder: &mut Builder<'_>, mut object: Map<String, Value>, shape: &Shape) -> Result<(), String> {
+    let mut take = |name: &str| match object.remove(name) {
+        Some(Value::String(text)) => Ok(text),
+        Some(Value::Number(number)) => Ok(number.to_string()),
+        _ => Err(no_column(name)),
+    };
+    let key = take(shape.key_name().ok_or("its rows have named columns: set key to one of them")?)?;
+    let last = shape.key_end.as_deref().map(take).transpose()?;
+    builder.add(&key, last.as_deref(), object.iter().map(|(name, value)| (name.as_str(), value.clone())).collect())
+}
+
+/// Reads one JSON object a line.
+fn json_rows(text: &[u8], shape: &Shape) -> Result<Index, BadLine> {
+    let mut builder = Builder::new(shape);
+    for (line, row) in (1_u64..).zip(text.split(|byte| *byte == b'\n')).filter(|(_, row)| !row.trim_ascii().is_empty()) {
+        let object: Map<String, Value> = serde_json::from_slice(row).map_err(|error| (line, error.to_string()))?;
+        // Spamhaus ends its lists with a line about the list.
+        if object.get("type").and_then(Value::as_str) != Some("metadata") {
+            add_object(&mut builder, object, shape).map_err(|why| (line, why))?;
+        }
+    }
+    builder.finish(true).map_err(|why| (1, why))
+}
+
+fn toml_rows(text: &str, shape: &Shape) -> Result<Index, BadLine> {
     #[derive(serde::Deserialize)]
     #[serde(deny_unknown_fields)]
     struct File {
@@ -221,68 +157,39 @@ fn toml_rows(text: &str) -> Result<Rows, (u64, String)> {
     };
     let file: File = toml::from_str(text)
         .map_err(|error| (error.span().map_or(1, |span| line_at(span.start)), error.message().to_owned()))?;
-    if file.row.len() > ROWS_MAX {
-        return Err((1, format!("more than {ROWS_MAX} rows")));
+    let mut builder = Builder::new(shape);
+    for row in file.row {
+        let start = row.span().start;
+        add_object(&mut builder, row.into_inner(), shape).map_err(|why| (line_at(start), why))?;
     }
-    Ok(file.row.into_iter().map(|row| (line_at(row.span().start), row.into_inner())).collect())
+    builder.finish(true).map_err(|why| (1, why))
 }
 
-/// The fuzzing entry point. Parses a text as CSV and TOML with every kind of comparison, then looks up a value.
-#[cfg(fuzzing)]
+/// Parses a text in every format and with every kind of comparison, then looks up a value.
+#[cfg(any(fuzzing, test))]
 pub(super) fn fuzz(text: &str, value: &str) {
-    for matches in [Matches::Same, Matches::Exactly, Matches::Network] {
-        for is_toml in [false, true] {
-            if let Ok((list, _)) = List::parse(text, is_toml, "key", &[], matches, |_, _| Ok(())) {
-                let _ = list.find(value);
+    use super::shape::Matches;
+    for matches in [Matches::Same, Matches::Exactly, Matches::Network, Matches::Prefix] {
+        for (name, key) in [("l.csv", Some("key")), ("l.txt", None), ("l.toml", Some("key")), ("l.mmdb", None)] {
+            let shape = Shape { key: key.map(str::to_owned), matches, ..Shape::default() };
+            if let Ok(list) = List::parse(name, text.to_owned().into(), &shape) {
+                let _ = list.find(value, &shape);
             }
         }
     }
-}
-
-/// The kind of comparison.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Matches {
-    /// Equal texts; case is ignored.
-    #[default]
-    Same,
-    /// Equal texts, including case.
-    Exactly,
-    /// The key is a network or an address. The longest prefix that contains the value wins.
-    Network,
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
 
     proptest! {
         #[test]
-        fn arbitrary_text_never_panics(text in "\\PC{0,200}") {
-            let _ = csv_rows(&text, "a", &[]);
-            let _ = toml_rows(&text);
-            let _ = network(&text);
-        }
-        #[test]
-        fn the_longest_prefix_is_what_trying_all_of_them_finds(
-            networks in proptest::collection::btree_map((0..4_u8, 8..33_u8), any::<u8>(), 1..20),
-            address in any::<[u8; 4]>(),
+        fn arbitrary_text_never_panics(
+            text in "(key|1\\.2\\.3\\.4|::|[0-9,;\t\n\r\"#/ +ü-]){0,30}|\\PC{0,80}",
+            value in "[0-9.+: ü]{0,10}",
         ) {
-            let mut list = List::Networks(BTreeMap::new());
-            let mut best: Option<(u8, u8)> = None;
-            let address = IpAddr::from([address[0] % 4, address[1], address[2], address[3]]);
-            for ((first, length), name) in &networks {
-                let text = format!("{first}.0.0.0/{length}");
-                let row = Map::from_iter([("k".to_owned(), text.clone().into()), ("n".to_owned(), (*name).into())]);
-                prop_assert_eq!(list.add(row, "k", &[], |_, _| Ok(())), Ok(()));
-                let holds = bits(address) & mask(96 + length) == network(&text).unwrap().0;
-                if holds && best.is_none_or(|(found, _)| *length > found) {
-                    best = Some((*length, *name));
-                }
-            }
-            let found = list.find(&address.to_string()).map(|row| row[0].1.as_u64().unwrap());
-            prop_assert_eq!(found, best.map(|(_, name)| u64::from(name)));
+            super::fuzz(&text, &value);
         }
     }
 }

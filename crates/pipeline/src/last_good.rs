@@ -1,0 +1,79 @@
+//! The last good copies of a topology and its lists, with which a node starts if their files are bad.
+//!
+//! All functions block. A copy that cannot be read or written is logged, and stops nothing.
+
+use encryption::Files;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::PathBuf;
+
+/// The result of reading one version of a file.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Verdict {
+    /// The hash of the content; empty if the file cannot be read.
+    pub version: String,
+    /// The reason why this version is not in use.
+    pub fault: Option<String>,
+}
+
+impl Verdict {
+    pub fn version_of(content: &[u8]) -> String {
+        blake3::hash(content).to_hex()[..32].to_owned()
+    }
+}
+
+/// A folder of encrypted copies, each under the hash of its name.
+#[derive(Clone)]
+pub struct LastGood {
+    folder: PathBuf,
+    files: Files,
+}
+
+impl LastGood {
+    pub fn new(folder: PathBuf, files: Files) -> Self {
+        Self { folder, files }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.join(Verdict::version_of(name.as_bytes()))
+    }
+
+    pub fn read(&self, name: &str) -> Option<Vec<u8>> {
+        let stored = std::fs::read(self.path(name)).ok()?;
+        let stored_bytes = stored.len();
+        let unsealed = self.files.unseal(stored);
+        let content = unsealed.inspect_err(|error| tracing::warn!(name, %error, "a copy cannot be read")).ok()?;
+        // The copy is from before the node had a key.
+        if self.files.key().is_some() && content.len() == stored_bytes {
+            self.keep(name, content.clone());
+        }
+        Some(content)
+    }
+
+    pub fn keep(&self, name: &str, content: Vec<u8>) {
+        if let Err(error) = self.write(name, content) {
+            tracing::warn!(name, %error, "the last good copy cannot be written");
+        }
+    }
+
+    /// After a crash, either the old or the new copy exists completely.
+    fn write(&self, name: &str, content: Vec<u8>) -> io::Result<()> {
+        std::fs::create_dir_all(&self.folder)?;
+        let path = self.path(name);
+        let new = path.with_extension("new");
+        let mut file = File::create(&new)?;
+        file.write_all(&self.files.seal(content))?;
+        file.sync_all()?;
+        std::fs::rename(&new, path)?;
+        File::open(&self.folder)?.sync_all()
+    }
+
+    /// Deletes all other copies. One that cannot be deleted stays until the next time.
+    pub fn retain(&self, names: &[String]) {
+        let kept: Vec<PathBuf> = names.iter().map(|name| self.path(name)).collect();
+        let all = std::fs::read_dir(&self.folder).into_iter().flatten().flatten().map(|entry| entry.path());
+        for path in all.filter(|path| !kept.contains(path)) {
+            let _ = std::fs::remove_file(path);
+        }
+    }
+}

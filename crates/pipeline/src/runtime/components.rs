@@ -1,0 +1,233 @@
+//! The tasks of one source or sink: starts them, and stops them without touching those of other components.
+
+use super::bulk::Worker;
+use super::counters::Counters;
+use super::deliver::{self, Delivery, Destination, Inlet};
+use super::disk::Disk;
+use super::host::NotStarted;
+use super::pump::{self, Shared};
+use super::queue::{self, QueuedBatch};
+use super::supervise::{self, Supervisor, supervised};
+use crate::buffer::BufferConfig;
+use crate::exposure;
+use crate::gate::{Gate, GatedSource};
+use crate::resource::OpenError;
+use crate::sink::Sink;
+use crate::source::{self, Context, Source, SourceConfig};
+use crate::switch::Switch;
+use crate::topology::parts::SourceEntry;
+use encryption::Files;
+use futures::future::BoxFuture;
+use model::time::Clock;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+/// The pause between two looks at a disk buffer that a thread still uses, and the number of looks.
+const DISK_PAUSE: Duration = Duration::from_millis(10);
+const DISK_LOOKS_MAX: usize = 1_000;
+
+/// A function that opens a source again.
+type Reopen = Box<dyn Fn() -> BoxFuture<'static, Result<Box<dyn Source>, OpenError>> + Send>;
+
+/// A source that reads no events yet.
+pub(super) struct Opened {
+    pub(super) name: Arc<str>,
+    pub(super) source: Box<dyn Source>,
+    /// The settings, and the way to reopen the source. A built-in source has neither.
+    pub(super) configured: Option<(SourceEntry, Reopen)>,
+}
+
+pub(super) struct RunningSource {
+    /// `None` for a built-in source.
+    pub(super) entry: Option<SourceEntry>,
+    task: JoinSet<()>,
+    pumps: Tasks,
+}
+
+impl RunningSource {
+    /// Stops reading, and returns the tasks that still pass on what was read.
+    pub(super) async fn close(mut self) -> Tasks {
+        self.task.shutdown().await;
+        self.pumps
+    }
+}
+
+/// The end of a sink's queue.
+#[derive(Clone)]
+pub(super) enum Outlet {
+    Builtin(Arc<dyn Inlet>),
+    Bulk(Arc<dyn Sink>),
+    Switched(Arc<Switch>),
+}
+
+pub(super) struct RunningSink {
+    outlet: Outlet,
+    buffer: Option<BufferConfig>,
+    pub(super) queue: queue::Sender,
+    pub(super) tasks: Tasks,
+}
+
+impl RunningSink {
+    /// Lets the running tasks deliver to `outlet` from now on, with all that is queued. Returns false if they cannot.
+    pub(super) fn switch_to(&self, outlet: &Outlet, buffer: Option<&BufferConfig>) -> bool {
+        match (&self.outlet, outlet) {
+            _ if self.buffer.as_ref() != buffer => false,
+            (Outlet::Builtin(_), Outlet::Builtin(_)) => true,
+            (Outlet::Bulk(old), Outlet::Bulk(new)) => Arc::ptr_eq(old, new),
+            (Outlet::Switched(old), Outlet::Switched(new)) => {
+                old.set(new.current());
+                true
+            }
+            _ => false,
+        }
+    }
+}
+
+/// Tasks that end when their channel is closed and empty.
+pub(super) struct Tasks {
+    set: JoinSet<()>,
+    /// Stops the task that reads from the disk buffer after its current batch. The rest stays on disk.
+    stop: watch::Sender<bool>,
+    disk: Option<Arc<Disk>>,
+    counters: Arc<Counters>,
+}
+
+/// Waits for tasks until the deadline, and then aborts them. Returns whether all ended by themselves.
+pub(super) async fn finish(all: Vec<Tasks>, deadline: Instant) -> bool {
+    for tasks in &all {
+        tasks.stop.send_replace(true);
+    }
+    let mut has_drained = true;
+    for mut tasks in all {
+        let drained = async { while tasks.set.join_next().await.is_some() {} };
+        has_drained &= tokio::time::timeout_at(deadline, drained).await.is_ok();
+        tasks.set.shutdown().await;
+        // The buffer may be opened again only after the last access to the disk has ended.
+        for _ in 0..DISK_LOOKS_MAX {
+            if tasks.disk.as_ref().is_none_or(|disk| Arc::strong_count(disk) == 1) {
+                break;
+            }
+            tokio::time::sleep(DISK_PAUSE).await;
+        }
+        tasks.counters.tasks_stopped();
+    }
+    has_drained
+}
+
+/// The parts of a [`super::Host`] that components need.
+pub(super) struct Starter {
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) folder: PathBuf,
+    pub(super) files: Files,
+    pub(super) node: Arc<str>,
+    pub(super) tenant: Arc<str>,
+    pub(super) gate: Gate,
+    pub(super) shared: Shared,
+}
+
+impl Starter {
+    pub(super) fn open_disk(
+        &self,
+        name: &Arc<str>,
+        config: Option<&BufferConfig>,
+    ) -> Result<Option<Arc<Disk>>, NotStarted> {
+        let Some(config) = config else { return Ok(None) };
+        let path = self.folder.join("buffers").join(&**name);
+        let (counters, dead_letters) = (self.shared.metrics.of(name), Arc::clone(&self.shared.dead_letters));
+        let opened = Disk::open(name, (&path, &self.files), config, counters, dead_letters);
+        opened.map(Some).map_err(|error| NotStarted::Disk { path, error })
+    }
+
+    fn tasks(&self, name: &str, disk: Option<Arc<Disk>>) -> Tasks {
+        Tasks { set: JoinSet::new(), stop: watch::Sender::new(false), disk, counters: self.shared.metrics.of(name) }
+    }
+
+    /// Starts the tasks that empty a sink's queue, through its disk buffer if it has one.
+    pub(super) fn start_sink(
+        &self,
+        name: &Arc<str>,
+        outlet: Outlet,
+        (sender, mut queue): (queue::Sender, mpsc::UnboundedReceiver<QueuedBatch>),
+        buffer: Option<(BufferConfig, Arc<Disk>)>,
+    ) -> RunningSink {
+        let (buffer, disk) = buffer.unzip();
+        let (mut tasks, tenant) = (self.tasks(name, disk.clone()), Arc::clone(&self.tenant));
+        let destination = match outlet.clone() {
+            Outlet::Builtin(inlet) => Destination::Builtin(inlet, tenant),
+            Outlet::Bulk(sink) => Destination::External(sink, tenant),
+            Outlet::Switched(switch) => Destination::External(switch, tenant),
+        };
+        let (counters, dead_letters) = (Arc::clone(&tasks.counters), Arc::clone(&self.shared.dead_letters));
+        let (delivering, filling) = (Supervisor::new(name, &counters), Supervisor::new(name, &counters));
+        let worker = Worker::new(Delivery { name: Arc::clone(name), destination, counters, dead_letters });
+        match disk {
+            None => {
+                tasks.set.spawn(supervised!(delivering, worker.drain_queue(&mut queue)));
+            }
+            Some(disk) => {
+                let (disk_copy, stop) = (Arc::clone(&disk), tasks.stop.subscribe());
+                tasks.set.spawn(supervised!(filling, deliver::to_disk(&mut queue, &disk_copy)));
+                tasks.set.spawn(supervised!(delivering, worker.drain_disk(&disk, stop.clone())));
+            }
+        }
+        RunningSink { outlet, buffer, queue: sender, tasks }
+    }
+
+    pub(super) async fn open_source(&self, entry: &SourceEntry) -> Result<Opened, NotStarted> {
+        let folder = self.folder.join("sources");
+        std::fs::create_dir_all(&folder).map_err(|error| NotStarted::Disk { path: folder.clone(), error })?;
+        let name: Arc<str> = format!("{}.{}", self.node, entry.name).into();
+        let (clock, files) = (Arc::clone(&self.clock), self.files.clone());
+        let ctx = Context { clock, folder, files, counters: Arc::default() };
+        let (config, gate) = (entry.config.clone(), self.gate.clone());
+        let source = open_source(Arc::clone(&name), config.clone(), ctx.clone(), gate.clone()).await;
+        let source = source.map_err(|why| NotStarted::Component { name: Arc::clone(&entry.name), why })?;
+        let reopen: Reopen =
+            Box::new(move || Box::pin(open_source(Arc::clone(&name), config.clone(), ctx.clone(), gate.clone())));
+        Ok(Opened { name: Arc::clone(&entry.name), source, configured: Some((entry.clone(), reopen)) })
+    }
+
+    /// Starts a source and the tasks that move its batches to the queues, through its disk buffer if it has one.
+    pub(super) fn start_source(&self, Opened { name, source, configured }: Opened) -> Result<RunningSource, NotStarted> {
+        let (entry, reopen) = configured.unzip();
+        let disk = self.open_disk(&name, entry.as_ref().and_then(|entry| entry.buffer.as_ref()))?;
+        let (mut pumps, mut task) = (self.tasks(&name, disk.clone()), JoinSet::new());
+        let (out, mut batches) = source::channel();
+        let supervisor = || Supervisor::new(&name, &pumps.counters);
+        let (pumping, filling, running) = (supervisor(), supervisor(), supervisor());
+        let (shared, shared_copy, name_copy) = (self.shared.clone(), self.shared.clone(), Arc::clone(&name));
+        match disk {
+            None => {
+                pumps.set.spawn(supervised!(pumping, pump::direct(&shared, &name, &mut batches)));
+            }
+            Some(disk) => {
+                let (disk_copy, stop) = (Arc::clone(&disk), pumps.stop.subscribe());
+                pumps.set.spawn(supervised!(filling, pump::to_disk(&shared_copy, &name_copy, &mut batches, &disk_copy)));
+                pumps.set.spawn(supervised!(pumping, pump::from_disk(&shared, &name, &disk, stop.clone())));
+            }
+        }
+        match reopen {
+            Some(reopen) => task.spawn(supervise::run_configured(running, source, reopen, out)),
+            None => task.spawn(supervise::run_builtin(running, source, out)),
+        };
+        Ok(RunningSource { entry, task, pumps })
+    }
+}
+
+/// Opens a source, behind the gate if it is exposed.
+async fn open_source(
+    name: Arc<str>,
+    config: SourceConfig,
+    ctx: Context,
+    gate: Gate,
+) -> Result<Box<dyn Source>, OpenError> {
+    let source = config.open(&name, &ctx).await?;
+    if exposure::of_source(&config).is_none() {
+        return Ok(source);
+    }
+    Ok(Box::new(GatedSource { source, gate, name, config, ctx }))
+}

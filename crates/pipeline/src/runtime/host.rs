@@ -1,0 +1,64 @@
+//! The environment in which a pipeline runs, and the reasons why it may not start there.
+
+use super::background::Witness;
+use super::deliver::Inlet;
+use crate::gate::Gate;
+use crate::plan::PlanError;
+use crate::resource::OpenError;
+use crate::sink::Sink;
+use crate::source::Source;
+use encryption::Files;
+use model::time::Clock;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The environment of a pipeline.
+pub struct Host {
+    /// The clock for times of receipt and of dead letters.
+    pub clock: Arc<dyn Clock>,
+    /// The folder for buffers, dead letters and the read positions of sources.
+    pub folder: PathBuf,
+    /// The encryption of the files in that folder.
+    pub files: Files,
+    /// The name of this node. Names of streams begin with it, so that positions are unique across nodes.
+    pub node: Arc<str>,
+    /// The tenant of events whose source has none.
+    pub tenant: Arc<str>,
+    /// The maximum size of all dead letters, in bytes.
+    pub dead_letters_bytes_max: u64,
+    /// The built-in sinks of this node, by name: `detector`, the event log that detection reads.
+    pub inlets: BTreeMap<Arc<str>, Arc<dyn Inlet>>,
+    /// The built-in sources that run on this node, by name: `audit`, the audit log.
+    pub own_sources: BTreeMap<Arc<str>, Box<dyn Source>>,
+    pub sinks: Sinks,
+    /// The writer that records operations on dead letters in the audit log.
+    pub witness: Option<Arc<dyn Witness>>,
+    /// The gate in front of exposed sources.
+    pub gate: Gate,
+}
+
+/// The opened sinks of a topology, by name.
+pub type Sinks = BTreeMap<Arc<str>, Arc<dyn Sink>>;
+
+/// Returns the folder for dead letters inside a host's folder.
+pub fn dead_letters_folder(folder: &Path) -> PathBuf {
+    folder.join("dead-letters")
+}
+
+/// The reason why a topology could not be started.
+#[derive(Debug, thiserror::Error)]
+pub enum NotStarted {
+    /// The topology has errors.
+    #[error(transparent)]
+    Plan(#[from] PlanError),
+    /// A source or sink cannot be opened.
+    #[error("{name}: {why}")]
+    Component { name: Arc<str>, why: OpenError },
+    /// This node does not have a sink that the topology uses.
+    #[error("{name}: this node has no such sink")]
+    NoInlet { name: Arc<str> },
+    #[error("{path}: {error}", path = path.display())]
+    Disk { path: PathBuf, error: io::Error },
+}

@@ -1,0 +1,214 @@
+//! Lists of lines as their publishers write them: one value a line, or CSV with a header, with one in a comment, or
+//! without any.
+
+use super::index::{Builder, Index};
+use super::ranges;
+use super::shape::{BadLine, COUNTRY, Matches, Shape, no_column};
+use crate::source::{DELIMITERS, Framing};
+use crate::table;
+use events::source::text;
+use serde_json::Value;
+
+const COMMENTS: &[&str] = &["#", ";", "//"];
+/// The lines to skip in lists of addresses or numbers: comments, and what Tor says about an exit beside its address.
+const SKIPPED: &[&str] = &["#", ";", "//", "ExitNode ", "Published ", "LastStatus "];
+
+/// The rest of a text, and the number of its first line.
+#[derive(Clone, Copy)]
+struct Cursor<'a> {
+    rest: &'a [u8],
+    line: u64,
+}
+
+impl<'a> Cursor<'a> {
+    /// Returns the next row that is not empty and begins with none of `skipped`, with its line.
+    fn next_row(&mut self, delimiter: Option<u8>, skipped: &[&str]) -> Option<(u64, &'a [u8])> {
+        while !self.rest.is_empty() {
+            let (all, line) = (self.rest, self.line);
+            let line_end = memchr::memchr(b'\n', all).map_or(all.len(), |at| at + 1);
+            let start = all[..line_end].trim_ascii();
+            let is_skipped = start.is_empty() || skipped.iter().any(|mark| start.starts_with(mark.as_bytes()));
+            let end = match delimiter.filter(|_| !is_skipped) {
+                Some(delimiter) => Framing::Csv { delimiter }.end(all).unwrap_or(all.len()),
+                None => line_end,
+            };
+            let (row, rest) = all.split_at(end);
+            (self.rest, self.line) = (rest, line + newlines(row));
+            if !is_skipped {
+                return Some((line, row));
+            }
+        }
+        None
+    }
+}
+
+/// The arrangement of a file's rows.
+struct Layout<'a> {
+    /// The rows after the header.
+    rows: Cursor<'a>,
+    names: Vec<String>,
+    /// The column of the key.
+    key: usize,
+    /// `None` if each line has one value.
+    delimiter: Option<u8>,
+    skipped: &'static [&'static str],
+    /// Whether a row of the file has the name of the key's column.
+    has_header: bool,
+    /// Whether the columns have only their numbers as names.
+    is_numbered: bool,
+}
+
+/// Reads a list from its text, whose lines end with newlines.
+pub(super) fn read(text: &[u8], shape: &Shape) -> Result<Index, BadLine> {
+    let mut layout = with_header(text, shape).map_or_else(|| without_header(text, shape), Ok)?;
+    let last = layout.range_end(shape)?;
+    if shape.is_countries
+        && layout.is_numbered
+        && let Some(name) = layout.names.get_mut(last.unwrap_or(layout.key) + 1)
+    {
+        *name = COUNTRY.to_owned();
+    }
+    let mut builder = Builder::new(shape);
+    builder.has_decimal_comma = layout.delimiter == Some(b';');
+    let mut rows = layout.rows;
+    while let Some((line, row)) = rows.next_row(layout.delimiter, layout.skipped) {
+        let cells = layout.cells(row, shape);
+        if cells.iter().all(String::is_empty) {
+            continue;
+        }
+        if cells.len() != layout.names.len() {
+            return Err((line, format!("has {} columns, and the list has {}", cells.len(), layout.names.len())));
+        }
+        let all = layout.names.iter().zip(&cells).enumerate();
+        let others = all.filter(|(at, _)| *at != layout.key && Some(*at) != last);
+        let values = others.map(|(_, (name, cell))| (name.as_str(), Value::from(cell.as_str()))).collect();
+        builder.add(&cells[layout.key], last.map(|at| cells[at].as_str()), values).map_err(|why| (line, why))?;
+    }
+    builder.finish(layout.has_header).map_err(|why| (1, why))
+}
+
+impl Layout<'_> {
+    fn cells(&self, row: &[u8], shape: &Shape) -> Vec<String> {
+        match self.delimiter {
+            Some(delimiter) if self.has_header => split(row, delimiter),
+            // abuse.ch leaves a space before a cell's quote, where a reader of CSV would take the quote for text.
+            Some(delimiter) => split(text::line(row).replace("\", \"", "\",\"").as_bytes(), delimiter),
+            None => vec![only_value(&text::line(row), shape).to_owned()],
+        }
+    }
+
+    /// Returns the column in which ranges end. Without a header it is the one after the key, if that fits.
+    fn range_end(&self, shape: &Shape) -> Result<Option<usize>, BadLine> {
+        if let Some(name) = &shape.key_end {
+            return self.names.iter().position(|own| own == name).map(Some).ok_or_else(|| (1, no_column(name)));
+        }
+        let mut rows = self.rows;
+        let first = rows.next_row(self.delimiter, self.skipped).map(|(_, row)| self.cells(row, shape));
+        let pair = first.as_ref().and_then(|cells| cells.get(self.key..self.key + 2));
+        let is_range = pair.is_some_and(|pair| ranges::between(&pair[0], &pair[1]).is_some());
+        Ok((is_range && shape.matches == Matches::Network && !self.has_header).then_some(self.key + 1))
+    }
+}
+
+/// Finds the header, which is the first row with the name of the key's column.
+fn with_header<'a>(text: &'a [u8], shape: &Shape) -> Option<Layout<'a>> {
+    let name = shape.key_name().filter(|_| shape.header.is_empty())?;
+    let found = table::find(text, b',', |row, delimiter, _| {
+        let names = if row.starts_with(b"#") { Vec::new() } else { names_in(row, delimiter, shape) };
+        names.iter().position(|own| own == name).map(|key| (names, key, delimiter)).ok_or(())
+    });
+    let ((names, key, delimiter), begin) = found.ok()?;
+    let rows = Cursor { rest: &text[begin..], line: 1 + newlines(&text[..begin]) };
+    let is_plain = names.len() == 1 && !shape.is_text();
+    let (delimiter, skipped) = if is_plain { (None, SKIPPED) } else { (Some(delimiter), &COMMENTS[..1]) };
+    Some(Layout { rows, names, key, delimiter, skipped, has_header: true, is_numbered: false })
+}
+
+/// Derives the layout from the settings, the comments and the first row.
+fn without_header<'a>(text: &'a [u8], shape: &Shape) -> Result<Layout<'a>, BadLine> {
+    let (rows, skipped) = (Cursor { rest: text, line: 1 }, if shape.is_text() { COMMENTS } else { SKIPPED });
+    let mut after = rows;
+    let first = after.next_row(None, skipped).map_or(&[][..], |(_, row)| row);
+    // A value that is a text may contain delimiters, as URLs do.
+    let is_whole = shape.is_text() && shape.key.is_none() && shape.header.is_empty();
+    let delimiter = delimiter_of(without_comment(&text::line(first))).filter(|_| !is_whole);
+    let names = shape.header.clone();
+    let mut layout = Layout { rows, names, key: 0, delimiter, skipped, has_header: false, is_numbered: false };
+    let cells = layout.cells(first, shape);
+    if let Some(delimiter) = delimiter.filter(|_| layout.names.is_empty()) {
+        let above = text[..text.len() - after.rest.len() - first.len()].rsplit(|byte| *byte == b'\n');
+        let mut headers = above.filter_map(|line| Some(names_in(line.strip_prefix(b"#")?, delimiter, shape)));
+        let has_key = |names: &[String]| names.iter().any(|name| Some(name.as_str()) == shape.key_name());
+        layout.names = headers.find(|names| names.len() == cells.len() && has_key(names)).unwrap_or_default();
+    }
+    if layout.names.is_empty() {
+        layout.names = (1..=cells.len()).map(|number| format!("column_{number}")).collect();
+        layout.is_numbered = true;
+    }
+    let key = layout.names.iter().position(|name| Some(name.as_str()) == shape.key_name());
+    layout.key = key.unwrap_or(0);
+    let is_value = !shape.is_text() && cells.get(layout.key).is_some_and(|cell| looks_like_key(cell));
+    if let Some(name) = &shape.key
+        && key.is_none()
+        && delimiter.is_some()
+        && !(layout.is_numbered && is_value)
+    {
+        return Err((1, no_column(name)));
+    }
+    // A first row that is no address or number names the columns, in words that the settings do not know.
+    let mut further = after;
+    if !shape.is_text() && !is_value && further.next_row(None, skipped).is_some() {
+        layout.rows = after;
+        if layout.is_numbered {
+            layout.names = cells.iter().map(|name| shape.configured_name(name)).collect();
+            layout.is_numbered = false;
+        }
+    }
+    Ok(layout)
+}
+
+fn looks_like_key(cell: &str) -> bool {
+    cell.starts_with(|first: char| first.is_ascii_digit() || "+(".contains(first)) || ranges::bounds(cell).is_some()
+}
+
+fn newlines(text: &[u8]) -> u64 {
+    memchr::memchr_iter(b'\n', text).count() as u64
+}
+
+fn split(row: &[u8], delimiter: u8) -> Vec<String> {
+    table::cells(row, delimiter).iter().map(|cell| cell.trim().to_owned()).collect()
+}
+
+fn names_in(row: &[u8], delimiter: u8, shape: &Shape) -> Vec<String> {
+    split(row, delimiter).iter().map(|name| shape.configured_name(name.trim_matches('"'))).collect()
+}
+
+/// Returns the first delimiter outside quotes.
+fn delimiter_of(line: &str) -> Option<u8> {
+    line.split('"').step_by(2).flat_map(str::bytes).find(|byte| DELIMITERS.contains(byte))
+}
+
+/// Removes a comment that follows white space.
+fn without_comment(line: &str) -> &str {
+    let mut after_spaces = line.match_indices([' ', '\t']).map(|(at, _)| at + 1);
+    let start = after_spaces.find(|at| COMMENTS.iter().any(|mark| line[*at..].starts_with(mark)));
+    line[..start.unwrap_or(line.len())].trim()
+}
+
+/// Returns the value of a line that has one.
+fn only_value<'a>(line: &'a str, shape: &Shape) -> &'a str {
+    let line = without_comment(line).trim_matches('"');
+    let mut words = line.split_whitespace();
+    let uncommented = |value: &'a str| value.split(['#', ';']).next().unwrap_or(value);
+    match (shape.matches, words.next(), words.next()) {
+        // A line of a hosts file.
+        (Matches::Same, Some("0.0.0.0" | "127.0.0.1"), Some(name)) => name,
+        (Matches::Network, Some("ExitAddress"), Some(address)) => address,
+        // Words after an address describe it, unless they end its range.
+        (Matches::Network, Some(first), Some(next)) if !first.ends_with('-') && !next.starts_with('-') => {
+            uncommented(first)
+        }
+        (Matches::Network | Matches::Prefix, ..) => uncommented(line),
+        (Matches::Same | Matches::Exactly, ..) => line,
+    }
+}

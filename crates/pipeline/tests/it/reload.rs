@@ -1,0 +1,95 @@
+//! Tests of a topology that changes while it runs.
+
+use crate::support::{SOON, feed};
+use async_trait::async_trait;
+use events::SourceKind;
+use pipeline::runtime::{Pipeline, Sinks};
+use pipeline::sink::{Notification, Refused, Sink};
+use std::sync::Arc;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+
+/// A sink that reports each attempt.
+struct Reporting {
+    attempts: mpsc::UnboundedSender<String>,
+    is_up: bool,
+}
+
+#[async_trait]
+impl Sink for Reporting {
+    fn name(&self) -> &str {
+        "out"
+    }
+    fn wants(&self, _: &Notification) -> bool {
+        true
+    }
+    async fn deliver(&self, notices: &[Notification]) -> (usize, Result<(), Refused>) {
+        for notice in notices {
+            let _ = self.attempts.send(notice.body.clone());
+        }
+        if self.is_up { (notices.len(), Ok(())) } else { (0, Err(Refused::Later("down".into()))) }
+    }
+}
+
+fn sink(is_up: bool) -> (Sinks, mpsc::UnboundedReceiver<String>) {
+    let (attempts, seen) = mpsc::unbounded_channel();
+    (Sinks::from([("out".into(), Arc::new(Reporting { attempts, is_up }) as Arc<dyn Sink>)]), seen)
+}
+
+async fn next(seen: &mut mpsc::UnboundedReceiver<String>) -> String {
+    tokio::time::timeout(SOON, seen.recv()).await.expect("it arrives").unwrap()
+}
+
+fn listener(name: &str, address: &str) -> String {
+    format!("[sources.{name}]\ntype = 'syslog'\nmode = 'tcp'\naddress = '{address}'\n")
+}
+
+fn out(inputs: &str) -> String {
+    format!("[sinks.out]\ntype = 'directory'\nfolder = 'out'\ninputs = [{inputs}]\n")
+}
+
+#[tokio::test]
+async fn a_connection_outlives_new_transforms_new_sources_and_a_port_that_is_taken() {
+    let folder = tempfile::tempdir().unwrap();
+    let read = |parts: &[&str]| feed::topology(folder.path(), &parts.concat());
+    let (lines, (sinks, mut seen)) = (listener("lines", "127.0.0.1:0"), sink(true));
+    let (host, _feed) = feed::host(folder.path(), sinks.clone());
+    let mut pipeline = Pipeline::start(&read(&[&lines, &out("'lines'")]), host).await.unwrap();
+    let mut sender = TcpStream::connect(pipeline.addresses()["lines"][0]).await.unwrap();
+    sender.write_all(b"first secret\n").await.unwrap();
+    assert!(next(&mut seen).await.contains("first secret"));
+
+    let hide = "[transforms.hide]\ntype = 'redact'\ninputs = ['lines']\npatterns = ['secret']\n";
+    let more = read(&[&lines, &listener("more", "127.0.0.1:0"), hide, &out("'hide', 'more'")]);
+    pipeline.reload(&more, sinks.clone()).await.unwrap();
+    sender.write_all(b"second secret\n").await.unwrap();
+    assert!(next(&mut seen).await.contains("second [redacted]"));
+
+    let (taken, addresses) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), pipeline.addresses().clone());
+    let moved = listener("lines", &taken.local_addr().unwrap().to_string());
+    let refused = pipeline.reload(&read(&[&moved, &out("'lines'")]), sinks).await.unwrap_err();
+    assert!(refused.to_string().contains("cannot listen"), "{refused}");
+    sender.write_all(b"third secret\n").await.unwrap();
+    assert!(next(&mut seen).await.contains("third [redacted]"));
+    assert_eq!(pipeline.addresses(), &addresses);
+    assert_eq!(pipeline.monitor().status().components["lines"].received, 3);
+    assert!(pipeline.stop().await && seen.try_recv().is_err());
+}
+
+#[tokio::test]
+async fn events_that_wait_for_a_sink_reach_its_successor_once() {
+    for buffer in ["", "buffer = { max_bytes = 1048576 }"] {
+        let folder = tempfile::tempdir().unwrap();
+        let topology = feed::topology(folder.path(), &(out("'audit'") + buffer));
+        let ((down, mut tried), (up, mut seen)) = (sink(false), sink(true));
+        let (host, feed) = feed::host(folder.path(), down);
+        let mut pipeline = Pipeline::start(&topology, host).await.unwrap();
+        let acknowledged = feed.give(SourceKind::Ndjson, 0, &[r#"{"a":"waits"}"#]).await;
+        next(&mut tried).await;
+        pipeline.reload(&topology, up).await.unwrap();
+        assert!(next(&mut seen).await.contains("waits"));
+        feed::soon(acknowledged).await.unwrap();
+        assert!(pipeline.stop().await && seen.try_recv().is_err());
+    }
+}

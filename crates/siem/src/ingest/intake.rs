@@ -1,0 +1,339 @@
+//! Runs the node's pipeline, and reloads its topology and lists when their files change, or on SIGHUP.
+//!
+//! A bad file never stops the node: the last good version stays in use, and the fault is audited once, which raises an
+//! alert. A topology is used whole or not at all, so no transform is ever left out. Only a node that has no other
+//! topology to run goes on without the sources that cannot be opened.
+
+use super::Ingestion;
+use super::audit_source;
+use super::loader::{Loaded, Loader, check_is_whole, check_new_lists};
+use super::topology::{self, DeadLetterAudit, RegionLog, RunningPipeline, TENANT};
+use crate::config::DetectionConfig;
+use anyhow::Context as _;
+use encryption::Files;
+use machine::command::Command;
+use machine::draft::AuditDraft;
+use model::time::Clock;
+use pipeline::gate::Gate;
+use pipeline::last_good::Verdict;
+use pipeline::runtime::{Host, Inlet, Monitor, Pipeline, Sinks, dead_letters_folder};
+use pipeline::sink::Sink;
+use pipeline::source::Source;
+use pipeline::switch::Outlets;
+use pipeline::topology::{AUDIT, DETECTOR, Topology};
+use pipeline::transform::enrich::Addresses;
+use replica::leases::handle::{self, LeasedTask};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::signal::unix::Signal;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// The interval between two looks at the files. A change counts once two looks in a row have seen the same.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The first pause before a refused topology is tried again, since a port or a secret may have come. It doubles.
+const RETRY_MIN: Duration = Duration::from_secs(5);
+const RETRY_MAX: Duration = Duration::from_secs(120);
+/// The maximum length of a fault in the audit log and the status, in characters.
+const FAULT_CHARACTERS_MAX: usize = 1_000;
+/// The name of the topology among the files that are audited.
+const TOPOLOGY: &str = "topology";
+
+/// The text of the topology's file, or the reason why it cannot be read.
+type Text = Result<String, String>;
+
+/// A pipeline that has its lists and sinks, and does not run yet.
+pub struct Intake {
+    loader: Arc<Loader>,
+    folder: PathBuf,
+    files: Files,
+    text: Text,
+    /// The topology of the file; or else its last good copy, or one without components, and the `fault`.
+    loaded: Arc<Loaded>,
+    fault: Option<String>,
+    topologies: watch::Sender<Topology>,
+    /// The list that locates addresses, if one is configured.
+    pub addresses: Option<Arc<Addresses>>,
+}
+
+impl Intake {
+    /// Reads the lists and the topology, and opens its sinks. Blocks. Fails only if `config` itself is invalid.
+    pub fn load(
+        config: &DetectionConfig,
+        (data, files): (&Path, &Files),
+        clock: &Arc<dyn Clock>,
+        gate: &Gate,
+    ) -> anyhow::Result<Self> {
+        let loader = Arc::new(Loader::new(config, (data, files), clock, gate)?);
+        let addresses = config.addresses.as_deref().map(|path| Addresses::open_in(path, &loader.own_lists));
+        let addresses = addresses.transpose()?.map(Arc::new);
+        let (text, kept, nothing) = (loader.text(), loader.kept_text(), loader.nothing());
+        let of_file = text.clone().map_err(anyhow::Error::msg).and_then(|text| {
+            check_is_whole(&text, kept.as_deref().unwrap_or_default())?;
+            loader.load(&text, &nothing, false)
+        });
+        let fault = of_file.as_ref().err().map(|error| format!("{error:#}"));
+        let loaded = of_file.ok().or_else(|| loader.load(&kept?, &nothing, false).ok()).unwrap_or(nothing);
+        let (topologies, loaded) = (watch::Sender::new(loaded.topology.clone()), Arc::new(loaded));
+        let (folder, files) = (topology::folder(data), files.clone());
+        Ok(Self { loader, folder, files, text, loaded, fault, topologies, addresses })
+    }
+
+    /// Returns the sinks for notifications about alerts and incidents.
+    pub fn outbound(&self) -> Vec<Arc<dyn Sink>> {
+        self.loaded.outbound.clone()
+    }
+
+    /// Returns a channel with the topology in use.
+    pub fn topologies(&self) -> watch::Receiver<Topology> {
+        self.topologies.subscribe()
+    }
+
+    /// Starts the pipeline, and keeps `outlets` at its sinks. Fails only if its folder cannot be used.
+    pub async fn start(self, ingestion: &Arc<Ingestion>, outlets: &Outlets) -> anyhow::Result<RunningIntake> {
+        let Self { loader, folder, files, text, loaded, fault, topologies, addresses } = self;
+        let node = &ingestion.node;
+        loader.egress.open(node);
+        let (log, (stream, reader)) = (Arc::new(RegionLog::new(node)), audit_source::open(addresses));
+        let dead_letters = dead_letters_folder(&folder);
+        let host = Host {
+            clock: Arc::clone(&node.world.clock),
+            folder,
+            files: files.clone(),
+            node: node.local.name.as_str().into(),
+            tenant: TENANT.into(),
+            dead_letters_bytes_max: loader.config.dead_letters_bytes_max,
+            inlets: BTreeMap::from([(DETECTOR.into(), Arc::clone(&log) as Arc<dyn Inlet>)]),
+            own_sources: BTreeMap::from([(AUDIT.into(), Box::new(stream) as Box<dyn Source>)]),
+            sinks: Sinks::new(),
+            witness: Some(Arc::new(DeadLetterAudit(Arc::clone(node)))),
+            gate: loader.gate.clone(),
+        };
+        let pipeline = Pipeline::start(&Topology::default(), host).await.context("the pipeline")?;
+        let monitor = pipeline.monitor();
+        ingestion.piped.get_or_init(|| RunningPipeline { monitor, dead_letters, files, lock: Arc::default() });
+        let mut running = RunningIntake {
+            current: Arc::new(loader.nothing()),
+            is_whole: false,
+            loader,
+            pipeline,
+            log,
+            audit_reader: Arc::new(reader),
+            ingestion: Arc::clone(ingestion),
+            outlets: outlets.clone(),
+            topologies,
+            seen: text.clone(),
+            tried: text,
+            fault,
+            retry: (Instant::now() + RETRY_MIN, RETRY_MIN),
+            recorded: BTreeMap::new(),
+        };
+        running.begin(loaded).await;
+        Ok(running)
+    }
+}
+
+/// A running pipeline. Dropping it stops it immediately.
+pub struct RunningIntake {
+    loader: Arc<Loader>,
+    pipeline: Pipeline,
+    current: Arc<Loaded>,
+    /// Whether `current` is a topology of the operator's, and all its sources have opened.
+    is_whole: bool,
+    log: Arc<RegionLog>,
+    audit_reader: Arc<dyn LeasedTask>,
+    ingestion: Arc<Ingestion>,
+    outlets: Outlets,
+    topologies: watch::Sender<Topology>,
+    /// The file at the last look.
+    seen: Text,
+    /// The file when it was last loaded, and the reason why that version does not run.
+    tried: Text,
+    fault: Option<String>,
+    /// The time of the next attempt after a fault, and the pause before it.
+    retry: (Instant, Duration),
+    /// The version of each file that the audit log knows, and whether it was bad.
+    recorded: BTreeMap<String, (String, bool)>,
+}
+
+impl RunningIntake {
+    pub fn monitor(&self) -> Monitor {
+        self.pipeline.monitor()
+    }
+
+    /// See [`Pipeline::stop`].
+    pub async fn stop(self) -> bool {
+        self.pipeline.stop().await
+    }
+
+    /// Follows the files, and never returns.
+    pub async fn keep_current(&mut self, mut hangup: Signal) {
+        let (node, config) = (Arc::clone(&self.ingestion.node), &self.loader.config);
+        let has_files = config.pipeline.is_some() || config.addresses.is_some();
+        loop {
+            self.report().await;
+            let is_watching = has_files || self.fault.is_some();
+            let is_hangup = tokio::select! {
+                biased;
+                Some(()) = hangup.recv() => true,
+                () = tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)), if is_watching => false,
+                else => std::future::pending().await,
+            };
+            self.look(is_hangup).await;
+        }
+    }
+
+    /// Runs the best topology that starts: `loaded`, the last good copy, or else what there is of `loaded`.
+    async fn begin(&mut self, loaded: Arc<Loaded>) {
+        let Err(error) = self.switch_to(Arc::clone(&loaded)).await else { return self.note_start() };
+        self.fault.get_or_insert(format!("{error:#}"));
+        let failed = Arc::clone(&loaded);
+        let kept = self.blocking(move |loader| loader.load(&loader.kept_text()?, &failed, false).ok()).await;
+        let has_started = match kept.ok().flatten() {
+            Some(kept) => self.switch_to(Arc::new(kept)).await.is_ok(),
+            None => false,
+        };
+        if !has_started {
+            self.switch_partly(loaded).await;
+        }
+        self.note_start();
+    }
+
+    /// Good files at a start are no change, and are not audited.
+    fn note_start(&mut self) {
+        let good = self.verdicts().into_iter().filter(|(_, verdict)| verdict.fault.is_none());
+        self.recorded = good.map(|(name, verdict)| (name, (verdict.version, false))).collect();
+        self.publish_faults();
+    }
+
+    async fn look(&mut self, is_hangup: bool) {
+        let lists = self.loader.lists(&self.current);
+        let looked = self.blocking(move |loader| {
+            lists.iter().for_each(|list| if is_hangup { list.reload() } else { list.poll() });
+            loader.text()
+        });
+        let Ok(text) = looked.await else { return };
+        let is_settled = std::mem::replace(&mut self.seen, text.clone()) == text;
+        let is_new = text != self.tried;
+        let is_retry = self.fault.is_some() && self.retry.0 <= Instant::now();
+        if !(is_hangup || (is_settled && (is_new || is_retry))) {
+            return;
+        }
+        self.fault = self.reload(text.clone(), is_hangup).await.err().map(|error| format!("{error:#}"));
+        self.tried = text;
+        let pause = if is_new { RETRY_MIN } else { (self.retry.1 * 2).min(RETRY_MAX) };
+        self.retry = (Instant::now() + pause, pause);
+        if is_hangup && self.fault.is_none() && self.loader.config.pipeline.is_some() {
+            // The same text may have brought new secrets.
+            self.recorded.remove(TOPOLOGY);
+        }
+    }
+
+    async fn reload(&mut self, text: Text, reopens: bool) -> anyhow::Result<()> {
+        let (text, before, is_whole) = (text.map_err(anyhow::Error::msg)?, Arc::clone(&self.current), self.is_whole);
+        let loading = self.blocking(move |loader| {
+            check_is_whole(&text, &before.text)?;
+            let loaded = loader.load(&text, &before, reopens)?;
+            if is_whole {
+                check_new_lists(&loaded, &before)?;
+            }
+            anyhow::Ok(Arc::new(loaded))
+        });
+        let loaded = loading.await??;
+        let switched = self.switch_to(Arc::clone(&loaded)).await;
+        if switched.is_err() && self.current.text.is_empty() {
+            self.switch_partly(loaded).await;
+        }
+        switched
+    }
+
+    async fn switch_to(&mut self, loaded: Arc<Loaded>) -> anyhow::Result<()> {
+        self.log.follow(&[&self.current.topology, &loaded.topology]);
+        if let Err(error) = self.pipeline.reload(&loaded.topology, loaded.sinks.clone()).await {
+            self.log.follow(&[&self.current.topology]);
+            return Err(error.into());
+        }
+        self.is_whole = !loaded.text.is_empty();
+        self.publish(Arc::clone(&loaded));
+        // A node without any topology leaves the copies alone: they may serve again.
+        if self.is_whole {
+            let _ = self.blocking(move |loader| loader.keep(&loaded)).await;
+        }
+        Ok(())
+    }
+
+    async fn switch_partly(&mut self, loaded: Arc<Loaded>) {
+        self.log.follow(&[&loaded.topology]);
+        let switched = self.pipeline.reload_partly(&loaded.topology, loaded.sinks.clone()).await;
+        self.publish(if switched.is_ok() { loaded } else { Arc::clone(&self.current) });
+    }
+
+    /// Tells the rest of the node about the topology that runs.
+    fn publish(&mut self, loaded: Arc<Loaded>) {
+        self.log.follow(&[&loaded.topology]);
+        *self.ingestion.node.ledger.sinks.lock() = Some(self.loader.summaries(&loaded));
+        // The node looks at its leased tasks again when the outlets are replaced.
+        *self.ingestion.tasks.lock() = loaded.reads_audit.then(|| Arc::clone(&self.audit_reader)).into_iter().collect();
+        self.outlets.replace(loaded.outbound.clone());
+        self.topologies.send_replace(loaded.topology.clone());
+        self.current = loaded;
+    }
+
+    /// Returns the verdict on each file, by its name in the audit log.
+    fn verdicts(&self) -> BTreeMap<String, Verdict> {
+        let version = self.tried.as_ref().map(|text| Verdict::version_of(text.as_bytes())).unwrap_or_default();
+        let mut all = BTreeMap::from([(TOPOLOGY.to_owned(), Verdict { version, fault: self.fault.clone() })]);
+        for list in self.loader.lists(&self.current) {
+            let name = format!("lists/{}", list.path().to_string_lossy().trim_start_matches('/'));
+            // Several transforms may read one file, each in its own way.
+            if all.get(&name).is_none_or(|other| other.fault.is_none()) {
+                all.insert(name, list.verdict());
+            }
+        }
+        for fault in all.values_mut().filter_map(|verdict| verdict.fault.as_mut()) {
+            *fault = fault.replace('\n', "; ").chars().take(FAULT_CHARACTERS_MAX).collect();
+        }
+        all
+    }
+
+    fn publish_faults(&self) {
+        *self.ingestion.faults.lock() = self.verdicts().into_values().filter_map(|verdict| verdict.fault).collect();
+    }
+
+    /// Audits each version that is new.
+    async fn report(&mut self) {
+        self.publish_faults();
+        let (node, verdicts) = (Arc::clone(&self.ingestion.node), self.verdicts());
+        self.recorded.retain(|name, _| verdicts.contains_key(name));
+        for (name, Verdict { version, fault }) in verdicts {
+            let known = (version.clone(), fault.is_some());
+            if self.recorded.insert(name.clone(), known.clone()) == Some(known) {
+                continue;
+            }
+            match &fault {
+                Some(why) => tracing::error!(name, why, "a file of the pipeline was refused"),
+                None => tracing::info!(name, "a file of the pipeline was reloaded"),
+            }
+            let draft = AuditDraft {
+                tenant: Some(TENANT.into()),
+                resource: Some(format!("pipeline/{}/{name}", node.local.name)),
+                values: Some((None, Some(serde_json::json!({"version": version}).to_string()))),
+                refused: fault,
+                node: node.local.id,
+                ..AuditDraft::new(audit::Action::ConfigUpdate)
+            };
+            handle::certainly(&node, &Command::Audit(draft)).await;
+        }
+    }
+
+    /// Runs work that reads files on a thread of its own.
+    fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Loader) -> T + Send + 'static,
+    ) -> tokio::task::JoinHandle<T> {
+        let loader = Arc::clone(&self.loader);
+        tokio::task::spawn_blocking(move || work(&loader))
+    }
+}

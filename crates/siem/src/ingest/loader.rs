@@ -1,0 +1,152 @@
+//! Turns the text of a node's topology into its lists and open sinks, and keeps the last good copies. Blocks.
+//!
+//! Every sink leaves here behind the checks of egress and, if it is exposed, behind the gate of strict mode.
+
+use super::egress::Egress;
+use super::topology;
+use crate::config::DetectionConfig;
+use anyhow::{anyhow, bail};
+use encryption::Files;
+use model::time::Clock;
+use pipeline::exposure;
+use pipeline::gate::Gate;
+use pipeline::last_good::LastGood;
+use pipeline::outbound::outbound;
+use pipeline::plan::Plan;
+use pipeline::runtime::Sinks;
+use pipeline::sink::{Sink, SinkConfig};
+use pipeline::topology::{AUDIT, SinkEntry, Topology};
+use pipeline::transform::enrich::{ListFile, Lists};
+use replica::ledger::SinkSummary;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The name of the topology's copy. Those of lists begin with their paths, and end with their settings.
+const COPY: &str = "topology";
+
+/// One version of the topology, ready to run. The default has no components.
+#[derive(Default)]
+pub(super) struct Loaded {
+    pub(super) text: String,
+    pub(super) topology: Topology,
+    pub(super) sinks: Sinks,
+    /// The sinks for notifications about alerts and incidents.
+    pub(super) outbound: Vec<Arc<dyn Sink>>,
+    /// Whether the source `audit` reaches a sink.
+    pub(super) reads_audit: bool,
+}
+
+pub(super) struct Loader {
+    pub(super) config: DetectionConfig,
+    pub(super) gate: Gate,
+    pub(super) egress: Egress,
+    /// The list of `detection.addresses`, if there is one.
+    pub(super) own_lists: Lists,
+    clock: Arc<dyn Clock>,
+    copies: LastGood,
+    /// The webhook of `[detection]`, which is not in the topology.
+    webhook: Option<Arc<dyn Sink>>,
+}
+
+impl Loader {
+    /// Fails if the webhook of `[detection]` is invalid.
+    pub(super) fn new(
+        config: &DetectionConfig,
+        (data, files): (&Path, &Files),
+        clock: &Arc<dyn Clock>,
+        gate: &Gate,
+    ) -> anyhow::Result<Self> {
+        let (egress, copies) = (Egress::default(), LastGood::new(topology::folder(data).join("last-good"), files.clone()));
+        let recipient = config.webhook.as_ref().and_then(|webhook| webhook.recipient.clone());
+        let webhook = topology::webhook(config, clock)?.map(|sink| egress.check(sink, recipient));
+        let (config, own_lists) = (config.clone(), Lists::kept_in(copies.clone()));
+        Ok(Self { config, gate: gate.clone(), egress, own_lists, clock: Arc::clone(clock), copies, webhook })
+    }
+
+    /// Returns the topology without components, and without a text that another could be compared with.
+    pub(super) fn nothing(&self) -> Loaded {
+        let topology = Topology { lists: Lists::kept_in(self.copies.clone()), ..Topology::default() };
+        Loaded { topology, outbound: self.webhook.iter().cloned().collect(), ..Loaded::default() }
+    }
+
+    pub(super) fn text(&self) -> Result<String, String> {
+        topology::text(&self.config).map_err(|error| format!("{error:#}"))
+    }
+
+    /// Returns the text of the topology that last ran whole.
+    pub(super) fn kept_text(&self) -> Option<String> {
+        self.config.pipeline.as_ref()?;
+        String::from_utf8(self.copies.read(COPY)?).ok()
+    }
+
+    /// Keeps a copy of a topology that runs whole, and deletes the copies of lists that it does not use.
+    pub(super) fn keep(&self, loaded: &Loaded) {
+        let mut names: Vec<String> = self.lists(loaded).iter().map(|list| list.copy_name()).collect();
+        if self.config.pipeline.is_some() {
+            self.copies.keep(COPY, loaded.text.clone().into_bytes());
+            names.push(COPY.to_owned());
+        }
+        self.copies.retain(&names);
+    }
+
+    /// Returns all lists of the node.
+    pub(super) fn lists(&self, loaded: &Loaded) -> Vec<Arc<ListFile>> {
+        [self.own_lists.all(), loaded.topology.lists.all()].concat()
+    }
+
+    /// Checks a text and opens its sinks. Takes over the lists and sinks of `before` that have the same settings; with
+    /// `reopens`, only the sinks that own a folder, so that the others read their secrets again.
+    pub(super) fn load(&self, text: &str, before: &Loaded, reopens: bool) -> anyhow::Result<Loaded> {
+        let topology = topology::parse(&self.config, text, before.topology.lists.successor())?;
+        let mut sinks = Sinks::new();
+        for entry in &topology.sinks {
+            let Some(config) = &entry.config else { continue };
+            let is_same =
+                |old: &SinkEntry| (&old.name, &old.config, &old.recipient) == (&entry.name, &entry.config, &entry.recipient);
+            let stays = before.topology.sinks.iter().any(is_same) && !(reopens && config.resources().is_empty());
+            let sink = match before.sinks.get(&entry.name).filter(|_| stays) {
+                Some(sink) => Arc::clone(sink),
+                None => self.open_sink(entry, config)?,
+            };
+            sinks.insert(Arc::clone(&entry.name), sink);
+        }
+        let outbound = outbound(&topology, &sinks)?.into_iter().chain(self.webhook.clone()).collect();
+        let reads_audit = !Plan::new(&topology)?.reached_from(AUDIT).is_empty();
+        Ok(Loaded { text: text.to_owned(), topology, sinks, outbound, reads_audit })
+    }
+
+    fn open_sink(&self, entry: &SinkEntry, config: &SinkConfig) -> anyhow::Result<Arc<dyn Sink>> {
+        let sink = config.open(&entry.name, &self.clock).map_err(|error| anyhow!("sink {}: {error}", entry.name))?;
+        let sink = self.egress.check(Arc::from(sink), entry.recipient.clone());
+        Ok(if exposure::of_sink(config).is_some() { self.gate.guard(sink) } else { sink })
+    }
+
+    /// Returns the type and the recipient of every sink of the node.
+    pub(super) fn summaries(&self, loaded: &Loaded) -> Vec<SinkSummary> {
+        let summary = |entry: &SinkEntry| {
+            Some(SinkSummary { kind: entry.config.as_ref()?.kind(), recipient: entry.recipient.clone() })
+        };
+        let webhook = self.config.webhook.iter();
+        let webhook = webhook.map(|webhook| SinkSummary { kind: "webhook", recipient: webhook.recipient.clone() });
+        loaded.topology.sinks.iter().filter_map(summary).chain(webhook).collect()
+    }
+}
+
+/// Refuses a text that is what an interrupted write leaves of `before`, if it would be valid and lose protection.
+pub(super) fn check_is_whole(text: &str, before: &str) -> anyhow::Result<()> {
+    let is_emptied = text.trim().is_empty() && !before.trim().is_empty();
+    if is_emptied || before.strip_prefix(text).is_some_and(|lost| lost.contains("redact")) {
+        bail!("the topology is empty or lacks a `redact` at its end, as if cut off: if that is meant, add a comment");
+    }
+    Ok(())
+}
+
+/// Refuses a topology that brings a list without a good version.
+pub(super) fn check_new_lists(loaded: &Loaded, before: &Loaded) -> anyhow::Result<()> {
+    let (all, known) = (loaded.topology.lists.all(), before.topology.lists.all());
+    let bad = all.iter().find(|list| list.is_missing() && !known.iter().any(|old| old.path() == list.path() && old.is_missing()));
+    match bad.and_then(|list| list.verdict().fault) {
+        Some(fault) => bail!("{fault}"),
+        None => Ok(()),
+    }
+}
