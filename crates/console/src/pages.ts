@@ -14,6 +14,7 @@ import { Alerts } from "./pages/incidents/alerts";
 import { Incident } from "./pages/incidents/incident";
 import { Queue } from "./pages/incidents/queue";
 import { Measures } from "./pages/measures/measures";
+import { Sources } from "./pages/sources";
 
 interface Page {
   name: string;
@@ -27,6 +28,7 @@ export const PAGES: Page[] = [
   { name: "incidents", View: Queue, menu: ["Incidents", "i"], isFor: ({ seesIncidents }) => seesIncidents },
   { name: "alerts", View: Alerts, menu: ["Alerts", "l"], isFor: ({ may }) => may("incident.read") },
   { name: "events", View: Events, menu: ["Events", "e"], isFor: ({ may }) => may("event.search") },
+  { name: "sources", View: Sources, menu: ["Sources", "s"], isFor: ({ may }) => may("incident.read") },
   {
     name: "cluster",
     View: Cluster,

@@ -38,6 +38,11 @@ test("an event is found by words, SQL and a rule, and leads to what else its use
   await card(page, "It would have raised 1 alert").getByText("left the building").click();
   await expect(page.getByTitle("host:door-1")).toBeVisible();
   await expectAccessible(page);
+
+  await page.getByRole("link", { name: "Sources", exact: true }).click();
+  await expect(card(page, "Understood events").getByRole("row", { name: /api\/http/ }).first()).toContainText("%");
+  await expect(card(page, "Rules whose log source sends nothing")).toContainText("category: call");
+  await expectAccessible(page);
 });
 
 test("a saved search is shared within its tenant only, and on record", async ({ open, world }) => {

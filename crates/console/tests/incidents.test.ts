@@ -124,6 +124,7 @@ test("a tenant's analyst gets neither the revision nor the events of the platfor
   await expect(page.getByRole("navigation", { name: "Main" }).getByRole("link")).toHaveText([
     "Alerts",
     "Events",
+    "Sources",
     "Data",
     "Audit",
     "Access",

@@ -4,8 +4,8 @@
 
 use crate::record::Record;
 use crate::transform::Refusal;
-use events::RawEvent;
 use events::normalise::Unread;
+use events::{Event, RawEvent, SourceKind};
 
 /// Returns the event as passed to detection, and which parts could not be read. A tenant that the event names is
 /// ignored: the source determines the owner.
@@ -13,15 +13,33 @@ use events::normalise::Unread;
 /// # Errors
 /// The reason why detection will never accept the event.
 pub(crate) fn validate(record: &Record) -> Result<(RawEvent, Unread), Refusal> {
-    let (raw, _, unread) = record.event()?;
+    validate_and_show(record, |_| {})
+}
+
+/// Like [`validate`], and passes the normalised event to `show`, or `None` if it is refused.
+pub(crate) fn validate_and_show(
+    record: &Record,
+    show: impl FnOnce(Option<&Event>),
+) -> Result<(RawEvent, Unread), Refusal> {
+    let read = record.event();
+    show(read.as_ref().ok().map(|(_, event, _)| event));
+    let (raw, _, unread) = read?;
     Ok((raw, unread))
+}
+
+/// Returns the name of the source that received a record, from that of its stream: `NODE.SOURCE@…` or
+/// `request:SOURCE@…`. Audit log entries and replayed dead letters have none.
+pub(crate) fn source_of(record: &Record) -> Option<&str> {
+    let position = record.position.as_ref().filter(|_| record.source != SourceKind::Audit)?;
+    let (name, _) = position.stream.split_once('@')?;
+    name.rsplit(['.', ':']).next()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use events::Owner;
     use events::normalise::normalise_for;
-    use events::{Owner, SourceKind};
     use serde_json::json;
 
     fn record(source: SourceKind, raw: &str) -> Record {
@@ -63,6 +81,15 @@ mod tests {
         assert_eq!(of("eu-1.udp@5/2001:db8::7#0a", "<38>Jun 15 02:04:59 sshd[1]: x"), (host("2001:db8::7"), false));
         assert_eq!(of("eu-1.udp@5/192.0.2.7", "<38>Jun 15 02:04:59 h sshd[1]: x"), (host("h"), false));
         assert_eq!(of("eu-1.file@5/1", "<14>up"), (None, true));
+    }
+
+    #[test]
+    fn the_source_of_a_record_is_named_by_its_stream() {
+        for stream in ["eu-1.pbx@5/192.0.2.7#parse.rest", "eu-1.pbx@5/2001:db8::7", "request:pbx@0a1b"] {
+            let position = Some(events::Position { stream: stream.into(), sequence: 7 });
+            assert_eq!(source_of(&Record { position, ..record(SourceKind::Syslog, "x") }), Some("pbx"), "{stream}");
+        }
+        assert_eq!(source_of(&record(SourceKind::Syslog, "x")), None);
     }
 
     #[test]

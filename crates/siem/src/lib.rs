@@ -3,6 +3,7 @@
 //! An event passes the topics in this order. Read first:
 //!
 //! - [`ingest::Ingestion`], and [`ingest::streams`], which everything after it reads;
+//! - [`sources::Sources`]: the share of events that is understood;
 //! - [`search::Search`]: the archive of events;
 //! - [`detection::shard::Shard`]: events in, alerts out;
 //! - [`incidents::Incidents`]: alerts grouped into incidents, escalation, tickets and notifications;
@@ -18,3 +19,4 @@ pub mod needs;
 pub mod permission;
 pub mod rules;
 pub mod search;
+pub mod sources;

@@ -286,3 +286,51 @@ pub struct ChargeRule {
     #[schema(max_length = 2048)]
     pub why: Option<String>,
 }
+
+/// The sources of a region, and the rules that their events cannot match. It covers the last 24 hours, and for each
+/// node at most the time since its start.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct SourceReport {
+    /// The region.
+    pub region: String,
+    /// Each source on each node that has received its events, by tenant and name.
+    pub sources: Vec<SourceView>,
+    /// The rules of the responding node that cannot match, by reason. Those that lack fields come first.
+    pub unfed: Vec<UnfedRules>,
+    /// The nodes that did not respond. Their sources are missing, so rules may be listed wrongly.
+    pub unreached: Vec<String>,
+}
+
+/// The events that one source has sent to detection through one node.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct SourceView {
+    /// The tenant that owns the events.
+    pub tenant: String,
+    /// The name of a source of the pipeline, or `api/` and the `source` of `POST /v1/events`.
+    pub source: String,
+    /// The node that received the events.
+    pub node: String,
+    /// The number of events, including dead letters.
+    pub events: u64,
+    /// The number of events whose meaning a parser knew.
+    pub understood: u64,
+    /// The understood share of the last 50 events, from 0 to 1.
+    pub latest_share: f64,
+    /// The mean of that share over time; `null` before 100 events.
+    pub usual_share: Option<f64>,
+    /// Whether the share has fallen below half of the usual one, and has not recovered.
+    pub has_fallen: bool,
+    /// The time at which the last event was received, in Unix milliseconds.
+    pub last_ms: u64,
+}
+
+/// Rules and correlations that cannot match for the same reason.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct UnfedRules {
+    /// The log source that they read, such as `product: linux, service: sshd`, or `any`.
+    pub log_source: String,
+    /// The fields that they need and its events lack. Empty if no event of the log source arrives.
+    pub fields: Vec<String>,
+    /// Their names, or the ids of those without one.
+    pub rules: Vec<String>,
+}

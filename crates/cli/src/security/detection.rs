@@ -2,17 +2,67 @@
 
 use crate::connection::Remote;
 use crate::terminal::show::{self, cells, list, plain, short, span, time, when};
-use api::types::{DetectionStatus, ShardReport, ShardStatus, StreamStatus, TenantLimits};
+use api::types::{DetectionStatus, ShardReport, ShardStatus, SourceReport, SourceView, StreamStatus, TenantLimits, UnfedRules};
 use clap::Subcommand;
+
+/// The number of rules that a row of a table names.
+const RULES_NAMED_MAX: usize = 3;
 
 #[derive(Subcommand)]
 pub enum Command {
     /// Show the detection shards of a node's region with their backlog, rollouts and losses, and the tenants' quotas.
     Status,
+    /// Show the share of each source's events that is understood, and the rules whose events or fields never arrive.
+    Sources {
+        /// Name all of these rules, not only the first three of each row.
+        #[arg(long)]
+        all: bool,
+    },
 }
 
-pub async fn run(remote: &Remote, Command::Status: Command) -> anyhow::Result<()> {
-    remote.print(&remote.connect().await?.get("/v1/detection").await?, status)
+pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
+    let client = remote.connect().await?;
+    match command {
+        Command::Status => remote.print(&client.get("/v1/detection").await?, status),
+        Command::Sources { all } => {
+            remote.print(&client.get("/v1/detection/sources").await?, |report: SourceReport| sources(&report, all))
+        }
+    }
+}
+
+fn sources(report: &SourceReport, names_all: bool) -> String {
+    let percent = |share: f64| format!("{:.0}%", share * 100.0);
+    let source = |one: &SourceView| {
+        let (day, usual) = (percent(one.understood as f64 / one.events.max(1) as f64), one.usual_share.map(percent));
+        let latest = format!("{}{}", percent(one.latest_share), when(one.has_fallen, " FALLEN"));
+        cells![one.tenant, one.source, one.node, one.events, day, latest, usual, time(one.last_ms)]
+    };
+    let empty = format!("No events have reached detection in region {} lately.", plain(&report.region));
+    let header = ["tenant", "source", "node", "events in 24 h", "understood", "of the last 50", "usually", "last event"];
+    let mut text = show::table_or(&empty, header, report.sources.iter().map(source));
+    let named = |one: &UnfedRules| -> Vec<String> {
+        match one.rules.len().saturating_sub(RULES_NAMED_MAX) {
+            _ if names_all => one.rules.clone(),
+            0 => vec![list(&one.rules)],
+            more => vec![format!("{} and {more} more", list(&one.rules[..RULES_NAMED_MAX]))],
+        }
+    };
+    let (mut lacking, mut silent) = (Vec::new(), Vec::new());
+    for one in &report.unfed {
+        for rules in named(one) {
+            if one.fields.is_empty() {
+                silent.push(cells![one.log_source, rules]);
+            } else {
+                lacking.push(cells![one.log_source, list(&one.fields), rules]);
+            }
+        }
+    }
+    text += &show::section("Rules whose fields never arrive", ["log source", "missing fields", "rules"], lacking);
+    text += &show::section("Rules whose log source sends nothing", ["log source", "rules"], silent);
+    if !report.unreached.is_empty() {
+        text += &format!("\n\nThe sources of {} are missing: no response.", plain(&list(&report.unreached)));
+    }
+    text
 }
 
 fn status(DetectionStatus { region, node, rules, shards, tenants }: DetectionStatus) -> String {
@@ -92,6 +142,25 @@ fn notes(one: &ShardStatus) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sources_are_shown_with_their_share_and_rules_with_their_reason() {
+        let found = serde_json::json!({
+            "region": "eu", "unreached": ["eu-3"],
+            "sources": [{"tenant": "acme", "source": "pbx", "node": "eu-1", "events": 200, "understood": 110,
+                "latest_share": 0.1, "usual_share": 1.0, "has_fallen": true, "last_ms": 0}],
+            "unfed": [
+                {"log_source": "product: p", "fields": ["user.name\u{1b}[2J"], "rules": ["guess"]},
+                {"log_source": "product: q", "fields": [], "rules": ["r1", "r2", "r3", "r4", "r5"]},
+            ],
+        });
+        let report: SourceReport = serde_json::from_value(found).unwrap();
+        let shown = sources(&report, false);
+        for expect in ["55%", "10% FALLEN", "100%", "user.name", "guess", "r1, r2, r3 and 2 more", "of eu-3 are"] {
+            assert!(shown.contains(expect), "{expect}: {shown}");
+        }
+        assert!(!shown.contains('\u{1b}') && sources(&report, true).contains("r5"));
+    }
 
     #[test]
     fn everything_unusual_is_reported() {

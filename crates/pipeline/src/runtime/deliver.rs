@@ -10,9 +10,9 @@ use super::queue::QueuedBatch;
 use crate::record::Record;
 use crate::sink::{Notification, Refused, Sink};
 use crate::transform::Refusal;
-use crate::validate::validate;
+use crate::validate::{source_of, validate_and_show};
 use async_trait::async_trait;
-use events::RawEvent;
+use events::{Event, RawEvent};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -35,6 +35,9 @@ pub trait Inlet: Send + Sync + 'static {
     /// # Errors
     /// The sink cannot take the events now, or never will. In the second case they become dead letters.
     async fn take(&self, tenant: &str, events: Vec<RawEvent>) -> Result<(), Refused>;
+
+    /// Notes an event of a source as detection will see it, or with `None` one that became a dead letter on its way.
+    fn count(&self, _tenant: Option<&str>, _source: &str, _event: Option<&Event>) {}
 }
 
 /// A built-in or external sink, with the tenant of events whose source has none.
@@ -68,13 +71,18 @@ impl Destination {
         let (mut kept, mut refused, mut left_out) = (Vec::with_capacity(records.len()), Vec::new(), 0);
         let (mut untimed, mut unread) = (0, 0);
         let payload = match self {
-            Self::Builtin(..) => {
+            Self::Builtin(inlet, _) => {
                 // Each delivery has one tenant. The sort is stable, so it keeps the order within each stream.
                 records.sort_by(|one, other| one.tenant.cmp(&other.tenant));
                 let mut events = Vec::with_capacity(records.len());
                 for record in records {
                     // Parses the event as detection will, while a failure can still become a dead letter.
-                    match validate(&record) {
+                    let validated = validate_and_show(&record, |event| {
+                        if let Some(source) = source_of(&record) {
+                            inlet.count(record.tenant.as_deref(), source, event);
+                        }
+                    });
+                    match validated {
                         Ok((event, missing)) => {
                             untimed += u64::from(missing.time);
                             unread += u64::from(missing.field);

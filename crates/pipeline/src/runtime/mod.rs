@@ -28,6 +28,7 @@ pub use monitor::{Monitor, Status};
 use crate::dead::DeadLetters;
 use crate::plan::Plan;
 use crate::switch::Switch;
+use crate::topology::DETECTOR;
 use crate::topology::parts::{SinkEntry, SourceEntry, Topology};
 use components::{Opened, Outlet, RunningSink, RunningSource, Starter, finish};
 use dead_letters::DeadLetterQueue;
@@ -264,7 +265,8 @@ impl Pipeline {
         }
         let sources = &version.topology.sources;
         let tenants = sources.iter().filter_map(|entry| Some((entry.name.clone(), entry.tenant.clone()?))).collect();
-        self.starter.shared.routes.store(Some(Arc::new(Routes { plan: Arc::clone(&version.plan), queues, tenants })));
+        let (plan, detector) = (Arc::clone(&version.plan), self.inlets.get(DETECTOR).cloned());
+        self.starter.shared.routes.store(Some(Arc::new(Routes { plan, queues, tenants, detector })));
         let ending = old.into_values().map(|sink| sink.tasks).collect();
         finish(ending, Instant::now() + DRAIN_MAX).await;
         let mut result = Ok(());

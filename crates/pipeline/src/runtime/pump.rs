@@ -6,13 +6,16 @@
 use super::ack::{BatchAck, Branch};
 use super::counters::ComponentCounters;
 use super::dead_letters::DeadLetterQueue;
+use super::deliver::Inlet;
 use super::disk::Disk;
 use super::queue;
 use crate::dead::DeadLetter;
 use crate::plan::{Entry, Plan, Processed};
 use crate::record::Record;
 use crate::source::Batch;
+use crate::topology::DETECTOR;
 use crate::transform::Refusal;
+use crate::validate::source_of;
 use arc_swap::ArcSwapOption;
 use events::SourceKind;
 use events::{RawEvent, Reject};
@@ -39,6 +42,18 @@ pub(super) struct Routes {
     pub(super) queues: BTreeMap<Arc<str>, queue::Sender>,
     /// The tenant of each source that has one.
     pub(super) tenants: BTreeMap<Arc<str>, Arc<str>>,
+    pub(super) detector: Option<Arc<dyn Inlet>>,
+}
+
+impl Routes {
+    /// Tells detection of the dead letters of a source that leads to it.
+    fn count_dead(&self, source: &str, count: usize) {
+        let is_lost = count > 0 && self.plan.reached_from(source).iter().any(|sink| &**sink == DETECTOR);
+        if let Some(detector) = self.detector.as_ref().filter(|_| is_lost) {
+            let tenant = self.tenants.get(source).map(|tenant| &**tenant);
+            (0..count).for_each(|_| detector.count(tenant, source, None));
+        }
+    }
 }
 
 impl Shared {
@@ -65,6 +80,9 @@ impl Shared {
             counters.leave_out(counts.left_out);
             counters.count_unread(counts.untimed, counts.unread);
         }
+        if let Some(source) = refused.first().and_then(|(_, record, _)| source_of(record)) {
+            routes.count_dead(source, refused.len());
+        }
         let mut dead: BTreeMap<Arc<str>, Vec<(Record, Refusal)>> = BTreeMap::new();
         for (component, record, refusal) in refused {
             dead.entry(component).or_default().push((record, refusal));
@@ -89,6 +107,9 @@ impl Shared {
     }
 
     async fn append_rejects(&self, source: &Arc<str>, rejects: Vec<Reject>) {
+        if let Some(routes) = self.routes.load_full() {
+            routes.count_dead(source, rejects.len());
+        }
         let now_ms = self.dead_letters.now_ms();
         let letters = rejects.into_iter().map(|reject| DeadLetter::of_reject(now_ms, source, reject));
         self.dead_letters.append(source, letters.collect()).await;

@@ -96,7 +96,8 @@ impl Intake {
         let Self { loader, folder, files, text, loaded, fault, topologies, addresses } = self;
         let node = &ingestion.node;
         loader.egress.open(node);
-        let (log, (stream, reader)) = (Arc::new(RegionLog::new(node)), audit_source::open(addresses));
+        let log = Arc::new(RegionLog::new(node, &ingestion.sources));
+        let (stream, reader) = audit_source::open(addresses);
         let dead_letters = dead_letters_folder(&folder);
         let host = Host {
             clock: Arc::clone(&node.world.clock),

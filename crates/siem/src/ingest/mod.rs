@@ -14,15 +14,20 @@ pub mod routes;
 pub mod streams;
 pub mod topology;
 
+use crate::rules::snapshot::RuleSnapshot;
+use crate::sources::Sources;
 use parking_lot::Mutex;
 use replica::Node;
 use replica::leases::handle::LeasedTask;
 use std::sync::{Arc, OnceLock};
+use tokio::sync::watch;
 use topology::RunningPipeline;
 
 /// The handlers of requests that bring events, and of those about the pipeline.
 pub struct Ingestion {
     node: Arc<Node>,
+    /// The tally of the events that this node receives.
+    pub sources: Arc<Sources>,
     /// The running pipeline. Simulated nodes have none.
     piped: OnceLock<RunningPipeline>,
     tasks: Mutex<Vec<Arc<dyn LeasedTask>>>,
@@ -30,8 +35,9 @@ pub struct Ingestion {
 }
 
 impl Ingestion {
-    pub fn new(node: Arc<Node>) -> Self {
-        Self { node, piped: OnceLock::new(), tasks: Mutex::default(), faults: Mutex::default() }
+    pub fn new(node: Arc<Node>, rules: watch::Receiver<RuleSnapshot>) -> Self {
+        let sources = Arc::new(Sources::new(Arc::clone(&node), rules));
+        Self { node, sources, piped: OnceLock::new(), tasks: Mutex::default(), faults: Mutex::default() }
     }
 
     /// Returns the leased tasks that the pipeline needs now.

@@ -3,9 +3,10 @@
 
 use super::event_log::{Dedup, Taken, append};
 use crate::config::DetectionConfig;
+use crate::sources::Sources;
 use anyhow::{Context, bail};
 use async_trait::async_trait;
-use detection::RawEvent;
+use detection::{Event, RawEvent};
 use encryption::Files;
 use machine::command::Identity;
 use machine::draft::AuditDraft;
@@ -156,6 +157,7 @@ fn identity(event: &RawEvent) -> Identity {
 /// The region's event log, which detection reads.
 pub(super) struct RegionLog {
     node: Arc<Node>,
+    sources: Arc<Sources>,
     /// The topology whose sources send events here; during a reload, the old and the new one.
     topologies: RwLock<Vec<Topology>>,
 }
@@ -165,8 +167,8 @@ fn with_tenant(tenant: &str, events: impl IntoIterator<Item = RawEvent>) -> Vec<
 }
 
 impl RegionLog {
-    pub(super) fn new(node: &Arc<Node>) -> Self {
-        Self { node: Arc::clone(node), topologies: RwLock::default() }
+    pub(super) fn new(node: &Arc<Node>, sources: &Arc<Sources>) -> Self {
+        Self { node: Arc::clone(node), sources: Arc::clone(sources), topologies: RwLock::default() }
     }
 
     pub(super) fn follow(&self, topologies: &[&Topology]) {
@@ -193,6 +195,12 @@ impl RegionLog {
 
 #[async_trait]
 impl Inlet for RegionLog {
+    fn count(&self, tenant: Option<&str>, source: &str, event: Option<&Event>) {
+        // Events that `take` will refuse become dead letters.
+        let is_admitted = tenant.is_none_or(|tenant| self.admit(tenant).is_ok());
+        self.sources.count(tenant, source, event.filter(|_| is_admitted));
+    }
+
     async fn take(&self, tenant: &str, events: Vec<RawEvent>) -> Result<(), Refused> {
         self.admit(tenant)?;
         // Sources that are read again after a crash deliver each stream in order: positions reveal their duplicates.

@@ -1,0 +1,9 @@
+- name: a source is no longer understood
+  expect: [source_degraded]
+  events:
+    - {audit: {action: source.degrade, outcome: failure, tenant: platform, resource: sources/syslog}}
+- name: somebody looks at the sources
+  expect: []
+  near: [source_degraded]
+  events:
+    - {audit: {action: view, outcome: success, user: ann, resource: detection/sources}}

@@ -1,0 +1,104 @@
+//! The report on a region's sources: asks its nodes for their tallies, and judges the loaded rules by them.
+
+use super::Sources;
+use super::tally::Reading;
+use crate::permission::may_see_alerts;
+use api::ApiResult;
+use api::types::{SourceReport, SourceView, UnfedRules, Who};
+use bytes::Bytes;
+use detection::LogSource;
+use detection::report::{Known, unfed};
+use detection::rules::{RuleSet, TENANT_FIELD};
+use detection::sigma::LogSourceFilter;
+use futures::future::join_all;
+use model::NodeId;
+use model::codec::{decode, encode};
+use replica::problems::internal;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use transport::Service;
+
+/// The request, with the version of the response. Nodes that do not know it refuse it.
+const REQUEST: &str = "tally of sources 1";
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Responds to the request of another node of the region, or returns `None` if the request is a different one.
+pub fn answer(topic: &Sources, request: &[u8]) -> Option<Bytes> {
+    let (_, tenant) = decode::<(String, Option<String>)>(request).ok().filter(|(text, _)| text == REQUEST)?;
+    serde_json::to_vec(&topic.own(tenant.as_deref())).ok().map(Bytes::from)
+}
+
+impl Sources {
+    pub async fn report(&self, who: &Who) -> ApiResult<SourceReport> {
+        let node = &*self.node;
+        let tenant = may_see_alerts(node, who, "detection/sources").await?;
+        let readings = join_all(node.region.nodes.iter().map(|one| self.reading(one.id, tenant.as_deref()))).await;
+        let (mut all, mut unreached) = (Reading::default(), Vec::new());
+        for (member, reading) in node.region.nodes.iter().zip(readings) {
+            match reading {
+                Some(Reading { sources, samples }) => {
+                    all.sources.extend(sources);
+                    all.samples.extend(samples);
+                }
+                None => unreached.push(member.name.clone()),
+            }
+        }
+        let Reading { mut sources, samples } = all;
+        sources.sort_by_cached_key(|one: &SourceView| (one.tenant.clone(), one.source.clone()));
+        let rules = Arc::clone(&self.rules.borrow().rules);
+        // Thousands of rules take too long for the threads of requests.
+        let judged = node.world.background.spawn(async move {
+            // The platform's own events always arrive.
+            let known = with_samples(Known::platform().and_of([]), samples);
+            match tenant {
+                Some(tenant) => grouped(&rules.for_tenant(&tenant), &known),
+                None => grouped(&rules, &known),
+            }
+        });
+        let unfed = judged.await.map_err(|error| internal("the rules cannot be checked", &error))?;
+        Ok(SourceReport { region: node.region.name.clone(), sources, unfed, unreached })
+    }
+
+    async fn reading(&self, of: NodeId, tenant: Option<&str>) -> Option<Reading> {
+        if of == self.node.local.id {
+            return Some(self.own(tenant));
+        }
+        let request = encode(&(REQUEST, tenant));
+        let response = self.node.world.link.call(of, Service::Status, request.into(), RESPONSE_TIMEOUT).await.ok()?;
+        serde_json::from_slice(&response).ok()
+    }
+
+    fn own(&self, tenant: Option<&str>) -> Reading {
+        self.tally.lock().read(self.node.world.clock.wall_ms(), &self.node.local.name, tenant)
+    }
+}
+
+/// Adds log sources with their fields.
+pub(super) fn with_samples(mut known: Known, samples: Vec<(LogSource, BTreeSet<String>)>) -> Known {
+    for (source, mut fields) in samples {
+        // Detection sets this field, after the tally has seen the event.
+        fields.insert(TENANT_FIELD.to_owned());
+        known.sources.push(source.clone());
+        known.samples.push((source, fields));
+    }
+    known
+}
+
+/// Returns the rules that cannot match, by reason. Those that lack fields come first.
+fn grouped(rules: &RuleSet, known: &Known) -> Vec<UnfedRules> {
+    let mut groups: BTreeMap<(bool, String, Vec<String>), Vec<String>> = BTreeMap::new();
+    for one in unfed(rules, known) {
+        let name = one.header.name.as_ref().unwrap_or(&one.header.reference.id).to_string();
+        groups.entry((one.fields.is_empty(), label(one.source), one.fields)).or_default().push(name);
+    }
+    groups.into_iter().map(|((_, log_source, fields), rules)| UnfedRules { log_source, fields, rules }).collect()
+}
+
+/// Returns a log source as rules write it: `product: linux, service: sshd`.
+fn label(source: &LogSourceFilter) -> String {
+    let parts = [("product", &source.product), ("category", &source.category), ("service", &source.service)];
+    let parts: Vec<String> =
+        parts.iter().filter_map(|(name, value)| value.as_ref().map(|value| format!("{name}: {value}"))).collect();
+    if parts.is_empty() { "any".to_owned() } else { parts.join(", ") }
+}

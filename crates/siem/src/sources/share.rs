@@ -1,0 +1,145 @@
+//! The share of a source's events that were understood, and whether it has fallen below the usual one.
+//!
+//! Events are judged in blocks. The usual share is the mean over time, not over events, so that a burst of well-known
+//! events, such as an attack, does not make the quiet after it look like a fault.
+
+use model::duration::{DAY_MS, HOUR_MS, SECOND_MS};
+use std::collections::VecDeque;
+
+/// The number of events in a block.
+pub(super) const BLOCK_EVENTS: u64 = 50;
+/// The time for which a change must last to be reported.
+pub(super) const PATIENCE_MS: u64 = 30 * SECOND_MS;
+/// The usual share below which a source is mostly unknown text, and cannot fall.
+const USUAL_MIN: f64 = 0.5;
+/// The parts of the usual share below which a fall begins, and from which it is over.
+const FALLEN: f64 = 0.5;
+const RECOVERED: f64 = 0.75;
+
+#[derive(Default)]
+pub(super) struct Share {
+    /// The number of each hour of the last day, with its events and the understood ones.
+    hours: VecDeque<(u64, u64, u64)>,
+    events: u64,
+    /// A bit for each of the last [`BLOCK_EVENTS`] events, set if it was understood.
+    latest: u64,
+    /// The share of the last block, and the time of its end.
+    block: Option<(f64, u64)>,
+    usual: f64,
+    /// The time that `usual` is the mean of, at most a day.
+    usual_ms: u64,
+    fallen_since_ms: Option<u64>,
+    reported_ms: Option<u64>,
+}
+
+impl Share {
+    pub fn count(&mut self, now_ms: u64, is_understood: bool) {
+        let (hour, understood) = (now_ms / HOUR_MS, u64::from(is_understood));
+        match self.hours.back_mut() {
+            Some(last) if last.0 >= hour => *last = (last.0, last.1 + 1, last.2 + understood),
+            _ => {
+                self.hours.retain(|(earlier, ..)| is_of_last_day(*earlier, now_ms));
+                self.hours.push_back((hour, 1, understood));
+            }
+        }
+        self.latest = ((self.latest << 1) | understood) & ((1 << BLOCK_EVENTS) - 1);
+        self.events += 1;
+        if self.events.is_multiple_of(BLOCK_EVENTS) {
+            self.end_block(now_ms);
+        }
+    }
+
+    fn end_block(&mut self, now_ms: u64) {
+        let share = self.latest();
+        let Some((before, since_ms)) = self.block.replace((share, now_ms)) else { return };
+        if self.fallen_since_ms.is_none() {
+            let held_ms = now_ms.saturating_sub(since_ms).clamp(1, DAY_MS);
+            self.usual_ms = (self.usual_ms + held_ms).min(DAY_MS);
+            self.usual += (before - self.usual) * (held_ms as f64 / self.usual_ms as f64);
+        }
+        if share >= self.usual * RECOVERED {
+            self.fallen_since_ms = None;
+        } else if self.usual >= USUAL_MIN && share < self.usual * FALLEN {
+            self.fallen_since_ms.get_or_insert(now_ms);
+        }
+    }
+
+    /// Returns the number of events of the last day, and of those that were understood.
+    pub fn of_day(&self, now_ms: u64) -> (u64, u64) {
+        let hours = self.hours.iter().filter(|(hour, ..)| is_of_last_day(*hour, now_ms));
+        hours.fold((0, 0), |sum, hour| (sum.0 + hour.1, sum.1 + hour.2))
+    }
+
+    /// Returns the share of the last [`BLOCK_EVENTS`] events.
+    pub fn latest(&self) -> f64 {
+        f64::from(self.latest.count_ones()) / self.events.clamp(1, BLOCK_EVENTS) as f64
+    }
+
+    pub fn usual(&self) -> Option<f64> {
+        (self.usual_ms > 0).then_some(self.usual)
+    }
+
+    pub fn has_fallen(&self) -> bool {
+        self.fallen_since_ms.is_some()
+    }
+
+    /// Returns whether a fall is to be reported now: once, if it has lasted, and an hour after the previous one.
+    pub fn take_fall(&mut self, now_ms: u64) -> bool {
+        let Some(since_ms) = self.fallen_since_ms else { return false };
+        let is_new = self.reported_ms.is_none_or(|at_ms| at_ms < since_ms && at_ms + HOUR_MS <= now_ms);
+        let is_due = is_new && since_ms + PATIENCE_MS <= now_ms && self.latest() < self.usual * FALLEN;
+        if is_due {
+            self.reported_ms = Some(now_ms);
+        }
+        is_due
+    }
+}
+
+fn is_of_last_day(hour: u64, now_ms: u64) -> bool {
+    hour * HOUR_MS + DAY_MS > now_ms
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::duration::MINUTE_MS;
+
+    /// Counts 100 events, of which `tenths` in ten are understood.
+    fn send(share: &mut Share, now_ms: u64, tenths: u64) {
+        (0..100).for_each(|number| share.count(now_ms, number % 10 < tenths));
+    }
+
+    #[test]
+    fn a_lasting_fall_is_reported_once() {
+        let mut share = Share::default();
+        send(&mut share, 0, 10);
+        send(&mut share, 0, 1);
+        assert_eq!((share.of_day(0), share.latest(), share.usual()), ((200, 110), 0.1, Some(1.0)));
+        assert!(!share.take_fall(PATIENCE_MS - 1) && share.take_fall(PATIENCE_MS));
+        send(&mut share, 2 * HOUR_MS, 0);
+        assert!(share.has_fallen() && !share.take_fall(3 * HOUR_MS));
+        send(&mut share, 3 * HOUR_MS, 9);
+        assert!(!share.has_fallen());
+        send(&mut share, 4 * HOUR_MS, 0);
+        assert!(share.take_fall(5 * HOUR_MS), "a new fall");
+        assert_eq!(share.of_day(DAY_MS + 3 * HOUR_MS), (100, 0));
+    }
+
+    #[test]
+    fn a_short_burst_of_unknown_text_is_no_fall() {
+        let mut share = Share::default();
+        for (now_ms, tenths) in [(0, 10), (MINUTE_MS, 0), (MINUTE_MS + SECOND_MS, 10)] {
+            send(&mut share, now_ms, tenths);
+        }
+        assert!(!share.take_fall(HOUR_MS));
+    }
+
+    #[test]
+    fn a_source_of_mostly_unknown_text_does_not_fall_even_after_an_attack() {
+        let mut share = Share::default();
+        send(&mut share, 0, 2);
+        (0..600).for_each(|second| send(&mut share, HOUR_MS + second * SECOND_MS, 10));
+        send(&mut share, HOUR_MS + 10 * MINUTE_MS, 0);
+        assert!(!share.take_fall(2 * HOUR_MS));
+    }
+}
