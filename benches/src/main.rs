@@ -12,6 +12,7 @@ mod feed;
 mod holdfast;
 mod idle;
 mod indexed;
+mod lag;
 mod load;
 mod process;
 mod proxy;
@@ -100,6 +101,9 @@ struct Arguments {
     /// Number of concurrent clients of the YCSB workloads.
     #[arg(long, default_value_t = 32)]
     ycsb_clients: usize,
+    /// Duration of the load while the lag of detection is measured.
+    #[arg(long, default_value_t = 600.0)]
+    lag_seconds: f64,
     /// The detection rules that nodes evaluate on their audit log.
     #[arg(long, default_value = "cluster/rules")]
     rules: PathBuf,
@@ -156,6 +160,8 @@ enum Part {
     Fairness,
     /// Requests that clients lose to catching up, backups and detection.
     Shares,
+    /// The lag of detection under a long full load of reads, and their rate.
+    Lag,
     /// Writes into tables with and without an index.
     Index,
     /// The workloads of YCSB, with etcd in turn.
@@ -182,6 +188,10 @@ enum Spin {
 
 /// The round trip times between regions that are measured, in milliseconds.
 const ROUND_TRIPS_MS: [u64; 2] = [0, 80];
+
+/// The allocator of a node, because detection is measured in this process.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
@@ -276,6 +286,11 @@ async fn parts(arguments: &Arguments, binary: &Path, home: &tempfile::TempDir, r
     if wanted(Part::Shares) {
         say("shares: clients beside detection, catching up and backups");
         report.shares = shares::run(binary, &home.path().join("shares"), &rules, &report.plan).await?;
+    }
+    if wanted(Part::Lag) {
+        say("lag: detection under a full load of reads");
+        let seconds = if arguments.quick { 20.0 } else { arguments.lag_seconds };
+        report.lag = Some(lag::run(binary, &home.path().join("lag"), &rules, &report.plan, seconds).await?);
     }
     let _spinners = if arguments.spinners { Some(spin::Spinners::start()?) } else { None };
     if wanted(Part::Remote) {
@@ -458,6 +473,7 @@ fn empty(arguments: &Arguments) -> Report {
         idle: None,
         fairness: None,
         shares: Vec::new(),
+        lag: None,
         index: Vec::new(),
         ycsb: Vec::new(),
         ycsb_clients: arguments.ycsb_clients,

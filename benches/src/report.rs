@@ -50,6 +50,8 @@ pub struct Report {
     pub fairness: Option<Fairness>,
     /// The measurements of clients beside other work.
     pub shares: Vec<Share>,
+    /// The measurement of detection's lag.
+    pub lag: Option<crate::lag::Lag>,
     /// The measurements of tables with and without an index.
     pub index: Vec<IndexCost>,
     /// The outcomes of the YCSB workloads.
@@ -173,6 +175,9 @@ impl Report {
         }
         if let Some(fairness) = &self.fairness {
             fairness.write(out)?;
+        }
+        if let Some(lag) = &self.lag {
+            lag.write_table(out)?;
         }
         if !self.shares.is_empty() {
             shares::write_table(out, &self.shares)?;

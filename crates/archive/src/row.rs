@@ -11,6 +11,7 @@ use arrow_schema::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use bytes::Bytes;
 use detection::EntityKind;
 use detection::alert::fields_of;
+use events::event::ORIGINAL_MEMBER;
 use events::normalise::OWN_PRODUCT;
 use events::normalise::audit::{AuditFields, SERVICE};
 use events::source::{audit, text};
@@ -329,7 +330,8 @@ pub(crate) fn columns(rows: impl Iterator<Item = impl Borrow<Row>>) -> RecordBat
 }
 
 /// The columns that [`raw_events`] needs.
-pub(crate) const RAW_COLUMNS: [&str; 8] = ["time", "received", "sequence", "stream", "source", "host", "raw", "tenant"];
+pub(crate) const RAW_COLUMNS: [&str; 9] =
+    ["time", "received", "sequence", "stream", "source", "host", "raw", "fields", "tenant"];
 
 /// The owner of events that came from no tenant.
 pub const PLATFORM: &str = "platform";
@@ -367,7 +369,7 @@ pub fn raw_events(batch: &RecordBatch) -> Option<Vec<ArchivedEvent>> {
     let sequence = column("sequence")?.as_primitive_opt::<Int64Type>()?;
     let (stream, source) = (column("stream")?.as_string_opt::<i32>()?, column("source")?.as_string_opt::<i32>()?);
     let (raw, tenant) = (column("raw")?.as_string_opt::<i32>()?, column("tenant")?.as_string_opt::<i32>()?);
-    let host = column("host")?.as_string_opt::<i32>()?;
+    let (host, fields) = (column("host")?.as_string_opt::<i32>()?, column("fields")?.as_string_opt::<i32>()?);
     let mut names: Vec<Arc<str>> = Vec::new();
     let mut intern = |name: &str| match names.iter().find(|known| known.as_ref() == name) {
         Some(known) => Arc::clone(known),
@@ -387,9 +389,19 @@ pub fn raw_events(batch: &RecordBatch) -> Option<Vec<ArchivedEvent>> {
             if raw.source == SourceKind::SyslogFrom {
                 raw = raw.sent_by(host.value(row));
             }
+            if raw.source == SourceKind::Parsed {
+                raw.bytes = parsed(fields.value(row), &raw.bytes)?;
+            }
             Some(ArchivedEvent { time_ms: time.value(row).cast_unsigned(), tenant: intern(tenant.value(row)), raw })
         })
         .collect()
+}
+
+/// Returns an event as its pipeline passed it on. The column `raw` has only the original.
+fn parsed(fields: &str, original: &[u8]) -> Option<Bytes> {
+    let mut object: serde_json::Map<String, serde_json::Value> = serde_json::from_str(fields).ok()?;
+    object.insert(ORIGINAL_MEMBER.to_owned(), text::line(original).into());
+    Some(json(&object).into())
 }
 
 #[cfg(test)]
@@ -433,6 +445,18 @@ pub(crate) mod tests {
                 assert_eq!(columns(Row::of_audit(&raw, |_| true).into_iter()), batch([&entry].into_iter()));
             }
         }
+    }
+
+    #[test]
+    fn a_parsed_event_is_stored_with_its_original_and_comes_back_with_its_fields() {
+        let bytes =
+            format!(r#"{{"class_uid":4002,"a.b":1,"time":7000000000000,"{ORIGINAL_MEMBER}":"\"GET /a\" 200"}}"#).into();
+        let raw = RawEvent { source: SourceKind::Parsed, received_ms: 7_000_000_000_000, position: None, bytes };
+        let entry = Entry { tenant: "acme".into(), source: raw.source, event: normalise(&raw).unwrap() };
+        let batch = batch([&entry].into_iter());
+        assert_eq!(batch.column_by_name("raw").unwrap().as_string::<i32>().value(0), "\"GET /a\" 200");
+        let back = normalise(&raw_events(&batch).unwrap().remove(0).raw).unwrap();
+        assert_eq!((back.fields, back.raw), (entry.event.fields, entry.event.raw));
     }
 
     #[test]

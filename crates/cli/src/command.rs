@@ -8,6 +8,7 @@ use crate::controls::{self, bia, deliveries, registers, releases, sites, subject
 use crate::data::{erasures, records, retention, tables, tenants};
 use crate::host::{certificates, cluster, dev, init, keys, root_key, start};
 use crate::incidents::{commands as incidents, escalation, mutes, notifications, soc, tickets};
+use crate::security::blocks;
 use crate::security::{alerts, audit, detection, events, pipeline, rules, searches};
 use crate::{access, backups::zone, released};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
@@ -109,6 +110,8 @@ enum Command {
     Detection(Connected<detection::Command>),
     /// List and show alerts, and write exceptions for them.
     Alerts(Connected<alerts::Command>),
+    /// List, add and lift blocks of addresses.
+    Blocks(Connected<blocks::Command>),
     /// Check, draw and test the event pipeline, and manage its dead letters.
     #[command(subcommand)]
     Pipeline(pipeline::Command),
@@ -212,6 +215,7 @@ pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
         Command::Rules(command) => block_on(rules::run(&command)),
         Command::Detection(on) => block_on(detection::run(&on.remote, on.command)),
         Command::Alerts(on) => block_on(alerts::run(&on.remote, on.command)),
+        Command::Blocks(on) => block_on(blocks::run(&on.remote, on.command)),
         Command::Pipeline(command) => pipeline::run(&command),
         Command::Incidents(on) => block_on(incidents::run(&on.remote, on.command)),
         Command::Soc(soc) => block_on(soc::run(&soc)),

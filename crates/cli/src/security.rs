@@ -2,6 +2,7 @@
 
 pub mod alerts;
 pub mod audit;
+pub mod blocks;
 pub mod detection;
 pub mod events;
 mod exception;

@@ -35,17 +35,16 @@ use crate::correlation::{
 };
 use crate::entity::{EntityCache, entity_fields};
 use crate::entity_counts::EntityCounts;
-use crate::id::{AlertId, Digest, EventId};
+use crate::id::AlertId;
+use crate::matched::{Head, Matched, text_of};
 use crate::program::Worker;
 use crate::rules::{Feed, Origin, RuleSet};
-use crate::sigma::view::whole;
 use crate::summary::EventSummary;
 use events::Event;
-use events::event::{Fields, TENANT_FIELD};
+use events::event::TENANT_FIELD;
 use events::match_record::{MatchRecord, SENT};
 use quota::Quotas;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use streams::Streams;
@@ -98,8 +97,6 @@ struct Arrival {
     is_clamped: bool,
 }
 
-/// The maximum length of a text that is counted or grouped by, in bytes.
-const TEXT_BYTES_MAX: usize = 256;
 /// The interval at which entries are finalised and windows judged.
 const SWEEP_EVERY_MS: u64 = 5_000;
 
@@ -198,6 +195,11 @@ impl Detector {
         Counts { keys, remembered: self.streams.remembered() as u64, ..self.counts }
     }
 
+    /// Sets whether telephone numbers are entities, as they are by default. Nodes of older releases cannot decode them.
+    pub const fn name_numbers(&mut self, is_on: bool) {
+        self.entity_cache.name_numbers(is_on);
+    }
+
     pub fn rules(&self) -> &RuleSet {
         &self.rules
     }
@@ -266,7 +268,7 @@ impl Detector {
     }
 
     /// Processes the rules that matched an event (`worker.hits()`): their match records, alerts and entries.
-    fn process_matches(&mut self, now_ms: u64, arrival: Arrival, event: &Event, effects: &mut Vec<Effect>) {
+    fn process_matches(&mut self, now_ms: u64, arrival: Arrival, event: &impl Matched, effects: &mut Vec<Effect>) {
         let Arrival { received_ms, stream, is_late, is_clamped } = arrival;
         if self.streams.is_duplicate(stream, event) {
             self.counts.duplicates += 1;
@@ -278,6 +280,9 @@ impl Detector {
         let shows_text = rules.shows_text(tenant.filter(|tenant| **tenant != *self.options.tenant));
         let summary = if shows_text { EventSummary::of } else { EventSummary::without_text };
         let summary = Arc::new(summary(event, &mut self.entity_cache));
+        let events: Arc<[Arc<EventSummary>]> = Arc::new([Arc::clone(&summary)]);
+        let Head { id, time_ms, sequence, .. } = event.head();
+        let key = OrderKey { time_ms, sequence: sequence.unwrap_or(0), id, slot: 0 };
         for index in hits {
             // `owner` is the tenant that gets the alert; `None` if the event's tenant does not have the rule.
             let Some(owner) = rules.owner(index, &self.options.tenant, tenant) else { continue };
@@ -302,14 +307,8 @@ impl Detector {
                 alert.clamped = is_clamped;
                 self.raise(rule.header.shadow, Arc::new(alert), effects);
             }
-            let key = OrderKey {
-                time_ms: event.time_ms,
-                sequence: event.position.as_ref().map_or(0, |position| position.sequence),
-                id: event.id,
-                slot: 0,
-            };
-            let events: Arc<[Arc<EventSummary>]> = Arc::new([Arc::clone(&summary)]);
-            let text = |field: &str| text_of(&event.fields, field);
+            let events = Arc::clone(&events);
+            let text = |field: &str| text_of(event, field);
             let mut work = Vec::new();
             self.enqueue(Origin::Rule(index), Occurrence { key, is_clamped, events }, &text, &mut work);
             let source = Source { received_ms, streams: &[stream], is_late };
@@ -323,7 +322,8 @@ impl Detector {
             let plan = &self.rules.correlations[correlation];
             let feed: &Feed = &plan.feeds[index];
             // An event without one of the group fields belongs to no group, and one without a counted value is ignored.
-            let first = |names: &Vec<String>| names.iter().find_map(|name| text(name));
+            let first =
+                |names: &Vec<String>| names.iter().find_map(|name| text(name)).or_else(|| plan.default_of(names));
             let all = |fields: &[Vec<String>]| fields.iter().map(first).collect::<Option<Vec<_>>>();
             let (Some(group), Some(values)) = (all(&feed.group_fields), all(&feed.value_fields)) else { continue };
             // The group key of a correlation for tenants begins with the tenant. Skip those that it is not for.
@@ -477,41 +477,17 @@ impl Detector {
     }
 }
 
-/// Returns the text of a field that is counted or grouped by. A long text is cut and gets its hash, to stay distinct.
-pub(crate) fn text_of(fields: &Fields, name: &str) -> Option<String> {
-    let text = match fields.get(name)? {
-        Value::Null => return None,
-        Value::String(text) if text.is_empty() => return None,
-        Value::String(text) => text.clone(),
-        Value::Number(number) => whole(number).unwrap_or_else(|| number.to_string()),
-        other => other.to_string(),
-    };
-    if text.len() <= TEXT_BYTES_MAX {
-        return Some(text);
-    }
-    let mut hash = Digest::new("holdfast long text 1");
-    hash.part(text.as_bytes());
-    let begin = &text[..text.floor_char_boundary(TEXT_BYTES_MAX / 2)];
-    Some(format!("{begin}\u{2026}{}", EventId::of(hash)))
-}
-
 /// Returns the match record of an event. `text` is the text that an alert may show.
-fn match_record(rule: &Arc<str>, event: &Event, carries: &BTreeSet<String>, text: &str) -> MatchRecord {
-    let field = |name: &str| Some((name.to_owned(), text_of(&event.fields, name)?));
+fn match_record(rule: &Arc<str>, event: &impl Matched, carries: &BTreeSet<String>, text: &str) -> MatchRecord {
+    let field = |name: &str| Some((name.to_owned(), text_of(event, name)?));
     let mut fields: BTreeMap<String, String> = carries.iter().filter_map(|name| field(name)).collect();
     fields.extend(entity_fields().chain([TENANT_FIELD]).filter_map(field));
     if !text.is_empty() {
         fields.entry("message".to_owned()).or_insert_with(|| text.to_owned());
     }
-    MatchRecord {
-        rule: Arc::clone(rule),
-        event: event.id,
-        sequence: event.position.as_ref().map_or(0, |position| position.sequence),
-        time_ms: event.time_ms,
-        class_uid: event.class_uid,
-        activity_id: event.activity_id,
-        fields,
-    }
+    let Head { id, time_ms, sequence, class_uid, activity_id } = event.head();
+    let sequence = sequence.unwrap_or(0);
+    MatchRecord { rule: Arc::clone(rule), event: id, sequence, time_ms, class_uid, activity_id, fields }
 }
 
 /// The lost state of one rule.

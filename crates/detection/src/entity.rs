@@ -2,7 +2,7 @@
 //!
 //! Placeholders for a missing name are no entities, because they would join unrelated alerts.
 
-use events::Event;
+use crate::matched::Matched;
 use rustc_hash::FxBuildHasher;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -210,7 +210,7 @@ impl EntityCache {
     }
 
     /// Returns the entities that an event concerns.
-    pub fn entities(&mut self, event: &Event) -> BTreeSet<Entity> {
+    pub fn entities(&mut self, event: &impl Matched) -> BTreeSet<Entity> {
         let named = ENTITY_FIELDS.iter().filter_map(|&(field, kind)| {
             let text = event.text(field).filter(|text| !text.is_empty())?;
             (kind != EntityKind::Number || !self.omits_numbers).then(|| self.entity(kind, text))

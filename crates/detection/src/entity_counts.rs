@@ -30,6 +30,29 @@ pub struct EntityCounts {
     events: BTreeMap<Entity, u64>,
     /// The number of occurrences of entities for which there was no room.
     beyond: u64,
+    #[serde(skip)]
+    full: FullKinds,
+}
+
+/// A cache of the kinds that have no room for any name, as bits. It is no part of the counts, so all values are equal.
+#[derive(Clone, Copy, Debug, Default, Eq)]
+struct FullKinds(u32);
+
+impl FullKinds {
+    const fn has(self, kind: EntityKind) -> bool {
+        self.0 & 1 << kind as u32 != 0
+    }
+}
+
+impl PartialEq for FullKinds {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+/// Returns whether an entity is a session whose name is normalised already, and too long for a placeholder.
+fn is_plain_session(Entity { kind, name }: &Entity) -> bool {
+    *kind == EntityKind::Session && (16..=128).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
 /// Serialisation as a list of pairs, because keys in JSON must be texts.
@@ -49,7 +72,7 @@ mod pairs {
 impl EntityCounts {
     /// Restores counts that were made earlier.
     pub fn of(events: impl IntoIterator<Item = (Entity, u64)>, beyond: u64) -> Self {
-        Self { events: events.into_iter().collect(), beyond }
+        Self { events: events.into_iter().collect(), beyond, full: FullKinds::default() }
     }
 
     /// Counts an event.
@@ -63,13 +86,20 @@ impl EntityCounts {
             *known = known.saturating_add(events);
             return;
         }
+        // A download may have a new session in every event, and most of them find no room.
+        if self.full.has(logged.kind) && is_plain_session(logged) {
+            return self.miss(events);
+        }
         let Some(normal) = entity::normalised(logged) else { return };
         if normal != *logged && self.events.contains_key(&normal) {
             return self.add(&normal, events);
         }
-        if self.has_room_for(normal.kind, normal.name.len()) {
+        if !self.full.has(normal.kind) && self.has_room_for(normal.kind, normal.name.len()) {
             self.events.insert(normal, events);
         } else {
+            if !self.full.has(normal.kind) && !self.has_room_for(normal.kind, 0) {
+                self.full.0 |= 1 << normal.kind as u32;
+            }
             self.miss(events);
         }
     }
@@ -113,7 +143,7 @@ impl EntityCounts {
     pub fn news_to(&self, other: &Self) -> Self {
         let is_news = |(entity, events): &(&Entity, &u64)| other.events.get(entity).is_none_or(|known| known < events);
         let events = self.events.iter().filter(is_news).map(|(entity, events)| (entity.clone(), *events)).collect();
-        Self { events, beyond: if self.beyond > other.beyond { self.beyond } else { 0 } }
+        Self { events, beyond: if self.beyond > other.beyond { self.beyond } else { 0 }, full: FullKinds::default() }
     }
 
     /// Returns each entity with the number of its events.

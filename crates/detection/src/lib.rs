@@ -13,6 +13,7 @@ pub mod engine;
 pub mod entity;
 pub mod entity_counts;
 pub mod id;
+mod matched;
 pub mod packs;
 pub mod program;
 pub mod report;

@@ -2,7 +2,7 @@
 
 use crate::entity::{Entity, EntityCache, SUMMARY_TEXT_CHARACTERS_MAX};
 use crate::id::EventId;
-use events::Event;
+use crate::matched::{Head, Matched};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -27,21 +27,15 @@ pub struct EventSummary {
 
 impl EventSummary {
     /// Returns the summary of an event whose text must not leave its region.
-    pub fn without_text(event: &Event, entity_cache: &mut EntityCache) -> Self {
-        Self {
-            id: event.id,
-            time_ms: event.time_ms,
-            class_uid: event.class_uid,
-            activity_id: event.activity_id,
-            text: String::new(),
-            entities: entity_cache.entities(event),
-        }
+    pub fn without_text(event: &impl Matched, entity_cache: &mut EntityCache) -> Self {
+        let Head { id, time_ms, class_uid, activity_id, .. } = event.head();
+        Self { id, time_ms, class_uid, activity_id, text: String::new(), entities: entity_cache.entities(event) }
     }
 
     /// Returns the summary of an event. Its text is the message, else the action in words, else the raw event.
-    pub fn of(event: &Event, entity_cache: &mut EntityCache) -> Self {
+    pub fn of(event: &impl Matched, entity_cache: &mut EntityCache) -> Self {
         let message = event.text("message").map(str::to_owned).or_else(|| action(event));
-        let mut text = message.unwrap_or_else(|| String::from_utf8_lossy(&event.raw).trim().to_owned());
+        let mut text = message.unwrap_or_else(|| String::from_utf8_lossy(event.raw()).trim().to_owned());
         if text.len() > SUMMARY_TEXT_CHARACTERS_MAX {
             text = text.chars().take(SUMMARY_TEXT_CHARACTERS_MAX).collect();
         }
@@ -50,13 +44,17 @@ impl EventSummary {
 }
 
 /// Describes an audit event in words: `role.grant auditor, soc to sam by root from 192.0.2.7`.
-fn action(event: &Event) -> Option<String> {
-    let mut line = event.text("api.operation")?.to_owned();
+fn action(event: &impl Matched) -> Option<String> {
+    let operation = event.text("api.operation")?;
+    let mut line = String::with_capacity(128) + operation;
     let mut append = |prefix: &str, text: Option<&str>| {
         line.extend(text.into_iter().flat_map(|text| [prefix, text]));
     };
     let (user, actor) = (event.text("user.name"), event.text("actor.user.name"));
-    let privileges = event.fields.get("privileges").and_then(Value::as_array).map(|all| {
+    // The user of a call of an API is its caller, not its object.
+    let user = user.filter(|_| event.head().class_uid != events::normalise::class::API_ACTIVITY);
+    let privileges = event.value("privileges");
+    let privileges = privileges.as_deref().and_then(Value::as_array).map(|all| {
         let names: Vec<&str> = all.iter().filter_map(Value::as_str).collect();
         names.join(", ")
     });
@@ -70,10 +68,7 @@ fn action(event: &Event) -> Option<String> {
     append(" from ", event.text("src_endpoint.ip"));
     // The names of some actions already say that they failed.
     let has_failed = event.text("status") == Some("Failure");
-    append(
-        " ",
-        Some("failed").filter(|word| has_failed && !event.text("api.operation").is_some_and(|of| of.contains(word))),
-    );
+    append(" ", Some("failed").filter(|word| has_failed && !operation.contains(word)));
     append(": ", event.text("status_detail"));
     Some(line)
 }

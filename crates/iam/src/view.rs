@@ -5,6 +5,7 @@ use api::problem::Problem;
 use api::types::{Grant as GrantView, HeldRole, UserView};
 use identity::rights::Held;
 use identity::{Account, Grant, Role};
+use machine::compat::since;
 use machine::control::Control;
 use model::{FieldId, TableId, TenantId, UserId};
 use replica::Node;
@@ -24,6 +25,9 @@ pub(crate) fn parse_grants(node: &Node, tenant: TenantId, grants: &[GrantView]) 
         // The first release could not read an account with this role.
         if role == Role::Provisioner {
             node.require_upgraded()?;
+        }
+        if role == Role::Firewall && control.edition < since::REGISTERS {
+            return Err(Problem::conflict("the role firewall needs this version on all nodes: upgrade them first"));
         }
         let Some(narrowed) = &grant.tables else {
             result.push(Grant::whole(role));

@@ -173,6 +173,7 @@ async fn start(folder: &Path) -> Result<Running> {
     let options = Options { files: encryption::suite::encrypted(1), ..Options::default() };
     let world = World {
         background: tokio::runtime::Handle::current(),
+        detection: tokio::runtime::Handle::current(),
         clock: Arc::new(SystemClock::new()),
         entropy: Arc::new(SystemEntropy),
         engine: Arc::new(RocksEngine::open(folder, options)?),
@@ -206,7 +207,7 @@ async fn start(folder: &Path) -> Result<Running> {
             addresses: None,
             sinks: Vec::new(),
             backup: None,
-            pipeline_tasks: Vec::new(),
+            blocks: Default::default(),
         },
         journals: Arc::new(MemoryJournals::default()),
         disk: Disk::New,

@@ -7,6 +7,7 @@ use api::{ApiResult, Origins, Router, Routes};
 use model::TenantId;
 use parking_lot::Mutex;
 use replica::Node;
+use siem::detection::pace::Pace;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -26,6 +27,8 @@ pub static ROUTES: LazyLock<Routes<Topics>> = LazyLock::new(|| {
         .topic(siem::search::routes::router(), |topics| &topics.search)
         .topic(siem::detection::routes::router(), |topics| &topics.detection)
         .topic(siem::incidents::routes::router(), |topics| &topics.incidents)
+        .topic(siem::sources::routes::router(), |topics| &topics.ingestion.sources)
+        .topic(siem::blocks::routes::router(), |topics| &topics.blocks)
         .topic(backup::schedule::routes::router(), |topics| &topics.backups)
         .topic(cluster::routes::router(), |topics| &topics.overview)
         .topic(keys::routes::router(), |topics| &topics.rotations)
@@ -42,18 +45,26 @@ pub static ROUTES: LazyLock<Routes<Topics>> = LazyLock::new(|| {
 
 /// Returns the router of a node, which web pages of `origins` may call too, and its gateway.
 pub fn router(topics: &Topics, origins: Origins) -> (Router, Arc<dyn api::Gateway>) {
-    let gateway = Arc::new(Gateway { node: Arc::clone(&topics.node), request_ids: Mutex::default() });
+    let gateway =
+        Arc::new(Gateway { node: Arc::clone(&topics.node), request_ids: Mutex::default(), pace: Pace::default() });
     (ROUTES.router(topics, Arc::clone(&gateway) as _, origins), gateway)
 }
 
 struct Gateway {
     node: Arc<Node>,
     request_ids: Mutex<Vec<u128>>,
+    pace: Pace,
 }
 
 #[async_trait::async_trait]
 impl api::Gateway for Gateway {
     async fn authenticate(&self, caller: Caller) -> ApiResult<Who> {
+        // Before the session is verified, because it may end meanwhile.
+        let wait = self.pace.wait(&self.node, caller.bearer.as_deref().unwrap_or_default());
+        if !wait.is_zero() {
+            self.node.metrics.paced_seconds.inc_by(wait.as_secs_f64());
+            tokio::time::sleep(wait).await;
+        }
         self.node.authenticate(caller).await
     }
 

@@ -82,11 +82,14 @@ impl Handler for Router {
                 Some(topics.node.proposer(id)?.serve_forwarded(&self.gates.group(id)?, forwarded).await)
             }
             Service::Status => {
-                // Each `answer` returns `None` unless the request is its own: clocks, metrics, backups, then rejoining.
+                // Each `answer` returns `None` for another's request: clocks, metrics, backups, sources, then rejoining.
                 let of_node = |topics: Arc<Topics>| {
                     let response =
                         topics.node.clocks.answer(&request).or_else(|| sampler::answer(&topics.overview, &request));
-                    response.or_else(|| status::answer(&topics.backups, &request))
+                    let response = response.or_else(|| status::answer(&topics.backups, &request));
+                    // Tenants' sources stay in their region.
+                    let sources = (topics.node.region.id == peer.region).then_some(&topics.ingestion.sources);
+                    response.or_else(|| siem::sources::report::answer(sources?, &request))
                 };
                 match self.running().and_then(of_node) {
                     Some(response) => Some(response),

@@ -20,7 +20,10 @@ use iam::audit::Auditor;
 use pipeline::sink::Sink;
 use pipeline::transform::enrich::Addresses;
 use replica::Node;
+use replica::leases::assign::LeasedTasks;
 use replica::leases::handle::LeasedTask;
+use siem::blocks::Blocks;
+use siem::config::BlocksConfig;
 use siem::detection::Detection;
 use siem::detection::shard::Shard;
 use siem::incidents::Incidents;
@@ -44,13 +47,13 @@ pub struct Settings {
     /// The detection rules, updated when they change.
     pub rules: watch::Receiver<RuleSnapshot>,
     pub limits: RolloutLimits,
+    pub blocks: BlocksConfig,
     /// The list that locates addresses, if one is configured.
     pub addresses: Option<Arc<Addresses>>,
     /// The sinks that notifications are sent to.
     pub sinks: Vec<Arc<dyn Sink>>,
     /// The destination of the region's backups, if there is one.
     pub backup: Option<Arc<Destination>>,
-    pub pipeline_tasks: Vec<Arc<dyn LeasedTask>>,
 }
 
 /// A node's Raft groups, and the topics on them.
@@ -67,6 +70,7 @@ pub struct Topics {
     pub search: Arc<Search>,
     pub detection: Arc<Detection>,
     pub incidents: Arc<Incidents>,
+    pub blocks: Arc<Blocks>,
     pub backups: Arc<Scheduler>,
     pub overview: Arc<Overview>,
     pub rotations: Arc<Rotations>,
@@ -93,7 +97,9 @@ impl Topics {
         let needs = Needs { node: node(), search: Arc::clone(&search), incidents: Arc::clone(&incidents) };
         let retention = Arc::new(Retention::new(node(), Arc::new(needs), backup.as_ref().map(|to| to.kept_ms())));
         let backups = Arc::new(Scheduler::new(node(), backup));
+        let ingestion = Arc::new(Ingestion::new(node(), settings.rules.clone()));
         let overview = Overview {
+            ingestion: Arc::clone(&ingestion),
             node: node(),
             links: Arc::clone(&links),
             backups: Arc::clone(&backups),
@@ -108,10 +114,11 @@ impl Topics {
             catalog: Arc::new(Catalog::new(node())),
 
             accounts: Arc::new(Accounts::new(node(), Arc::clone(&workflow), session_ms, password_cost)),
-            ingestion: Arc::new(Ingestion::new(node())),
+            ingestion,
 
             overview: Arc::new(overview),
             rotations: Arc::new(Rotations { node: node() }),
+            blocks: Arc::new(Blocks::new(node(), settings.rules.clone(), settings.blocks.clone())),
             registers: Arc::new(Registers::new(node())),
             prober: Arc::new(Prober::new(node())),
             sites: Arc::new(Sites::new(node())),
@@ -133,15 +140,28 @@ impl Topics {
         }
     }
 
+    /// Returns the leased tasks, and the future that updates them after each reload of the pipeline.
+    pub(crate) fn follow_leased_tasks(self: Arc<Self>, settings: Settings) -> (LeasedTasks, impl Future<Output = ()>) {
+        let mut reloads = self.incidents.sinks.changes();
+        let (sender, tasks) = watch::channel(self.leased_tasks(settings.clone()));
+        let following = async move {
+            while reloads.changed().await.is_ok() {
+                sender.send_replace(self.leased_tasks(settings.clone()));
+            }
+        };
+        (tasks, following)
+    }
+
     /// Returns the tasks that one node of the region runs at a time.
     pub(crate) fn leased_tasks(&self, settings: Settings) -> Vec<Arc<dyn LeasedTask>> {
-        let Settings { rules, limits, addresses, pipeline_tasks, .. } = settings;
+        let Settings { rules, limits, addresses, .. } = settings;
         let of = self.node.cluster.detection_shards;
         let shard =
             |number| Shard { number, of, rules: rules.clone(), limits: limits.clone(), addresses: addresses.clone() };
         let mut tasks = self.incidents.tasks();
         tasks.extend((0..of).map(|number| Arc::new(shard(number)) as Arc<dyn LeasedTask>));
-        tasks.extend(pipeline_tasks);
+        tasks.extend(self.ingestion.tasks());
+        tasks.extend(siem::blocks::task::tasks(&self.blocks));
         tasks.extend(backup::schedule::task::tasks(&self.backups));
         tasks.extend(controls::probes::tasks(&self.prober));
         tasks.extend(controls::status::task::tasks(&self.assessor));

@@ -5,8 +5,9 @@
 pub use crate::topology::parts::{CASES_MAX, Case};
 
 use crate::plan::{Entry, Plan, Processed};
-use crate::record::{Record, nested};
+use crate::record::{Record, labelled, nested};
 use crate::source::Last;
+use crate::source::SourceConfig;
 use crate::topology::Finding;
 use crate::topology::described::source_kind;
 use crate::topology::parts::{ALERTS, AUDIT, DETECTOR, INCIDENTS, Topology};
@@ -53,7 +54,11 @@ impl Case {
         // Conditions can read the fields of alerts and incidents, which are JSON objects, as they do in notifications.
         let is_notification = [ALERTS, INCIDENTS].contains(&&*self.input);
         let (mut records, mut last) = (Vec::new(), Last::default());
-        for line in &self.lines {
+        let lines = match source.map(|source| &source.config) {
+            Some(SourceConfig::File(file)) => file.records(&self.lines),
+            _ => self.lines.clone(),
+        };
+        for line in &lines {
             // As in a real source, a line may give several events: a JSON list, or a repeated syslog message.
             last.events(kind, line.clone().into(), |raw| {
                 records.push(Record {
@@ -102,10 +107,13 @@ fn refuse_invalid(processed: &mut Processed) {
     }
 }
 
-/// Adds the fields that detection would parse, if no transform has set any.
+/// Gives a record the fields that rules see in it.
 fn with_detector_fields(record: Record) -> Record {
-    let fields = record.fields.clone().or_else(|| record.event().ok().map(|(_, event, _)| event.fields));
-    Record { fields, ..record }
+    let Ok((_, event, unread)) = record.event() else { return record };
+    let time_ms = event.time_ms;
+    let mut fields = labelled(event, unread);
+    fields.entry("time".to_owned()).or_insert(time_ms.into());
+    Record { fields: Some(fields), ..record }
 }
 
 fn json_fields(line: &str) -> Option<Fields> {

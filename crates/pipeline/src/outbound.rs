@@ -108,11 +108,13 @@ impl Sink for TransformedSink {
         self.sink.can_page()
     }
     async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
-        // The outbox only passes notifications that were wanted. If a list has changed since, the original is
-        // delivered.
-        let transformed: Vec<Notification> =
-            notifications.iter().map(|item| self.transform(item).unwrap_or_else(|| item.clone())).collect();
-        self.sink.deliver(&transformed).await
+        // A reload may leave out what the outbox has queued. The original must not go out then: it is not redacted.
+        let transformed: Vec<Notification> = notifications.iter().map_while(|item| self.transform(item)).collect();
+        let (taken, outcome) = if transformed.is_empty() { (0, Ok(())) } else { self.sink.deliver(&transformed).await };
+        if outcome.is_ok() && taken == transformed.len() && taken < notifications.len() {
+            return (taken, Err(Refused::Never("the topology or a list has changed, and leaves it out".into())));
+        }
+        (taken, outcome)
     }
 }
 

@@ -2,6 +2,10 @@
 //!
 //! Pure data. The stored form is JSON, so that people can read buffers and dead letters.
 
+mod view;
+
+pub(crate) use view::labelled;
+
 use crate::sink::{Notification, Topic};
 use crate::source::sender;
 use crate::transform::schema::CLASSES;
@@ -9,10 +13,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use detection::Severity;
-use events::event::{Fields, HOST_FIELD, TENANT_FIELD};
-use events::normalise::{Unread, class, normalise_with_report};
+use events::event::{Fields, TENANT_FIELD};
+use events::normalise::class;
 use events::source::text;
-use events::{Event, EventId, Owner, Position, RawEvent, RejectReason, SourceKind};
+use events::{EventId, Owner, Position, RawEvent, SourceKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::borrow::Cow;
@@ -48,7 +52,7 @@ impl From<RawEvent> for Record {
 }
 
 impl Record {
-    /// Returns the parsed fields; empty if the event has not been parsed.
+    /// Returns the fields that transforms have set. [`Self::view`] has those that rules see.
     pub fn fields(&self) -> &Fields {
         static NONE: Fields = Fields::new();
         self.fields.as_ref().unwrap_or(&NONE)
@@ -84,43 +88,12 @@ impl Record {
         self.position.as_ref().and_then(|position| sender(&position.stream))
     }
 
-    /// Returns the input for detection, the normalised event, and the parts that could not be read. If a syslog line
-    /// names no host, the sender's address becomes the host.
-    ///
-    /// # Errors
-    /// The reason why detection rejects the event.
-    pub fn event(&self) -> Result<(RawEvent, Event, Unread), RejectReason> {
-        let normalise = |raw: RawEvent| match normalise_with_report(&raw) {
-            Ok((event, unread)) => Ok((raw, event, unread)),
-            Err(reject) => Err(reject.reason),
-        };
-        let (raw, event, unread) = normalise(self.clone().into_raw_event())?;
-        match self.sender().filter(|_| raw.source == SourceKind::Syslog && !event.fields.contains_key(HOST_FIELD)) {
-            Some(sender) => normalise(raw.sent_by(sender)),
-            None => Ok((raw, event, unread)),
-        }
-    }
-
-    /// Converts the record for detection: the received bytes, or the parsed fields as JSON.
-    pub fn into_raw_event(self) -> RawEvent {
-        let Self { source, received_ms, position, raw, fields, .. } = self;
-        match fields {
-            None => RawEvent { source, received_ms, position, bytes: raw },
-            Some(fields) => {
-                let object: Map<String, Value> = fields.into_iter().collect();
-                let bytes = Value::Object(object).to_string().into();
-                RawEvent { source: SourceKind::Parsed, received_ms, position, bytes }
-            }
-        }
-    }
-
     /// Returns the event id: a hash of stream and position or, without a position, of the content.
     pub fn id(&self) -> EventId {
-        if self.position.is_some() || self.fields.is_none() {
-            let (source, received_ms) = (self.source, self.received_ms);
-            return RawEvent { source, received_ms, position: self.position.clone(), bytes: self.raw.clone() }.id();
+        match &self.fields {
+            Some(fields) if self.position.is_none() => self.parsed(fields).id(),
+            _ => self.raw_event(self.source, self.raw.clone()).id(),
         }
-        self.clone().into_raw_event().id()
     }
 
     /// Converts the record into a notification for sinks. `platform` is the tenant of events whose source has none.
@@ -335,7 +308,8 @@ mod tests {
         let record =
             Record { source: SourceKind::Syslog, received_ms: 5, position, tenant: None, raw, fields: Some(made) };
         let id = record.id();
-        let event = events::normalise::normalise(&record.into_raw_event()).unwrap();
+        let event = record.event().unwrap().1;
+        assert_eq!(event.raw, "line");
         assert_eq!((event.id, event.class_uid, event.time_ms), (id, 3002, 1_795_467_600_000));
         assert_eq!(event.text("user.name"), Some("ann"));
         assert_eq!(event.logsource.services, ["login".into(), "auth".into()]);

@@ -109,6 +109,7 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
         "is about events and their detection",
         &[
             "GET /v1/detection",
+            "GET /v1/detection/sources",
             "GET /v1/detection/rules",
             "GET /v1/detection/rules/{id}",
             "POST /v1/detection/rules/{id}/charge",
@@ -159,6 +160,10 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
             "POST /v1/incidents/{id}/unassign",
             "POST /v1/incidents/{id}/undo",
             "POST /v1/incidents/{id}/unsuppress",
+            "GET /v1/blocklist",
+            "GET /v1/blocks",
+            "POST /v1/blocks",
+            "DELETE /v1/blocks/{address}",
             "GET /v1/mutes",
             "POST /v1/mutes",
             "DELETE /v1/mutes/{id}",

@@ -17,6 +17,8 @@ pub struct World {
     pub link: Arc<dyn Link>,
     /// The runtime for work that no client waits for.
     pub background: tokio::runtime::Handle,
+    /// The runtime for detection, whose threads have the priority of those that serve requests.
+    pub detection: tokio::runtime::Handle,
 }
 
 impl World {

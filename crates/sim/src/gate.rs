@@ -73,6 +73,11 @@ pub fn takeovers(from: u64, kills: u64, budget: &Budget) -> anyhow::Result<bool>
 /// Tries the planted bug of this name, or `all`.
 pub fn plants(name: &str, seeds: usize) -> anyhow::Result<bool> {
     let trials = if name == "all" { TRIALS.to_vec() } else { vec![Trial::named(name).map_err(anyhow::Error::msg)?] };
+    catch(trials, seeds)
+}
+
+/// Returns whether each of the planted bugs is caught within a number of seeds.
+fn catch(trials: Vec<Trial>, seeds: usize) -> anyhow::Result<bool> {
     // A trial without a load needs real threads, so the simulator only names it.
     let (trials, threaded): (Vec<Trial>, Vec<Trial>) = trials.into_iter().partition(|trial| trial.load.is_some());
     for Trial { name, check, .. } in threaded {
@@ -127,11 +132,13 @@ fn is_caught(job: Job, output: &Output) -> bool {
     is_caught
 }
 
-/// Runs seeds, some of them twice, and all planted bugs.
-pub fn all(count: u64, budget: &Budget) -> anyhow::Result<bool> {
+/// Runs seeds, some of them twice, and the planted bugs. With `seconds` it is short: fewer seeds, and for each check
+/// one bug, which shows that the check can fail.
+pub fn all(count: u64, seconds: Option<u64>) -> anyhow::Result<bool> {
+    let (is_short, budget) = (seconds.is_some(), Budget::new(count.div_ceil(3), seconds));
+    let logs = count.div_ceil(if is_short { 30 } else { 10 });
     let mut is_good = true;
-    for (load, count, budget) in [(Load::Model, count, budget), (Load::Logs, count.div_ceil(10), &Budget::new(0, None))]
-    {
+    for (load, count, budget) in [(Load::Model, count, &budget), (Load::Logs, logs, &Budget::new(0, None))] {
         let Some(traces) = seeds(load, 1, count, budget)? else { return Ok(false) };
         let mut traces = traces.iter().take(REPEATED_SEEDS);
         run_all(jobs(load, 1, traces.len() as u64), |job, output| {
@@ -145,5 +152,7 @@ pub fn all(count: u64, budget: &Budget) -> anyhow::Result<bool> {
             true
         })?;
     }
-    Ok(plants("all", TRIAL_SEEDS)? && is_good)
+    let mut checks = BTreeSet::new();
+    let trials = TRIALS.iter().filter(|trial| !is_short || trial.load.is_some() && checks.insert(trial.check));
+    Ok(catch(trials.copied().collect(), TRIAL_SEEDS)? && is_good)
 }

@@ -79,7 +79,8 @@ enum Task {
         /// The number of seeds of the reference model. A tenth as many count the entries of logs.
         #[arg(long, default_value_t = 90)]
         seeds: u64,
-        /// The number of seconds after which a third of the seeds is enough.
+        /// The number of seconds after which a third of the seeds is enough. With it, a third of the seeds that count
+        /// entries is run, and one planted bug for each check.
         #[arg(long)]
         seconds: Option<u64>,
     },
@@ -111,7 +112,7 @@ fn main() -> anyhow::Result<ExitCode> {
             gate::takeovers(from, kills, &Budget::new(kills / 2, seconds))?
         }
         (Some(Task::Plant { name, seeds }), _) => gate::plants(&name, seeds)?,
-        (Some(Task::Gate { seeds, seconds }), _) => gate::all(seeds, &Budget::new(seeds.div_ceil(3), seconds))?,
+        (Some(Task::Gate { seeds, seconds }), _) => gate::all(seeds, seconds)?,
         (Some(Task::Start(options)), _) => host(&options).map(|()| true)?,
         (None, Some(seed)) => {
             let verbosity = match arguments.verbose {

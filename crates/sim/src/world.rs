@@ -272,6 +272,7 @@ impl World {
             engine: Arc::new(WatchedEngine::new(engine.clone(), watch.clone(), queued)),
             link: Arc::new(WatchedLink::new(link, engine.log(), watch)),
             background: tokio::runtime::Handle::current(),
+            detection: tokio::runtime::Handle::current(),
         };
         let start = Start {
             cluster: Arc::new(cluster),
@@ -287,7 +288,7 @@ impl World {
                 addresses: None,
                 sinks: vec![Arc::clone(&self.outside) as _],
                 backup: self.shape.has_backups.then(|| destination(&self.vault)),
-                pipeline_tasks: Vec::new(),
+                blocks: Default::default(),
             },
             journals: Arc::new(machine.journals.clone()),
             bootstrap: matches!(disk, start::Disk::New).then(|| self.shape.bootstrap.clone()),

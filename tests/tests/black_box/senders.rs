@@ -93,12 +93,14 @@ async fn logins_from_rsyslog_and_requests_from_nginx_raise_alerts() {
     let pack = tempfile::tempdir().unwrap();
     std::fs::copy(format!("{}/linux-ssh.yml", rules()), pack.path().join("linux-ssh.yml")).unwrap();
     std::fs::write(pack.path().join("web.yml"), TRAVERSAL).unwrap();
-    let [tcp, http] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap()).map(|free| free.local_addr().unwrap());
+    let [tcp, http] =
+        [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap()).map(|free| free.local_addr().unwrap());
     let udp = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let arguments = ["--regions", "eu", "--nodes", "1", "--rules", pack.path().to_str().unwrap()];
     let bed = Bed::start_changed(&arguments, |bed| {
         let addresses = [("TCP", tcp), ("HTTP", http), ("UDP", udp)];
-        let topology = addresses.iter().fold(TOPOLOGY.to_owned(), |text, (name, at)| text.replace(*name, &at.to_string()));
+        let topology =
+            addresses.iter().fold(TOPOLOGY.to_owned(), |text, (name, at)| text.replace(*name, &at.to_string()));
         std::fs::write(bed.path("pipeline.toml"), topology).unwrap();
         std::fs::write(bed.path("bulk.token"), TOKEN).unwrap();
         let config = bed.config("eu-1");

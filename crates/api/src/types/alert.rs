@@ -18,7 +18,7 @@ pub struct Concerned {
 /// The entities of one kind that an alert or incident involves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct About {
-    /// The kind: `user`, `address`, `host`, `badge`, `session`, `tenant`, `node` or `region`.
+    /// The kind: `user`, `address`, `number`, `host`, `badge`, `session`, `tenant`, `node` or `region`.
     pub kind: String,
     /// The number of listed entities of this kind. `others` tells whether there are more.
     pub count: u64,

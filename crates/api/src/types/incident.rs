@@ -250,7 +250,7 @@ pub struct EntityGraph {
 /// An entity that an incident involves.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct EntityView {
-    /// The kind: `user`, `address`, `session`, `host`, `tenant`, `node`, `region` or `badge`.
+    /// The kind: `user`, `address`, `session`, `host`, `tenant`, `node`, `region`, `badge` or `number`.
     pub kind: String,
     /// The name.
     pub name: String,

@@ -265,7 +265,7 @@ pub struct ClockView {
 #[schema(example = json!({"entity": "user:ann", "until_ms": 1797616800000_u64, "why": "a drill"}))]
 pub struct NewMute {
     /// The entity: kind and name, such as `user:ann`. Give either this or `rule`.
-    #[schema(max_length = 512, pattern = "^(user|address|session|host|tenant|node|region|badge):.+$")]
+    #[schema(max_length = 512, pattern = "^(user|address|session|host|tenant|node|region|badge|number):.+$")]
     pub entity: Option<String>,
     /// The rule's id or name. Give either this or `entity`.
     #[schema(min_length = 1, max_length = 2048)]

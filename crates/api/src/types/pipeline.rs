@@ -16,6 +16,9 @@ pub struct PipelineStatus {
     pub dead_letters_bytes: u64,
     /// The number of dead-letter files that were deleted because of the storage limit.
     pub dead_letters_files_lost: u64,
+    /// The reasons why the current files of the topology or of lists are not in use.
+    #[serde(default)]
+    pub faults: Vec<String>,
 }
 
 /// A component of the pipeline.

@@ -35,7 +35,9 @@ pub enum Kind {
     /// Whole or decimal numbers, with a point before the fraction.
     Number,
     /// Floating-point numbers that hold every whole number below 2 to the power of `bits`.
-    Float { bits: u32 },
+    Float {
+        bits: u32,
+    },
     /// Dates and times in ISO 8601; beyond the year 9999 in milliseconds since 1970.
     Time,
     Other,

@@ -5,8 +5,8 @@ use super::scales::Scales;
 use crate::ArchiveError;
 use crate::read::guarded;
 use arrow_array::RecordBatch;
-use parquet::arrow::ProjectionMask;
 use arrow_schema::DataType;
+use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
 };

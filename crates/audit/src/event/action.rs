@@ -283,6 +283,14 @@ actions! {
     IncidentMute = "incident.mute",
     /// Notifications were unmuted.
     IncidentUnmute = "incident.unmute",
+    /// An alert or a person blocked an address.
+    BlockSet = "block.set",
+    /// The reason for a block was given, and is kept only in this region.
+    BlockReason = "block.reason",
+    /// A block was ended early, by a person or because its address is spared.
+    BlockLift = "block.lift",
+    /// Blocks that had ended, or those of an erased tenant, were deleted.
+    BlockPurge = "block.purge",
     /// The escalation policy was replaced.
     EscalationPolicy = "escalation.policy",
     /// An escalation step was taken: people were paged, or paging stopped.
@@ -313,6 +321,8 @@ actions! {
     DeadLettersView = "dead_letters.view",
     /// Dead letters were handed over for another attempt.
     DeadLettersReplay = "dead_letters.replay",
+    /// Far fewer events of a source are understood than usual, or fields that rules need have stopped arriving.
+    SourceDegrade = "source.degrade",
     /// Stored events were searched.
     EventsSearch = "events.search",
     /// Rules were run over stored events.

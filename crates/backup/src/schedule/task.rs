@@ -16,9 +16,11 @@ use model::codec::encode;
 use model::duration::DAY_MS;
 use replica::Node;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
+use replica::world::World;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time that a group has to confirm that this node has all its entries.
@@ -77,8 +79,8 @@ impl LeasedTask for BackupTask {
         TASK.into()
     }
 
-    fn is_background(&self) -> bool {
-        true
+    fn runtime<'a>(&self, world: &'a World) -> Option<&'a Handle> {
+        Some(&world.background)
     }
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {

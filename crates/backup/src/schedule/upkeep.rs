@@ -8,9 +8,11 @@ use async_trait::async_trait;
 use model::codec::{decode, encode};
 use replica::Node;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
+use replica::world::World;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 
 const TASK: &str = "backup/upkeep";
 /// The row with the [`Checked`].
@@ -36,8 +38,8 @@ impl LeasedTask for Upkeep {
         TASK.into()
     }
 
-    fn is_background(&self) -> bool {
-        true
+    fn runtime<'a>(&self, world: &'a World) -> Option<&'a Handle> {
+        Some(&world.background)
     }
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {

@@ -1,7 +1,7 @@
-//! Threads for the work that no client waits for: detection, the archive and backups.
+//! Threads for the work that no client waits for. Raft and the links to other nodes must never run here.
 //!
-//! They have a low priority, so the kernel gives them all the time that requests leave, and little else. Raft and the
-//! links to other nodes must never run here.
+//! The archive and backups have a low priority, so the kernel gives them all the time that requests leave, and little
+//! else. Detection has to keep up, so its threads get the same share as those that serve requests.
 
 use std::io;
 use tokio::runtime::{Builder, Runtime};
@@ -10,7 +10,12 @@ use tokio::runtime::{Builder, Runtime};
 /// a tenth of the time of one that serves requests.
 const NICENESS: i32 = 10;
 
-/// Starts the threads.
+/// Starts the threads of detection.
+pub fn detection() -> io::Result<Runtime> {
+    Builder::new_multi_thread().thread_name("detection").enable_all().build()
+}
+
+/// Starts the threads of low priority.
 pub fn runtime() -> io::Result<Runtime> {
     // Read here, because a thread inherits the priority of the one that starts it.
     let niceness = rustix::process::getpriority_process(None)? + NICENESS;

@@ -101,7 +101,7 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
     let (_, node) =
         cluster.node_named(NODE).with_context(|| format!("{}: not made by this command", folder.display()))?;
     let (api, ready) = (format!("https://{}", node.api), format!("http://{}/readyz", node.metrics));
-    let background = super::background::runtime()?;
+    let (background, detection) = (super::background::runtime()?, super::background::detection()?);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
         let gate = Gate::new(Passage::Undecided);
@@ -109,7 +109,8 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
         let secrets = folder.join("bootstrap.toml");
         let flags = StartFlags { first: is_new, rejoin: false, secrets: is_new.then_some(secrets.as_path()) };
         let prepared = Prepared::read(config, cluster, flags)?;
-        let mut node = std::pin::pin!(host::run(prepared, gate, background.handle().clone()));
+        let mut node =
+            std::pin::pin!(host::run(prepared, gate, background.handle().clone(), detection.handle().clone()));
         let announced = async {
             wait_until_ready(&ready).await?;
             let client = Client::new(&api, Some(&folder.join("ca.pem")))?;

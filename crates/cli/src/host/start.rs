@@ -76,7 +76,7 @@ impl Start {
 /// Runs the node of a configuration. `adjust` lets the simulator plant a bug in a real node.
 pub fn run(config: &Path, flags: StartFlags<'_>, adjust: impl FnOnce(&mut Prepared)) -> anyhow::Result<()> {
     let (config, cluster) = Config::load(config)?;
-    let background = super::background::runtime()?;
+    let (background, detection) = (super::background::runtime()?, super::background::detection()?);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
         let gate = Gate::new(Passage::Undecided);
@@ -84,7 +84,7 @@ pub fn run(config: &Path, flags: StartFlags<'_>, adjust: impl FnOnce(&mut Prepar
         let ended = match Prepared::read(config, cluster, flags) {
             Ok(mut prepared) => {
                 adjust(&mut prepared);
-                host::run(prepared, gate, background.handle().clone()).await
+                host::run(prepared, gate, background.handle().clone(), detection.handle().clone()).await
             }
             Err(error) => Err(error),
         };

@@ -20,7 +20,7 @@ pub fn table(incidents: &[IncidentSummary], total: u64) -> String {
         let (last, due) = (span(now_ms.saturating_sub(one.last_ms)) + " ago", show::left(one.due_ms, now_ms));
         let tenant = one.tenant.as_ref().filter(|_| tenants.len() > 1);
         let [user, address, host] =
-            [&["user", "badge"][..], &["address"], &["host"]].map(|kinds| about(&one.about, kinds));
+            [&["user", "badge"][..], &["address", "number"], &["host"]].map(|kinds| about(&one.about, kinds));
         cells![
             short(&one.id),
             severity,

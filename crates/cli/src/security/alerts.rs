@@ -109,7 +109,7 @@ fn table(AlertList { alerts, next }: AlertList) -> String {
     let tenants: BTreeSet<_> = alerts.iter().map(|alert| &alert.tenant).collect();
     let row = |one: &AlertView| {
         let id = short(&one.id) + when(one.superseded_by.is_some(), " (superseded)");
-        let (user, address) = (about(&one.about, &["user", "badge"]), about(&one.about, &["address"]));
+        let (user, address) = (about(&one.about, &["user", "badge"]), about(&one.about, &["address", "number"]));
         let group = (user.is_empty() && address.is_empty()).then(|| group(&one.group));
         let tenant = one.tenant.as_ref().filter(|_| tenants.len() > 1);
         cells![

@@ -2,7 +2,9 @@
 
 use crate::connection::Remote;
 use crate::terminal::show::{self, cells, list, plain, short, span, time, when};
-use api::types::{DetectionStatus, ShardReport, ShardStatus, SourceReport, SourceView, StreamStatus, TenantLimits, UnfedRules};
+use api::types::{
+    DetectionStatus, ShardReport, ShardStatus, SourceReport, SourceView, StreamStatus, TenantLimits, UnfedRules,
+};
 use clap::Subcommand;
 
 /// The number of rules that a row of a table names.
@@ -38,7 +40,8 @@ fn sources(report: &SourceReport, names_all: bool) -> String {
         cells![one.tenant, one.source, one.node, one.events, day, latest, usual, time(one.last_ms)]
     };
     let empty = format!("No events have reached detection in region {} lately.", plain(&report.region));
-    let header = ["tenant", "source", "node", "events in 24 h", "understood", "of the last 50", "usually", "last event"];
+    let header =
+        ["tenant", "source", "node", "events in 24 h", "understood", "of the last 50", "usually", "last event"];
     let mut text = show::table_or(&empty, header, report.sources.iter().map(source));
     let named = |one: &UnfedRules| -> Vec<String> {
         match one.rules.len().saturating_sub(RULES_NAMED_MAX) {

@@ -151,7 +151,7 @@ pub fn event(text: &str, entities: &[String]) -> String {
     let lower = text.to_lowercase();
     let is_missing = |entity: &&str| {
         let (kind, name) = entity.split_once(':').unwrap_or_default();
-        ["user", "address", "host", "badge"].contains(&kind) && !lower.contains(name)
+        ["user", "address", "host", "badge", "number"].contains(&kind) && !lower.contains(name)
     };
     let missing: Vec<&str> = entities.iter().map(String::as_str).filter(is_missing).collect();
     if missing.is_empty() { text.to_owned() } else { format!("{text} [{}]", missing.join(" ")) }

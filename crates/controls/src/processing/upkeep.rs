@@ -36,8 +36,9 @@ pub async fn run(node: Arc<Node>) {
 
 async fn round(node: &Node, swept_day: &mut Option<u64>) -> ApiResult<()> {
     node.flush_ledger().await?;
-    if let Some(sinks) = node.ledger.sinks.get().filter(|_| node.is_observed()) {
-        let finding = of_sinks(&node.control(), sinks, node.world.clock.wall_ms());
+    let sinks = node.ledger.sinks.lock().clone();
+    if let Some(sinks) = sinks.filter(|_| node.is_observed()) {
+        let finding = of_sinks(&node.control(), &sinks, node.world.clock.wall_ms());
         node.observe("sinks", &node.local.name, finding).await?;
     }
     let today = Some(node.world.clock.wall_ms() / DAY_MS);

@@ -14,11 +14,13 @@ use model::TenantId;
 use model::codec::encode;
 use replica::Node;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
+use replica::world::World;
 use siem::ingest::streams;
 use siem::needs::{SITES_POSITION, SITES_TASK, sites_position};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// The number of rounds for which a region that is cut off waits for newer grants. Then it uses those that it has.
@@ -50,8 +52,8 @@ impl LeasedTask for Reconciler {
         SITES_TASK.into()
     }
 
-    fn is_background(&self) -> bool {
-        true
+    fn runtime<'a>(&self, world: &'a World) -> Option<&'a Handle> {
+        Some(&world.background)
     }
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {

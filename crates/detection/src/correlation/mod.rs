@@ -128,10 +128,11 @@ impl Correlator {
         // 1. Choose the key. An entry that is in time for its own stream but behind the group's state or watermark gets
         // an isolated key, so that a replayed log can satisfy an eager rule on its own.
         let may_be_isolated = !source.is_late && !self.plan.shape.is_closed();
-        let is_isolated = may_be_isolated && self.keys.get(group).is_some_and(is_behind);
+        let known = self.keys.get(group);
+        let is_isolated = may_be_isolated && known.is_some_and(is_behind);
         let isolated = is_isolated.then(|| isolated(group, source.streams));
         let group = isolated.as_ref().unwrap_or(group);
-        let is_new = !self.keys.contains_key(group);
+        let is_new = if is_isolated { !self.keys.contains_key(group) } else { known.is_none() };
         if is_new {
             if self.keys.len() >= self.keys_max {
                 lost.keys = self.evict_oldest();

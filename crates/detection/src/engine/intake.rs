@@ -5,9 +5,12 @@
 
 use super::streams::Delay;
 use super::{Arrival, Detector, Effect};
+use crate::matched::AuditEntry;
 use events::event::HOST_FIELD;
+use events::normalise::audit::AuditFields;
 use events::normalise::normalise_for;
-use events::{Event, Owner, Position, RawEvent, Reject};
+use events::source::audit;
+use events::{Event, Owner, Position, RawEvent, Reject, SourceKind};
 use std::sync::Arc;
 
 impl Detector {
@@ -59,7 +62,11 @@ impl Detector {
         let name = name_of(raw.position.as_ref(), product);
         let (stream, delay) = self.streams.arrive(raw.received_ms, name, host.unwrap_or_default(), time_ms);
         let arrival = self.arrival(raw.received_ms, stream, delay, is_clamped);
-        if self.worker.hits().len() > 0 {
+        let has_hits = self.worker.hits().len() > 0;
+        if has_hits && scanned.event.is_none() && (raw.source, owner) == (SourceKind::Audit, Owner::Itself) {
+            let entry = audit::parse(&raw.bytes).map_err(|reason| Reject::of(raw, reason))?;
+            self.process_matches(now_ms, arrival, &AuditEntry::new(raw, AuditFields::of(&entry), time_ms), effects);
+        } else if has_hits {
             let normalised = scanned.event.map_or_else(|| normalise_for(raw, owner), Ok)?;
             self.process_matches(now_ms, arrival, &Event { time_ms, ..normalised }, effects);
         }

@@ -9,7 +9,7 @@
 use super::Options;
 use crate::correlation::{Delta, EvictionCounts, Pace, Watermark};
 use crate::id::{Digest, EventId};
-use events::Event;
+use crate::matched::Matched;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -203,16 +203,17 @@ impl Streams {
     }
 
     /// Remembers a matching event by its own identity, if it has one. Returns whether the event arrived before.
-    pub(super) fn is_duplicate(&mut self, number: u32, event: &Event) -> bool {
+    pub(super) fn is_duplicate(&mut self, number: u32, event: &impl Matched) -> bool {
+        let time_ms = event.head().time_ms;
         let (Some(known), Some(identity)) = (self.known.get_mut(&number), identity(event)) else { return false };
         // Events this old are no longer remembered.
-        if event.time_ms < known.stream.watermark_ms.saturating_sub(self.remembered_for_ms) {
+        if time_ms < known.stream.watermark_ms.saturating_sub(self.remembered_for_ms) {
             return false;
         }
-        if !known.remembered.insert((event.time_ms, identity)) {
+        if !known.remembered.insert((time_ms, identity)) {
             return true;
         }
-        self.memory.put((number, event.time_ms, identity));
+        self.memory.put((number, time_ms, identity));
         self.remembered += 1;
         // Beyond the limit, forget this stream's oldest events and move its watermark past them: an event should rather
         // count as late than be counted twice.
@@ -372,7 +373,7 @@ fn is_behind(stream: &Stream, behind_max_ms: u64) -> bool {
 }
 
 /// Returns an event's identity: the one given by its source, or else its id if it has no position in a stream.
-fn identity(event: &Event) -> Option<EventId> {
+fn identity(event: &impl Matched) -> Option<EventId> {
     let uid = event.text(IDENTITY_FIELD).filter(|uid| !uid.is_empty());
     match uid {
         Some(uid) => {
@@ -380,7 +381,7 @@ fn identity(event: &Event) -> Option<EventId> {
             hash.part(uid.as_bytes());
             Some(EventId::of(hash))
         }
-        None if event.position.is_none() => Some(event.id),
+        None if event.head().sequence.is_none() => Some(event.head().id),
         None => None,
     }
 }

@@ -11,7 +11,7 @@ use events::normalise::{OCSF_VERSION, OWN_PRODUCT, UNKNOWN, audit as ocsf, class
 use events::source::audit::has_failed;
 
 /// The keys of an audit event, in the order of their indexes in [`key`].
-const KEYS: [&str; 17] = [
+const KEYS: [&str; 18] = [
     "time_ms",
     "region",
     "node",
@@ -29,6 +29,7 @@ const KEYS: [&str; 17] = [
     "detail_digest",
     "count",
     "country",
+    "user_type",
 ];
 
 /// The indexes of keys that are read individually.
@@ -82,6 +83,7 @@ impl AuditFields {
                 "reason" => &["status_detail"],
                 "tenant" => &["metadata.tenant_uid"],
                 "user" => &["actor.user.name"],
+                "user_type" => &["actor.user.type"],
                 "session" => &["actor.session.uid"],
                 "address" => &["src_endpoint.ip", "src_endpoint.name"],
                 "resource" => &["resources.name"],
@@ -272,6 +274,7 @@ fn index_of(key: &str) -> Option<usize> {
         "detail_digest" => 14,
         "count" => 15,
         "country" => 16,
+        "user_type" => 17,
         _ => return None,
     })
 }

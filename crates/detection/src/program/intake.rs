@@ -54,7 +54,11 @@ impl SystemFields {
             source: SourceFields::new(names),
             host: names.intern(HOST_FIELD),
             tenant: names.intern(TENANT_FIELD),
-            recognised: shipper::MESSAGES.into_iter().chain(products::markers()).map(|name| names.intern(name)).collect(),
+            recognised: shipper::MESSAGES
+                .into_iter()
+                .chain(products::markers())
+                .map(|name| names.intern(name))
+                .collect(),
             os_type: names.intern(OS_FIELD),
         }
     }
@@ -249,7 +253,8 @@ pub(crate) fn ndjson(
     }
     let is_windows = system.source.write(slots, data, class, &mut origin.source)?;
     // Only the normaliser has the parsers of messages and products. It reads a journal's list of bytes in any event.
-    let needs_parser = !is_windows && class_uid == class::BASE && system.recognised.iter().any(|field| slots.has(*field));
+    let needs_parser =
+        !is_windows && class_uid == class::BASE && system.recognised.iter().any(|field| slots.has(*field));
     if needs_parser || slots.has(system.recognised[0]) {
         return Err(SlowPath);
     }

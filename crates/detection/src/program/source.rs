@@ -7,11 +7,11 @@
 //! Windows events are flat (`Channel`, `EventID`) or nested in a shipper's layout (`winlog.channel`). In `Slots`, a
 //! field `is_present` if it has a value; `has` also accepts containers; `single` is its only value, if free of escapes.
 
-use events::normalise::products::WINDOWS_LOGONS;
 use super::item::{Kind, SlowPath};
 use super::slots::Slots;
 use crate::sigma::{FieldId, FieldNames};
 use events::LogSource;
+use events::normalise::products::WINDOWS_LOGONS;
 use events::normalise::source::{Class, complete};
 use events::normalise::windows::{self, field};
 use events::normalise::{is_own_product, ocsf};

@@ -115,7 +115,7 @@ fn finding(header: &Header, kind: FindingKind) -> Finding {
     Finding { rule: header.reference.id.to_string(), file: header.file.to_string(), line: header.line, kind }
 }
 
-fn unknown_fields(rule: &Rule, rules: &RuleSet, known: &Known) -> Vec<String> {
+pub(super) fn unknown_fields(rule: &Rule, rules: &RuleSet, known: &Known) -> Vec<String> {
     let Some(schema) = schema_of(rule, known) else { return Vec::new() };
     let mut fields = BTreeSet::new();
     rule.conditions.iter().for_each(|node| fields_of(node, &mut fields));

@@ -12,6 +12,7 @@ mod fed;
 mod known;
 mod listing;
 mod never;
+mod unfed;
 
 pub use backtest::{Backtest, Forecast, RuleHits, Run, backtest};
 pub use cases::{CASES_FILE_BYTES_MAX, CASES_MAX, CaseResult, TestReport, test};
@@ -22,3 +23,4 @@ pub use explain::{
     AddedExplained, ConditionExplained, Explanation, FieldExplained, Part, SelectionExplained, explain, explain_all,
 };
 pub use listing::{Listed, TenantRules, listing, tenants};
+pub use unfed::{Unfed, unfed};

@@ -6,6 +6,7 @@ mod bounds;
 mod delivery;
 mod detect;
 mod explained;
+mod extensions;
 mod fingerprint;
 mod hostile;
 mod language;

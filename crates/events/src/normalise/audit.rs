@@ -18,7 +18,7 @@ pub const DATABASE_TYPE: u32 = 6;
 /// OCSF's number for activities that it does not define.
 const OTHER: u32 = 99;
 
-const FIELD_COUNT: usize = 37;
+const FIELD_COUNT: usize = 38;
 
 /// The fields of an audit event, borrowed from it and ordered by name. This is much cheaper to build than
 /// [`crate::Event::fields`], which matters because every node processes such an event for every request.
@@ -62,6 +62,7 @@ impl<'a> AuditFields<'a> {
             ("actor.app_name", product_name),
             ("actor.session.uid", optional(&event.session)),
             ("actor.user.name", optional(&event.user)),
+            ("actor.user.type", optional(&event.user_type)),
             ("api.operation", text(&event.action)),
             ("api.request.uid", optional(&event.request_id)),
             ("category_uid", number(category_of(class_uid))),
@@ -106,6 +107,11 @@ impl<'a> AuditFields<'a> {
             Field::Text(text) => Some(text),
             _ => None,
         }
+    }
+
+    /// Returns a field as [`crate::Event::fields`] has it.
+    pub fn value(&self, name: &str) -> Option<Value> {
+        self.fields.iter().find(|(known, _)| *known == name)?.1.map(Value::from)
     }
 
     /// Appends the same JSON as [`crate::Event::fields`] has.

@@ -24,12 +24,31 @@ const TAGS: [&str; 9] = [
     "_COMM",
 ];
 /// The names for the program that applications use for their own logs too.
-const PROGRAMS: [&str; 9] =
-    ["program", "appname", "app_name", "application_name", "process.name", "SourceName", "service.name", "service", "tag"];
+const PROGRAMS: [&str; 9] = [
+    "program",
+    "appname",
+    "app_name",
+    "application_name",
+    "process.name",
+    "SourceName",
+    "service.name",
+    "service",
+    "tag",
+];
 const PROCESSES: [&str; 8] =
     ["_PID", "SYSLOG_PID", "PID", "procid", "pid", "process_id", "process.pid", "log.syslog.procid"];
-const HOSTS: [&str; 9] =
-    ["_HOSTNAME", "HOST", "log.syslog.hostname", "hostname", "host.name", "host.hostname", "host", "Hostname", "device.hostname"];
+const HOSTS: [&str; 10] = [
+    "_HOSTNAME",
+    "HOST",
+    "log.syslog.hostname",
+    "hostname",
+    "host.name",
+    "host.hostname",
+    "host",
+    "Hostname",
+    "fromhost",
+    "device.hostname",
+];
 
 /// Returns the event that an object carries, with the object's fields beside its own. An object whose message is
 /// neither syslog nor known to a parser is an application's own event, and stays as it is.
@@ -44,7 +63,12 @@ pub(super) fn unwrapped(object: Draft) -> Draft {
     if is_syslog || inner.is_understood() || syslog::forwarded(&line.message, received_ms).is_some() {
         return inner.over(object);
     }
-    object
+    // The name of a service or a container need not be that of the program in it.
+    let bare = line.program.is_some().then(|| syslog::recognised(&Syslog { program: None, ..line }, received_ms));
+    match bare.flatten() {
+        Some(inner) => inner.over(object),
+        None => object,
+    }
 }
 
 /// Returns the line that the fields correspond to, without its time.
@@ -53,7 +77,8 @@ fn line(fields: &Fields) -> Option<Syslog> {
     let message = MESSAGES.iter().find_map(text)?;
     // rsyslog's tag is `sshd[812]:`.
     let tag = TAGS.iter().chain(&PROGRAMS).find_map(text).map(|tag| tag.trim_end_matches([':', ']']));
-    let (program, in_tag) = tag.map(|tag| tag.split_once('[').map_or((tag, None), |(name, id)| (name, Some(id)))).unzip();
+    let (program, in_tag) =
+        tag.map(|tag| tag.split_once('[').map_or((tag, None), |(name, id)| (name, Some(id)))).unzip();
     let digits = |name: &&str| fields.get(*name)?.as_u64().or_else(|| text(name)?.parse().ok());
     let small = |names: &[&str]| names.iter().find_map(digits).and_then(|number| u8::try_from(number).ok());
     Some(Syslog {

@@ -178,7 +178,7 @@ mod tests {
         let object = event.as_object().unwrap();
         let mut fields = Fields::new();
         crate::normalise::flatten(object, &mut fields);
-        of_object(object, &crate::normalise::containers::of_object(object), Class::default(), &mut fields)
+        of_object(object, &crate::normalise::containers::of_object(object), Class::default(), &mut fields).0
     }
 
     fn all(source: &LogSource) -> (Option<&str>, Vec<&str>, Vec<&str>) {

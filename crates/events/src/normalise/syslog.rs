@@ -59,7 +59,8 @@ pub(super) fn forwarded(message: &str, received_ms: u64) -> Option<Syslog> {
     (line.time_ms.is_some() && has_origin && line.program.is_some()).then_some(line)
 }
 
-fn recognised(line: &Syslog, received_ms: u64) -> Option<Draft> {
+/// Returns the event of a line if a parser knows its message.
+pub(super) fn recognised(line: &Syslog, received_ms: u64) -> Option<Draft> {
     let mut draft = Draft::at(received_ms);
     products::of_line(line, &mut draft).then(|| with_header(draft, line))
 }

@@ -60,7 +60,7 @@ pub struct Found {
 /// Returns up to `count_max` events and invalid lines of a body in order, and any rest as one invalid line.
 pub fn read(body: &Bytes, count_max: usize) -> Vec<Found> {
     let body = text::whole(body.clone());
-    let mut reader = Reader { body: &body, at: 0, line: 1, tries_left: TRIES_MAX, found: Vec::new() };
+    let mut reader = Reader { body: &body, at: 0, line: 1, line_end: 0, tries_left: TRIES_MAX, found: Vec::new() };
     while reader.at < body.len() {
         if reader.found.len() >= count_max {
             reader.emit(body.len(), Some(RejectReason::TooLarge { limit_bytes: body.len() as u64 }));
@@ -75,6 +75,8 @@ struct Reader<'a> {
     body: &'a Bytes,
     at: usize,
     line: u64,
+    /// The end of the line of the last object. A list may have all its objects in one line.
+    line_end: usize,
     tries_left: u32,
     found: Vec<Found>,
 }
@@ -95,7 +97,10 @@ impl Reader<'_> {
     /// Reads the object at the cursor: from the current line or, if it does not end there, from several lines.
     fn object(&mut self) {
         let rest = &self.body[self.at..];
-        let line_end = memchr::memchr(b'\n', rest).unwrap_or(rest.len());
+        if self.line_end <= self.at {
+            self.line_end = self.at + memchr::memchr(b'\n', rest).unwrap_or(rest.len());
+        }
+        let line_end = self.line_end - self.at;
         let size = match first_value(&rest[..line_end]) {
             Err(error) if error.is_eof() && line_end < rest.len() && self.tries_left > 0 => {
                 let whole = first_value(rest);

@@ -11,6 +11,7 @@ use api::types::{
 use identity::access::{AccessPolicy, Deputy, Group, GroupRole, Office, Term};
 use identity::role::GRANTS_MAX;
 use identity::{Action, Grant, Role};
+use machine::compat::since;
 use machine::control::Control;
 use model::{TenantId, UserId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -149,6 +150,11 @@ impl Workflow {
         let base = base.ok_or_else(|| format!("there is no role '{}'", role.role))?;
         if base == Role::PlatformAdmin && tenant != TenantId::PLATFORM {
             return Err("only the platform has this role".into());
+        }
+        let names_blocks =
+            custom.iter().flat_map(|custom| custom.actions.iter().flatten()).any(|one| one == "block.read");
+        if (base == Role::Firewall || names_blocks) && self.node.control().edition < since::REGISTERS {
+            return Err("rights to blocks need this version on all nodes: upgrade them first".into());
         }
         let grant = self.limited(tenant, base, role)?;
         let actions = custom.and_then(|custom| custom.actions.as_ref()).map(|actions| {

@@ -112,7 +112,8 @@ impl Week {
         let [caller, callee] = [from, to].map(|number| if number.len() == 4 { number } else { "trunk" });
         let context = if caller == "trunk" { "from-trunk" } else { "from-internal" };
         let [start, answer, end] = [0, ring_s, duration_s].map(|after_s| stamp(start_s + after_s, "%Y-%m-%d %H:%M:%S"));
-        let (answer, disposition) = if talk_s > 0 { (format!("\"{answer}\""), "ANSWERED") } else { (String::new(), "NO ANSWER") };
+        let (answer, disposition) =
+            if talk_s > 0 { (format!("\"{answer}\""), "ANSWERED") } else { (String::new(), "NO ANSWER") };
         let line = format!(
             "\"\",\"{from}\",\"{to}\",\"{context}\",\"<{from}>\",\"PJSIP/{caller}-{id:08x}\",\
              \"PJSIP/{callee}-1{id:07x}\",\"Dial\",\"PJSIP/{to}\",\"{start}\",{answer},\"{end}\",\

@@ -13,6 +13,7 @@ use backup::schedule::Scheduler;
 use history::History;
 use parking_lot::Mutex;
 use replica::Node;
+use siem::ingest::Ingestion;
 use std::sync::Arc;
 use store::replication::links::Links;
 
@@ -20,6 +21,7 @@ use store::replication::links::Links;
 pub struct Overview {
     pub(crate) node: Arc<Node>,
     pub(crate) links: Arc<Links>,
+    pub(crate) ingestion: Arc<Ingestion>,
     pub(crate) backups: Arc<Scheduler>,
     /// The main metrics of all nodes over the last hours. Simulated nodes take no samples.
     pub(crate) history: Mutex<History>,

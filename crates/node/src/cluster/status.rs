@@ -81,7 +81,7 @@ impl Overview {
         let mut stuck: Vec<Stuck> = raft.iter().filter_map(|status| self.stuck_group(status)).collect();
         stuck.extend(self.stuck_nodes(&peers));
         stuck.extend(self.stuck_members(&peers));
-        stuck.extend(self.stuck_exposures()?);
+        stuck.extend(self.stuck_exposures()?.into_iter().chain(self.stuck_pipeline()));
         stuck.extend(self.stuck_backups(&peers).await);
         let silent = self.silent_regions(&peers);
         // If a whole region does not respond, report it once instead of each of its links.
@@ -191,6 +191,12 @@ impl Overview {
         let (applied, committed) = (status.applied.unwrap_or(0), status.committed.unwrap_or(0));
         (applied + BEHIND_MAX < committed)
             .then(|| stuck(format!("{} entries are committed and not applied here yet", committed - applied)))?
+    }
+
+    /// Reports the files that this node's pipeline has refused.
+    fn stuck_pipeline(&self) -> Vec<Stuck> {
+        let stuck = |why| Stuck { what: format!("pipeline of {}", self.node.local.name), why, since_ms: None };
+        self.ingestion.faults().into_iter().map(stuck).collect()
     }
 
     /// Reports the listeners and sinks that strict mode refuses.

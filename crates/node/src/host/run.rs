@@ -55,20 +55,22 @@ const LISTEN_BACKLOG: u32 = 1024;
 /// The maximum number of open files of a database. Each takes some memory.
 const OPEN_TABLES_MAX: i32 = 8_192;
 
-/// Runs a node until SIGTERM or SIGINT. Work that no client waits for runs on `background`. The node opens
+/// Runs a node until SIGTERM or SIGINT. Work that no client waits for runs on `background` and
+/// `detection`. The node opens
 /// `gate`, which must be undecided, for its exposed listeners and sinks while the cluster is not strict.
 #[inline(never)]
 pub fn run(
     prepared: Prepared,
     gate: Gate,
     background: Handle,
+    detection: Handle,
 ) -> futures::future::LocalBoxFuture<'static, anyhow::Result<()>> {
     // A plain future would be compiled with all of the node's tasks in each crate that awaits it.
-    Box::pin(serve(prepared, gate, background))
+    Box::pin(serve(prepared, gate, background, detection))
 }
 
 /// Opens the disk and the sockets, starts the Raft groups, starts the tasks and the API, serves, and stops in order.
-async fn serve(mut prepared: Prepared, gate: Gate, background: Handle) -> anyhow::Result<()> {
+async fn serve(mut prepared: Prepared, gate: Gate, background: Handle, detection: Handle) -> anyhow::Result<()> {
     for concern in &prepared.concerns {
         tracing::warn!("{concern}");
     }
@@ -91,7 +93,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle) -> anyhow
         .await
         .with_context(|| format!("the metrics' address {}", sockets.metrics))?;
     let link = bind_link(&prepared.config, &cluster, member.id, &clock)?;
-    let world = World { clock, entropy, engine, background, link: Arc::clone(&link) as Arc<dyn transport::Link> };
+    let world =
+        World { clock, entropy, engine, background, detection, link: Arc::clone(&link) as Arc<dyn transport::Link> };
     let (rules_sender, rules) = watch::channel(RuleSnapshot::of(std::mem::take(&mut prepared.rules)));
     let start = start_parameters(&mut prepared, &cluster, world, &intake, rules, &files);
     let (stop, stopped) = watch::channel(false);

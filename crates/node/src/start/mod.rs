@@ -267,6 +267,7 @@ impl Running {
         self.tasks.spawn(edition::run(Arc::clone(node)));
         self.tasks.spawn(silence::run(Arc::clone(node), Arc::clone(&self.topics.links)));
         self.tasks.spawn(record::run(Arc::clone(node)));
+        self.tasks.spawn(siem::sources::watch::run(Arc::clone(&self.topics.ingestion.sources)));
         self.tasks.spawn(index_task::run(Arc::clone(node)));
         self.tasks.spawn(copy_task::run(Arc::clone(node)));
         self.tasks.spawn(retention::task::run(Arc::clone(&self.topics.retention)));
@@ -274,8 +275,9 @@ impl Running {
         self.tasks.spawn(controls::registers::reminders::run(Arc::clone(node)));
         self.tasks.spawn(controls::processing::upkeep::run(Arc::clone(node)));
         self.tasks.spawn(controls::reports::countersign::run(Arc::clone(node)));
-        let tasks = self.topics.leased_tasks(settings);
-        self.tasks.spawn(leases::assign::run(Arc::clone(node), tasks, siem::detection::record::degraded));
+        let (tasks, following) = Arc::clone(&self.topics).follow_leased_tasks(settings);
+        self.tasks.spawn(following);
+        self.tasks.spawn(leases::assign::run_changing(Arc::clone(node), tasks, siem::detection::record::degraded));
     }
 
     /// Waits until the node is in every group again, or its region has caught up after starting over.

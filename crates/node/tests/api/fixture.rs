@@ -19,7 +19,7 @@ use node::{Running, Settings, Start, Topics};
 use replica::Node;
 use replica::world::{SystemEntropy, World};
 use serde_json::{Value, json};
-use siem::ingest::topology::Intake;
+use siem::ingest::intake::Intake;
 use siem::rules::snapshot::RuleSnapshot;
 use std::any::Any;
 use std::net::IpAddr;
@@ -166,13 +166,20 @@ impl Client {
             addresses: None,
             sinks: Vec::new(),
             backup: None,
-            pipeline_tasks: Vec::new(),
+            blocks: Default::default(),
         };
         let carol = account("carol", TenantId::PLATFORM, &[Role::PlatformAdmin, Role::Soc, Role::Auditor]);
         let start = Start {
             cluster: Arc::clone(cluster),
             name,
-            world: World { background, clock: Arc::clone(&clock), entropy: Arc::new(SystemEntropy), engine, link },
+            world: World {
+                detection: background.clone(),
+                background,
+                clock: Arc::clone(&clock),
+                entropy: Arc::new(SystemEntropy),
+                engine,
+                link,
+            },
             timing: Default::default(),
             audit_key: keyring::SigningKey::generate(&SystemEntropy),
             settings,
@@ -188,9 +195,9 @@ impl Client {
         let data = folder.path().to_owned();
         let archive = siem::search::archiver::open(&node, &Default::default(), None, &data, &files, false).unwrap();
         topics.search.opened.get_or_init(|| Some(archive));
-        let intake = Intake::load(&config, None, &clock).unwrap();
-        let (pipeline, piped) = intake.start(&node, &config, &data, files).await.unwrap();
-        topics.ingestion.piped.get_or_init(|| piped);
+        let gate = pipeline::gate::Gate::new(pipeline::gate::Passage::Open);
+        let intake = Intake::load(&config, (&data, &files), &clock, &gate).unwrap();
+        let pipeline = intake.start(&topics.ingestion, &topics.incidents.sinks).await.unwrap();
         let (router, _running) = (router(&topics, &[]), Arc::new((running, pipeline, publisher, folder)));
         Self { node, topics, data, address: HOME.parse().unwrap(), bearer: None, router, _running }
     }

@@ -30,6 +30,7 @@ const PLACES: [(&str, &str); 27] = [
     ("POST", "/v1/incidents/i1/close"),
     ("POST", "/v1/incidents/i1/split"),
     ("POST", "/v1/mutes"),
+    ("POST", "/v1/blocks"),
     ("PUT", "/v1/escalation/policy"),
     ("POST", "/v1/tickets"),
     ("PATCH", "/v1/tickets/t1"),

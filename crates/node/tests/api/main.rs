@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod alerts;
+mod blocks;
 mod change_control;
 mod console;
 mod continuity;
@@ -29,6 +30,7 @@ mod reports;
 mod rights;
 mod second_person;
 mod sites;
+mod sources;
 mod strict_mode;
 mod subjects;
 mod transfers;

@@ -55,6 +55,7 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     (
         "works on events, alerts and incidents, gives no right, and reads no record",
         &[
+            "/v1/blocks",
             "/v1/detection/",
             "/v1/escalation/",
             "/v1/events",

@@ -24,7 +24,8 @@ async fn degraded(client: &Client) -> Value {
 async fn rules_are_listed_until_their_fields_arrive_and_the_loss_of_one_is_recorded() {
     let carol = Client::start("carol").await;
     let unfed = async || carol.get(SOURCES).await.json()["unfed"].clone();
-    let all_lack = |fields: &[&str]| json!([{"log_source": "product: p", "fields": fields, "rules": ["r0", "r1", "r2"]}]);
+    let all_lack =
+        |fields: &[&str]| json!([{"log_source": "product: p", "fields": fields, "rules": ["r0", "r1", "r2"]}]);
     assert_eq!(unfed().await, all_lack(&[]));
     send(&carol, "app", 1, json!({"product": "p"})).await;
     assert_eq!(unfed().await, all_lack(&["x"]));

@@ -149,9 +149,9 @@ fn notification(topic: Topic, tenant: &str) -> Notification {
 #[tokio::test(start_paused = true)]
 async fn a_sink_gets_masked_events_of_the_tenants_that_allow_it_and_every_page() {
     let alice = instructed().await;
-    let (pager, mut egress) = (Arc::new(Pager::default()), Egress::default());
-    let sink = egress.check(Arc::clone(&pager) as Arc<dyn Sink>, "webhook", Some("soc".into()));
-    let unnamed = egress.check(Arc::clone(&pager) as Arc<dyn Sink>, "webhook", None);
+    let (pager, egress) = (Arc::new(Pager::default()), Egress::default());
+    let sink = egress.check(Arc::clone(&pager) as Arc<dyn Sink>, Some("soc".into()));
+    let unnamed = egress.check(Arc::clone(&pager) as Arc<dyn Sink>, None);
     egress.open(&alice.node);
 
     let batch = [(Topic::Alert, "platform"), (Topic::Page, "acme"), (Topic::Alert, "acme"), (Topic::Alert, "platform")];

@@ -192,7 +192,10 @@ impl Starter {
     }
 
     /// Starts a source and the tasks that move its batches to the queues, through its disk buffer if it has one.
-    pub(super) fn start_source(&self, Opened { name, source, configured }: Opened) -> Result<RunningSource, NotStarted> {
+    pub(super) fn start_source(
+        &self,
+        Opened { name, source, configured }: Opened,
+    ) -> Result<RunningSource, NotStarted> {
         let (entry, reopen) = configured.unzip();
         let disk = self.open_disk(&name, entry.as_ref().and_then(|entry| entry.buffer.as_ref()))?;
         let (mut pumps, mut task) = (self.tasks(&name, disk.clone()), JoinSet::new());
@@ -206,7 +209,9 @@ impl Starter {
             }
             Some(disk) => {
                 let (disk_copy, stop) = (Arc::clone(&disk), pumps.stop.subscribe());
-                pumps.set.spawn(supervised!(filling, pump::to_disk(&shared_copy, &name_copy, &mut batches, &disk_copy)));
+                pumps
+                    .set
+                    .spawn(supervised!(filling, pump::to_disk(&shared_copy, &name_copy, &mut batches, &disk_copy)));
                 pumps.set.spawn(supervised!(pumping, pump::from_disk(&shared, &name, &disk, stop.clone())));
             }
         }

@@ -102,7 +102,8 @@ impl Pipeline {
         let opened = DeadLetters::open(&letters, &files, host.dead_letters_bytes_max);
         let opened = opened.map_err(|error| NotStarted::Disk { path: letters.clone(), error })?;
         let dead_letters = Arc::new(DeadLetterQueue::new(opened, metrics.clone(), Arc::clone(&clock)));
-        let shared = Shared { routes: Arc::default(), metrics: metrics.clone(), dead_letters: Arc::clone(&dead_letters) };
+        let shared =
+            Shared { routes: Arc::default(), metrics: metrics.clone(), dead_letters: Arc::clone(&dead_letters) };
         let replaying = background::poll_letters(shared.clone(), (letters, files.clone()), witness);
         let mut pipeline = Self {
             starter: Starter { clock, folder, files, node, tenant, gate, shared },
@@ -231,7 +232,8 @@ impl Pipeline {
     }
 
     fn start_source(&mut self, opened: Opened) -> Result<(), NotStarted> {
-        let (name, addresses, counters) = (Arc::clone(&opened.name), opened.source.addresses(), opened.source.counters());
+        let (name, addresses, counters) =
+            (Arc::clone(&opened.name), opened.source.addresses(), opened.source.counters());
         self.sources.insert(Arc::clone(&name), self.starter.start_source(opened)?);
         self.addresses.insert(Arc::clone(&name), addresses);
         self.monitor.sources.lock().insert(name, counters);

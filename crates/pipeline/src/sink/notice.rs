@@ -153,6 +153,7 @@ fn observable(entity: &Entity) -> Value {
         EntityKind::Node => (99, "unmapped.node"),
         EntityKind::Region => (99, "cloud.region"),
         EntityKind::Badge => (99, "unmapped.badge"),
+        EntityKind::Number => (99, "call.number"),
     };
     json!({ "name": name, "type_id": type_id, "value": entity.name })
 }

@@ -80,10 +80,11 @@ impl Webhook {
         if let Some(key) = &self.key {
             request = request.header(SIGNATURE_HEADER, signature(key, self.clock.wall_ms() / 1_000, body.as_bytes()));
         }
-        let response = request.body(body).send().await.map_err(|error| match http::transport_error(&error.without_url()) {
-            Refused::Later(why) => Refused::Later(self.secrets.hide(&why)),
-            other => other,
-        })?;
+        let response =
+            request.body(body).send().await.map_err(|error| match http::transport_error(&error.without_url()) {
+                Refused::Later(why) => Refused::Later(self.secrets.hide(&why)),
+                other => other,
+            })?;
         let checked = http::check_response_hiding(response, &self.secrets).await;
         self.format.outcome(checked)
     }

@@ -1,6 +1,6 @@
 //! Conditions on records, written as Sigma selections and conditions.
 //!
-//! Pure. An unparsed record has no fields. Only keywords can match it, because they search the line.
+//! Pure. A condition sees the fields that rules see: the view of the record.
 
 use crate::record::Record;
 use detection::sigma::{self, Document, FieldNames, Rule, View};
@@ -71,27 +71,31 @@ impl ConditionConfig {
 }
 
 impl Condition {
-    /// Returns whether the condition holds. Moves the fields out of the record temporarily, but does not change it.
-    pub fn holds(&self, record: &mut Record) -> bool {
-        let is_parsed = record.fields.is_some();
-        // Sigma rules match events, so the record's fields and line are wrapped in an otherwise empty one.
-        let event = Event {
-            id: EventId::from_bytes([0; 16]),
-            position: None,
-            time_ms: 0,
-            received_ms: 0,
-            class_uid: 0,
-            activity_id: 0,
-            category_uid: 0,
-            severity_id: 0,
-            logsource: LogSource::default(),
-            fields: record.fields.take().unwrap_or_default(),
-            containers: None,
-            raw: record.raw.clone(),
-        };
-        let holds = self.rule.matches(&View::new(&self.names, &event));
-        record.fields = is_parsed.then_some(event.fields);
-        holds
+    pub fn holds(&self, record: &Record) -> bool {
+        self.holds_for(&viewed(record))
+    }
+
+    /// Returns whether the condition holds for a record that is [`viewed`] already.
+    pub fn holds_for(&self, event: &Event) -> bool {
+        self.rule.matches(&View::new(&self.names, event))
+    }
+}
+
+/// Wraps the view and the line of a record in an otherwise empty event, because Sigma rules match events.
+pub fn viewed(record: &Record) -> Event {
+    Event {
+        id: EventId::from_bytes([0; 16]),
+        position: None,
+        time_ms: 0,
+        received_ms: 0,
+        class_uid: 0,
+        activity_id: 0,
+        category_uid: 0,
+        severity_id: 0,
+        logsource: LogSource::default(),
+        fields: record.view().into_owned(),
+        containers: None,
+        raw: record.raw.clone(),
     }
 }
 
@@ -110,10 +114,7 @@ mod tests {
     #[track_caller]
     fn check(condition: &str, fields: Value, raw: &'static str, expect: bool) {
         let config: ConditionConfig = toml::from_str(condition).unwrap();
-        let mut record = record(fields, raw);
-        let before = record.clone();
-        assert_eq!(config.open().unwrap().holds(&mut record), expect, "{condition}");
-        assert_eq!(record, before, "a condition changes nothing");
+        assert_eq!(config.open().unwrap().holds(&record(fields, raw)), expect, "{condition}");
     }
 
     #[test]

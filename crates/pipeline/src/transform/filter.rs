@@ -25,8 +25,8 @@ pub struct Filter {
 }
 
 impl Transform for Filter {
-    fn apply(&self, mut record: Record, out: &mut Outputs) {
-        if self.condition.holds(&mut record) {
+    fn apply(&self, record: Record, out: &mut Outputs) {
+        if self.condition.holds(&record) {
             out.pass(record);
         } else {
             out.left_out += 1;

@@ -59,14 +59,6 @@ pub enum BadTransform {
 pub trait Transform: Send + Sync {
     /// Processes a record and adds the result to `out`.
     fn apply(&self, record: Record, out: &mut Outputs);
-    /// Reloads files that have changed, and returns whether there were any. After an error the old content stays in
-    /// use.
-    ///
-    /// # Errors
-    /// A changed file cannot be read or is invalid.
-    fn reload(&self) -> Result<bool, BadTransform> {
-        Ok(false)
-    }
 }
 
 /// The results of processing records.

@@ -7,14 +7,17 @@
 use super::refusal::Refusal;
 use super::{BadTransform, Outputs, Transform, schema};
 use crate::moment::TimeParser;
-use crate::record::Record;
+use crate::record::{Record, labelled};
 use events::RejectReason;
-use events::event::{FIELDS_MAX, Fields};
-use events::normalise::{OCSF_VERSION, Unread, category_of, is_own_product, when};
+use events::event::{FIELDS_MAX, Fields, PARSER_FIELD};
+use events::normalise::{OCSF_VERSION, Unread, category_of, class, is_own_product, when};
 use serde::Deserialize;
 use serde_json::Value;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+/// The name of the parser of base events that a table has made.
+pub(super) const PARSER: &str = "topology";
 /// An upper bound for class numbers, including those of extensions.
 const CLASS_MAX: u32 = 1_000_000;
 
@@ -141,12 +144,13 @@ impl Normalise {
     fn fields(&self, record: &Record) -> Result<(Fields, Unread), Refusal> {
         let config = &self.config;
         // `when` looks for a timestamp under the usual names; the setting `time` replaces its result.
+        let from = if config.class.is_some() { mapped_from(config, record) } else { Cow::Borrowed(record.fields()) };
         let (mut fields, mut time_ms, mut unread) = match config.class {
             None => normalise_known(record)?,
-            Some(class) => (self.remap(class, record), when(record.fields(), record.received_ms), Unread::default()),
+            Some(class) => (self.remap(class, &from, record), when(&from, record.received_ms), Unread::default()),
         };
         if let Some(origin) = &config.time {
-            let value = record.fields().get(origin).or_else(|| fields.get(origin));
+            let value = from.get(origin).or_else(|| fields.get(origin));
             time_ms = value.and_then(|value| self.times.read(value, record.received_ms));
         }
         fields.insert("time".into(), time_ms.unwrap_or(record.received_ms).into());
@@ -170,11 +174,13 @@ impl Normalise {
     }
 
     /// Applies `map` and `translate`, and treats the other fields as `unmapped` says.
-    fn remap(&self, class: u32, record: &Record) -> Fields {
+    fn remap(&self, class: u32, from: &Fields, record: &Record) -> Fields {
         let config = &self.config;
-        let from = record.fields();
         let mut fields = Fields::new();
         fields.insert("class_uid".into(), class.into());
+        if class == class::BASE {
+            fields.insert(PARSER_FIELD.into(), PARSER.into());
+        }
         fields.extend(config.activity.map(|activity| ("activity_id".to_owned(), activity.into())));
         let mut untranslated = Vec::new();
         for (name, origin) in &config.map {
@@ -213,18 +219,29 @@ impl Normalise {
 /// which parts could not be read.
 fn normalise_known(record: &Record) -> Result<(Fields, Option<u64>, Unread), Refusal> {
     let (_, event, unread) = record.event()?;
-    let mut fields = event.fields;
-    let source = event.logsource;
-    // Stores `logsource.NAME`: one value as a string, several as a list. Services are always a list.
-    let mut label = |name: &str, texts: Vec<&str>| match texts[..] {
-        [] => {}
-        [one] if name != "service" => drop(fields.insert(format!("logsource.{name}"), one.into())),
-        _ => drop(fields.insert(format!("logsource.{name}"), texts.into())),
-    };
-    label("product", source.product.iter().map(AsRef::as_ref).collect());
-    label("category", source.categories().collect());
-    label("service", source.services.iter().map(AsRef::as_ref).collect());
-    Ok((fields, (!unread.time).then_some(event.time_ms), unread))
+    let time_ms = (!unread.time).then_some(event.time_ms);
+    Ok((labelled(event, unread), time_ms, unread))
+}
+
+/// Returns the fields that a table maps: those that transforms have set, or else those of the original. Fields of the
+/// view that the table names are added.
+fn mapped_from<'a>(config: &NormaliseConfig, record: &'a Record) -> Cow<'a, Fields> {
+    let is_missing = |name: &&String| !record.fields().contains_key(*name);
+    let missing: Vec<&String> = config.map.values().chain(&config.time).filter(is_missing).collect();
+    if record.fields.is_some() && missing.is_empty() {
+        return Cow::Borrowed(record.fields());
+    }
+    let is_wanted = |name: &String| missing.contains(&name) || record.fields.is_none() && !is_generated(name);
+    let mut fields = record.view().into_owned();
+    fields.retain(|name, _| is_wanted(name));
+    fields.extend(record.fields().clone());
+    Cow::Owned(fields)
+}
+
+/// Returns whether a field of a view describes the class or the log source, which the table replaces.
+fn is_generated(name: &str) -> bool {
+    let numbers = ["class_uid", "activity_id", "severity_id", "metadata.version", PARSER_FIELD];
+    name.starts_with("logsource.") || DERIVED.contains(&name) || numbers.contains(&name)
 }
 
 /// Adds missing attributes that every event needs, and those that are derived from others.

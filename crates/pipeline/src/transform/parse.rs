@@ -132,6 +132,13 @@ enum Parser {
 
 impl Transform for Parse {
     fn apply(&self, mut record: Record, out: &mut Outputs) {
+        // The field to parse may be one that only the view has, such as a syslog line's `message`.
+        if let Some(field) = &self.field
+            && record.text(field).is_none()
+            && record.view().get(field).is_some_and(Value::is_string)
+        {
+            record.adopt_view();
+        }
         match self.extract(&record, out) {
             Ok(found) => {
                 let fields = record.fields.get_or_insert_default();

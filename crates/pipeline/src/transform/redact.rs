@@ -1,14 +1,19 @@
 //! The transform `redact`: removes confidential data, but keeps what is needed to correlate events.
 //!
 //! Fields are removed, masked, or replaced by a keyed hash. If several settings name a field, the first of these
-//! applies. Patterns are masked in all other fields. The original line still contains all data, so it is removed from
-//! parsed events.
+//! applies. Patterns are masked in all other fields. The original still contains all data, so it is removed, and
+//! `copies` hides a value in the message and in the fields that were derived from it.
+
+mod copies;
 
 use super::condition::{Condition, ConditionConfig};
 use super::refusal::Refusal;
 use super::{BadTransform, Outputs, Transform, regex};
-use crate::record::Record;
+use crate::record::{Record, labelled};
 use bytes::Bytes;
+use copies::Copies;
+use events::event::Fields;
+use events::normalise::shipper::MESSAGES;
 use events::source::text;
 use model::sensitive::card_length;
 use regex::Regex;
@@ -76,6 +81,7 @@ impl RedactConfig {
             mask: self.mask.clone(),
             hash: self.hash.clone(),
             key,
+            pairs: copies::pairs(self.remove.iter().chain(&self.mask).chain(&self.hash)),
             patterns: self.patterns.iter().map(pattern).collect::<Result<_, _>>()?,
             condition: self.condition.as_ref().map(open).transpose()?,
         })
@@ -96,6 +102,8 @@ pub struct Redact {
     mask: Vec<String>,
     hash: Vec<String>,
     key: Option<[u8; 32]>,
+    /// The expression that finds the listed fields in a message.
+    pairs: Option<Regex>,
     patterns: Vec<Pattern>,
     condition: Option<Condition>,
 }
@@ -107,39 +115,92 @@ enum Pattern {
 
 impl Transform for Redact {
     fn apply(&self, mut record: Record, out: &mut Outputs) {
-        if self.condition.as_ref().is_some_and(|condition| !condition.holds(&mut record)) {
+        if self.condition.as_ref().is_some_and(|condition| !condition.holds(&record)) {
             return out.pass(record);
         }
-        let Some(fields) = record.fields.take() else { return self.redact_line(record, out) };
-        let kept = fields.into_iter().filter(|(name, _)| !is_listed(&self.remove, name));
-        let redacted = kept.map(|(name, value)| {
-            let value = match () {
-                () if is_listed(&self.mask, &name) => MASK.into(),
-                () if is_listed(&self.hash, &name) => self.hashed(&value),
-                () => self.mask_value(value),
-            };
-            (name, value)
-        });
-        record.fields = Some(redacted.collect());
+        let view = match &record.fields {
+            Some(_) if !self.names_fields() => Fields::new(),
+            Some(_) => record.view().into_owned(),
+            None => match self.view_of_unparsed(&mut record) {
+                Ok(Some(view)) => view,
+                Ok(None) => return out.pass(record),
+                Err(refusal) => return out.refused.push((record, refusal)),
+            },
+        };
+        let is_own = record.fields.is_some();
+        let fields = record.fields.take().unwrap_or_else(|| view.clone());
+        record.fields = Some(self.redacted(fields, &view, is_own));
         record.raw = Bytes::new();
         out.pass(record);
     }
 }
 
 impl Redact {
-    /// Redacts an unparsed line, in which only patterns can be found. Refuses it if the settings name fields.
-    fn redact_line(&self, mut record: Record, out: &mut Outputs) {
-        if !self.remove.is_empty() || !self.mask.is_empty() || !self.hash.is_empty() {
-            let refusal = Refusal::NotParsed;
-            out.refused.push((record, refusal));
-            return;
+    fn names_fields(&self) -> bool {
+        !self.remove.is_empty() || !self.mask.is_empty() || !self.hash.is_empty()
+    }
+
+    /// Returns the view of an unparsed record, or `None` if it can stay as it is or was masked as a line.
+    fn view_of_unparsed(&self, record: &mut Record) -> Result<Option<Fields>, Refusal> {
+        let is_unchanged = |view: &Fields| self.redacted(view.clone(), view, false) == *view;
+        let masked = self.mask_text(&text::line(&record.raw)).into_owned();
+        let is_masked = masked != text::line(&record.raw);
+        if !self.names_fields() && is_masked {
+            // Masking breaks JSON where it hits a number, and misses a value with escapes.
+            let line = Record { raw: masked.into(), ..record.clone() };
+            if record.event().is_err() || line.event().is_ok() && is_unchanged(&line.view()) {
+                *record = line;
+                return Ok(None);
+            }
         }
-        let masked = match self.mask_text(&text::line(&record.raw)) {
-            Cow::Borrowed(_) => None,
-            Cow::Owned(line) => Some(line.into()),
-        };
-        record.raw = masked.unwrap_or(record.raw);
-        out.pass(record);
+        match record.event() {
+            Err(_) if self.names_fields() => Err(Refusal::NotParsed),
+            Err(_) => Ok(None),
+            // The original may have values that did not fit into the view.
+            Ok((_, event, unread)) => {
+                let view = labelled(event, unread);
+                Ok((is_masked || unread.field || !is_unchanged(&view)).then_some(view))
+            }
+        }
+    }
+
+    /// Redacts fields. `view` may have further ones, which detection would derive from these. `is_own` says that
+    /// transforms have set them.
+    fn redacted(&self, fields: Fields, view: &Fields, is_own: bool) -> Fields {
+        let has_derived = copies::has_derived(&fields);
+        let (mut copies, masked) = (Copies::default(), |_: &Value| MASK.to_owned());
+        for (name, value) in view {
+            if is_listed(&self.remove, name) {
+                // A topology also removes fields of its own once it has mapped them, and means to keep the result.
+                if has_derived || !is_own || !fields.contains_key(name) {
+                    copies.add(value, &masked);
+                }
+            } else if is_listed(&self.mask, name) {
+                copies.add(value, &masked);
+            } else if is_listed(&self.hash, name) {
+                copies.add(value, &|value| self.hashed(value).as_str().unwrap_or(MASK).to_owned());
+            }
+        }
+        let kept = fields.into_iter().filter(|(name, _)| !is_listed(&self.remove, name));
+        let redacted = kept.map(|(name, mut value)| {
+            if is_listed(&self.mask, &name) {
+                return (name, MASK.into());
+            }
+            if is_listed(&self.hash, &name) {
+                return (name, self.hashed(&value));
+            }
+            if let (Some(pairs), Value::String(text), false) = (&self.pairs, &mut value, is_own)
+                && MESSAGES.contains(&name.as_str())
+            {
+                *text = pairs.replace_all(text, format!("${{1}}{MASK}")).into_owned();
+            }
+            if copies::may_hold_copy(&name, has_derived) {
+                copies.hide(&mut value);
+            }
+            let value = self.mask_value(value);
+            (name, value)
+        });
+        redacted.collect()
     }
 
     fn hashed(&self, value: &Value) -> Value {
@@ -205,8 +266,7 @@ fn mask_cards(text: &str) -> Option<String> {
     let mut copied = 0;
     let mut at = 0;
     while at < bytes.len() {
-        let starts_number = bytes[at].is_ascii_digit() && (at == 0 || !bytes[at - 1].is_ascii_digit());
-        match if starts_number { card_length(&bytes[at..]) } else { None } {
+        match card_at(bytes, at) {
             Some(length) => {
                 masked.push_str(&text[copied..at]);
                 masked.push_str("[card …");
@@ -219,6 +279,21 @@ fn mask_cards(text: &str) -> Option<String> {
         }
     }
     (copied > 0).then(|| masked + &text[copied..])
+}
+
+/// Returns the length of the card number that begins at a position. One telephone number in ten has a card's check
+/// digit too, so numbers after a `+` are none, and below 16 digits only those of American Express and Diners Club.
+fn card_at(bytes: &[u8], at: usize) -> Option<usize> {
+    if bytes[..at].last().is_some_and(|before| before.is_ascii_digit() || *before == b'+') {
+        return None;
+    }
+    let length = card_length(&bytes[at..])?;
+    let digits = bytes[at..at + length].iter().filter(|byte| byte.is_ascii_digit()).count();
+    matches!(
+        (digits, bytes[at], bytes[at + 1]),
+        (16.., _, _) | (15, b'3', b'4' | b'7') | (14, b'3', b'0' | b'6' | b'8')
+    )
+    .then_some(length)
 }
 
 #[cfg(test)]
@@ -290,16 +365,55 @@ mod tests {
     }
 
     #[test]
-    fn a_line_with_fields_to_hide_does_not_pass_before_it_is_parsed() {
+    fn telephone_numbers_are_no_cards() {
+        for last in 0..10 {
+            for number in
+                [format!("+491713920001{last}"), format!("491713920001{last}"), format!("0044207946012{last}")]
+            {
+                check(&number, &number);
+            }
+        }
+    }
+
+    #[test]
+    fn a_value_is_gone_from_an_unparsed_event_wherever_it_stood() {
+        let failed = "<38>Jun 15 02:04:59 web1 sshd[812]: Failed password for s3cret from 203.0.113.9 port 4022 ssh2";
+        for (config, source, raw) in [
+            (
+                "where = { event = 'login' }\nmask = ['password']",
+                SourceKind::Ndjson,
+                r#"{"event":"login","password":"s3cret"}"#,
+            ),
+            ("mask = ['password']", SourceKind::Ndjson, r#"{"log":"{\"password\":\"s3cret\\\"x\"}"}"#),
+            ("remove = ['password']", SourceKind::Syslog, "<14>app: login user=ann password=s3cret"),
+            ("hash = ['user.name']\nhash_key = 'key'", SourceKind::Syslog, failed),
+            ("remove = ['user.name']", SourceKind::Syslog, failed),
+            ("patterns = ['s3cret']", SourceKind::Ndjson, r#"{"a":"s\u0033cret"}"#),
+        ] {
+            let (stored, event, _) = run(config, Record { source, ..record(None, raw) }).event().unwrap();
+            let all = format!("{stored:?} {event:?}");
+            assert!(!all.contains("cret"), "{config}: {all}");
+            assert_eq!(event.class_uid, if raw == failed { 3002 } else { 0 });
+        }
+    }
+
+    #[test]
+    fn an_event_without_anything_to_hide_keeps_its_original() {
+        let line = record(None, "<14>app: started");
+        assert_eq!(run("mask = ['password']\npatterns = ['e_mail']", line.clone()), line);
+    }
+
+    #[test]
+    fn an_event_that_cannot_be_read_does_not_pass_with_fields_to_hide() {
         let redact = toml::from_str::<RedactConfig>("remove = ['a']").unwrap().open(Path::new(".")).unwrap();
         let mut out = Outputs::default();
-        redact.apply(record(None, "a=1"), &mut out);
+        redact.apply(Record { source: SourceKind::Ndjson, ..record(None, "{\"a\":1") }, &mut out);
         assert_eq!((out.passed.len(), out.refused.len()), (0, 1));
     }
 
     proptest! {
         #[test]
-        fn no_card_survives_however_it_is_grouped(mut digits in proptest::collection::vec(0..10_u8, 15), groups in any::<bool>(), before in "[^0-9]{0,5}", after in "[^0-9]{0,5}") {
+        fn no_card_survives_however_it_is_grouped(mut digits in proptest::collection::vec(0..10_u8, 15), groups in any::<bool>(), before in "[^0-9+]{0,5}", after in "[^0-9]{0,5}") {
             digits[0] = 4;
             let check = (0..10).find(|check| luhn(&[digits.as_slice(), &[*check]].concat())).unwrap();
             digits.push(check);

@@ -18,7 +18,7 @@ pub enum Refusal {
     /// The field to parse is missing or not a text.
     #[error("field {0} is missing or not a text")]
     NoText(String),
-    #[error("a line has no fields to redact: put a parse before this transform")]
+    #[error("the event cannot be read, so its fields cannot be redacted")]
     NotParsed,
     /// An attribute that the OCSF class requires is missing or has the wrong type.
     #[error("class {class_uid} of OCSF: {attribute} {why}")]

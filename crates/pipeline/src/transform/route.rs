@@ -3,7 +3,7 @@
 //! Records that meet no condition go to the output `unmatched`, so that a missing condition loses nothing. The user can
 //! choose to leave them out instead.
 
-use super::condition::{Condition, ConditionConfig};
+use super::condition::{Condition, ConditionConfig, viewed};
 use super::{BadTransform, Outputs, Transform};
 use crate::record::Record;
 use serde::Deserialize;
@@ -63,8 +63,9 @@ pub struct Route {
 }
 
 impl Transform for Route {
-    fn apply(&self, mut record: Record, out: &mut Outputs) {
-        let matched: Vec<usize> = (0..self.ways.len()).filter(|index| self.ways[*index].holds(&mut record)).collect();
+    fn apply(&self, record: Record, out: &mut Outputs) {
+        let event = viewed(&record);
+        let matched: Vec<usize> = (0..self.ways.len()).filter(|index| self.ways[*index].holds_for(&event)).collect();
         match (matched.split_last(), self.unmatched) {
             (Some((last, others)), _) => {
                 out.passed.extend(others.iter().map(|index| (*index, record.clone())));

@@ -39,7 +39,7 @@ pub struct Sample {
 impl Sample {
     fn is_sampled(&self, record: &Record) -> bool {
         let hash = match &self.key {
-            Some(key) => match record.fields().get(key) {
+            Some(key) => match record.view().get(key) {
                 Some(value) => *blake3::hash(value.to_string().as_bytes()).as_bytes(),
                 // A record without the key field always passes.
                 None => return true,
@@ -52,8 +52,8 @@ impl Sample {
 }
 
 impl Transform for Sample {
-    fn apply(&self, mut record: Record, out: &mut Outputs) {
-        if self.keep.holds(&mut record) || self.is_sampled(&record) {
+    fn apply(&self, record: Record, out: &mut Outputs) {
+        if self.keep.holds(&record) || self.is_sampled(&record) {
             out.pass(record);
         } else {
             out.left_out += 1;

@@ -231,7 +231,8 @@ async fn splunks_clients_get_its_codes_and_an_acknowledgement_once_events_are_du
     let (mut running, client) = with_token(&Authority::new()).await;
     let base = format!("http://{}/services/collector", running.address);
     let bare = |path: &str| client.post(format!("{base}{path}"));
-    let post = |path: &str, body: &str| bare(path).header("authorization", format!("Splunk {TOKEN}")).body(body.to_owned());
+    let post =
+        |path: &str, body: &str| bare(path).header("authorization", format!("Splunk {TOKEN}")).body(body.to_owned());
     let two = r#"{"event":"one","host":"web1"}{"event":{"n":2},"time":1781489099}"#;
     for path in ["", "/event", "/event/1.0"] {
         let (said, (events, _)) = tokio::join!(answer(post(path, two)), running.take(true));
@@ -295,7 +296,8 @@ async fn each_item_of_a_bulk_request_has_its_result_and_no_action_becomes_an_eve
     }
     let (status, said) = answer(ask(reqwest::Method::POST, "/_bulk").body("{\"index\":{}}\n{}\n{\"a\":1}\n")).await;
     assert!(status == 400 && said["error"]["reason"].as_str().unwrap().starts_with("line 3: "), "{said}");
-    let (status, said) = answer(ask(reqwest::Method::POST, "/v1/events").header("content-type", NDJSON).body(body)).await;
+    let (status, said) =
+        answer(ask(reqwest::Method::POST, "/v1/events").header("content-type", NDJSON).body(body)).await;
     assert!(status == 400 && said["title"].as_str().unwrap().contains("/_bulk"), "{said}");
     assert!(running.batches.try_recv().is_err());
 }
@@ -310,7 +312,9 @@ async fn a_repeated_request_of_a_shipper_counts_once() {
         tokio::join!(client.post(format!("{base}{path}")).body(body).send(), taken).1
     };
     let (hec, bulk) = (r#"{"event":"a","time":1781489099}"#, "{\"index\":{}}\n{\"@timestamp\":1781489099}\n");
-    for (path, elsewhere, body) in [("/services/collector", "/services/collector?host=b", hec), ("/_bulk", "/b/_bulk", bulk)] {
+    for (path, elsewhere, body) in
+        [("/services/collector", "/services/collector?host=b", hec), ("/_bulk", "/b/_bulk", bulk)]
+    {
         let first = post(path, body).await;
         assert_eq!(post(path, body).await, first);
         assert_ne!(post(elsewhere, body).await, first);

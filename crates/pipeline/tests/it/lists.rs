@@ -153,7 +153,8 @@ fn countries_come_from_ranges_and_databases() {
 fn a_line_is_looked_up_as_rules_see_it_and_cannot_mark_itself() {
     let topology = open("l.txt", "203.0.113.9\n", "field = 'src_endpoint.ip'\nmatches = 'network'");
     let line = |address: &str| {
-        let line = format!("<38>Jun 15 02:04:59 web1 sshd[812]: Failed password for root from {address} port 4022 ssh2");
+        let line =
+            format!("<38>Jun 15 02:04:59 web1 sshd[812]: Failed password for root from {address} port 4022 ssh2");
         pass(&topology, SourceKind::Syslog, line)
     };
     assert_eq!(added(&line("203.0.113.9")), json!({"listed": true}));
@@ -165,7 +166,8 @@ fn a_line_is_looked_up_as_rules_see_it_and_cannot_mark_itself() {
 fn a_failed_download_keeps_the_last_good_list_also_over_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let (path, text) = (folder.path().join("l.txt"), text("l.txt", NETWORK));
-    let start = || read(folder.path(), &text, Lists::kept_in(LastGood::new(folder.path().join("kept"), Files::plain())));
+    let start =
+        || read(folder.path(), &text, Lists::kept_in(LastGood::new(folder.path().join("kept"), Files::plain())));
     assert_eq!(look_up(&start(), "203.0.113.199"), json!({}), "a node goes on without a list");
     let good: String = (0..200).map(|host| format!("203.0.113.{host}\n")).collect();
     std::fs::write(&path, &good).unwrap();
@@ -192,7 +194,8 @@ fn a_failed_download_keeps_the_last_good_list_also_over_a_restart() {
 #[test]
 fn a_node_does_not_go_on_without_a_list_that_decides_what_is_redacted() {
     let folder = tempfile::tempdir().unwrap();
-    let redact = "[transforms.hide]\ntype = 'redact'\ninputs = ['add']\nmask = ['a']\nwhere = { 'list.listed' = true }\n";
+    let redact =
+        "[transforms.hide]\ntype = 'redact'\ninputs = ['add']\nmask = ['a']\nwhere = { 'list.listed' = true }\n";
     let text = text("missing.txt", "").replace("inputs = ['add']", "inputs = ['hide']") + redact;
     let lists = Lists::kept_in(LastGood::new(folder.path().join("kept"), Files::plain()));
     let (_, findings) = Topology::read_with("t.toml", &text, folder.path().to_owned(), lists);

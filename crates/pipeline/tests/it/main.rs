@@ -2,13 +2,16 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 
 mod buffer;
+mod carriers;
 mod http;
+mod lists;
 mod notices;
 mod ocsf;
 #[path = "support/ocsf.rs"]
 mod ocsf_schema;
 mod otlp;
 mod parquet;
+mod reload;
 mod runtime;
 mod sinks;
 mod sources;

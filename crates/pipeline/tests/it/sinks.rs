@@ -441,7 +441,8 @@ async fn a_proxy_gets_its_login_and_nothing_of_the_request() {
 #[tokio::test]
 async fn a_mail_waits_while_the_account_is_refused_and_then_has_a_new_token() {
     let authority = Authority::new();
-    let token = |name: &str| Deed::Answer(200, format!(r#"{{"access_token":"{name}","expires_in":3599}}"#).into_bytes());
+    let token =
+        |name: &str| Deed::Answer(200, format!(r#"{{"access_token":"{name}","expires_in":3599}}"#).into_bytes());
     let provider = Receiver::start(&authority, vec![Deed::Answer(400, vec![]), token("old"), token("new")]).await;
     let refusal = "550 5.7.30 Basic authentication is not supported for Client Submission";
     let server = support::smtp::Server::start(&authority, true, vec![Some(refusal)]).await;
@@ -461,7 +462,10 @@ async fn a_mail_waits_while_the_account_is_refused_and_then_has_a_new_token() {
     assert_eq!((later(sink.deliver(&two).await), later(sink.deliver(&two).await)), (0, 0));
     assert_eq!(sink.deliver(&two).await, (2, Ok(())));
     assert_eq!(provider.requests().len(), 3, "a good token is used again");
-    assert_eq!(provider.requests()[0].body, b"grant_type=client_credentials&client_id=app&client_secret=a%26b&scope=mail");
+    assert_eq!(
+        provider.requests()[0].body,
+        b"grant_type=client_credentials&client_id=app&client_secret=a%26b&scope=mail"
+    );
 
     let sink = open(&format!("{base}token = '{secret}'\nhello_name = 'soc.example.org'"));
     std::fs::write(authority.path("secret"), "renewed").unwrap();

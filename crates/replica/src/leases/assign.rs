@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 use tokio::time::Instant;
 
@@ -28,9 +29,17 @@ const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
 /// Runs this node's leased tasks, and assigns tasks while this node leads the home group. Runs until the node stops.
 pub async fn run(node: Arc<Node>, leased_tasks: Vec<Arc<dyn LeasedTask>>, alert: Alert) {
-    let tasks: BTreeSet<String> = leased_tasks.iter().map(|work| work.task()).collect();
-    tokio::join!(assign_leases(Arc::clone(&node), tasks), run_assigned(node, leased_tasks, alert));
+    let (_unchanging, leased_tasks) = watch::channel(leased_tasks);
+    run_changing(node, leased_tasks, alert).await;
 }
+
+/// Like [`run`], for tasks that come and go. A task that keeps its name is not interrupted.
+pub async fn run_changing(node: Arc<Node>, leased_tasks: LeasedTasks, alert: Alert) {
+    tokio::join!(assign_leases(Arc::clone(&node), leased_tasks.clone()), run_assigned(node, leased_tasks, alert));
+}
+
+/// The current leased tasks of a node.
+pub type LeasedTasks = watch::Receiver<Vec<Arc<dyn LeasedTask>>>;
 
 /// A spawned job under a lease: the task itself, or the claim or restart that precedes it.
 struct Job {
@@ -44,7 +53,7 @@ struct Job {
 
 /// Claims the leases assigned to this node, and runs the tasks that it has claimed in this boot. Each round gives every
 /// task the job that its lease calls for, then waits until a lease changes or a job ends.
-async fn run_assigned(node: Arc<Node>, leased_tasks: Vec<Arc<dyn LeasedTask>>, alert: Alert) {
+async fn run_assigned(node: Arc<Node>, mut wanted: LeasedTasks, alert: Alert) {
     let mut random = [0; 8];
     node.world.entropy.fill(&mut random);
     let boot_id = u64::from_be_bytes(random);
@@ -53,6 +62,8 @@ async fn run_assigned(node: Arc<Node>, leased_tasks: Vec<Arc<dyn LeasedTask>>, a
     let mut running: BTreeMap<String, Job> = BTreeMap::new();
     loop {
         assigned.mark_unchanged();
+        let leased_tasks = wanted.borrow_and_update().clone();
+        end_unwanted(&mut running, &leased_tasks);
         match node.home().machine.leases() {
             Ok(leases) => {
                 for work in &leased_tasks {
@@ -69,11 +80,10 @@ async fn run_assigned(node: Arc<Node>, leased_tasks: Vec<Arc<dyn LeasedTask>>, a
                     let Some(lease) = lease else { continue };
                     let (node, work, name) = (Arc::clone(&node), Arc::clone(work), task.clone());
                     // A new lease is claimed first. That raises its epoch, so a later round starts the task.
-                    let is_task = lease.boot_id == Some(boot_id);
+                    let is_task = before.is_some() && lease.boot_id == Some(boot_id);
                     let handle = if is_task {
                         tracing::info!(task, epoch = lease.epoch, "this node starts a leased task");
-                        let runtime =
-                            if work.is_background() { node.world.background.clone() } else { Handle::current() };
+                        let runtime = work.runtime(&node.world).cloned().unwrap_or_else(Handle::current);
                         let run_task = async move {
                             work.work(LeaseHandle::new(node, name, lease, alert)).await;
                         };
@@ -93,6 +103,7 @@ async fn run_assigned(node: Arc<Node>, leased_tasks: Vec<Arc<dyn LeasedTask>>, a
             changed = assigned.changed() => if changed.is_err() {
                 return;
             },
+            Ok(()) = wanted.changed() => {}
             Some(joined) = jobs.join_next_with_id() => {
                 let (id, why) = exit_reason(joined);
                 // Only a current task is restarted. Claims, restarts and aborted jobs are expected to end.
@@ -105,6 +116,17 @@ async fn run_assigned(node: Arc<Node>, leased_tasks: Vec<Arc<dyn LeasedTask>>, a
             }
         }
     }
+}
+
+/// Aborts the jobs of tasks that are gone. A task that comes back claims its lease again.
+fn end_unwanted(running: &mut BTreeMap<String, Job>, wanted: &[Arc<dyn LeasedTask>]) {
+    running.retain(|task, job| {
+        let is_wanted = wanted.iter().any(|work| work.task() == *task);
+        if !is_wanted {
+            job.handle.abort();
+        }
+        is_wanted
+    });
 }
 
 /// A task that has ended by itself.
@@ -158,7 +180,7 @@ async fn claim(node: Arc<Node>, task: String, epoch: u64, boot_id: u64) {
 }
 
 /// Assigns tasks to live nodes while this node leads the home group.
-async fn assign_leases(node: Arc<Node>, tasks: BTreeSet<String>) {
+async fn assign_leases(node: Arc<Node>, wanted: LeasedTasks) {
     let mut state: Option<Scheduler> = None;
     loop {
         tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
@@ -175,6 +197,7 @@ async fn assign_leases(node: Arc<Node>, tasks: BTreeSet<String>) {
         };
         let live: BTreeSet<NodeId> = node.region.nodes.iter().map(|node| node.id).filter(is_live).collect();
         let Ok(leases) = node.home().machine.leases() else { continue };
+        let tasks: BTreeSet<String> = wanted.borrow().iter().map(|work| work.task()).collect();
         if let Some((task, to)) = state.next(now, live, &tasks, &leases) {
             let command = Command::Assign { task: task.clone(), to };
             // A failed proposal is repeated in the next round.

@@ -5,10 +5,12 @@
 
 use crate::node::Node;
 use crate::raft::batch::ProposeFailed;
+use crate::world::World;
 use async_trait::async_trait;
 use machine::command::{Command, Lease, OperationChange, Outcome, RecordOperation, Refused, Report, Row, Transact};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 
 /// The largest part of a report in bytes. Several parts fit into one log entry.
 const PART_BYTES_MAX: usize = 1024 * 1024;
@@ -203,9 +205,9 @@ fn estimated_size(operation: &RecordOperation) -> usize {
 pub trait LeasedTask: Send + Sync + 'static {
     /// Returns the task's name. It is the same on every node and contains no zero bytes.
     fn task(&self) -> String;
-    /// Returns whether the task needs so much processor time that it has to give way to requests.
-    fn is_background(&self) -> bool {
-        false
+    /// Returns the runtime of a task that needs too much processor time to share the threads of requests.
+    fn runtime<'a>(&self, _: &'a World) -> Option<&'a Handle> {
+        None
     }
     /// Works until the lease is lost. The future is dropped, with unreported results, when the node sees another lease.
     async fn work(&self, lease: LeaseHandle) -> LeaseLost;

@@ -5,7 +5,6 @@ use model::{TableId, TenantId, UserId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::OnceLock;
 
 /// The way of exports. Those of sinks and backups begin with [`SINK`] and [`BACKUP`].
 pub const EXPORT: &str = "export";
@@ -16,7 +15,7 @@ pub const BACKUP: &str = "backup:";
 #[derive(Default)]
 pub struct Ledger {
     /// The sinks of this node, once its pipeline has started.
-    pub sinks: OnceLock<Vec<SinkSummary>>,
+    pub sinks: Mutex<Option<Vec<SinkSummary>>>,
     /// None is dropped: there is at most one a day for each tenant and each of its sinks and registered recipients.
     pub(super) deliveries: Mutex<BTreeMap<Delivery, Amount>>,
     pub(super) uses: Mutex<PendingUses>,

@@ -43,6 +43,8 @@ pub struct Metrics {
     pub detection: IntCounterVec,
     /// The age of the oldest unread event of a shard, by stream; set on the node that runs the shard.
     pub detection_lag_seconds: GaugeVec,
+    /// The time for which requests have waited, so that detection keeps up.
+    pub paced_seconds: prometheus::Counter,
     /// The memory use of a shard: group keys, event ids for deduplication, time spans to evaluate again.
     pub detection_state: IntGaugeVec,
     /// The rollout of rules: 1 for the phase that a shard is in.
@@ -78,6 +80,8 @@ pub struct Metrics {
     pub resident_bytes: Gauge,
     /// Events that were delivered again and therefore not stored.
     pub events_repeated: IntCounter,
+    /// Events on their way to detection, by source and by whether they were understood.
+    pub source_events: IntCounterVec,
     /// The expiry time of each of this node's certificates, in Unix seconds; 0 if it cannot be read.
     pub certificates: IntGaugeVec,
     /// The transport between nodes: the number of other nodes, and of refused connections.
@@ -157,8 +161,14 @@ impl Metrics {
                 "Age of the next event that a shard reads.",
                 &["shard", "stream"],
             ),
+            paced_seconds: prometheus::Counter::new(
+                "holdfast_detection_backpressure_seconds_total",
+                "Time that requests waited for detection to catch up.",
+            )
+            .expect("the name is valid"),
             detection_state: int_gauge("holdfast_detection_state", "Size of a shard's state.", &["shard", "what"]),
             rollout: int_gauge("holdfast_rules_rollout", "1 for the rollout's current phase.", &["shard", "phase"]),
+            source_events: counter("holdfast_source_events_total", "Events for detection.", &["source", "what"]),
             duties: counter("holdfast_duty_faults_total", "Failures of leased tasks.", &["duty", "what"]),
             rules: counter("holdfast_rules_read_total", "Rule reloads by outcome.", &["what"]),
             notices: counter("holdfast_notices_total", "Notifications by outcome.", &["sink", "what"]),
@@ -250,9 +260,11 @@ impl Metrics {
             Box::new(self.conflicts.clone()),
             Box::new(self.detection.clone()),
             Box::new(self.detection_lag_seconds.clone()),
+            Box::new(self.paced_seconds.clone()),
             Box::new(self.detection_state.clone()),
             Box::new(self.rollout.clone()),
             Box::new(self.duties.clone()),
+            Box::new(self.source_events.clone()),
             Box::new(self.rules.clone()),
             Box::new(self.notices.clone()),
             Box::new(self.incidents.clone()),

@@ -27,7 +27,8 @@ fn set(name: &str, is_member: fn(&IpAddr) -> bool, ends: &Ends, now_ms: u64) -> 
     // A timeout of zero would never end.
     let seconds = |until_ms: u64| until_ms.saturating_sub(now_ms).div_ceil(SECOND_MS).max(1);
     let members = ends.iter().filter(|(address, _)| is_member(address));
-    let lines: Vec<String> = members.map(|(address, end)| format!("  {address} timeout {}s,\n", seconds(*end))).collect();
+    let lines: Vec<String> =
+        members.map(|(address, end)| format!("  {address} timeout {}s,\n", seconds(*end))).collect();
     let empty = format!("add set {TABLE} {name} {{ type {name}_addr; flags timeout; }}\nflush set {TABLE} {name}\n");
     if lines.is_empty() { empty } else { format!("{empty}add element {TABLE} {name} {{\n{}}}\n", lines.concat()) }
 }

@@ -4,6 +4,7 @@
 
 mod examples;
 mod gauge;
+pub mod pace;
 mod probed;
 pub mod record;
 pub mod reload;

@@ -33,11 +33,13 @@ use pipeline::transform::enrich::Addresses;
 use replica::Node;
 use replica::audit_log::record::draft;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask, certainly};
+use replica::world::World;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 /// The interval at which progress is stored if there are no alerts.
@@ -106,8 +108,8 @@ impl LeasedTask for Shard {
         task_of(self.number)
     }
 
-    fn is_background(&self) -> bool {
-        true
+    fn runtime<'a>(&self, world: &'a World) -> Option<&'a Handle> {
+        Some(&world.detection)
     }
 
     async fn work(&self, lease: LeaseHandle) -> LeaseLost {
@@ -192,6 +194,7 @@ impl Runner {
         let mut ticked_ms = 0;
         let mut effects = Vec::new();
         loop {
+            runner.detector.name_numbers(runner.lease.node.edition() >= since::REGISTERS);
             let Round { count, has_more, gaps } = runner.read(&mut effects);
             // All shards read the same logs, so only one reports gaps.
             if shard.number == 0 {

@@ -13,9 +13,9 @@ const RELATED_MAX: usize = 10;
 /// The highest number of further incidents that one row of a list stands for; see [`alike`].
 const ALIKE_MAX: usize = 500;
 /// The kinds of entity, the most informative ones first.
-const KINDS: [EntityKind; 8] = {
-    use EntityKind::{Address, Badge, Host, Node, Region, Session, Tenant, User};
-    [User, Address, Host, Badge, Session, Tenant, Node, Region]
+const KINDS: [EntityKind; 9] = {
+    use EntityKind::{Address, Badge, Host, Node, Number, Region, Session, Tenant, User};
+    [User, Address, Number, Host, Badge, Session, Tenant, Node, Region]
 };
 
 /// Summarises entities by kind: their number, the most frequent ones, and whether others went uncounted.

@@ -23,6 +23,7 @@ use crate::rules::snapshot::RuleSnapshot;
 use crate::search::Search;
 use cache::Cache;
 use pipeline::sink::Sink;
+use pipeline::switch::Outlets;
 use replica::Node;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -32,7 +33,7 @@ pub struct Incidents {
     node: Arc<Node>,
     rules: watch::Receiver<RuleSnapshot>,
     search: Arc<Search>,
-    sinks: Vec<Arc<dyn Sink>>,
+    pub sinks: Outlets,
     pub cache: Arc<Cache>,
 }
 
@@ -43,6 +44,6 @@ impl Incidents {
         search: Arc<Search>,
         sinks: Vec<Arc<dyn Sink>>,
     ) -> Self {
-        Self { cache: Arc::new(Cache::new(Arc::clone(&node))), node, rules, search, sinks }
+        Self { cache: Arc::new(Cache::new(Arc::clone(&node))), node, rules, search, sinks: Outlets::new(sinks) }
     }
 }

@@ -25,7 +25,7 @@ impl Incidents {
         };
         let config = document.config().unwrap_or_default();
         let general = config.policies.iter().find(|one| one.tenants.is_empty() && one.severity_min <= Severity::High);
-        Ok(match (general, unreached(&config, &self.sinks).len()) {
+        Ok(match (general, unreached(&config, &self.sinks.current()).len()) {
             (None, _) => Err("no policy covers the incidents of high severity of all tenants".into()),
             (Some(policy), _) if policy.steps.len() < 2 && policy.fallback.is_empty() => {
                 Err("nobody else is paged if the first step is not acknowledged".into())

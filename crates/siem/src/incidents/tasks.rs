@@ -17,7 +17,7 @@ impl Incidents {
     /// Returns the tasks that follow the platform's change log.
     pub(crate) fn consumers(&self) -> Vec<Arc<dyn LeasedTask>> {
         let mut tasks: Vec<Arc<dyn LeasedTask>> = vec![Arc::new(AlertGrouping(Arc::clone(&self.cache)))];
-        let lanes = self.sinks.iter().flat_map(|sink| Outbox::lanes(sink, &self.cache));
+        let lanes = self.sinks.current().into_iter().flat_map(|sink| Outbox::lanes(&sink, &self.cache));
         tasks.extend(lanes.map(|lane| Arc::new(lane) as Arc<dyn LeasedTask>));
         tasks
     }

@@ -56,7 +56,8 @@ impl Loader {
         clock: &Arc<dyn Clock>,
         gate: &Gate,
     ) -> anyhow::Result<Self> {
-        let (egress, copies) = (Egress::default(), LastGood::new(topology::folder(data).join("last-good"), files.clone()));
+        let (egress, copies) =
+            (Egress::default(), LastGood::new(topology::folder(data).join("last-good"), files.clone()));
         let recipient = config.webhook.as_ref().and_then(|webhook| webhook.recipient.clone());
         let webhook = topology::webhook(config, clock)?.map(|sink| egress.check(sink, recipient));
         let (config, own_lists) = (config.clone(), Lists::kept_in(copies.clone()));
@@ -101,8 +102,9 @@ impl Loader {
         let mut sinks = Sinks::new();
         for entry in &topology.sinks {
             let Some(config) = &entry.config else { continue };
-            let is_same =
-                |old: &SinkEntry| (&old.name, &old.config, &old.recipient) == (&entry.name, &entry.config, &entry.recipient);
+            let is_same = |old: &SinkEntry| {
+                (&old.name, &old.config, &old.recipient) == (&entry.name, &entry.config, &entry.recipient)
+            };
             let stays = before.topology.sinks.iter().any(is_same) && !(reopens && config.resources().is_empty());
             let sink = match before.sinks.get(&entry.name).filter(|_| stays) {
                 Some(sink) => Arc::clone(sink),
@@ -144,7 +146,9 @@ pub(super) fn check_is_whole(text: &str, before: &str) -> anyhow::Result<()> {
 /// Refuses a topology that brings a list without a good version.
 pub(super) fn check_new_lists(loaded: &Loaded, before: &Loaded) -> anyhow::Result<()> {
     let (all, known) = (loaded.topology.lists.all(), before.topology.lists.all());
-    let bad = all.iter().find(|list| list.is_missing() && !known.iter().any(|old| old.path() == list.path() && old.is_missing()));
+    let bad = all
+        .iter()
+        .find(|list| list.is_missing() && !known.iter().any(|old| old.path() == list.path() && old.is_missing()));
     match bad.and_then(|list| list.verdict().fault) {
         Some(fault) => bail!("{fault}"),
         None => Ok(()),

@@ -2,7 +2,6 @@
 //!
 //! Detection and the archive read that log, and the audit logs, through [`streams`].
 
-mod user_type;
 mod audit_source;
 mod dead_letters;
 pub mod egress;
@@ -13,6 +12,7 @@ mod requests;
 pub mod routes;
 pub mod streams;
 pub mod topology;
+mod user_type;
 
 use crate::rules::snapshot::RuleSnapshot;
 use crate::sources::Sources;

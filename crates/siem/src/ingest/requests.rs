@@ -2,6 +2,7 @@
 
 use super::Ingestion;
 use super::event_log::{Dedup, PLATFORM, Taken, append};
+use crate::sources::API_PREFIX;
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{Ingested, Who};
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use detection::normalise::{has_timestamp, normalise};
 use detection::rules::TENANT_FIELD;
 use detection::source::ndjson::split;
-use detection::{RawEvent, SourceKind};
+use detection::{Event, RawEvent, SourceKind};
 use identity::{Action, Session};
 use machine::command::{Idempotency, Identity};
 use machine::draft::AuditDraft;
@@ -32,6 +33,10 @@ impl Ingestion {
                 self.node.control().tenants.get(&who.session.tenant()).cloned().ok_or(Problem::not_found("tenant"))?;
             self.node.resident(&own)?;
         }
+        if lines.first().is_some_and(|line| pipeline::source::http::is_bulk(line)) {
+            let advice = "this is a bulk request of Elasticsearch: send it to /_bulk of a source of the type http";
+            return Err(Problem::invalid("line 1", advice));
+        }
         // A line may have several events, for example in a sender's envelope.
         let mut events = Vec::with_capacity(lines.len());
         lines.into_iter().for_each(|line| split(line, |event| events.push(event)));
@@ -45,17 +50,20 @@ impl Ingestion {
         };
         let received_ms = self.node.world.clock.wall_ms();
         let event = |bytes| RawEvent { source: SourceKind::Ndjson, received_ms, position: None, bytes };
-        let mut assigned = Vec::with_capacity(lines.len());
+        let (name, mut assigned) = (format!("{API_PREFIX}{source}"), Vec::with_capacity(lines.len()));
         for (number, line) in (1..).zip(lines) {
-            let event = self.assign_tenant(&who.session, event(line));
-            assigned.push(event.map_err(|why| Problem::invalid(format!("line {number}"), why))?);
+            let read = self.assign_tenant(&who.session, event(line));
+            let (taken, normalised) = read.map_err(|why| Problem::invalid(format!("line {number}"), why))?;
+            // Counted at once, because the fields of all lines can take many times the memory of the request.
+            self.sources.count(taken.tenant.as_deref(), &name, Some(&normalised));
+            assigned.push(taken);
         }
         let new_count = append(&self.node, assigned, dedup, &draft).await?;
         Ok(Ingested { accepted, repeated: accepted.saturating_sub(new_count) })
     }
 
     /// Determines the tenant of an event. This is the session's tenant, unless the platform's own users name another.
-    fn assign_tenant(&self, session: &Session, raw: RawEvent) -> Result<Taken, String> {
+    fn assign_tenant(&self, session: &Session, raw: RawEvent) -> Result<(Taken, Event), String> {
         let event = normalise(&raw).map_err(|reject| reject.reason.to_string())?;
         let control = self.node.control();
         let own: &str = match control.tenants.get(&session.tenant()) {
@@ -71,7 +79,7 @@ impl Ingestion {
                 _ => return Err("metadata.tenant_uid is another tenant's".to_owned()),
             },
         };
-        Ok(Taken { tenant: Some(tenant.to_owned()), raw })
+        Ok((Taken { tenant: Some(tenant.to_owned()), raw }, event))
     }
 }
 

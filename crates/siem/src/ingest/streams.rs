@@ -3,6 +3,7 @@
 //! a [`Turn`], from each stream in rotation.
 
 use super::event_log::Taken;
+use super::user_type;
 use bytes::Bytes;
 use detection::{Position, RawEvent, SourceKind};
 use machine::control::platform::{self, ONLY};
@@ -123,6 +124,7 @@ fn read(node: &Node, addresses: Option<&Addresses>, stream: &str, at: Bound<u64>
     let is_full = rows.len() >= TURN;
     let received_ms = node.world.clock.wall_ms();
     let name: Arc<str> = stream.into();
+    let control = node.control();
     let event = |(key, value): (Vec<u8>, Vec<u8>)| {
         let sequence = key.try_into().map(u64::from_be_bytes).ok()?;
         let position = Some(Position { stream: Arc::clone(&name), sequence });
@@ -133,7 +135,7 @@ fn read(node: &Node, addresses: Option<&Addresses>, stream: &str, at: Bound<u64>
                 .map(|taken| Taken { raw: RawEvent { position, ..taken.raw }, ..taken })
         } else {
             // An audit log entry is received when it happens, and names its own tenant.
-            let (happened_ms, bytes) = parse_audit_entry(addresses, value);
+            let (happened_ms, bytes) = parse_audit_entry(addresses, user_type::marked(&control, value));
             let received_ms = happened_ms.unwrap_or(received_ms);
             let raw = RawEvent { source: SourceKind::Audit, received_ms, position, bytes };
             Some(Taken { raw, tenant: None })

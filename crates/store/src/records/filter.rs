@@ -3,8 +3,10 @@
 use api::types::Condition;
 use model::index::Compare;
 
-/// The operators. `<=` and `>=` must precede their prefixes `<` and `>`.
-const COMPARISONS: [(&str, Compare); 6] = [
+/// The operators, also as other languages write them. Each must precede its prefixes.
+const COMPARISONS: [(&str, Compare); 8] = [
+    ("==", Compare::Equal),
+    ("<>", Compare::NotEqual),
     ("!=", Compare::NotEqual),
     ("<=", Compare::LessOrEqual),
     (">=", Compare::GreaterOrEqual),
@@ -49,6 +51,14 @@ fn condition(text: &str) -> Result<(Condition, &str), String> {
     let field = field.to_owned();
     if value == "null" && !is_quoted {
         return Ok((Condition { field, compare, value: None }, rest));
+    }
+    // Service codes such as `*21*` begin with a star too, but have no letters.
+    if compare == Compare::Equal
+        && value.starts_with('*')
+        && value.ends_with('*')
+        && value.contains(char::is_alphabetic)
+    {
+        return Err(format!("'{}': only the beginning of a text can be matched, as in \"An*\"", excerpt(&value)));
     }
     let (compare, value) = match value.strip_suffix('*') {
         // A trailing `*` makes a prefix match, unless a backslash escapes it.
@@ -103,6 +113,8 @@ mod tests {
         ];
         assert_eq!(parse(r#"city = "St. \"Gallen\"" AND age>=-3 and name="An*"   AND left != null "#), Ok(expected));
         assert_eq!(parse(r#"a="5\\*" AND b="null""#).unwrap()[0], of("a", Compare::Equal, Some("5*")));
+        assert_eq!(parse(r#"a=="Zoe" AND b<>"Zoe""#), parse(r#"a="Zoe" AND b!="Zoe""#));
+        assert_eq!(parse(r#"a="*21*""#).unwrap(), [of("a", Compare::Prefix, Some("*21"))]);
         assert_eq!(parse(r#"b="null""#).unwrap(), [of("b", Compare::Equal, Some("null"))]);
     }
 
@@ -115,6 +127,7 @@ mod tests {
             ("city = \"x", "not a valid JSON string"),
             ("city = x OR age = 3", "expected AND, found 'OR"),
             ("city = x AND", "expected the name"),
+            ("name = \"*nn*\"", "only the beginning"),
             ("city = 'Basel'", "needs double quotes"),
         ];
         for (text, why) in wrong {

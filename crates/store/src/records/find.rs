@@ -129,7 +129,9 @@ fn fit(fields: &[FieldId], conditions: &[Condition], order: Option<FieldId>) -> 
     let next = fields.get(equal_count);
     let has_range = next.is_some_and(|next| conditions.iter().any(|one| one.field == *next && is_range(one.compare)));
     let is_in_order = order.is_none_or(|order| next == Some(&order) || fields[..equal_count].contains(&order));
-    let helps = if conditions.is_empty() { order.is_some() } else { equal_count > 0 || has_range };
+    // Without an equality, no index can serve an order better than one that begins with its field.
+    let is_for_order = order.is_some() && conditions.iter().all(|one| one.compare != Compare::Equal);
+    let helps = is_for_order || equal_count > 0 || has_range;
     (is_in_order && helps).then_some((equal_count, has_range))
 }
 
@@ -224,6 +226,7 @@ mod tests {
         assert_eq!(fit(&[CITY, NAME], &[city], Some(NAME)), Some((1, false)));
         assert_eq!(fit(&[CITY, AGE], &both, Some(NAME)), None, "it is not in this order");
         assert_eq!(fit(&[NAME], &[], Some(NAME)), Some((0, false)));
+        assert_eq!(fit(&[NAME], &[old], Some(NAME)), Some((0, false)), "it is the best that there can be");
         assert_eq!(fit(&[NAME], &[is(NAME, Compare::NotEqual, Value::Null)], None), None);
     }
 

@@ -238,7 +238,9 @@ fn refused(problem: &Problem, rows: &[ValidRow]) -> Vec<Refused> {
         Some(Refused { line, column: column.to_owned(), reason: reason.to_owned() })
     };
     match (problem.kind, problem.operation) {
-        (Kind::Conflict | Kind::TooLarge, _) if rows.len() == 1 => refusal(0, "all", &problem.detail).into_iter().collect(),
+        (Kind::Conflict | Kind::TooLarge, _) if rows.len() == 1 => {
+            refusal(0, "all", &problem.detail).into_iter().collect()
+        }
         (Kind::Conflict, Some(index)) => {
             let prefix = format!("operations[{index}]: ");
             let reason = problem.detail.strip_prefix(&prefix).unwrap_or(&problem.detail);

@@ -27,10 +27,16 @@ pub(super) struct Input {
 }
 
 enum Form {
-    Text { is_packed: bool, encoding: Encoding },
+    Text {
+        is_packed: bool,
+        encoding: Encoding,
+    },
     Parquet,
     /// The rows of the sheet are unpacked once, into a file of JSON objects.
-    Workbook { sheet: String, rows: NamedTempFile },
+    Workbook {
+        sheet: String,
+        rows: NamedTempFile,
+    },
 }
 
 pub(super) enum Opened {

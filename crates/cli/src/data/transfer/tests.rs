@@ -95,7 +95,8 @@ fn export(format: Format, fields: &[Field], records: &[(String, Map<String, Json
 
 /// Returns a Parquet file with one column beside the keys 1, 2, ….
 fn parquet(name: &str, kind: Kind, values: &[Json]) -> Vec<u8> {
-    let record = |(at, value): (usize, &Json)| ((at + 1).to_string(), Map::from_iter([(name.to_owned(), value.clone())]));
+    let record =
+        |(at, value): (usize, &Json)| ((at + 1).to_string(), Map::from_iter([(name.to_owned(), value.clone())]));
     let records: Vec<(String, Map<String, Json>)> = values.iter().enumerate().map(record).collect();
     export(Format::Parquet, &fields(&[(name, kind)]), &records, true)
 }
@@ -209,7 +210,8 @@ fn tables_of_other_programs_give_the_same_records_as_their_csv() {
 #[test]
 fn csv_guards_formulas_unless_that_is_switched_off() {
     let records = [("k".to_owned(), Map::from_iter([("name".to_owned(), json!("+4411"))]))];
-    let csv = |is_guarded| export(Format::Csv, &fields(&[("name", Kind::Text), ("at", Kind::Time)]), &records, is_guarded);
+    let csv =
+        |is_guarded| export(Format::Csv, &fields(&[("name", Kind::Text), ("at", Kind::Time)]), &records, is_guarded);
     assert_eq!(csv(true), b"key,name,at\nk,'+4411,\n");
     assert_eq!(csv(false), b"key,name,at\nk,+4411,\n");
 }
@@ -241,10 +243,10 @@ fn value(kind: Kind) -> BoxedStrategy<Value> {
         Kind::Bytes => prop::collection::vec(any::<u8>(), 0..4).prop_map(Value::Bytes).boxed(),
         Kind::Time => (-70_000_000_000_000_i64..300_000_000_000_000).prop_map(Value::Time).boxed(),
         Kind::Date => (-719_528_i32..2_932_896).prop_map(Value::Date).boxed(),
-        Kind::Decimal => {
-            "-?[0-9]{1,20}(\\.[05]{1,18})?".prop_map(|text| Value::Decimal(text.parse().unwrap())).boxed()
+        Kind::Decimal => "-?[0-9]{1,20}(\\.[05]{1,18})?".prop_map(|text| Value::Decimal(text.parse().unwrap())).boxed(),
+        Kind::List => {
+            (TEXT, -1e9_f64..1e9).prop_map(|(text, number)| Value::List(json!([text, number]).to_string())).boxed()
         }
-        Kind::List => (TEXT, -1e9_f64..1e9).prop_map(|(text, number)| Value::List(json!([text, number]).to_string())).boxed(),
         Kind::Map => TEXT.prop_map(|text| Value::Map(json!({"a": [text, null]}).to_string())).boxed(),
     }
 }

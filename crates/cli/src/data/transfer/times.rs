@@ -44,7 +44,8 @@ pub(super) fn is_doubtful(text: &str) -> bool {
     let Ok(number) = text.parse::<Decimal>().map(Decimal::sortable) else { return false };
     let whole = number / ONE;
     // These are the years 1989 to 2103 in microseconds and in nanoseconds.
-    let is_finer = [whole, whole / 1_000].iter().any(|count| (600_000_000_000_000..4_200_000_000_000_000).contains(count));
+    let is_finer =
+        [whole, whole / 1_000].iter().any(|count| (600_000_000_000_000..4_200_000_000_000_000).contains(count));
     number % ONE != 0 || (10_000..10_000_000_000).contains(&whole.abs()) || is_finer || digits(text).is_some()
 }
 

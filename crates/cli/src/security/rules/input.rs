@@ -8,7 +8,7 @@ use detection::rules::{RuleSet, load_tree};
 use detection::sigma::{Pipeline, RuleError};
 use detection::source::{ndjson, text};
 use detection::{Position, RawEvent, SourceKind};
-use pipeline::source::Last;
+use pipeline::source::{Last, otlp};
 use serde::Serialize;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -53,8 +53,10 @@ pub struct Events {
 pub enum Format {
     /// A JSON object.
     Json,
-    /// A syslog message, RFC 5424 or RFC 3164.
+    /// A syslog message, or a line of a program's own log.
     Syslog,
+    /// A request of OpenTelemetry's logs in JSON, as the collector's file exporter writes it.
+    Otlp,
     /// An entry of the audit log.
     Audit,
 }
@@ -140,12 +142,17 @@ impl Events {
         let source = match self.format {
             Format::Json => SourceKind::Ndjson,
             Format::Syslog => SourceKind::Syslog,
+            Format::Otlp => SourceKind::Otlp,
             Format::Audit => SourceKind::Audit,
         };
         let received_ms = jiff::Timestamp::now().as_millisecond().cast_unsigned();
         let text = text::whole(text.into());
         let events: Vec<Bytes> = if source == SourceKind::Ndjson {
             ndjson::read(&text, usize::MAX).into_iter().map(|found| found.bytes).collect()
+        } else if source == SourceKind::Otlp {
+            let requests = text.split(|byte| *byte == b'\n').zip(1..).filter(|(line, _)| !line.trim_ascii().is_empty());
+            let read = |(line, number): (&[u8], u64)| otlp::events_of(line).with_context(|| format!("{name}:{number}"));
+            requests.map(read).collect::<Result<Vec<_>>>()?.concat()
         } else {
             let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
             // `Last` expands syslog's "last message repeated N times".

@@ -6,7 +6,7 @@ import { number } from "../../lib/format";
 import { entityLink } from "../../ui/entity";
 import { Scroller } from "../../ui/parts";
 
-const LAYERS = [["address", "badge"], ["user"], ["host", "node", "tenant"], ["session", "region"]];
+const LAYERS = [["address", "badge"], ["user"], ["number", "host", "node", "tenant"], ["session", "region"]];
 /** The number of entities in a layer: those with the most events. The list below the graph has all. */
 const LAYER_MAX = 8;
 const NAME_MAX = 16;

@@ -104,6 +104,7 @@ function Summary({ incident }: Props) {
       {count(incident.alert_count, "alert")}
       {part("about", "user")}
       {part("from", "address")}
+      {part("with", "number")}
       {part("on", "host")}
       {last_ms > first_ms && ` within ${duration(last_ms - first_ms)}`}; last event <Ago ms={last_ms} />.
       <br />

@@ -16,8 +16,22 @@ use std::borrow::Cow;
 
 /// The fields whose value is in hexadecimal unless it is quoted. The arguments of `EXECVE` are too.
 const ENCODED: [&str; 16] = [
-    "acct", "cmd", "comm", "cwd", "data", "dir", "exe", "file", "grp", "key", "name", "ocomm", "path", "proctitle",
-    "profile", "watch",
+    "acct",
+    "cmd",
+    "comm",
+    "cwd",
+    "data",
+    "dir",
+    "exe",
+    "file",
+    "grp",
+    "key",
+    "name",
+    "ocomm",
+    "path",
+    "proctitle",
+    "profile",
+    "watch",
 ];
 /// The names that mean something else in an event. A record's fields of these names go under `unmapped`.
 const RESERVED: &str = "activity_id actor category category_uid class_uid device message metadata process product \

@@ -12,6 +12,7 @@ mod freeswitch;
 mod kamailio;
 mod logins;
 mod objects;
+mod telephony;
 mod web;
 
 pub use objects::{WINDOWS_LOGONS, markers};

@@ -31,8 +31,7 @@ fn headers(notice: &Notification) -> Vec<String> {
 fn a_subject_cannot_add_a_header() {
     let plain = headers(&notice("plain", "k"));
     assert!(plain.contains(&"Message-ID".to_owned()) && plain.contains(&"Auto-Submitted".to_owned()));
-    for evil in ["x\r\nBcc: eve@example.org", "x\nBcc: eve@example.org", "x\r\n\r\nbody", "é\r\nBcc: e@example.org"]
-    {
+    for evil in ["x\r\nBcc: eve@example.org", "x\nBcc: eve@example.org", "x\r\n\r\nbody", "é\r\nBcc: e@example.org"] {
         assert_eq!(headers(&notice(evil, "k")), plain, "{evil:?}");
         assert_eq!(headers(&notice("plain", evil)), plain, "{evil:?}");
     }

@@ -141,7 +141,12 @@ pub(super) async fn respond(intake: &Intake, peer: Peer, route: Route, request: 
     response
 }
 
-async fn handle(intake: &Intake, peer: Peer, route: Route, request: Request<Incoming>) -> Result<Response<Body>, Refusal> {
+async fn handle(
+    intake: &Intake,
+    peer: Peer,
+    route: Route,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Refusal> {
     intake.authorize(request.headers())?;
     let is_write = request.method() == Method::POST || request.method() == Method::PUT;
     let index = match route {

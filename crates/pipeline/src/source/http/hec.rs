@@ -62,7 +62,12 @@ pub(super) async fn respond(intake: &Intake, peer: Peer, route: Route, request: 
     }
 }
 
-async fn handle(intake: &Intake, peer: Peer, route: Route, request: Request<Incoming>) -> Result<Response<Body>, Refusal> {
+async fn handle(
+    intake: &Intake,
+    peer: Peer,
+    route: Route,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Refusal> {
     intake.authorize(request.headers())?;
     if request.method() != Method::POST {
         return Err(Refusal::Method);

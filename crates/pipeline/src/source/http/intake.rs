@@ -144,7 +144,12 @@ impl Intake {
     }
 
     /// Waits until the events are durable. `scope` is the part of the address that the events depend on.
-    pub(super) async fn submit(&self, posted: &Posted, scope: Option<&str>, frames: Vec<Framed>) -> Result<(), Refusal> {
+    pub(super) async fn submit(
+        &self,
+        posted: &Posted,
+        scope: Option<&str>,
+        frames: Vec<Framed>,
+    ) -> Result<(), Refusal> {
         posted.reservation.lock().grow(frames.len() * EVENT_BYTES).map_err(BadBody::from)?;
         // `for_request` derives event ids from key and body, so that a repeated request counts once. Without a key, the
         // peer serves as one if an event has a timestamp; otherwise equal requests may report separate events.

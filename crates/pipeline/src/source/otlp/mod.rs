@@ -168,6 +168,15 @@ pub(super) fn fuzz(body: &[u8]) {
     }
 }
 
+/// Returns the events of a request in OTLP's JSON, as a collector writes it to a file. Records that are too large are
+/// left out, as they are for detection.
+///
+/// # Errors
+/// The text is no such request.
+pub fn events_of(request: &[u8]) -> serde_json::Result<Vec<bytes::Bytes>> {
+    Ok(record::lines(&json::decode(request)?, usize::MAX).into_iter().flatten().collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::intake::{Format, decode_request};

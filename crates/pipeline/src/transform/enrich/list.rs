@@ -109,7 +109,8 @@ fn check_is_list(text: &[u8], shape: &Shape) -> Result<(), String> {
     let is_one_line = memchr::memchr(b'\n', text.trim_ascii_end()).is_none();
     let is_status = matches!(text, [b'4' | b'5', b'0'..=b'9', b'0'..=b'9', b':' | b' ', ..]);
     let start = text[..text.len().min(9)].to_ascii_lowercase();
-    let is_markup = ["<!", "<?xml", "<html", "<head", "<body", "<h1"].iter().any(|tag| start.starts_with(tag.as_bytes()));
+    let is_markup =
+        ["<!", "<?xml", "<html", "<head", "<body", "<h1"].iter().any(|tag| start.starts_with(tag.as_bytes()));
     if text.is_empty() && !shape.may_shrink {
         Err("is empty: a list without rows has a header or a comment".into())
     } else if is_markup || (is_status && is_one_line && shape.is_text()) {
@@ -135,7 +136,8 @@ fn add_object(builder: &mut Builder<'_>, mut object: Map<String, Value>, shape: 
 /// Reads one JSON object a line.
 fn json_rows(text: &[u8], shape: &Shape) -> Result<Index, BadLine> {
     let mut builder = Builder::new(shape);
-    for (line, row) in (1_u64..).zip(text.split(|byte| *byte == b'\n')).filter(|(_, row)| !row.trim_ascii().is_empty()) {
+    for (line, row) in (1_u64..).zip(text.split(|byte| *byte == b'\n')).filter(|(_, row)| !row.trim_ascii().is_empty())
+    {
         let object: Map<String, Value> = serde_json::from_slice(row).map_err(|error| (line, error.to_string()))?;
         // Spamhaus ends its lists with a line about the list.
         if object.get("type").and_then(Value::as_str) != Some("metadata") {

@@ -22,7 +22,7 @@ impl PolicyDocument {
     fn view(self, topic: &Incidents) -> ApiResult<PolicyView> {
         let etag = Etag::new(self.revision.to_string()).ok_or(Problem::Internal)?;
         let config = self.config().unwrap_or_default();
-        let unreached = unreached(&config, &topic.sinks).into_iter();
+        let unreached = unreached(&config, &topic.sinks.current()).into_iter();
         let unreached = unreached.map(|(policy, who)| format!("policy {policy}: no sink can page {who}"));
         let unknown = config.policies.iter().flat_map(|policy| &policy.tenants);
         let unknown = unknown.filter(|tenant| topic.node.control().tenant(tenant).is_none());

@@ -29,6 +29,7 @@ use machine::control::platform;
 use model::duration::format as span;
 use model::{RegionId, TenantId, VersionVector};
 use pipeline::sink::{Notification, Sink, Topic};
+use pipeline::switch::Outlets;
 use replica::Node;
 use replica::audit_log::record::draft;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
@@ -55,7 +56,7 @@ const NAMED_MAX: usize = 8;
 
 pub struct Escalation {
     pub(crate) cache: Arc<Cache>,
-    pub(crate) sinks: Vec<Arc<dyn Sink>>,
+    pub(crate) sinks: Outlets,
 }
 
 #[async_trait]
@@ -169,7 +170,7 @@ impl Planner {
         node: &Node,
         now_ms: u64,
     ) -> ApiResult<(Vec<PlannedStep>, Vec<Vec<Notification>>, u64)> {
-        let config = self.policy(node, &task.sinks)?;
+        let config = self.policy(node, &task.sinks.current())?;
         let (mutes, weights) = (active_mutes(node)?, config.has_conditions().then(|| weights(config)));
         let runs = node.json_records::<Run>(platform::ESCALATIONS, "")?;
         let runs: BTreeMap<IncidentId, Run> = runs.into_iter().map(|(_, _, run)| (run.incident, run)).collect();

@@ -41,7 +41,7 @@ impl Incidents {
     /// Lists notifications that wait for their sink in this region.
     fn waiting_notices(&self, sink: Option<&str>) -> ApiResult<Vec<WaitingNotice>> {
         let mut waiting = Vec::new();
-        for one in self.sinks.iter().filter(|one| sink.is_none_or(|sink| sink == one.name())) {
+        for one in self.sinks.current().iter().filter(|one| sink.is_none_or(|sink| sink == one.name())) {
             let found = task::waiting(&self.node, one.name());
             let found = found.map_err(|error| internal("a sink's backlog cannot be read", &error))?;
             let view = |(key, since_ms): (String, u64)| WaitingNotice { sink: one.name().to_owned(), key, since_ms };

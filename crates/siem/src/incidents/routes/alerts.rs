@@ -38,7 +38,7 @@ pub(crate) struct AlertQuery {
     /// Return only alerts that involve this entity, given as kind and name, such as `user:ann`.
     #[param(
         max_length = 512,
-        pattern = "^(user|address|session|host|tenant|node|region|badge):.+$",
+        pattern = "^(user|address|session|host|tenant|node|region|badge|number):.+$",
         example = "user:ann"
     )]
     entity: Option<String>,

@@ -60,7 +60,7 @@ pub(crate) struct IncidentQuery {
     /// Return only incidents that involve this entity, given as kind and name, such as `user:ann`.
     #[param(
         max_length = 512,
-        pattern = "^(user|address|session|host|tenant|node|region|badge):.+$",
+        pattern = "^(user|address|session|host|tenant|node|region|badge|number):.+$",
         example = "user:ann"
     )]
     entity: Option<String>,

@@ -57,8 +57,8 @@ fn login(kind: &str, text: &str) -> Option<(Action, bool)> {
         "611101" | "611102" => address_first("IP address: ", "Uname: "),
         _ => return None,
     };
-    let has_failed = kind.ends_with("FAILED")
-        || matches!(kind, "SYSTEM_MSG" | "113005" | "113015" | "716039" | "605004" | "611102");
+    let has_failed =
+        kind.ends_with("FAILED") || matches!(kind, "SYSTEM_MSG" | "113005" | "113015" | "716039" | "605004" | "611102");
     let is_repeated = matches!(kind, "113004" | "113012" | "716038" | "716039" | "611101" | "611102");
     // A firewall writes stars for a name that it does not know, which may be a mistyped password.
     let user = user.map(|user| user.trim_matches(['<', '>']).to_owned()).filter(|user| !user.starts_with("***"));

@@ -72,7 +72,8 @@ fn connections_have_their_ends_and_their_outcome() {
 
 #[test]
 fn a_user_s_name_forges_neither_an_address_nor_a_device_s_message() {
-    let forged = "%ASA-6-113015: AAA user authentication Rejected : user = a : user IP = 10.9.9.9 : user IP = 192.0.2.7";
+    let forged =
+        "%ASA-6-113015: AAA user authentication Rejected : user = a : user IP = 10.9.9.9 : user IP = 192.0.2.7";
     assert_eq!(carried(forged)[0].text("src_endpoint.ip"), Some("192.0.2.7"));
     let inside = r#"shop: no user x: %ASA-6-605005: Login permitted from 10.9.9.9/1 to a:10.0.0.1/ssh for user "ann""#;
     assert_eq!(carried(inside)[0].class_uid, 0);

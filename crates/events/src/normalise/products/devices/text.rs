@@ -10,7 +10,8 @@ use std::net::IpAddr;
 /// The maximum length of a name in a pair, in bytes.
 const NAME_BYTES_MAX: usize = 64;
 /// The names that describe the event as a whole, which a device's own fields may not take.
-const RESERVED: [&str; 7] = ["time", "class_uid", "category_uid", "type_uid", "activity_id", "severity_id", "status_id"];
+const RESERVED: [&str; 7] =
+    ["time", "class_uid", "category_uid", "type_uid", "activity_id", "severity_id", "status_id"];
 
 /// Returns the text between the first `start` and the next `end`, or the end of the text.
 pub(super) fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {

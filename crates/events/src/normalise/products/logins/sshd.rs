@@ -105,7 +105,8 @@ fn attempt(text: &str) -> Option<Login<'_>> {
     };
     let (method, rest) = rest.split_once(" for ").filter(|(method, _)| !method.contains(' '))?;
     // With `none` a client asks for the methods. A wrong answer to PAM always has the line `PAM: …`, and seldom this.
-    let is_attempt = succeeded.is_some_and(|succeeded| succeeded || !matches!(method, "none" | "keyboard-interactive/pam"));
+    let is_attempt =
+        succeeded.is_some_and(|succeeded| succeeded || !matches!(method, "none" | "keyboard-interactive/pam"));
     let activity_id = if is_attempt { LOGON } else { OTHER };
     Some(Login { activity_id, succeeded, method: Some(method), ..user_from(rest)? })
 }

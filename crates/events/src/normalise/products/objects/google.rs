@@ -20,7 +20,8 @@ const ALIASES: [(&str, &str); 8] = [
 
 /// Reads an entry of Cloud Logging.
 pub(super) fn read(draft: &mut Draft) -> bool {
-    let principal = ["protoPayload.authenticationInfo.principalEmail", "protoPayload.authenticationInfo.principalSubject"];
+    let principal =
+        ["protoPayload.authenticationInfo.principalEmail", "protoPayload.authenticationInfo.principalSubject"];
     let action = Action {
         user: first(draft, &principal),
         address: first(draft, &["protoPayload.requestMetadata.callerIp"]),
@@ -44,7 +45,8 @@ pub(super) fn read(draft: &mut Draft) -> bool {
 
 /// Reads an activity from Workspace's reports API.
 pub(super) fn read_report(draft: &mut Draft) -> bool {
-    let (Some(application), Some(name)) = (first(draft, &["id.applicationName"]), first(draft, &["events.name"])) else {
+    let (Some(application), Some(name)) = (first(draft, &["id.applicationName"]), first(draft, &["events.name"]))
+    else {
         return false;
     };
     let action = Action {
@@ -65,14 +67,19 @@ fn workspace(draft: &mut Draft, action: Action, application: &str, parameters: &
     let name = first(draft, &[EVENT_NAME, "protoPayload.methodName"]).unwrap_or_default();
     match name.rsplit('.').next().unwrap_or_default() {
         "login_success" | "loginSuccess" => action.login(draft, "google", true),
-        "login_failure" | "loginFailure" => Action { has_succeeded: Some(false), ..action }.login(draft, "google", true),
+        "login_failure" | "loginFailure" => {
+            Action { has_succeeded: Some(false), ..action }.login(draft, "google", true)
+        }
         "login_challenge" | "loginChallenge" | "login_verification" | "loginVerification" => {
             Action { has_succeeded: None, ..action }.login(draft, "google", false);
         }
         _ => action.call(draft),
     }
     label(draft, "gcp", None, &[&format!("google_workspace.{application}")]);
-    alias(draft, &[("eventService", SERVICE_NAME), ("protoPayload.Servicename", SERVICE_NAME), ("eventName", EVENT_NAME)]);
+    alias(
+        draft,
+        &[("eventService", SERVICE_NAME), ("protoPayload.Servicename", SERVICE_NAME), ("eventName", EVENT_NAME)],
+    );
     for parameter in ["SETTING_NAME", "NEW_VALUE"] {
         let list = |part: &str| values(draft, &format!("{parameters}.{part}")).to_vec();
         let found = beside(&list("name"), &list("value"), parameter);

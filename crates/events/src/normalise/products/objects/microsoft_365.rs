@@ -41,7 +41,8 @@ pub(super) fn read(draft: &mut Draft) -> bool {
         let payload = [values(draft, "Operation"), values(draft, "Parameters")].concat();
         add(draft, "Payload", payload);
     }
-    let request = beside(values(draft, "ExtendedProperties.Name"), values(draft, "ExtendedProperties.Value"), "RequestType");
+    let request =
+        beside(values(draft, "ExtendedProperties.Name"), values(draft, "ExtendedProperties.Value"), "RequestType");
     add(draft, "RequestType", request);
     true
 }

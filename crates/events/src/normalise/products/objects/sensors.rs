@@ -81,7 +81,10 @@ pub(super) fn suricata(draft: &mut Draft) -> bool {
     connection(draft, source, destination, if kind == "drop" { "drop" } else { action.as_str() });
     label(draft, "suricata", Some(if kind == "dns" { "dns" } else { "network_connection" }), &[&kind]);
     alias(draft, &[("message", "alert.signature"), ("query", "dns.rrname"), ("query", "dns.queries.rrname")]);
-    alias(draft, &[("record_type", "dns.rrtype"), ("record_type", "dns.queries.rrtype"), ("answer", "dns.answers.rdata")]);
+    alias(
+        draft,
+        &[("record_type", "dns.rrtype"), ("record_type", "dns.queries.rrtype"), ("answer", "dns.answers.rdata")],
+    );
     true
 }
 

@@ -16,7 +16,8 @@ fn event(object: &Value) -> Event {
 #[track_caller]
 fn check(object: &Value, source: &str, fields: &Value) {
     let event = event(object);
-    let names: Vec<&str> = event.logsource.product.iter().chain(&event.logsource.services).map(|name| &**name).collect();
+    let names: Vec<&str> =
+        event.logsource.product.iter().chain(&event.logsource.services).map(|name| &**name).collect();
     assert_eq!(names.join(" "), source, "{object}");
     for (field, value) in fields.as_object().unwrap() {
         assert_eq!(event.fields.get(field).unwrap_or(&Value::Null), value, "{field} of {object}");

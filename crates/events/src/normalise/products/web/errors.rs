@@ -53,7 +53,8 @@ fn nginx(text: &str) -> Option<Entry<'_>> {
     // The client chooses texts on both sides of its address, so of several none is believed.
     let client = message.split_once(", client: ").filter(|(_, rest)| !rest.contains(", client: "));
     let user = message.split_once(' ').and_then(|(_, rest)| rest.strip_prefix("user \""));
-    let refused = user.and_then(|rest| rest.split_once("\": password mismatch").or(rest.split_once("\" was not found")));
+    let refused =
+        user.and_then(|rest| rest.split_once("\": password mismatch").or(rest.split_once("\" was not found")));
     Some(Entry {
         service: "nginx",
         at,

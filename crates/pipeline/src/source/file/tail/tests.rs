@@ -31,7 +31,18 @@ impl World {
         let folder = tempfile::tempdir().unwrap();
         let (taken, pending) = (BTreeMap::new(), Vec::new());
         let now = Duration::ZERO;
-        Self { folder, framing: Framing::Lines, join: None, pattern, tail: None, now, rotations: 0, written: 0, taken, pending }
+        Self {
+            folder,
+            framing: Framing::Lines,
+            join: None,
+            pattern,
+            tail: None,
+            now,
+            rotations: 0,
+            written: 0,
+            taken,
+            pending,
+        }
     }
     /// Returns a world in which a record begins with the line `header`.
     fn joining() -> Self {

@@ -1,0 +1,72 @@
+//! Measures how far detection falls behind while clients read as fast as they can, and the rate that they then reach.
+
+use crate::cluster::Lab;
+use crate::holdfast::Holdfast;
+use crate::load::{self, Operation, Plan};
+use crate::process::metrics;
+use anyhow::{Result, ensure};
+use serde::Serialize;
+use std::path::Path;
+use std::time::Duration;
+
+const CLIENTS: usize = 64;
+const POLL: Duration = Duration::from_millis(500);
+const METRIC: &str = "holdfast_detection_lag_seconds{";
+
+/// One measurement.
+#[derive(Clone, Debug, Serialize)]
+pub struct Lag {
+    /// The duration of the load.
+    pub seconds: f64,
+    /// The reads in a second.
+    pub per_second: f64,
+    /// The 99th percentile of their latency.
+    pub p99_ms: f64,
+    /// The median age of the oldest event that detection had not read.
+    pub median_lag_s: f64,
+    /// The highest such age.
+    pub highest_lag_s: f64,
+}
+
+/// Reads for a number of seconds. Each read matches the rules about bulk reads.
+pub async fn run(binary: &Path, folder: &Path, rules: &Path, plan: &Plan, seconds: f64) -> Result<Lag> {
+    let mut lab = Lab::init(binary, folder, "eu", 3, Some(rules))?;
+    lab.start().await?;
+    let store = Holdfast::over(lab, 4).await?;
+    load::prepare(&store).await?;
+    let (plan, mut lags) = (Plan { seconds, ..plan.clone() }, Vec::new());
+    let reading = tokio::select! {
+        biased;
+        reading = load::run(&store, Operation::Read, CLIENTS, &plan, "lag") => reading?,
+        Err(error) = watch(&store, &mut lags) => return Err(error),
+    };
+    ensure!(!lags.is_empty(), "no node reports the lag of detection");
+    let highest_lag_s = lags.iter().copied().fold(0.0, f64::max);
+    let (per_second, p99_ms) = (reading.per_second, reading.p99_ms);
+    Ok(Lag { seconds, per_second, p99_ms, median_lag_s: load::middle(lags.into_iter()), highest_lag_s })
+}
+
+/// Records the highest lag of all shards and streams, again and again.
+async fn watch(store: &Holdfast, lags: &mut Vec<f64>) -> Result<std::convert::Infallible> {
+    loop {
+        let mut all = String::new();
+        for node in store.lab().nodes() {
+            all += &metrics(&node.metrics.to_string()).await?;
+        }
+        let samples = all.lines().filter(|line| line.starts_with(METRIC));
+        lags.extend(samples.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).reduce(f64::max));
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+impl Lag {
+    /// Writes the measurement as a table.
+    pub fn write_table(&self, out: &mut impl std::fmt::Write) -> std::fmt::Result {
+        let Self { seconds, per_second, p99_ms, median_lag_s, highest_lag_s } = self;
+        writeln!(out, "\n### Reads while detection keeps up\n")?;
+        writeln!(out, "{CLIENTS} clients of 4 tenants send linearizable reads to three nodes as fast as they can.\n")?;
+        writeln!(out, "| seconds | reads a second | p99 ms | lag of detection in s: median | highest | target |")?;
+        writeln!(out, "|--:|--:|--:|--:|--:|--:|")?;
+        writeln!(out, "| {seconds:.0} | {per_second:.0} | {p99_ms:.1} | {median_lag_s:.1} | {highest_lag_s:.1} | < 5 |")
+    }
+}

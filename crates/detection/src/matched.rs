@@ -1,0 +1,105 @@
+//! An event that a rule has matched, as alerts and correlations read it.
+//!
+//! Every request of a client is an audit event that some rule counts. Building an [`Event`] for it would cost more than
+//! all rules together, so its fields are read where they are.
+
+use crate::id::{Digest, EventId};
+use crate::sigma::view::whole;
+use events::normalise::audit::AuditFields;
+use events::{Event, RawEvent};
+use serde_json::Value;
+use std::borrow::Cow;
+
+/// The maximum length of a text that is counted or grouped by, in bytes.
+const TEXT_BYTES_MAX: usize = 256;
+
+/// The parts of an event that are no fields.
+#[derive(Clone, Copy, Debug)]
+pub struct Head {
+    pub id: EventId,
+    pub time_ms: u64,
+    /// The position in its stream, if it has one.
+    pub sequence: Option<u64>,
+    pub class_uid: u32,
+    pub activity_id: u32,
+}
+
+/// Read access to an event.
+pub trait Matched {
+    fn head(&self) -> Head;
+    /// Returns a field if it is a text.
+    fn text(&self, field: &str) -> Option<&str>;
+    fn value(&self, field: &str) -> Option<Cow<'_, Value>>;
+    fn raw(&self) -> &[u8];
+}
+
+impl Matched for Event {
+    fn head(&self) -> Head {
+        let Self { id, time_ms, class_uid, activity_id, .. } = *self;
+        Head { id, time_ms, sequence: self.position.as_ref().map(|position| position.sequence), class_uid, activity_id }
+    }
+
+    fn text(&self, field: &str) -> Option<&str> {
+        Self::text(self, field)
+    }
+
+    fn value(&self, field: &str) -> Option<Cow<'_, Value>> {
+        self.fields.get(field).map(Cow::Borrowed)
+    }
+
+    fn raw(&self) -> &[u8] {
+        &self.raw
+    }
+}
+
+/// An entry of the audit log.
+pub(crate) struct AuditEntry<'a> {
+    head: Head,
+    fields: AuditFields<'a>,
+    raw: &'a [u8],
+}
+
+impl<'a> AuditEntry<'a> {
+    pub(crate) fn new(raw: &'a RawEvent, fields: AuditFields<'a>, time_ms: u64) -> Self {
+        let sequence = raw.position.as_ref().map(|position| position.sequence);
+        let head =
+            Head { id: raw.id(), time_ms, sequence, class_uid: fields.class_uid, activity_id: fields.activity_id };
+        Self { head, fields, raw: &raw.bytes }
+    }
+}
+
+impl Matched for AuditEntry<'_> {
+    fn head(&self) -> Head {
+        self.head
+    }
+
+    fn text(&self, field: &str) -> Option<&str> {
+        self.fields.text(field)
+    }
+
+    fn value(&self, field: &str) -> Option<Cow<'_, Value>> {
+        self.fields.value(field).map(Cow::Owned)
+    }
+
+    fn raw(&self) -> &[u8] {
+        self.raw
+    }
+}
+
+/// Returns the text of a field that is counted or grouped by. A long text is cut and gets its hash, to stay distinct.
+pub(crate) fn text_of(event: &impl Matched, name: &str) -> Option<String> {
+    let text = match event.value(name)?.into_owned() {
+        Value::Null => return None,
+        Value::String(text) if text.is_empty() => return None,
+        Value::String(text) => text,
+        Value::Number(number) => whole(&number).unwrap_or_else(|| number.to_string()),
+        other => other.to_string(),
+    };
+    if text.len() <= TEXT_BYTES_MAX {
+        return Some(text);
+    }
+    let mut hash = Digest::new("holdfast long text 1");
+    hash.part(text.as_bytes());
+    let begin = &text[..text.floor_char_boundary(TEXT_BYTES_MAX / 2)];
+    Some(format!("{begin}\u{2026}{}", EventId::of(hash)))
+}

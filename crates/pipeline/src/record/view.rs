@@ -1,0 +1,122 @@
+//! The one view of an event that transforms, rules and searches share.
+//!
+//! A record has the bytes that were received, and the fields that transforms have set. Its view is the event that
+//! detection makes of both, so a condition sees what a rule will see, whatever came before it.
+
+use super::Record;
+use events::event::{FIELDS_MAX, Fields, HOST_FIELD, ORIGINAL_MEMBER, PARSER_FIELD};
+use events::normalise::{Unread, normalise_with_report, when};
+use events::source::text;
+use events::{Event, RawEvent, RejectReason, SourceKind};
+use serde_json::{Map, Value};
+use std::borrow::Cow;
+
+/// The parts of a log source, each of which is a field under this name or under `logsource.NAME`.
+const LABELS: [&str; 3] = ["product", "category", "service"];
+/// The number of fields up to which those of the original are added. Normalising adds some more.
+const ADDED_MAX: usize = FIELDS_MAX - 40;
+
+impl Record {
+    /// Returns the fields that rules will see, with the log source as `logsource.*`. For an event that detection
+    /// rejects they are the record's own fields.
+    pub fn view(&self) -> Cow<'_, Fields> {
+        let own = self.fields();
+        let is_classified = own.get("class_uid").is_some_and(|class| class != 0) || own.contains_key(PARSER_FIELD);
+        if is_classified && own.contains_key("type_uid") {
+            return Cow::Borrowed(own);
+        }
+        self.event().map_or(Cow::Borrowed(own), |(_, event, unread)| Cow::Owned(labelled(event, unread)))
+    }
+
+    /// Makes the view the record's own fields.
+    pub fn adopt_view(&mut self) {
+        self.fields = Some(self.view().into_owned());
+    }
+
+    /// Returns the record's own fields to be changed. An unparsed record gets its view first, so that nothing is lost.
+    pub fn fields_mut(&mut self) -> &mut Fields {
+        if self.fields.is_none() {
+            self.adopt_view();
+        }
+        self.fields.get_or_insert_default()
+    }
+
+    /// Returns the input for detection, the normalised event, and the parts that could not be read.
+    ///
+    /// # Errors
+    /// The reason why detection rejects the event.
+    pub fn event(&self) -> Result<(RawEvent, Event, Unread), RejectReason> {
+        let Some(own) = &self.fields else { return self.received() };
+        let parsed = normalise(self.parsed(own))?;
+        if own.contains_key("class_uid") {
+            return Ok(parsed);
+        }
+        // A `parse` adds to what is known of the original, and takes nothing away.
+        let Ok((_, original, unread)) = self.received() else { return Ok(parsed) };
+        let mut added = labelled(original, unread);
+        if parsed.1.is_understood() {
+            added.retain(|name, _| name == HOST_FIELD && !parsed.1.fields.contains_key(name));
+        }
+        if !parsed.2.time {
+            added.remove("time");
+        }
+        for label in LABELS.into_iter().filter(|label| own.contains_key(*label)) {
+            added.remove(&format!("logsource.{label}"));
+        }
+        added.retain(|name, _| !own.contains_key(name));
+        if added.is_empty() {
+            return Ok(parsed);
+        }
+        let room = ADDED_MAX.saturating_sub(own.len());
+        normalise(self.parsed(&own.clone().into_iter().chain(added.into_iter().take(room)).collect()))
+    }
+
+    /// Normalises the bytes that were received. If a syslog line names no host, the sender's address becomes the host.
+    fn received(&self) -> Result<(RawEvent, Event, Unread), RejectReason> {
+        let (raw, event, unread) = normalise(self.raw_event(self.source, self.raw.clone()))?;
+        match self.sender().filter(|_| raw.source == SourceKind::Syslog && !event.fields.contains_key(HOST_FIELD)) {
+            Some(sender) => normalise(raw.sent_by(sender)),
+            None => Ok((raw, event, unread)),
+        }
+    }
+
+    /// Returns fields as detection gets them: as JSON, with the original unless it was redacted.
+    pub(super) fn parsed(&self, fields: &Fields) -> RawEvent {
+        let mut object: Map<String, Value> = fields.clone().into_iter().collect();
+        // A sender cannot name its own original.
+        object.remove(ORIGINAL_MEMBER);
+        if !self.raw.is_empty() {
+            object.insert(ORIGINAL_MEMBER.to_owned(), text::line(&self.raw).into());
+        }
+        self.raw_event(SourceKind::Parsed, Value::Object(object).to_string().into())
+    }
+
+    pub(super) fn raw_event(&self, source: SourceKind, bytes: bytes::Bytes) -> RawEvent {
+        RawEvent { source, received_ms: self.received_ms, position: self.position.clone(), bytes }
+    }
+}
+
+fn normalise(raw: RawEvent) -> Result<(RawEvent, Event, Unread), RejectReason> {
+    let (event, unread) = normalise_with_report(&raw).map_err(|reject| reject.reason)?;
+    Ok((raw, event, unread))
+}
+
+/// Returns an event's fields such that normalising them gives the event again: with its log source and its time.
+pub(crate) fn labelled(event: Event, unread: Unread) -> Fields {
+    let Event { mut fields, logsource: source, time_ms, received_ms, .. } = event;
+    if unread.time && fields.get("time").is_some_and(|time| time == time_ms) {
+        fields.remove("time");
+    } else if !unread.time && when(&fields, received_ms) != Some(time_ms) {
+        fields.insert("time".into(), time_ms.into());
+    }
+    // One value is a string, several are a list. Services are always a list.
+    let mut label = |name: &str, texts: Vec<&str>| match texts[..] {
+        [] => {}
+        [one] if name != "service" => drop(fields.insert(format!("logsource.{name}"), one.into())),
+        _ => drop(fields.insert(format!("logsource.{name}"), texts.into())),
+    };
+    label("product", source.product.iter().map(AsRef::as_ref).collect());
+    label("category", source.categories().collect());
+    label("service", source.services.iter().map(AsRef::as_ref).collect());
+    fields
+}

@@ -1,0 +1,88 @@
+//! Copies of redacted values: in the message that a value was read from, and in fields that a parser derived from it.
+
+use events::event::{Fields, PARSER_FIELD};
+use events::normalise::shipper::MESSAGES;
+use regex::Regex;
+use serde_json::Value;
+
+/// The minimum length of a value that is looked for inside texts, in bytes. Shorter ones are everywhere.
+const VALUE_BYTES_MIN: usize = 2;
+/// The maximum number of values that are looked for in one event.
+const VALUES_MAX: usize = 256;
+
+/// The values to hide in one event, each with its replacement.
+#[derive(Default)]
+pub(super) struct Copies(Vec<(String, String)>);
+
+impl Copies {
+    /// Records a value and the text that stands for it. A list stands for its items.
+    pub(super) fn add(&mut self, value: &Value, replace: &dyn Fn(&Value) -> String) {
+        let text = match value {
+            Value::Array(values) => return values.iter().for_each(|value| self.add(value, replace)),
+            Value::String(text) => text.clone(),
+            Value::Number(number) => number.to_string(),
+            _ => return,
+        };
+        if text.len() < VALUE_BYTES_MIN || self.0.len() >= VALUES_MAX {
+            return;
+        }
+        // A message that is JSON has the value with escapes.
+        let quoted = Value::from(text.as_str()).to_string();
+        let escaped = &quoted[1..quoted.len() - 1];
+        if escaped != text {
+            self.0.push((escaped.to_owned(), replace(value)));
+        }
+        self.0.push((text, replace(value)));
+        // A value may contain another one.
+        self.0.sort_by_key(|(text, _)| std::cmp::Reverse(text.len()));
+    }
+
+    /// Replaces the values where they stand as whole words.
+    pub(super) fn hide(&self, value: &mut Value) {
+        match value {
+            Value::Array(values) => values.iter_mut().for_each(|value| self.hide(value)),
+            Value::String(text) => self.0.iter().for_each(|(word, by)| replace_word(text, word, by)),
+            _ => {}
+        }
+    }
+}
+
+fn replace_word(text: &mut String, word: &str, by: &str) {
+    let is_edge = |outside: Option<char>, inside: Option<char>| {
+        !(outside.is_some_and(char::is_alphanumeric) && inside.is_some_and(char::is_alphanumeric))
+    };
+    let (mut replaced, mut copied) = (String::new(), 0);
+    for (at, _) in text.match_indices(word) {
+        let (before, after) = (&text[..at], &text[at + word.len()..]);
+        if is_edge(before.chars().next_back(), word.chars().next())
+            && is_edge(after.chars().next(), word.chars().next_back())
+        {
+            replaced.extend([&text[copied..at], by]);
+            copied = at + word.len();
+        }
+    }
+    if copied > 0 {
+        *text = replaced + &text[copied..];
+    }
+}
+
+/// Returns whether a built-in parser has derived fields from others.
+pub(super) fn has_derived(fields: &Fields) -> bool {
+    fields.get(PARSER_FIELD).is_some_and(|parser| parser != super::super::normalise::PARSER)
+}
+
+/// Returns whether a field may hold a copy. Those that classify the event never do, whatever a sender calls itself.
+pub(super) fn may_hold_copy(name: &str, has_derived: bool) -> bool {
+    let classifies =
+        name.starts_with("logsource.") || name.starts_with("metadata.") || [PARSER_FIELD, "status"].contains(&name);
+    MESSAGES.contains(&name) || has_derived && !classifies
+}
+
+/// Returns the expression for `NAME=value` and `"NAME": "value"` in a message that no parser has split. Its first
+/// group is the part before the value.
+pub(super) fn pairs<'a>(names: impl Iterator<Item = &'a String>) -> Option<Regex> {
+    let names: Vec<String> = names.filter(|name| !name.ends_with(".*")).map(|name| regex::escape(name)).collect();
+    let value = r#"(?:"(?:[^"\\]|\\.)*"|'[^']*'|[^\s"'&]\S*)"#;
+    let pattern = format!(r#"(?i)((?:^|[^\w.])(?:{})(?:=|["']?\s*:\s*)){value}"#, names.join("|"));
+    Regex::new(&pattern).ok().filter(|_| !names.is_empty())
+}

@@ -1,0 +1,134 @@
+//! Backpressure for detection: while it falls behind the audit log, the sessions that send the most requests wait.
+//!
+//! Otherwise the fastest download would be the last to be seen. Each node measures the lag from the shards' stored
+//! positions, on behalf of a request, so an idle node does nothing. Detection that has stopped holds up no request.
+
+use super::shard::next_of_all;
+use crate::ingest::streams;
+use parking_lot::Mutex;
+use replica::Node;
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io;
+use std::time::Duration;
+
+/// The interval at which the lag is measured and requests are counted anew.
+const PERIOD: Duration = Duration::from_millis(250);
+/// The number of requests of a session in one period that never wait.
+const FREE_REQUESTS: u32 = 16;
+/// The lag up to which no request waits. Positions are stored once a second, so a second of it is no backlog.
+const LAG_FREE: Duration = Duration::from_millis(1_500);
+/// The wait at one second beyond that lag. It grows with the square, so that it holds back any number of clients.
+const WAIT_STEP: Duration = Duration::from_millis(40);
+const WAIT_MAX: Duration = Duration::from_millis(500);
+/// The time without progress after which detection counts as stopped, for example while another node takes over.
+const STOPPED_AFTER: Duration = Duration::from_secs(3);
+/// The number of unread entries of a log that is no backlog, however old they are.
+const UNREAD_FREE: u64 = 2 * streams::TURN as u64;
+/// The number of request counters. Sessions share them by hash, which bounds the memory.
+const COUNTERS: usize = 4_096;
+
+/// The pace of one node's requests.
+#[derive(Default)]
+pub struct Pace(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    measured: Duration,
+    /// The sum of the positions at the last measurement, and the time at which it last changed.
+    progress: (u64, Duration),
+    wait: Duration,
+    requests: BTreeMap<u64, u32>,
+}
+
+/// The backlog of detection in the audit logs.
+#[derive(Clone, Copy, Default)]
+struct Backlog {
+    /// The age of the oldest unread entry.
+    lag: Duration,
+    /// The sum of the positions.
+    position: u64,
+}
+
+impl Pace {
+    /// Counts a request of a session, given by its token, and returns how long it has to wait.
+    pub fn wait(&self, node: &Node, token: &str) -> Duration {
+        // A log that cannot be read is reported by the shard.
+        self.wait_at(node.world.clock.monotonic(), token, || backlog(node).unwrap_or_default())
+    }
+
+    fn wait_at(&self, now: Duration, token: &str, measure: impl FnOnce() -> Backlog) -> Duration {
+        let mut state = self.0.lock();
+        if now >= state.measured + PERIOD {
+            state.measured = now;
+            // Other requests go on with the last result while the disk is read.
+            drop(state);
+            let backlog = measure();
+            state = self.0.lock();
+            state.update(now, backlog);
+        }
+        if state.wait.is_zero() {
+            return Duration::ZERO;
+        }
+        let mut hasher = DefaultHasher::new();
+        token.hash(&mut hasher);
+        let count = state.requests.entry(hasher.finish() % COUNTERS as u64).or_default();
+        *count = count.saturating_add(1);
+        if *count > FREE_REQUESTS { state.wait } else { Duration::ZERO }
+    }
+}
+
+impl State {
+    fn update(&mut self, now: Duration, Backlog { lag, position }: Backlog) {
+        if position != self.progress.0 {
+            self.progress = (position, now);
+        }
+        let excess = lag.saturating_sub(LAG_FREE).min(Duration::from_secs(60)).as_secs_f64();
+        let is_running = now < self.progress.1 + STOPPED_AFTER && position > 0;
+        self.wait = if is_running { WAIT_STEP.mul_f64(excess * excess).min(WAIT_MAX) } else { Duration::ZERO };
+        self.requests.clear();
+    }
+}
+
+fn backlog(node: &Node) -> io::Result<Backlog> {
+    let mut backlog = Backlog::default();
+    for stream in streams::names(node).into_iter().filter(|stream| streams::is_audit(stream)) {
+        let next = next_of_all(node, &stream)?;
+        backlog.position = backlog.position.wrapping_add(next);
+        if next > 0 && streams::head(node, &stream).saturating_sub(next) > UNREAD_FREE {
+            let turn = streams::try_turn(node, None, &stream, next)?;
+            let oldest_ms = turn.events.iter().find_map(|(_, event)| Some(event.as_ref()?.raw.received_ms));
+            let lag_ms = oldest_ms.map_or(0, |oldest_ms| node.world.clock.wall_ms().saturating_sub(oldest_ms));
+            backlog.lag = backlog.lag.max(Duration::from_millis(lag_ms));
+        }
+    }
+    Ok(backlog)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the waits of a number of requests of one session at one time.
+    fn waits(pace: &Pace, at_ms: u64, token: &str, count: u32, (lag_ms, position): (u64, u64)) -> Vec<u128> {
+        let backlog = Backlog { lag: Duration::from_millis(lag_ms), position };
+        (0..count).map(|_| pace.wait_at(Duration::from_millis(at_ms), token, || backlog).as_millis()).collect()
+    }
+
+    #[test]
+    fn only_busy_sessions_wait_and_only_while_detection_is_behind() {
+        let pace = Pace::default();
+        assert_eq!(waits(&pace, 1_000, "busy", 100, (1_400, 1)), [0; 100]);
+        assert_eq!(waits(&pace, 2_000, "busy", 18, (2_500, 2))[15..], [0, 40, 40]);
+        assert_eq!(waits(&pace, 2_001, "quiet", 16, (2_500, 2)), [0; 16]);
+        assert_eq!(waits(&pace, 3_000, "busy", 17, (3_600_000, 3))[16], 500);
+        assert_eq!(waits(&pace, 4_000, "busy", 100, (0, 4)), [0; 100]);
+    }
+
+    #[test]
+    fn detection_that_has_stopped_holds_up_no_request() {
+        let pace = Pace::default();
+        assert_eq!(waits(&pace, 1_000, "busy", 17, (9_000, 7))[16], 500);
+        assert_eq!(waits(&pace, 4_000, "busy", 100, (12_000, 7)), [0; 100]);
+    }
+}
