@@ -132,6 +132,7 @@ correlation:
   type: event_count
   rules: [costly_calls_answered, costly_numbers_tried, costly_minutes]
   group-by: [metadata.tenant_uid, user.name]
+  defaults: {metadata.tenant_uid: platform}
   timespan: 1h
   condition: {gte: 1}
 level: high

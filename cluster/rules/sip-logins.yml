@@ -87,6 +87,7 @@ correlation:
   type: temporal_ordered
   rules: [sip_guessing, sip_guessing_steady, sip_login_succeeded]
   group-by: [metadata.tenant_uid, src_endpoint.ip, user.name]
+  defaults: {metadata.tenant_uid: platform}
   timespan: 1h
   condition: (sip_guessing or sip_guessing_steady) and sip_login_succeeded
 level: critical
@@ -171,5 +172,6 @@ correlation:
   type: temporal_ordered
   rules: [sip_extension_scan, sip_login_succeeded]
   group-by: [metadata.tenant_uid, src_endpoint.ip]
+  defaults: {metadata.tenant_uid: platform}
   timespan: 1h
 level: high
