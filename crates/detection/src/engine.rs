@@ -481,7 +481,8 @@ impl Detector {
 fn match_record(rule: &Arc<str>, event: &impl Matched, carries: &BTreeSet<String>, text: &str) -> MatchRecord {
     let field = |name: &str| Some((name.to_owned(), text_of(event, name)?));
     let mut fields: BTreeMap<String, String> = carries.iter().filter_map(|name| field(name)).collect();
-    fields.extend(entity_fields().chain([TENANT_FIELD]).filter_map(field));
+    let of_entities = entity_fields(event.text(events::event::PARSER_FIELD)).map(|(name, _)| name);
+    fields.extend(of_entities.chain([TENANT_FIELD]).filter_map(field));
     if !text.is_empty() {
         fields.entry("message".to_owned()).or_insert_with(|| text.to_owned());
     }

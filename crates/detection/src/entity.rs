@@ -3,6 +3,7 @@
 //! Placeholders for a missing name are no entities, because they would join unrelated alerts.
 
 use crate::matched::Matched;
+use events::event::PARSER_FIELD;
 use rustc_hash::FxBuildHasher;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -187,8 +188,15 @@ const ENTITY_FIELDS: [(&str, EntityKind); 33] = [
     ("host", EntityKind::Host),
 ];
 
-pub(crate) fn entity_fields() -> impl Iterator<Item = &'static str> {
-    ENTITY_FIELDS.iter().map(|(field, _)| *field)
+/// Returns the fields that name the entities of a parser's events. Where it has set OCSF's fields, a cloud's own do
+/// not count: they also hold placeholders, ids and names of services, which would join unrelated alerts.
+pub(crate) fn entity_fields(parser: Option<&str>) -> impl Iterator<Item = (&'static str, EntityKind)> + use<> {
+    let replaced: &'static [&'static str] = match parser {
+        Some("aws") => &["userIdentity.userName", "sourceIPAddress"],
+        Some("azure" | "microsoft_365") => &["UserId", "ClientIP"],
+        _ => &[],
+    };
+    ENTITY_FIELDS.iter().copied().filter(move |(field, _)| !replaced.contains(field))
 }
 
 /// Returns the fields that name entities of a kind, the most precise first.
@@ -211,7 +219,7 @@ impl EntityCache {
 
     /// Returns the entities that an event concerns.
     pub fn entities(&mut self, event: &impl Matched) -> BTreeSet<Entity> {
-        let named = ENTITY_FIELDS.iter().filter_map(|&(field, kind)| {
+        let named = entity_fields(event.text(PARSER_FIELD)).filter_map(|(field, kind)| {
             let text = event.text(field).filter(|text| !text.is_empty())?;
             (kind != EntityKind::Number || !self.omits_numbers).then(|| self.entity(kind, text))
         });
@@ -250,6 +258,20 @@ mod tests {
     fn check(kind: EntityKind, written: &str, expect: Option<&str>) {
         let is = normalise(kind, written);
         assert_eq!(is.as_ref().map(|entity| &*entity.name), expect, "{kind:?} {written:?}");
+    }
+
+    #[test]
+    fn a_cloud_s_own_fields_name_entities_only_where_no_parser_has_read_them() {
+        let names = |more: &str| {
+            let line = format!(
+                r#"{{{more}"eventSource":"s3.amazonaws.com","eventName":"GetObject","sourceIPAddress":"AWS Internal",
+                    "userIdentity":{{"userName":"HIDDEN_DUE_TO_SECURITY_REASONS"}}}}"#
+            );
+            let source = events::SourceKind::Ndjson;
+            let raw = events::RawEvent { source, received_ms: 1_781_489_104_000, position: None, bytes: line.into() };
+            EntityCache::default().entities(&events::normalise::normalise(&raw).unwrap()).len()
+        };
+        assert_eq!((names(""), names(r#""class_uid":6003,"#)), (0, 2));
     }
 
     #[test]

@@ -7,7 +7,7 @@ pub use super::names::TIME_FIELDS;
 use super::draft::Draft;
 use super::ocsf::class;
 use super::{containers, flat, products, shipper, source};
-use crate::event::{Fields, ORIGINAL_MEMBER, RejectReason};
+use crate::event::{Fields, ORIGINAL_MEMBER, PARSER_FIELD, RejectReason};
 use crate::source::text;
 use crate::source::time::{self, TimeContext};
 use serde_json::value::RawValue;
@@ -58,6 +58,8 @@ fn read_as_product(draft: &mut Draft) -> bool {
 pub(super) fn in_text(message: &str, received_ms: u64) -> Option<Draft> {
     let text = Some(message.trim_start_matches("@cee:").trim_start()).filter(|text| text.starts_with('{'))?;
     let mut draft = of_object(&serde_json::from_str(text).ok()?, received_ms, false).ok()?;
+    // A message cannot claim that a parser has read it.
+    draft.fields.remove(PARSER_FIELD);
     if !draft.is_understood() {
         read_as_product(&mut draft);
     }
@@ -82,6 +84,9 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Map<String, Value>, RejectReason> {
 pub(super) fn of_object(object: &Map<String, Value>, received_ms: u64, has_dots: bool) -> Result<Draft, RejectReason> {
     let mut draft = Draft::at(received_ms);
     draft.unread.field = !flat::flatten(object, &mut draft.fields);
+    if draft.unread.field {
+        products::restore_call(object, &mut draft);
+    }
     let time_ms = when(&draft.fields, received_ms);
     (draft.time_ms, draft.unread.time) = (time_ms.unwrap_or(received_ms), time_ms.is_none());
     draft.class_uid = number(&mut draft, "class_uid", class::BASE);

@@ -59,7 +59,9 @@ pub(super) fn unwrapped(object: Draft) -> Draft {
     if !is_syslog && let Some(inner) = json::in_text(&line.message, received_ms) {
         return inner.carried_by(object);
     }
-    let inner = syslog::of_line(&line, received_ms);
+    let mut inner = syslog::of_line(&line, received_ms);
+    // The journal's fields with `_` come from the kernel, so a message in JSON must not replace them.
+    inner.fields.retain(|name, _| !(name.starts_with('_') && object.fields.contains_key(name)));
     if is_syslog || inner.is_understood() || syslog::forwarded(&line.message, received_ms).is_some() {
         return inner.over(object);
     }
@@ -103,6 +105,16 @@ pub(super) fn decode_bytes(message: &mut Value) {
 #[cfg(test)]
 mod tests {
     use crate::normalise::json;
+
+    #[test]
+    fn a_message_in_json_replaces_no_trusted_field_and_names_no_parser() {
+        let message = r#"{"_UID":"0","unmapped":{"parser":"logins"},"device":{"hostname":"db1"},"order":7}"#;
+        let entry = serde_json::json!({"MESSAGE": message, "_COMM": "shop", "_UID": "1000", "_HOSTNAME": "web1"});
+        let draft = json::draft(entry.to_string().as_bytes(), 1_781_489_104_000).unwrap();
+        assert!(!draft.is_understood());
+        assert_eq!((draft.get("_UID"), draft.get("device.hostname")), (Some("1000"), Some("web1")));
+        assert_eq!(draft.fields["order"], 7);
+    }
 
     #[test]
     fn a_login_in_the_journal_is_one_as_in_syslog() {

@@ -154,6 +154,21 @@ async fn a_tenants_events_reach_only_its_own_list_which_its_firewall_may_only_re
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_deleted_tenants_blocks_stay_for_its_grace_period_and_are_then_erased() {
+    let [carol] = start(["eu"], "").await;
+    let sven = carol.add_user("sven", "acme", Grant::whole(Role::Soc)).await;
+    assert_eq!(sven.post("/v1/blocks", by_hand(&sven, BAD)).await.status, 201);
+    assert_eq!(carol.post("/v1/blocks", by_hand(&carol, LAST)).await.status, 201);
+    let shortened = carol.json("PATCH", "/v1/retention", &[], json!({"logs": {"deleted-tenants": 80}})).await;
+    assert_eq!(shortened.status, 200, "{}", shortened.text());
+    assert_eq!(carol.send("DELETE", "/v1/tenants/acme", &[], "").await.status, 202);
+    tokio::time::sleep(Duration::from_secs(70)).await;
+    assert_eq!(rows(&carol), 2);
+    until(async || (rows(&carol) == 1).then_some(())).await;
+    assert_eq!(listed(&carol).await, [LAST]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_block_by_hand_needs_one_address_an_end_and_a_reason() {
     let [carol] = start(["eu"], "").await;
     for (member, value) in [

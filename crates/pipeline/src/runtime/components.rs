@@ -39,11 +39,14 @@ pub(super) struct Opened {
     pub(super) source: Box<dyn Source>,
     /// The settings, and the way to reopen the source. A built-in source has neither.
     pub(super) configured: Option<(SourceEntry, Reopen)>,
+    /// The hash of the token that the source has read.
+    pub(super) token: Option<blake3::Hash>,
 }
 
 pub(super) struct RunningSource {
     /// `None` for a built-in source.
     pub(super) entry: Option<SourceEntry>,
+    pub(super) token: Option<blake3::Hash>,
     task: JoinSet<()>,
     pumps: Tasks,
 }
@@ -184,17 +187,19 @@ impl Starter {
         let (clock, files) = (Arc::clone(&self.clock), self.files.clone());
         let ctx = Context { clock, folder, files, counters: Arc::default() };
         let (config, gate) = (entry.config.clone(), self.gate.clone());
+        // Read first, so that a change in between is noticed by the next reload. Opening reports a bad file.
+        let token = config.token().ok().flatten();
         let source = open_source(Arc::clone(&name), config.clone(), ctx.clone(), gate.clone()).await;
         let source = source.map_err(|why| NotStarted::Component { name: Arc::clone(&entry.name), why })?;
         let reopen: Reopen =
             Box::new(move || Box::pin(open_source(Arc::clone(&name), config.clone(), ctx.clone(), gate.clone())));
-        Ok(Opened { name: Arc::clone(&entry.name), source, configured: Some((entry.clone(), reopen)) })
+        Ok(Opened { name: Arc::clone(&entry.name), source, configured: Some((entry.clone(), reopen)), token })
     }
 
     /// Starts a source and the tasks that move its batches to the queues, through its disk buffer if it has one.
     pub(super) fn start_source(
         &self,
-        Opened { name, source, configured }: Opened,
+        Opened { name, source, configured, token }: Opened,
     ) -> Result<RunningSource, NotStarted> {
         let (entry, reopen) = configured.unzip();
         let disk = self.open_disk(&name, entry.as_ref().and_then(|entry| entry.buffer.as_ref()))?;
@@ -219,7 +224,7 @@ impl Starter {
             Some(reopen) => task.spawn(supervise::run_configured(running, source, reopen, out)),
             None => task.spawn(supervise::run_builtin(running, source, out)),
         };
-        Ok(RunningSource { entry, task, pumps })
+        Ok(RunningSource { entry, token, task, pumps })
     }
 }
 

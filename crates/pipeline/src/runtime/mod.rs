@@ -118,14 +118,14 @@ impl Pipeline {
         };
         pipeline.apply(version, Closed::Fails).await?;
         for (name, source) in own_sources {
-            pipeline.start_source(Opened { name, source, configured: None })?;
+            pipeline.start_source(Opened { name, source, configured: None, token: None })?;
         }
         pipeline.replays.spawn(replaying);
         Ok(pipeline)
     }
 
-    /// Changes to another topology that was checked without findings. Sources with the same settings keep their
-    /// connections and positions, and sinks their queues. The others stop as in [`Self::stop`].
+    /// Changes to another topology that was checked without findings. Sources with the same settings and token keep
+    /// their connections and positions, and sinks their queues. The others stop as in [`Self::stop`].
     ///
     /// # Errors
     /// A component cannot be opened. Then the old topology keeps running.
@@ -207,9 +207,16 @@ impl Pipeline {
     async fn swap_sources(&mut self, wanted: &[SourceEntry], closed: Closed) -> Result<Vec<Opened>, NotStarted> {
         let running: Vec<SourceEntry> = self.sources.values().filter_map(|source| source.entry.clone()).collect();
         let taken: Vec<_> = running.iter().flat_map(|entry| entry.config.resources()).collect();
+        let mut kept = Vec::new();
+        for entry in wanted.iter().filter(|entry| is_among(entry, &running)) {
+            // A way back after an error must not give up a source that runs.
+            if matches!(closed, Closed::IsSkipped) || !self.has_new_token(entry)? {
+                kept.push(entry.clone());
+            }
+        }
         let (mut opened, mut later) = (Vec::new(), Vec::new());
         for entry in wanted {
-            if is_among(entry, &running) {
+            if is_among(entry, &kept) {
                 continue;
             }
             let needs = entry.config.resources();
@@ -222,13 +229,19 @@ impl Pipeline {
                 later.push(entry);
             }
         }
-        let gone = running.iter().filter(|old| !is_among(old, wanted)).map(|old| Arc::clone(&old.name)).collect();
+        let gone = running.iter().filter(|old| !is_among(old, &kept)).map(|old| Arc::clone(&old.name)).collect();
         self.stop_sources(gone, Instant::now() + DRAIN_MAX).await;
         for entry in later {
             let source = self.starter.open_source(entry).await;
             opened.extend(closed.judge(source)?);
         }
         Ok(opened)
+    }
+
+    /// Returns whether the token in a running source's file is not the one in use.
+    fn has_new_token(&self, entry: &SourceEntry) -> Result<bool, NotStarted> {
+        let token = entry.config.token().map_err(|why| NotStarted::Component { name: Arc::clone(&entry.name), why })?;
+        Ok(self.sources.get(&entry.name).is_some_and(|source| source.token != token))
     }
 
     fn start_source(&mut self, opened: Opened) -> Result<(), NotStarted> {

@@ -70,6 +70,11 @@ impl SourceConfig {
         tls.iter().try_for_each(|tls| tls.load(&[]).map(drop))
     }
 
+    /// Reads the token that clients must send, and returns its hash.
+    pub(crate) fn token(&self) -> Result<Option<blake3::Hash>, OpenError> {
+        if let Self::Http(config) = self { config.token() } else { Ok(None) }
+    }
+
     /// Opens sockets and checkpoints, but reads no events yet. `name` must stay the same across restarts.
     pub async fn open(&self, name: &str, ctx: &Context) -> Result<Box<dyn Source>, OpenError> {
         if let Some(problem) = self.problems().into_iter().next() {

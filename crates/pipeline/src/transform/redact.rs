@@ -167,12 +167,12 @@ impl Redact {
     /// Redacts fields. `view` may have further ones, which detection would derive from these. `is_own` says that
     /// transforms have set them.
     fn redacted(&self, fields: Fields, view: &Fields, is_own: bool) -> Fields {
-        let has_derived = copies::has_derived(&fields);
+        let (has_derived, has_json) = (copies::has_derived(&fields), copies::has_json_message(&fields));
         let (mut copies, masked) = (Copies::default(), |_: &Value| MASK.to_owned());
         for (name, value) in view {
             if is_listed(&self.remove, name) {
                 // A topology also removes fields of its own once it has mapped them, and means to keep the result.
-                if has_derived || !is_own || !fields.contains_key(name) {
+                if has_derived || has_json || !is_own || !fields.contains_key(name) {
                     copies.add(value, &masked);
                 }
             } else if is_listed(&self.mask, name) {
@@ -395,6 +395,13 @@ mod tests {
             assert!(!all.contains("cret"), "{config}: {all}");
             assert_eq!(event.class_uid, if raw == failed { 3002 } else { 0 });
         }
+    }
+
+    #[test]
+    fn a_removed_field_does_not_come_back_from_the_message_that_it_was_parsed_from() {
+        let parsed = json!({"message": r#"{"password":"s3cret"}"#, "password": "s3cret"});
+        let event = run("remove = ['password']", record(Some(parsed), "")).event().unwrap().1;
+        assert!(!format!("{event:?}").contains("cret"));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use events::SourceKind;
 use pipeline::runtime::{Pipeline, Sinks};
 use pipeline::sink::{Notification, Refused, Sink};
 use std::sync::Arc;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
@@ -92,4 +92,36 @@ async fn events_that_wait_for_a_sink_reach_its_successor_once() {
         feed::soon(acknowledged).await.unwrap();
         assert!(pipeline.stop().await && seen.try_recv().is_err());
     }
+}
+
+/// Sends an event with a token, and returns whether it was taken.
+async fn is_let_in(address: std::net::SocketAddr, token: &str) -> bool {
+    let head = "POST /v1/events HTTP/1.1\r\nHost: h\r\nContent-Type: application/x-ndjson\r\nContent-Length: 7";
+    let request = format!("{head}\r\nAuthorization: Bearer {token}\r\n\r\n{{\"a\":1}}");
+    let (mut stream, mut status) = (TcpStream::connect(address).await.unwrap(), [0_u8; 10]);
+    stream.write_all(request.as_bytes()).await.unwrap();
+    tokio::time::timeout(SOON, stream.read_exact(&mut status)).await.expect("it is answered").unwrap();
+    &status == b"HTTP/1.1 2"
+}
+
+#[tokio::test]
+async fn a_reload_takes_a_new_token_and_keeps_the_old_one_in_place_of_a_bad_one() {
+    let (folder, old, new) = (tempfile::tempdir().unwrap(), "the-old-token-of-the-test", "the-new-token-of-the-test");
+    let write = |token: &str| std::fs::write(folder.path().join("token"), token).unwrap();
+    write(old);
+    let source = "[sources.posted]\ntype = 'http'\naddress = '127.0.0.1:0'\ntoken = 'token'\n";
+    let topology = feed::topology(folder.path(), &format!("{source}{}", out("'posted'")));
+    let (sinks, _seen) = sink(true);
+    let (host, _feed) = feed::host(folder.path(), sinks.clone());
+    let mut pipeline = Pipeline::start(&topology, host).await.unwrap();
+    let address = pipeline.addresses()["posted"][0];
+    pipeline.reload(&topology, sinks.clone()).await.unwrap();
+    write("short");
+    assert!(pipeline.reload(&topology, sinks.clone()).await.is_err());
+    assert!(is_let_in(address, old).await);
+
+    write(new);
+    pipeline.reload(&topology, sinks).await.unwrap();
+    let address = pipeline.addresses()["posted"][0];
+    assert!(is_let_in(address, new).await && !is_let_in(address, old).await);
 }

@@ -194,7 +194,7 @@ impl Runner {
         let mut ticked_ms = 0;
         let mut effects = Vec::new();
         loop {
-            runner.detector.name_numbers(runner.lease.node.edition() >= since::REGISTERS);
+            runner.name_numbers();
             let Round { count, has_more, gaps } = runner.read(&mut effects);
             // All shards read the same logs, so only one reports gaps.
             if shard.number == 0 {
@@ -239,6 +239,13 @@ impl Runner {
             }
             tokio::time::sleep(GATHER).await;
         }
+    }
+
+    /// Lets the detectors name telephone numbers once all nodes can decode them.
+    fn name_numbers(&mut self) {
+        let is_on = self.lease.node.edition() >= since::REGISTERS;
+        self.detector.name_numbers(is_on);
+        self.rollouts.name_numbers(is_on);
     }
 
     /// Passes operators' requests for promotion to the rollout.

@@ -45,7 +45,7 @@ class About(TypedDict):
     first: list[Concerned]
     """The entities with the most events, at most three."""
     kind: str
-    """The kind: `user`, `address`, `host`, `badge`, `session`, `tenant`, `node` or `region`."""
+    """The kind: `user`, `address`, `number`, `host`, `badge`, `session`, `tenant`, `node` or `region`."""
     others: bool
     """Whether there are more entities of this kind than are stored."""
 
@@ -591,6 +591,30 @@ class BiaView(TypedDict):
     """The file."""
 
 
+class BlockList(TypedDict):
+    """The blocks of a tenant."""
+
+    blocks: list[BlockView]
+    """The blocks, by address. An address can have several."""
+
+
+class BlockView(TypedDict):
+    """A block that is in force."""
+
+    address: str
+    """The IP address."""
+    alert: NotRequired[str | None]
+    """The id of the alert that set it."""
+    by: NotRequired[str | None]
+    """The login of the account that set it by hand."""
+    until_ms: int
+    """The time at which the block ends, in Unix milliseconds."""
+    why: NotRequired[str | None]
+    """The name of the alert's rule, or the given reason. Only the audit log has the reasons of a tenant that is
+    limited to some regions.
+    """
+
+
 class ChangeList(TypedDict):
     """Changes of a table, in the order in which they happened."""
 
@@ -924,7 +948,7 @@ class CustomRole(TypedDict):
 
     actions: NotRequired[list[str] | None]
     """The actions, such as `record.read`; all of the role if absent."""
-    like: Literal["platform-admin", "tenant-admin", "agent", "reader", "soc", "auditor", "provisioner"]
+    like: Literal["platform-admin", "tenant-admin", "agent", "reader", "soc", "auditor", "provisioner", "firewall"]
     """The user's role."""
 
 
@@ -1189,7 +1213,7 @@ class EntityView(TypedDict):
     events: int
     """The least number of events that involve it; several rules may have seen different events."""
     kind: str
-    """The kind: `user`, `address`, `session`, `host`, `tenant`, `node`, `region` or `badge`."""
+    """The kind: `user`, `address`, `session`, `host`, `tenant`, `node`, `region`, `badge` or `number`."""
     name: str
     """The name."""
     risk: int
@@ -1411,7 +1435,7 @@ class FieldSpec(TypedDict):
 class Grant(TypedDict):
     """A role held by a user, optionally restricted to tables and, in each, to fields."""
 
-    role: Literal["platform-admin", "tenant-admin", "agent", "reader", "soc", "auditor", "provisioner"]
+    role: Literal["platform-admin", "tenant-admin", "agent", "reader", "soc", "auditor", "provisioner", "firewall"]
     """The user's role."""
     tables: NotRequired[dict[str, list[str] | None] | None]
     """The permitted tables by name, each with the names of its permitted fields or `null` for all of them. If
@@ -2036,6 +2060,17 @@ class NewBia(TypedDict):
     """The file `bia.toml`, unchanged."""
 
 
+class NewBlock(TypedDict):
+    """A request to block an address."""
+
+    address: str
+    """One IPv4 or IPv6 address."""
+    until_ms: int
+    """The time at which the block ends, in Unix milliseconds; at most 30 days ahead."""
+    why: str
+    """The reason."""
+
+
 class NewCopy(TypedDict):
     """A copy of a table to make."""
 
@@ -2447,6 +2482,8 @@ class PipelineStatus(TypedDict):
     """The size of the stored dead letters, in bytes."""
     dead_letters_files_lost: int
     """The number of dead-letter files that were deleted because of the storage limit."""
+    faults: NotRequired[list[str]]
+    """The reasons why the current files of the topology or of lists are not in use."""
     node: str
     """The node."""
 
@@ -3488,6 +3525,44 @@ class SiteVisitor(TypedDict):
     """The login."""
 
 
+class SourceReport(TypedDict):
+    """The sources of a region, and the rules that their events cannot match. It covers the last 24 hours, and for
+    each node at most the time since its start.
+    """
+
+    region: str
+    """The region."""
+    sources: list[SourceView]
+    """Each source on each node that has received its events, by tenant and name."""
+    unfed: list[UnfedRules]
+    """The rules of the responding node that cannot match, by reason. Those that lack fields come first."""
+    unreached: list[str]
+    """The nodes that did not respond. Their sources are missing, so rules may be listed wrongly."""
+
+
+class SourceView(TypedDict):
+    """The events that one source has sent to detection through one node."""
+
+    events: int
+    """The number of events, including dead letters."""
+    has_fallen: bool
+    """Whether the share has fallen below half of the usual one, and has not recovered."""
+    last_ms: int
+    """The time at which the last event was received, in Unix milliseconds."""
+    latest_share: float
+    """The understood share of the last 50 events, from 0 to 1."""
+    node: str
+    """The node that received the events."""
+    source: str
+    """The name of a source of the pipeline, or `api/` and the `source` of `POST /v1/events`."""
+    tenant: str
+    """The tenant that owns the events."""
+    understood: int
+    """The number of events whose meaning a parser knew."""
+    usual_share: NotRequired[float | None]
+    """The mean of that share over time; `null` before 100 events."""
+
+
 class Split(TypedDict):
     """Alerts to move to a new incident."""
 
@@ -3913,6 +3988,17 @@ class Undo(TypedDict):
     """The `id` of the change in the history."""
     why: str
     """The reason."""
+
+
+class UnfedRules(TypedDict):
+    """Rules and correlations that cannot match for the same reason."""
+
+    fields: list[str]
+    """The fields that they need and its events lack. Empty if no event of the log source arrives."""
+    log_source: str
+    """The log source that they read, such as `product: linux, service: sshd`, or `any`."""
+    rules: list[str]
+    """Their names, or the ids of those without one."""
 
 
 class UserChanges(TypedDict):

@@ -2,6 +2,8 @@
 
 mod records;
 
+pub(in crate::normalise) use records::restore_call;
+
 use super::telephony::text::{address, field, set_time, unless_cut, without_colours};
 use super::telephony::{FAILED, FORBIDDEN, Request, UNKNOWN_USER, Verdict};
 use crate::normalise::draft::Draft;

@@ -15,6 +15,7 @@ mod objects;
 mod telephony;
 mod web;
 
+pub(super) use freeswitch::restore_call;
 pub use objects::{WINDOWS_LOGONS, markers};
 
 use super::draft::Draft;

@@ -82,7 +82,7 @@ impl HttpConfig {
         self.tls.iter().try_for_each(|tls| tls.load(&[]).map(drop))
     }
 
-    fn token(&self) -> Result<Option<blake3::Hash>, OpenError> {
+    pub(super) fn token(&self) -> Result<Option<blake3::Hash>, OpenError> {
         let Some(path) = &self.token else { return Ok(None) };
         let token = secret(path)?;
         if token.len() < TOKEN_SIZE_BYTES_MIN {

@@ -71,6 +71,12 @@ pub(super) fn has_derived(fields: &Fields) -> bool {
     fields.get(PARSER_FIELD).is_some_and(|parser| parser != super::super::normalise::PARSER)
 }
 
+/// Returns whether a message is a JSON object, from which detection would take a removed field again.
+pub(super) fn has_json_message(fields: &Fields) -> bool {
+    let mut messages = MESSAGES.iter().filter_map(|name| fields.get(*name)?.as_str());
+    messages.any(|text| text.trim_start().trim_start_matches("@cee:").trim_start().starts_with('{'))
+}
+
 /// Returns whether a field may hold a copy. Those that classify the event never do, whatever a sender calls itself.
 pub(super) fn may_hold_copy(name: &str, has_derived: bool) -> bool {
     let classifies =

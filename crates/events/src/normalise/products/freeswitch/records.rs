@@ -3,12 +3,19 @@
 use crate::normalise::draft::Draft;
 use crate::normalise::products::telephony::text::{field, is_digits, percent_decoded};
 use crate::normalise::products::telephony::{Call, Outcome};
+use serde_json::{Map, Value};
 
 /// The beginning of the template `sql`.
 pub(super) const SQL: &str = "INSERT INTO cdr VALUES (";
 const PRODUCT: &str = "freeswitch";
 /// The context of authenticated users in the configuration that FreeSWITCH comes with.
 const USERS_CONTEXT: &str = "default";
+/// The variables that [`read_object`] needs.
+const VARIABLES: &str = "uuid hangup_cause duration billsec accountcode call_direction direction originator \
+    originating_leg_uuid sip_from_user sip_req_user sip_network_ip sip_auth_username user_context start_epoch \
+    start_stamp answer_epoch answer_stamp end_epoch end_stamp nibble_total_billed cost";
+/// The members of a caller's profile that it needs.
+const PROFILE: [&str; 4] = ["caller_id_number", "destination_number", "context", "network_addr"];
 
 /// Reads a line of CSV. Values are not escaped, so a caller's name can add columns at the beginning: columns are
 /// counted from the last run of start, answer, end, duration, billed seconds and cause.
@@ -45,6 +52,25 @@ pub(super) fn read(line: &str, draft: &mut Draft) -> Option<()> {
     };
     call.write(PRODUCT, draft);
     Some(())
+}
+
+/// Adds the values that describe the call, for a record of `mod_json_cdr` that is too large to be flattened whole.
+pub(in crate::normalise) fn restore_call(record: &Map<String, Value>, draft: &mut Draft) {
+    let Some(variables) = record.get("variables").filter(|variables| variables.get("uuid").is_some()) else { return };
+    let flow = record.get("callflow").map(|flows| flows.as_array().and_then(|all| all.last()).unwrap_or(flows));
+    let mut restore = |prefix: &str, object: &Value, name: &str| {
+        if let Some(value) = object.get(name).filter(|value| value.is_string() || value.is_number()) {
+            draft.optional(&format!("{prefix}.{name}"), value.clone());
+        }
+    };
+    for name in VARIABLES.split(' ') {
+        restore("variables", variables, name);
+    }
+    if let Some(profile) = flow.and_then(|flow| flow.get("caller_profile")) {
+        for name in PROFILE {
+            restore("callflow.caller_profile", profile, name);
+        }
+    }
 }
 
 pub(super) fn read_object(draft: &mut Draft) -> bool {

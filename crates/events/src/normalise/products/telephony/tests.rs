@@ -109,6 +109,21 @@ fn the_direction_follows_context_and_devices_before_the_calling_number() {
     }
 }
 
+#[test]
+fn a_call_with_more_variables_than_an_event_has_fields_is_read() {
+    let mut record = serde_json::json!({
+        "variables": {"uuid": "a-1", "hangup_cause": "NORMAL_CLEARING", "billsec": "60", "sip_auth_username": "2001"},
+        "callflow": [{"caller_profile": {"destination_number": "005352345678"}}],
+    });
+    for number in 0..600 {
+        record["variables"][format!("own_{number}")] = "x".into();
+    }
+    let fields = crate::normalise::json::draft(record.to_string().as_bytes(), ANY_MS).unwrap().fields;
+    assert_eq!(fields["user.name"], "2001");
+    assert_eq!(fields["call.destination"], "+5352345678");
+    assert_eq!(fields["call.seconds"], 60);
+}
+
 proptest! {
     #[test]
     fn arbitrary_lines_never_panic(index in 0..LINES.len(), text in "[\\PC\"'\\\\%<>;]{0,40}", length in 1..300_usize) {
