@@ -19,7 +19,7 @@ pub struct List {
     /// Only incidents that are assigned to this login; `nobody` for those without an assignee.
     #[arg(long)]
     assignee: Option<String>,
-    /// Only incidents of this tenant.
+    /// Only incidents of this tenant, and those with an alert that is shared with it.
     #[arg(long)]
     tenant: Option<String>,
     /// Only incidents that concern this entity, such as user:ann or address:203.0.113.9.

@@ -36,7 +36,7 @@ pub struct List {
     /// Only alerts of this severity or higher.
     #[arg(long, value_parser = ["informational", "low", "medium", "high", "critical"])]
     severity: Option<String>,
-    /// Only alerts of this tenant.
+    /// Only alerts of this tenant, and those that are shared with it.
     #[arg(long)]
     tenant: Option<String>,
     /// Only alerts that concern this entity, such as user:ann or address:203.0.113.9.

@@ -158,12 +158,17 @@ async fn a_tenants_soc_sees_the_shared_alerts_that_are_about_it_alone() {
     ];
     let list = sue.get("/v1/alerts?tenant=acme").await.json();
     assert_eq!(list["alerts"].as_array().unwrap().len(), shown.len(), "{list:#}");
+    let list = carol.get("/v1/alerts?tenant=acme").await.json();
+    assert_eq!(list["alerts"].as_array().unwrap().len(), shown.len(), "the platform finds the same: {list:#}");
+    assert_eq!(sue.get("/v1/alerts?tenant=bolt").await.json()["alerts"], json!([]));
     for id in shown {
         let path = format!("/v1/alerts/{id}");
         until(async || carol.get(&path).await.json()["incident"].is_string().then_some(())).await;
         let alert = sue.get(&path).await.json();
         assert_eq!((&alert["tenant"], &alert["incident"]), (&json!("acme"), &Value::Null), "{alert:#}");
     }
+    assert_ne!(carol.get("/v1/incidents?tenant=acme").await.json()["incidents"], json!([]));
+    assert_eq!(carol.get("/v1/incidents?tenant=core").await.json()["incidents"], json!([]));
     for id in hidden {
         assert_eq!(sue.get(&format!("/v1/alerts/{id}")).await.status, 404);
     }

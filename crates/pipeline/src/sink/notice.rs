@@ -5,7 +5,7 @@
 use super::{Notification, Topic};
 use detection::{Alert, Entity, EntityKind, EventSummary, Severity};
 use events::normalise::OCSF_VERSION;
-use incidents::{AlertLine, Entry, Incident, Status};
+use incidents::{AlertLine, ChangeKind, Entry, Incident, Status};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -81,6 +81,7 @@ impl Notification {
             "event_count": incident.events.len(),
             "events": evidences(listed),
             "change": change,
+            "news": news(incident, change),
         });
         Self {
             key: format!("incident/{}/{}", incident.id, change.id),
@@ -92,6 +93,32 @@ impl Notification {
             to: Vec::new(),
             body: body.to_string(),
         }
+    }
+}
+
+/// Names a change that people should hear of. Returns `None` for any other, such as a further alert or a comment.
+fn news(incident: &Incident, change: &Entry) -> Option<&'static str> {
+    match &change.change.kind {
+        _ if change.void.is_some() => None,
+        _ if change.reopens => Some("reopened"),
+        ChangeKind::Opened { .. } => Some("opened"),
+        ChangeKind::AlertJoined { line, .. } => {
+            let earlier = incident.history.iter().take_while(|entry| entry.id != change.id);
+            let before = earlier.filter(|entry| entry.void.is_none()).filter_map(|entry| match &entry.change.kind {
+                ChangeKind::Opened { line, .. } | ChangeKind::AlertJoined { line, .. } => Some(line.severity),
+                _ => None,
+            });
+            // A notification has the present severity, so a rise that a later one has overtaken would say the same.
+            let decides = incident.severity_set.is_none() && line.severity == incident.severity;
+            (decides && before.max() < Some(line.severity)).then_some("severity raised")
+        }
+        ChangeKind::SeveritySet { .. } => Some("severity changed"),
+        ChangeKind::Acknowledged => Some("acknowledged"),
+        ChangeKind::StatusSet { .. } | ChangeKind::Closed { .. } => Some("status changed"),
+        ChangeKind::Assigned { .. } | ChangeKind::Unassigned => Some("assignee changed"),
+        // These move alerts, and with them severity and status.
+        ChangeKind::Merged { .. } | ChangeKind::Split { .. } | ChangeKind::Undone { .. } => Some("regrouped"),
+        _ => None,
     }
 }
 

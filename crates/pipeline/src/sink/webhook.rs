@@ -116,7 +116,7 @@ impl Sink for Webhook {
         &self.name
     }
     fn wants(&self, notification: &Notification) -> bool {
-        self.wants.admit(notification)
+        self.wants.admit(notification) && self.format.reports(notification)
     }
     fn can_page(&self) -> bool {
         true

@@ -93,3 +93,25 @@ fn each_change_of_an_incident_is_an_incident_finding_under_a_key_of_its_own() {
     assert_eq!(keys.len(), 3);
     assert!(keys.iter().all(|key| key.bytes().all(|byte| byte.is_ascii_graphic())), "a key is a header: {keys:?}");
 }
+
+#[test]
+fn a_further_alert_is_news_only_if_it_raises_the_severity() {
+    let mut desk = IncidentEngine::new(Options::default());
+    let mut step = |input: Input| {
+        let mut effects = Vec::new();
+        desk.step(NOW_MS, input, &mut effects);
+        let Some(Effect::Changed { incident, change }) = effects.pop() else { panic!("nothing has changed") };
+        let body: Value = serde_json::from_str(&Notification::of_incident(&incident, &change).body).unwrap();
+        (incident.id, body["unmapped"]["news"].clone())
+    };
+    let further = |number: u8, severity: Severity| {
+        Input::Alert(Alert { id: detection::AlertId::from_bytes([number; 32]), severity, ..alert() })
+    };
+    let (incident, news) = step(Input::Alert(alert()));
+    assert_eq!(news, "opened");
+    assert_eq!(step(further(1, Severity::High)).1, Value::Null);
+    assert_eq!(step(further(2, Severity::Critical)).1, "severity raised");
+    assert_eq!(step(further(3, Severity::Critical)).1, Value::Null);
+    let command = |command| Input::Command { incident, by: "ann".into(), why: None, command, seen: None };
+    assert_eq!(step(command(IncidentCommand::Acknowledge)).1, "acknowledged");
+}

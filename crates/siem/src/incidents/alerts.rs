@@ -30,11 +30,12 @@ impl Incidents {
         let rule = filter.rule.as_ref().map(id_of);
         let mut found = cache::stored_alerts(&self.node, |stored| {
             let alert = &stored.alert;
-            let passes = |wanted: &Option<String>, actual: &str| wanted.as_ref().is_none_or(|wanted| wanted == actual);
+            // The platform finds what that tenant's own SOC sees.
+            let is_of = |wanted: &str| tenant.as_deref().is_none_or(|own| own == wanted) && stored.is_for(wanted);
             (filter.superseded || stored.superseded_by.is_none())
                 && tenant.as_deref().is_none_or(|tenant| stored.is_for(tenant))
-                && passes(&filter.tenant, tenant.as_deref().unwrap_or(&*alert.tenant))
-                && passes(&rule, &alert.rule.id)
+                && filter.tenant.as_deref().is_none_or(is_of)
+                && rule.as_deref().is_none_or(|rule| rule == &*alert.rule.id)
                 && filter.severity.is_none_or(|least| severity(alert.severity) >= least)
                 && filter.from_ms.is_none_or(|from_ms| alert.last_ms >= from_ms)
                 && filter.to_ms.is_none_or(|to_ms| alert.last_ms < to_ms)

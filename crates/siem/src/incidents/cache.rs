@@ -221,16 +221,9 @@ impl Stored {
         named.map(|entity| entity.name.to_string()).chain([self.alert.tenant.to_string()]).collect()
     }
 
-    /// Returns whether a tenant's own SOC may see the alert. It sees an alert of the platform only if the rule shares
-    /// it and no event can be another tenant's: there is only one, or the rule groups by tenant.
+    /// Returns whether a tenant's own SOC may see the alert: it is the tenant's, or shared with it.
     pub fn is_for(&self, tenant: &str) -> bool {
-        let alert = &self.alert;
-        let is_tenant = |entity: &Entity| entity.kind == EntityKind::Tenant && *entity.name == *tenant;
-        let has_only_its_events = || match alert.group_key.get(TENANT_FIELD) {
-            Some(group) => group == tenant,
-            None => alert.group_key.is_empty() && self.events() == 1 && alert.entities.iter().any(is_tenant),
-        };
-        *alert.tenant == *tenant || (&*alert.tenant == "platform" && alert.rule.is_shared() && has_only_its_events())
+        *self.alert.tenant == *tenant || shared_with(&self.alert, self.events()) == Some(tenant)
     }
 
     /// Returns the time of the last event, in milliseconds since 1970.
@@ -256,6 +249,19 @@ impl Stored {
         }
         Some(Self { alert, superseded_by, count: number(&COUNT), last_ms: number(&LAST_MS), whom })
     }
+}
+
+/// Returns the tenant that may see an alert of the platform with this number of events. The rule must share it, and no
+/// event can be another tenant's: there is only one, or the rule groups by tenant.
+pub(super) fn shared_with(alert: &Alert, events: u64) -> Option<&str> {
+    let tenant = match alert.group_key.get(TENANT_FIELD) {
+        Some(group) => group.as_str(),
+        None if alert.group_key.is_empty() && events == 1 => {
+            &*alert.entities.iter().find(|entity| entity.kind == EntityKind::Tenant)?.name
+        }
+        None => return None,
+    };
+    (&*alert.tenant == "platform" && alert.rule.is_shared() && tenant != "platform").then_some(tenant)
 }
 
 pub(crate) fn stored_alert(node: &Node, id: AlertId) -> ApiResult<Option<Stored>> {

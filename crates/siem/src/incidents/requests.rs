@@ -22,7 +22,11 @@ impl Incidents {
     pub async fn incidents(&self, who: &Who, filter: &IncidentFilter) -> ApiResult<IncidentList> {
         may_see(&self.node, who, "incidents").await?;
         let context = self.view_context()?;
-        let matcher = view::Matcher::new(filter)?;
+        let shared = match filter.tenant.as_deref() {
+            Some(tenant) => cache::stored_alerts(&self.node, |one| *one.alert.tenant != *tenant && one.is_for(tenant))?,
+            None => Vec::new(),
+        };
+        let matcher = view::Matcher::new(filter, shared.into_iter().map(|stored| stored.alert.id).collect())?;
         let found = self.cache.look(|engine| {
             let all = engine.iter().filter(|incident| incident.merged_into.is_none() && matcher.matches(incident));
             let summaries = all.map(|incident| view::summary(incident, &context));

@@ -13,7 +13,7 @@ use api::types::{
 };
 use detection::attack::Mapping;
 use detection::rules::RuleSet;
-use detection::{Entity, EntityCounts, VersionId, entity};
+use detection::{AlertId, Entity, EntityCounts, VersionId, entity};
 use incidents::breach::{self, Clock, ClockState};
 use incidents::mute::{Mute, quiet_until_ms};
 use incidents::risk::{self, Risk, Weights};
@@ -37,10 +37,12 @@ pub(super) struct Matcher<'a> {
     filter: &'a IncidentFilter,
     entity: Option<Entity>,
     text: Option<String>,
+    /// The platform's alerts that are shared with the filter's tenant.
+    shared: BTreeSet<AlertId>,
 }
 
 impl<'a> Matcher<'a> {
-    pub fn new(filter: &'a IncidentFilter) -> ApiResult<Self> {
+    pub fn new(filter: &'a IncidentFilter, shared: BTreeSet<AlertId>) -> ApiResult<Self> {
         let entity = match &filter.entity {
             Some((kind, name)) => {
                 let entity = entity::parse(kind, name);
@@ -48,17 +50,18 @@ impl<'a> Matcher<'a> {
             }
             None => None,
         };
-        Ok(Self { filter, entity, text: filter.text.as_ref().map(|text| text.to_lowercase()) })
+        Ok(Self { filter, entity, text: filter.text.as_ref().map(|text| text.to_lowercase()), shared })
     }
 
     /// Applies all criteria except the priority, which depends on the risk.
     pub fn matches(&self, incident: &Incident) -> bool {
         let filter = self.filter;
         let of_assignee = |wanted: &String| incident.assignee.as_deref().unwrap_or_default() == wanted;
+        let has_shared = || incident.alerts.keys().any(|alert| self.shared.contains(alert));
         (filter.statuses.is_empty() || filter.statuses.contains(&status(incident.status)))
             && filter.severity.is_none_or(|least| severity(incident.severity) >= least)
             && filter.assignee.as_ref().is_none_or(of_assignee)
-            && filter.tenant.as_ref().is_none_or(|tenant| *tenant == *incident.tenant)
+            && filter.tenant.as_ref().is_none_or(|tenant| *tenant == *incident.tenant || has_shared())
             && self.entity.as_ref().is_none_or(|entity| incident.entities.contains(entity))
             && self.text.as_ref().is_none_or(|text| mentions(incident, text))
     }

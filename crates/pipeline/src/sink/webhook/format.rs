@@ -4,11 +4,14 @@
 
 use super::super::{Notification, Refused, Topic, message};
 use detection::Severity;
+use detection::rules::TENANT_FIELD;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 /// The maximum length of a Slack section before escaping, in bytes. Escaped it stays within Slack's 3,000 characters.
 const SECTION_BYTES_MAX: usize = 590;
+/// The maximum length of a list of tenants, in bytes. It leaves room for the other facts of its section.
+const TENANTS_BYTES_MAX: usize = 255;
 /// PagerDuty's limits for a summary and a deduplication key, in bytes.
 const SUMMARY_BYTES_MAX: usize = 1_024;
 const DEDUP_KEY_BYTES_MAX: usize = 255;
@@ -29,6 +32,15 @@ pub enum Format {
 }
 
 impl Format {
+    /// Returns whether a notification is sent in this format. People read the services, so they get only an incident's
+    /// news.
+    pub(super) fn reports(self, notification: &Notification) -> bool {
+        let is_routine = |details: Value| details["unmapped"].get("news").is_some_and(Value::is_null);
+        self == Self::Holdfast
+            || notification.topic != Topic::Incident
+            || !serde_json::from_str::<Value>(&notification.body).is_ok_and(is_routine)
+    }
+
     pub(super) fn body(self, notification: &Notification, routing_key: &str) -> Result<String, Refused> {
         match self {
             Self::Holdfast => message::json(notification),
@@ -56,13 +68,17 @@ fn slack(notification: &Notification) -> Value {
     let details: Value = serde_json::from_str(&notification.body).unwrap_or_default();
     let observables = details["observables"].as_array().into_iter().flatten();
     let about: Vec<&str> = observables.filter_map(|one| one["value"].as_str()).collect();
-    let Notification { severity, topic, tenant, key, .. } = notification;
-    let mut facts = vec![format!("{} {}", severity.name(), topic.name()), format!("tenant {tenant}")];
+    let Notification { severity, topic, key, .. } = notification;
+    let mut facts = vec![format!("{} {}", severity.name(), topic.name())];
+    facts.extend(details["unmapped"]["news"].as_str().map(str::to_owned));
+    facts.push(format!("tenant {}", tenants(notification, &details)));
     facts.extend(details["status"].as_str().map(|status| format!("status {status}")));
+    facts.extend(details["assignee"]["name"].as_str().map(|name| format!("assigned to {name}")));
     facts.extend(time(notification));
     facts.push(key.clone());
     let subject = escaped(summary(notification));
-    let texts = [subject.clone(), escaped(&facts.join(" · ")), escaped(&about.join(", "))];
+    let event = escaped(event_text(&details).unwrap_or_default());
+    let texts = [subject.clone(), escaped(&facts.join(" · ")), escaped(&about.join(", ")), event];
     // Slack finds no mentions, links or formatting in plain text. It refuses an empty section.
     let plain = |text: String| json!({ "type": "plain_text", "text": text, "emoji": false });
     let section = |text: String| json!({ "type": "section", "text": plain(text) });
@@ -103,11 +119,12 @@ fn pagerduty(notification: &Notification, routing_key: &str) -> Value {
         Severity::Medium => "warning",
         Severity::Low | Severity::Informational => "info",
     };
+    let texts: Vec<&str> = std::iter::once(summary(notification)).chain(event_text(&details)).collect();
     event["payload"] = json!({
-        "summary": line(summary(notification), SUMMARY_BYTES_MAX),
+        "summary": line(&texts.join(": "), SUMMARY_BYTES_MAX),
         "source": "holdfast",
         "severity": severity,
-        "group": notification.tenant,
+        "group": tenants(notification, &details),
         "class": notification.topic.name(),
     });
     if let Some(time) = time(notification) {
@@ -129,6 +146,21 @@ fn dedup_key(notification: &Notification, details: &Value) -> String {
     };
     let key = incident.map_or_else(|| notification.key.clone(), |id| format!("incident/{id}"));
     if key.len() > DEDUP_KEY_BYTES_MAX { blake3::hash(key.as_bytes()).to_hex().to_string() } else { key }
+}
+
+/// Names the tenants whose events a notification is about, which the platform's rules find for all. Else its owner.
+fn tenants(notification: &Notification, details: &Value) -> String {
+    let observables = details["observables"].as_array().into_iter().flatten();
+    let of_finding = observables.filter(|one| one["name"] == TENANT_FIELD).map(|one| &one["value"]);
+    let of_page = details["tenants"].as_array().into_iter().flatten();
+    let names: Vec<&str> = of_finding.chain(of_page).filter_map(Value::as_str).collect();
+    if names.is_empty() { notification.tenant.clone() } else { line(&names.join(", "), TENANTS_BYTES_MAX) }
+}
+
+/// Returns the text of the last event that an alert or incident lists. A rule's title says only the kind of thing.
+fn event_text(details: &Value) -> Option<&str> {
+    let events = details["evidences"].as_array().or_else(|| details["unmapped"]["events"].as_array())?;
+    events.last()?["data"]["text"].as_str().filter(|text| !text.trim().is_empty())
 }
 
 /// Returns the subject, or the key in place of a blank one, which both services refuse.
@@ -174,6 +206,28 @@ mod tests {
         assert_eq!(message["blocks"][2]["text"], json!({"type": "plain_text", "text": shown, "emoji": false}));
         assert_eq!(message["blocks"][1]["text"]["text"], "high alert · tenant acme · 2026-06-15T02:04:59Z · alert/1");
         assert!(escaped(&"&".repeat(5_000)).len() <= 3_000);
+    }
+
+    #[test]
+    fn a_post_names_the_tenants_concerned_and_says_what_happened() {
+        let tenant = |name: &str| json!({"name": TENANT_FIELD, "value": name});
+        let events = json!([{"data": {"text": "drop.txt:1: is no list"}}]);
+        let body = json!({"observables": [tenant("bolt"), tenant("core")], "unmapped": {"events": events}});
+        let incident = notice(Topic::Incident, "incident/7/a", "Refused", &body);
+        let (blocks, payload) = (slack(&incident)["blocks"].clone(), pagerduty(&incident, "R")["payload"].clone());
+        assert!(blocks[1]["text"]["text"].as_str().unwrap().starts_with("high incident · tenant bolt, core · "));
+        assert_eq!(blocks[3]["text"]["text"], "drop.txt:1: is no list");
+        assert_eq!([&payload["group"], &payload["summary"]], ["bolt, core", "Refused: drop.txt:1: is no list"]);
+        let page = notice(Topic::Page, "page/b", "Refused", &json!({"tenants": ["bolt"]}));
+        assert_eq!(pagerduty(&page, "R")["payload"]["group"], "bolt");
+    }
+
+    #[test]
+    fn the_services_get_only_the_news_of_an_incident() {
+        for (news, expected) in [(json!("opened"), [true; 3]), (Value::Null, [true, false, false])] {
+            let change = notice(Topic::Incident, "incident/7/a", "Brute force", &json!({"unmapped": {"news": news}}));
+            assert_eq!([Format::Holdfast, Format::Slack, Format::Pagerduty].map(|one| one.reports(&change)), expected);
+        }
     }
 
     #[test]

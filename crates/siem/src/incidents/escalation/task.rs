@@ -117,6 +117,8 @@ struct Candidate {
     opened_in: Option<RegionId>,
     title: String,
     entities: Vec<String>,
+    /// The tenants whose events the incident is about.
+    tenants: Vec<String>,
     alerts: usize,
 }
 
@@ -268,11 +270,13 @@ impl Candidate {
     fn of(incident: &Incident, (mutes, weights): (&[Mute], Option<&Weights>), now_ms: u64) -> Self {
         let state = weights.map_or_else(|| State::of(incident), |weights| State::at(incident, weights, now_ms));
         let state = State { quiet_until_ms: quiet_until_ms(incident, mutes, now_ms), ..state };
+        let tenants = incident.entities.iter().filter(|one| one.kind == detection::EntityKind::Tenant);
         Self {
             state,
             opened_in: opened_in(incident),
             title: incident.title.to_string(),
             entities: incident.entities.iter().take(NAMED_MAX).map(entity::text).collect(),
+            tenants: tenants.take(NAMED_MAX).map(|one| one.name.to_string()).collect(),
             alerts: incident.alerts.len(),
         }
     }
@@ -423,6 +427,7 @@ fn page_notification(candidate: &Candidate, one: &DuePage, together: usize) -> N
         "cause": candidate.state.cause,
         "alerts": candidate.alerts,
         "entities": candidate.entities,
+        "tenants": candidate.tenants,
         "policy": one.policy,
         "round": one.round + 1,
         "step": one.step + 1,

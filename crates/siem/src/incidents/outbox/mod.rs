@@ -2,6 +2,7 @@
 
 pub(crate) mod page;
 mod queue;
+mod records;
 pub mod rejected;
 mod requests;
 pub mod task;

@@ -6,18 +6,18 @@
 
 use super::page::{self, Outcome, PageRecord};
 use super::queue::{Item, Lane, POSTPONED_MAX, Queue, Source};
+use super::records::{from_entry, from_source};
 use super::rejected::{self, RejectedNotification, letters};
 use crate::incidents::cache::Cache;
 use crate::incidents::change_log::{self, ChangeLogEntry, POSITION, STORE_EVERY};
 use crate::incidents::tickets::stored::{self, ticket_response};
 use api::ApiResult;
 use async_trait::async_trait;
-use detection::Alert;
-use incidents::{Change, Input};
-use machine::command::{Row, Select, Transact};
-use machine::control::platform::{self, ONLY};
+use incidents::Input;
+use machine::command::{Row, Transact};
+use machine::control::platform;
 use model::codec::{decode, encode};
-use model::{FieldState, TenantId, Value, VersionVector};
+use model::{TenantId, VersionVector};
 use pipeline::sink::{Notification, Refused, Sink, Topic};
 use replica::Node;
 use replica::audit_log::record::draft;
@@ -147,7 +147,8 @@ impl<'a> NotificationSender<'a> {
                 tracing::error!(key = %String::from_utf8_lossy(&key), "a postponed notification cannot be decoded");
                 continue;
             };
-            match from_source(&self.outbox.cache, &source).await? {
+            let name = String::from_utf8_lossy(&key[WAITING.len()..]).into_owned();
+            match from_source(&self.outbox.cache, &source, &name).await? {
                 Some(notification) => {
                     self.postponed.insert(notification.key.clone());
                     self.queue.restore(Item::new(source, notification, since_ms));
@@ -193,9 +194,8 @@ impl<'a> NotificationSender<'a> {
             let is_replay = |one: &RejectedNotification| one.is_asked_for && one.region == node.region.id;
             for rejection in letters(&node, Some(sink))?.into_iter().filter(is_replay) {
                 // The sink's filter does not count, since an operator has asked for the notification.
-                if let Some(notification) =
-                    from_source(&self.outbox.cache, &rejection.source).await?.filter(|one| self.outbox.sends(one))
-                {
+                let rebuilt = from_source(&self.outbox.cache, &rejection.source, &rejection.key).await?;
+                if let Some(notification) = rebuilt.filter(|one| self.outbox.sends(one)) {
                     self.queue.push(Item::new(rejection.source, notification, node.now_ms()));
                 }
             }
@@ -203,11 +203,11 @@ impl<'a> NotificationSender<'a> {
         }
         let read = change_log::after(&node, self.position);
         let (entries, end) = read.map_err(|error| internal("the change log cannot be read", &error))?;
-        let mut items = Vec::new();
+        let (mut items, outbox) = (Vec::new(), self.outbox);
         // All pages are in the table of notifications, so their lane skips the other tables.
         let may_be_of_lane = |one: &&ChangeLogEntry| self.outbox.lane == Lane::Other || one.table == platform::NOTICES;
         for one in entries.iter().filter(may_be_of_lane).filter(|one| one.at_ms >= self.since_ms) {
-            if let Some(found) = from_entry(&self.outbox.cache, one).await?.filter(|found| self.outbox.wants(found)) {
+            if let Some(found) = from_entry(&outbox.cache, one, |found| outbox.wants(found)).await? {
                 let source = Source { table: one.table, key: one.key.clone() };
                 items.push(Item::new(source, found, node.now_ms()));
             }
@@ -436,54 +436,4 @@ impl<'a> NotificationSender<'a> {
 
 fn row_key(key: &str) -> Vec<u8> {
     [WAITING, key.as_bytes()].concat()
-}
-
-async fn from_entry(cache: &Cache, entry: &ChangeLogEntry) -> ApiResult<Option<Notification>> {
-    match entry.text(ONLY) {
-        Some(json) => from_json(cache, &Source { table: entry.table, key: entry.key.clone() }, json).await,
-        None => Ok(None),
-    }
-}
-
-async fn from_source(cache: &Cache, source: &Source) -> ApiResult<Option<Notification>> {
-    let found = cache.node.platform_records(source.table, &Select::Key(source.key.clone()))?;
-    let field = found.records.first().and_then(|(_, record)| record.fields.get(&ONLY)).map(FieldState::value);
-    match field {
-        Some(Value::Text(json)) => from_json(cache, source, &json).await,
-        _ => Ok(None),
-    }
-}
-
-/// Converts a record into a notification. Logs and skips records that cannot be decoded, since retrying is useless.
-async fn from_json(cache: &Cache, source: &Source, json: &str) -> ApiResult<Option<Notification>> {
-    let node = &*cache.node;
-    let unreadable = |error: &dyn std::fmt::Display| {
-        tracing::error!(%error, key = source.key, "a record to notify about cannot be decoded");
-    };
-    match source.table {
-        platform::ALERTS => {
-            let alert = serde_json::from_str::<Alert>(json).inspect_err(|error| unreadable(error));
-            Ok(alert.ok().map(|alert| Notification::of_alert(&alert)))
-        }
-        platform::INCIDENTS => {
-            let Ok(change) = Change::decode(json.as_bytes()).inspect_err(|error| unreadable(error)) else {
-                return Ok(None);
-            };
-            let mut state = cache.state.lock().await;
-            let Some(incident) = state.refresh_with(node, change.incident)?.get(change.incident) else {
-                return Ok(None);
-            };
-            let entry = incident.history.iter().find(|entry| entry.id == change.id());
-            Ok(entry.map(|entry| Notification::of_incident(incident, entry)))
-        }
-        platform::NOTICES => {
-            let notification = serde_json::from_str(json).inspect_err(|error| unreadable(error));
-            // A stored notification about access names people by their logins.
-            Ok(notification.ok().map(|notification: Notification| match notification.topic {
-                Topic::Access => Notification { to: node.email_addresses(&notification.to), ..notification },
-                _ => notification,
-            }))
-        }
-        _ => Ok(None),
-    }
 }
