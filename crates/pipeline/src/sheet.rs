@@ -3,6 +3,7 @@
 //! [`workbook`] reads Excel's own format.
 
 mod encoding;
+mod shown;
 mod split;
 mod text;
 mod western;
@@ -41,6 +42,8 @@ pub struct Row {
     pub last_line: u64,
     /// Whether no row follows.
     pub is_last: bool,
+    /// Whether it has a line end.
+    pub has_end: bool,
     /// Whether a quote is not closed at the end of a cell, so that the cells are not those that were meant.
     pub is_open: bool,
 }
@@ -81,7 +84,8 @@ impl File {
     pub fn open(from: impl Read + Send + 'static, column: &str) -> Result<Self, OpenError> {
         let text = Text::open(from)?;
         match text.buffered().trim_ascii_start() {
-            [b'{' | b'[', ..] => Ok(Self::Objects(Objects { text })),
+            [b'{', ..] => Ok(Self::Objects(Objects { text, is_list: false, number: 0 })),
+            [b'[', ..] => Ok(Self::Objects(Objects { text, is_list: true, number: 0 })),
             _ => Sheet::read(text, column).map(Self::Sheet),
         }
     }
@@ -140,7 +144,8 @@ impl Sheet {
             let is_verbatim = key.is_some_and(|key| key.is_quoted && !key.bytes.is_empty());
             let cells: Vec<String> = cells.into_iter().map(|cell| decode(cell, is_verbatim)).collect();
             if is_verbatim || cells.iter().any(|cell| !cell.trim().is_empty()) {
-                return Ok(Some(Row { line, cells, quoted, last_line, is_last: self.text.is_at_end()?, is_open }));
+                let is_last = self.text.is_at_end()?;
+                return Ok(Some(Row { line, cells, quoted, last_line, is_last, has_end, is_open }));
             }
         }
     }
@@ -164,8 +169,12 @@ impl Iterator for Sheet {
 }
 
 /// An iterator over the objects of a JSON file, each with its line number. Objects may span lines and be in a list.
+/// Those of a list may share a line; they are then counted on, so that no two have the same number.
 pub struct Objects {
     text: Text,
+    is_list: bool,
+    /// The number of the last object.
+    number: u64,
 }
 
 impl Iterator for Objects {
@@ -173,7 +182,8 @@ impl Iterator for Objects {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let record = match self.text.next_object() {
+            let next = if self.is_list { self.text.next_item() } else { self.text.next_object() };
+            let record = match next {
                 Ok(record) => record?,
                 Err(error) => return Some(Err(error)),
             };
@@ -181,7 +191,8 @@ impl Iterator for Objects {
             // In a list, a piece also has the brackets and commas around its object, or nothing else.
             let object = object.trim().trim_start_matches(['[', ',']).trim_end_matches([']', ',']).trim();
             if !object.is_empty() {
-                return Some(Ok((record.line, object.to_owned())));
+                self.number = record.line.max(self.number + 1);
+                return Some(Ok((self.number, object.to_owned())));
             }
         }
     }
@@ -237,6 +248,7 @@ mod tests {
         let both = |first, second| vec![(first, "{\"a\":1}".to_owned()), (second, "{\"b\":[2]}".to_owned())];
         assert_eq!(read("{\"a\":1}\n\n{\"b\":[2]}"), both(1, 3));
         assert_eq!(read("[\n{\"a\":1},\n{\"b\":[2]}\n]\n"), both(2, 3));
+        assert_eq!(read("[{\"a\":1}, {\"b\":[2]}]"), both(1, 2));
         assert_eq!(read("{\n\"a\": 1\n}\n{}"), [(1, "{\n\"a\": 1\n}".to_owned()), (4, "{}".to_owned())]);
     }
 }

@@ -40,6 +40,10 @@ pub enum Kind {
     },
     /// Dates and times in ISO 8601; beyond the year 9999 in milliseconds since 1970.
     Time,
+    /// Lengths of time, as whole numbers of the unit that is 10 to the power of `-digits` seconds.
+    Duration {
+        digits: i32,
+    },
     Other,
 }
 
@@ -50,6 +54,10 @@ impl Kind {
             DataType::Float32 => Self::Float { bits: f32::MANTISSA_DIGITS },
             DataType::Float64 => Self::Float { bits: f64::MANTISSA_DIGITS },
             DataType::Timestamp(..) | DataType::Date32 => Self::Time,
+            DataType::Duration(TimeUnit::Second) => Self::Duration { digits: 0 },
+            DataType::Duration(TimeUnit::Millisecond) => Self::Duration { digits: 3 },
+            DataType::Duration(TimeUnit::Microsecond) => Self::Duration { digits: 6 },
+            DataType::Duration(TimeUnit::Nanosecond) => Self::Duration { digits: 9 },
             other if other.is_numeric() => Self::Number,
             _ => Self::Other,
         }

@@ -6,10 +6,10 @@ use crate::ArchiveError;
 use crate::read::guarded;
 use arrow_array::RecordBatch;
 use arrow_schema::DataType;
-use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
 };
+use parquet::arrow::{ProjectionMask, parquet_to_arrow_schema};
 use parquet::basic::LogicalType;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{FileMetaData, ParquetMetaData};
@@ -55,7 +55,15 @@ impl Table {
     }
 
     pub fn kinds(&self) -> Vec<Kind> {
-        self.reader.schema().fields().iter().map(|field| Kind::of(field.data_type())).collect()
+        // Parquet has no type for durations: only the embedded Arrow schema tells them from numbers.
+        let entries = self.reader.metadata().file_metadata().key_value_metadata();
+        let embedded = guarded(&self.name, || parquet_to_arrow_schema(self.reader.parquet_schema(), entries)).ok();
+        let duration = |at: usize| {
+            let kind = Kind::of(embedded.as_ref()?.fields().get(at)?.data_type());
+            matches!(kind, Kind::Duration { .. }).then_some(kind)
+        };
+        let fields = self.reader.schema().fields().iter().enumerate();
+        fields.map(|(at, field)| duration(at).unwrap_or_else(|| Kind::of(field.data_type()))).collect()
     }
 
     pub fn row_count(&self) -> u64 {

@@ -18,3 +18,4 @@ mod survey;
 #[cfg(test)]
 mod tests;
 mod times;
+mod widths;

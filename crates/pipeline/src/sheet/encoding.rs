@@ -44,21 +44,36 @@ impl Encoding {
             text::Encoding::Utf16Be => return Ok(Self(Some(UTF_16BE))),
             text::Encoding::Bytes => {}
         }
-        let mut from = BufReader::new(io::Cursor::new(std::mem::take(&mut line)).chain(from));
-        let (mut evidence, mut number) = (Evidence::default(), 1);
-        loop {
-            let length = (&mut from).take(CHUNK_BYTES).read_until(b'\n', &mut line)?;
-            if line.is_empty() {
-                return evidence.verdict();
-            }
-            // A character that the end of a piece cuts belongs to the next piece.
-            let is_full = length as u64 == CHUNK_BYTES;
-            let cut = std::str::from_utf8(&line).err().filter(|error| is_full && error.error_len().is_none());
-            let rest = line.split_off(cut.map_or(line.len(), |error| error.valid_up_to()));
-            evidence.add(&line, number);
-            number += u64::from(line.ends_with(b"\n"));
-            line = rest;
+        Evidence::of(io::Cursor::new(line).chain(from))?.verdict()
+    }
+
+    /// Reads a whole file for which this encoding was named.
+    ///
+    /// # Errors
+    /// Fails if the file is UTF-8, whose accents this encoding would garble.
+    pub fn confirm(self, mut from: impl Read) -> io::Result<Self> {
+        let mut first = Vec::new();
+        (&mut from).take(3).read_to_end(&mut first)?;
+        // The decoder obeys a byte-order mark, whatever was named.
+        let has_mark = encoding_rs::Encoding::for_bom(&first).is_some();
+        if has_mark || self.0.is_none_or(|encoding| encoding == UTF_8 || !encoding.is_ascii_compatible()) {
+            return Ok(self);
         }
+        let evidence = Evidence::of(io::Cursor::new(first).chain(from))?;
+        if evidence.has_unicode && !evidence.has_other {
+            let name = self.name();
+            return Err(io::Error::other(format!("the file is UTF-8, which {name} would garble: leave out --encoding")));
+        }
+        Ok(self)
+    }
+
+    /// Returns the first of these numbered lines that speaks against Windows-1252, if [`Self::detect`] would fail.
+    pub(crate) fn foreign_line<'a>(lines: impl Iterator<Item = (u64, &'a [u8])>) -> Option<u64> {
+        let mut evidence = Evidence::default();
+        for (number, line) in lines {
+            evidence.add(line, number);
+        }
+        evidence.odd_line.filter(|_| evidence.verdict().is_err())
     }
 
     pub fn name(self) -> &'static str {
@@ -88,6 +103,24 @@ struct Evidence {
 }
 
 impl Evidence {
+    fn of(from: impl Read) -> io::Result<Self> {
+        let (mut from, mut line) = (BufReader::new(from), Vec::new());
+        let (mut evidence, mut number) = (Self::default(), 1);
+        loop {
+            let length = (&mut from).take(CHUNK_BYTES).read_until(b'\n', &mut line)?;
+            if line.is_empty() {
+                return Ok(evidence);
+            }
+            // A character that the end of a piece cuts belongs to the next piece.
+            let is_full = length as u64 == CHUNK_BYTES;
+            let cut = std::str::from_utf8(&line).err().filter(|error| is_full && error.error_len().is_none());
+            let rest = line.split_off(cut.map_or(line.len(), |error| error.valid_up_to()));
+            evidence.add(&line, number);
+            number += u64::from(line.ends_with(b"\n"));
+            line = rest;
+        }
+    }
+
     fn add(&mut self, line: &[u8], number: u64) {
         if line.is_ascii() {
             return;
@@ -207,6 +240,15 @@ mod tests {
             }
         }
         assert!(read(b"a\nM\xfcller\n", Some("utf-8")).unwrap_err().to_string().contains("line 2 is not UTF-8"));
+    }
+
+    #[test]
+    fn utf_8_is_refused_under_another_name() {
+        let named: Encoding = "windows-1250".parse().unwrap();
+        assert!(named.confirm("Dvořák".as_bytes()).unwrap_err().to_string().contains("leave out --encoding"));
+        for file in [saved("Dvořák", "windows-1250"), b"Ann".to_vec(), "\u{feff}Dvořák".as_bytes().to_vec()] {
+            assert_eq!(named.confirm(file.as_slice()).unwrap(), named);
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use crate::source::{Framing, line_count};
 use bytes::{Bytes, BytesMut};
 use events::source::text::Encoding;
+use serde::de::IgnoredAny;
 use std::io::{self, Read};
 
 /// The number of bytes that are read at once.
@@ -89,6 +90,27 @@ impl Text {
         let line = self.line;
         self.line += line_count(&text);
         Ok(Some(RawRecord { line, text }))
+    }
+
+    /// Returns the next object of a JSON list, wherever it is on its line. Anything else is a piece as above.
+    pub(super) fn next_item(&mut self) -> io::Result<Option<RawRecord>> {
+        loop {
+            let gap = self.text.iter().take_while(|byte| b"[], \t\r\n".contains(*byte)).count();
+            self.skip(gap);
+            let (first, length) = {
+                let mut values = serde_json::Deserializer::from_slice(&self.text).into_iter::<IgnoredAny>();
+                (values.next(), values.byte_offset())
+            };
+            if matches!(first, Some(Ok(_))) && self.text.starts_with(b"{") {
+                let record = RawRecord { line: self.line, text: self.text.split_to(length).freeze() };
+                self.line += line_count(&record.text);
+                return Ok(Some(record));
+            }
+            let is_unfinished = first.is_none_or(|value| value.is_err_and(|error| error.is_eof()));
+            if !is_unfinished || !self.read_more()? {
+                return self.next_object();
+            }
+        }
     }
 
     /// Whether nothing follows but white space.

@@ -1,8 +1,10 @@
 //! Reads a sheet of an Excel workbook (`.xlsx`) row by row. Formulas are never computed: their saved values count.
 
-use calamine::{DataRef, ExcelDateTime, Reader as _, SheetType, SheetVisible, Xlsx};
+pub use super::shown::Shown;
+
+use calamine::{DataRef, Dimensions, ExcelDateTime, Reader as _, SheetType, SheetVisible, Xlsx};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Cursor, Read};
 
 /// The size above which a workbook is refused. It is held in memory, and so are its texts.
@@ -17,11 +19,15 @@ const SHARING_MAX: u64 = 4;
 const COLUMNS_MAX: u32 = 16_384;
 /// The number of formulas without a value above which the whole sheet is refused.
 const UNCOMPUTED_MAX: usize = 100_000;
+/// The same for cells that are merged with others.
+const MERGED_MAX: usize = 1_000_000;
 /// The number of rows among which the header must be.
 const HEADER_ROWS_MAX: usize = 20;
 /// The number of 9999-12-31, plus one.
 const DAYS_MAX: f64 = 2_958_466.0;
-const UNCOMPUTED: &str = "a formula has no saved value: open the file in a spreadsheet program, and save it";
+const UNCOMPUTED: &str =
+    "a formula has no saved value: open the file in a spreadsheet program, recalculate, and save it";
+const MERGED: &str = "the cell is merged with another one: unmerge them, and give each its value";
 
 type Book<'a> = Xlsx<Cursor<&'a [u8]>>;
 
@@ -29,8 +35,8 @@ type Book<'a> = Xlsx<Cursor<&'a [u8]>>;
 pub enum Cell {
     /// A text; also a truth value, and a date or time in ISO 8601 without a zone.
     Text(String),
-    /// A number. Its format fills it with zeros to `width` digits, as for postcodes.
-    Number { value: f64, width: usize },
+    /// A number, and the text that its format makes of it.
+    Number { value: f64, shown: Shown },
     /// The reason why the cell has no value.
     Error(String),
 }
@@ -81,13 +87,59 @@ pub fn read(
     }
     let mut book: Book<'_> = Xlsx::new(Cursor::new(bytes.as_slice())).map_err(damaged)?;
     let name = choose(&mut book, sheet, column, size_bytes_max)?;
-    let uncomputed = uncomputed(&mut book, &name)?;
+    let uncomputed = uncomputed(&mut book, &name, awaits_calculation(&bytes))?;
+    let mut merged = Merged::new(&book.merge_cells_by_sheet_name(&name).map_err(damaged)?);
     let mut has_begun = false;
-    rows(&mut book, &name, &uncomputed, size_bytes_max, |row| {
+    rows(&mut book, &name, &uncomputed, size_bytes_max, |mut row| {
         has_begun = has_begun || row.has(column);
-        if has_begun { each(row).map(|()| true) } else { Ok(true) }
+        if has_begun {
+            merged.mark(&mut row)?;
+            each(row)?;
+        }
+        Ok(true)
     })?;
     Ok(name)
+}
+
+/// Finds the cells of named columns that the value of a merged cell covers. They would read as empty cells.
+#[derive(Default)]
+struct Merged {
+    /// The last row and column of each range, by its first ones.
+    ranges: BTreeMap<(u64, usize), (u64, usize)>,
+    /// The columns that have a name.
+    named: BTreeSet<usize>,
+    /// The last row up to which a column is covered.
+    covered: BTreeMap<usize, u64>,
+    count: usize,
+}
+
+impl Merged {
+    fn new(ranges: &[Dimensions]) -> Self {
+        let place = |(row, column): (u32, u32)| (u64::from(row) + 1, column as usize);
+        Self { ranges: ranges.iter().map(|range| (place(range.start), place(range.end))).collect(), ..Self::default() }
+    }
+
+    /// Adds an error for each such cell. Takes the rows in their order, from the header on.
+    fn mark(&mut self, row: &mut Row) -> io::Result<()> {
+        if self.named.is_empty() {
+            self.named = row.cells.iter().map(|(column, _)| *column).collect();
+        }
+        for (column, _) in &row.cells {
+            let Some(&(line, last)) = self.ranges.get(&(row.line, *column)) else { continue };
+            self.covered.extend(self.named.range(*column..=last.max(*column)).map(|column| (*column, line)));
+        }
+        self.covered.retain(|_, line| *line >= row.line);
+        for column in self.covered.keys() {
+            if let Err(at) = row.cells.binary_search_by_key(column, |cell| cell.0) {
+                row.cells.insert(at, (*column, Cell::Error(MERGED.into())));
+                self.count += 1;
+            }
+        }
+        if self.count > MERGED_MAX {
+            return Err(io::Error::other("the sheet has too many merged cells: unmerge them"));
+        }
+        Ok(())
+    }
 }
 
 fn too_large() -> io::Error {
@@ -98,13 +150,19 @@ fn damaged(error: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!("it is no readable .xlsx workbook: unpack it, or save it as .xlsx or CSV ({error})"))
 }
 
-/// Unpacks everything that begins like a part of a zip file. The sizes that such a file declares may be false.
-fn unpacks_within(zip: &[u8], mut left: u64) -> bool {
-    for (count, at) in memchr::memmem::find_iter(zip, b"PK\x03\x04").enumerate() {
+/// Returns the name of everything that begins like a part of a zip file, and the bytes from its content on.
+fn parts(zip: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    memchr::memmem::find_iter(zip, b"PK\x03\x04").filter_map(move |at| {
         // The header of a part has 30 bytes, and ends with the lengths of two fields that follow it.
-        let Some(header) = zip.get(at..at + 30) else { break };
+        let (header, rest) = zip[at..].split_at_checked(30)?;
         let length = |at: usize| usize::from(u16::from_le_bytes([header[at], header[at + 1]]));
-        let packed = zip.get(at + 30 + length(26) + length(28)..).unwrap_or_default();
+        Some((rest.get(..length(26)).unwrap_or_default(), rest.get(length(26) + length(28)..).unwrap_or_default()))
+    })
+}
+
+/// Unpacks all parts. The sizes that a zip file declares may be false.
+fn unpacks_within(zip: &[u8], mut left: u64) -> bool {
+    for (count, (_, packed)) in parts(zip).enumerate() {
         let mut part = flate2::bufread::DeflateDecoder::new(packed);
         // A part that is not packed fails here, and is no larger than the file.
         let _ = io::copy(&mut (&mut part).take(left), &mut io::sink());
@@ -141,11 +199,33 @@ fn choose(book: &mut Book<'_>, wanted: Option<&str>, column: &str, size_bytes_ma
     }))
 }
 
-/// Returns the positions of formulas without a value, as libraries write them. They would read as empty cells.
-fn uncomputed(book: &mut Book<'_>, sheet: &str) -> io::Result<BTreeSet<(u32, u32)>> {
+/// Whether the workbook asks to be calculated when it is opened, as those of libraries do.
+fn awaits_calculation(zip: &[u8]) -> bool {
+    let asks = |xml: &[u8]| {
+        ["fullCalcOnLoad=\"1\"", "fullCalcOnLoad=\"true\""]
+            .iter()
+            .any(|wish| memchr::memmem::find(xml, wish.as_bytes()).is_some())
+    };
+    // A part that is not packed is found in the file itself.
+    asks(zip)
+        || parts(zip).filter(|(name, _)| name.ends_with(b"workbook.xml")).any(|(_, packed)| {
+            let mut xml = Vec::new();
+            let _ = flate2::bufread::DeflateDecoder::new(packed).take(UNPACKED_BYTES.0).read_to_end(&mut xml);
+            asks(&xml)
+        })
+}
+
+/// Returns the positions of formulas without a value. Libraries write none, or 0 in a workbook that `is_pending`.
+fn uncomputed(book: &mut Book<'_>, sheet: &str, is_pending: bool) -> io::Result<BTreeSet<(u32, u32)>> {
     let (mut cells, mut found) = (book.worksheet_cells_reader(sheet).map_err(damaged)?, BTreeSet::new());
     while let Some(cell) = cells.next_cell_with_formula_metadata().map_err(damaged)? {
-        if cell.formula.is_some() && matches!(cell.value, DataRef::Empty) {
+        let is_missing = match cell.value {
+            DataRef::Empty => true,
+            DataRef::Int(value) => is_pending && value == 0,
+            DataRef::Float(value) => is_pending && value == 0.0,
+            _ => false,
+        };
+        if cell.formula.is_some() && is_missing {
             found.insert(cell.pos);
         }
         if found.len() > UNCOMPUTED_MAX {
@@ -191,14 +271,14 @@ fn rows(
 
 fn read_cell(value: &DataRef<'_>, format: &str) -> Option<Cell> {
     let text = |text: &str| (!text.trim().is_empty()).then(|| Cell::Text(text.to_owned()));
-    let width = if format.len() <= 32 && format.bytes().all(|byte| byte == b'0') { format.len() } else { 0 };
+    let number = |value: f64| Some(Cell::Number { value, shown: Shown::of(value, format) });
     match value {
         DataRef::Empty => None,
         DataRef::SharedString(shared) => text(shared),
         DataRef::String(own) | DataRef::DateTimeIso(own) | DataRef::DurationIso(own) => text(own),
         DataRef::Bool(value) => text(&value.to_string()),
-        DataRef::Int(value) => Some(Cell::Number { value: *value as f64, width }),
-        DataRef::Float(value) if value.is_finite() => Some(Cell::Number { value: *value, width }),
+        DataRef::Int(value) => number(*value as f64),
+        DataRef::Float(value) if value.is_finite() => number(*value),
         DataRef::Float(value) => Some(Cell::Error(format!("{value} is no number"))),
         DataRef::DateTime(moment) => Some(read_moment(moment)),
         DataRef::Error(error) => Some(Cell::Error(format!("the cell shows the error {error}"))),

@@ -1,8 +1,8 @@
 //! Conversion between the cells of a file and the values of fields.
 
 use super::dates::{Order, to_iso};
-use super::numbers::{Mark, plain as plain_number};
-use super::times::{self, Repeated, Unit};
+use super::numbers::{Choice, Mark, is_shortened, is_shortened_text, lost_digits, plain as plain_number};
+use super::times::{self, Counts, Length, Repeated, Unit};
 use jiff::tz::TimeZone;
 use model::{FieldKind, Value};
 use serde_json::Value as Json;
@@ -31,6 +31,8 @@ pub(super) enum Cell {
     Exact(String),
     /// A number of a format that has types. A point is its decimal mark, whatever the options say.
     Number(String),
+    /// A duration of Parquet: a count of 10 to the power of `-digits` seconds.
+    Duration { count: String, digits: i32 },
     /// A value in the syntax of the API.
     Json(Json),
     /// The reason why the cell has no value.
@@ -45,8 +47,7 @@ pub(super) struct Format {
     pub(super) order: Option<Order>,
     /// The order of dates with dots.
     pub(super) dotted: Order,
-    /// Whether one of its numbers does not look like milliseconds.
-    pub(super) has_doubtful_times: bool,
+    pub(super) counts: Counts,
     /// Whether the file has quotes that it does not need, so that `""` is an empty cell.
     pub(super) has_idle_quotes: bool,
 }
@@ -66,9 +67,15 @@ pub(super) struct Cells {
     /// The part that comes first in dates such as 12/18/2026.
     #[arg(long, value_name = "ORDER")]
     pub(super) dates: Option<Order>,
-    /// The decimal separator, for numbers such as 1,234.
+    /// The first of the hundred years that two digits mean, such as 1950.
+    #[arg(long, value_name = "YEAR", value_parser = clap::value_parser!(u16).range(1000..=9900))]
+    pub(super) years_from: Option<u16>,
+    /// The unit in which the durations of a Parquet file are stored.
+    #[arg(long, value_name = "UNIT")]
+    pub(super) durations: Option<Length>,
+    /// The decimal separator, for numbers such as 1,234: comma or point, or FIELD=point for one column. Repeatable.
     #[arg(long, value_name = "MARK")]
-    pub(super) decimal: Option<Mark>,
+    pub(super) decimal: Vec<Choice>,
     /// Keep the apostrophe of texts such as '=1, for a file that was exported with this option.
     #[arg(long)]
     pub(super) no_formula_guard: bool,
@@ -96,7 +103,7 @@ impl Cell {
             Self::Written(text) | Self::Quoted(text) | Self::Exact(text) | Self::Number(text) => {
                 Some(unescape_formula(text.trim()))
             }
-            Self::Empty | Self::Json(_) | Self::Broken(_) => None,
+            Self::Empty | Self::Duration { .. } | Self::Json(_) | Self::Broken(_) => None,
         }
     }
 }
@@ -107,8 +114,14 @@ impl Cells {
         let json: Json = match (cell, kind) {
             (Cell::Broken(reason), _) => return Err(reason),
             (Cell::Json(json), _) => json,
+            (Cell::Duration { count, digits }, _) => {
+                return self.value(kind, Cell::Number(times::duration(&count, digits, self.durations)?), format);
+            }
             (Cell::Exact(text) | Cell::Number(text), FieldKind::Text) => text.into(),
             (Cell::Quoted(text), FieldKind::Text) if !format.has_idle_quotes => self.unguarded(&text).into(),
+            (Cell::Written(text) | Cell::Quoted(text), FieldKind::Text) if is_shortened_text(&text) => {
+                return Err(lost_digits(&text));
+            }
             (Cell::Written(text) | Cell::Quoted(text), FieldKind::Text) if !text.trim().is_empty() => {
                 self.unguarded(&text).into()
             }
@@ -118,10 +131,18 @@ impl Cells {
             (Cell::Number(text), _) => self.parse(kind, &text, Format { mark: Some(Mark::Point), ..format })?,
             (cell, _) => match cell.text() {
                 None | Some("") => return Ok(None),
+                Some(text) if kind == FieldKind::Int && is_shortened(text) => return Err(lost_digits(text)),
                 Some(text) => self.parse(kind, text, format)?,
             },
         };
         checked(kind, json).map(Some)
+    }
+
+    /// Returns the decimal mark that the options give to a field.
+    pub(super) fn mark(&self, field: &str) -> Option<Mark> {
+        let is_own = |choice: &&Choice| choice.field.as_ref().is_some_and(|name| name.eq_ignore_ascii_case(field));
+        let general = self.decimal.iter().rfind(|choice| choice.field.is_none());
+        self.decimal.iter().rfind(is_own).or(general).map(|choice| choice.mark)
     }
 
     /// Returns a text of CSV without the apostrophe that an export puts before a formula.
@@ -150,9 +171,9 @@ impl Cells {
 
     /// Rewrites a date or a time in ISO 8601, or as milliseconds.
     fn moment(&self, text: &str, format: Format) -> Result<String, String> {
-        match times::from_number(text, self.times, format.has_doubtful_times)? {
+        match times::from_number(text, self.times, format.counts)? {
             Some(moment) => Ok(moment),
-            None => Ok(to_iso(text, format.order, format.dotted)?.into_owned()),
+            None => to_iso(text, format.order, format.dotted, self.years_from),
         }
     }
 }
@@ -202,7 +223,7 @@ pub(super) fn cell(value: &Json, is_guarded: bool) -> String {
 }
 
 pub(super) fn needs_quotes(text: &str) -> bool {
-    text.is_empty() || text.contains(['"', ',', ';', '\n', '\r']) || text.trim() != text
+    text.is_empty() || text.contains(['"', ',', ';', '\n', '\r']) || text.trim() != text || is_shortened_text(text)
 }
 
 /// Returns whether a text begins with a formula, or with apostrophes and a formula.

@@ -1,10 +1,10 @@
-//! Dates as people and spreadsheets write them, such as 18.12.2026 or 12/18/2026 1:45 PM.
+//! Dates as people and spreadsheets write them, such as 18.12.2026, 18-Dec-2026 or 12/18/2026 1:45 PM.
 
 use jiff::civil::Time;
-use std::borrow::Cow;
 
 /// The accepted formats of a time of day after the date.
 const TIMES: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
+const MONTHS: &str = "january february march april may june july august september october november december";
 
 /// The part that comes first in dates with slashes or hyphens.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -22,17 +22,46 @@ fn parts(text: &str) -> Option<([&str; 3], char, &str)> {
     let date = date.trim_end_matches(',');
     let separator = date.chars().find(|letter| ['.', '/', '-'].contains(letter))?;
     let parts: Vec<&str> = date.split(separator).collect();
-    let is_number = |part: &str, lengths: std::ops::RangeInclusive<usize>| {
-        lengths.contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit())
-    };
     let &[first, second, year] = parts.as_slice() else { return None };
-    let is_date = is_number(first, 1..=2) && is_number(second, 1..=2) && is_number(year, 4..=4);
+    let is_date = is_number(first, [1, 2]) && is_number(second, [1, 2]) && is_number(year, [2, 4]);
     is_date.then_some(([first, second, year], separator, time))
+}
+
+fn is_number(part: &str, lengths: [usize; 2]) -> bool {
+    lengths.contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// Returns the year, month and day of a date that shows its order, such as `2026/12/18` or `Dec 18, 2026`, and the rest
+/// of the text.
+fn evident(text: &str) -> Option<(&str, usize, &str, &str)> {
+    let (first, rest) = word(text);
+    let (second, rest) = word(rest);
+    let (third, time) = word(rest);
+    let (year, month, day) = match (named_month(first), named_month(second)) {
+        (Some(month), _) => (third, month, second),
+        (_, Some(month)) if first.len() == 4 => (first, month, third),
+        (_, Some(month)) => (third, month, first),
+        _ if first.len() == 4 && text[4..].starts_with(['/', '.']) => (first, second.parse::<usize>().ok()?, third),
+        _ => return None,
+    };
+    (is_number(year, [2, 4]) && is_number(day, [1, 2])).then_some((year, month, day, time))
+}
+
+fn word(text: &str) -> (&str, &str) {
+    let (word, rest) = text.split_once([' ', '-', '/', '.', ',']).unwrap_or((text, ""));
+    (word, rest.trim_start())
+}
+
+/// Returns the number of a month from its English name, or from three or more of its first letters.
+fn named_month(word: &str) -> Option<usize> {
+    let is_named = |name: &str| name.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word));
+    if word.len() < 3 { None } else { MONTHS.split(' ').position(is_named).map(|at| at + 1) }
 }
 
 /// Returns the only order in which a text is a date, and its separator.
 pub(super) fn proven(text: &str) -> Option<(Order, char)> {
-    let ([first, second, _], separator, _) = parts(text)?;
+    // A short year may be any of the three numbers.
+    let ([first, second, _], separator, _) = parts(text).filter(|(numbers, ..)| numbers[2].len() == 4)?;
     match (first.parse::<u8>().ok()?, second.parse::<u8>().ok()?) {
         (13..=31, 1..=12) => Some((Order::DayFirst, separator)),
         (1..=12, 13..=31) => Some((Order::MonthFirst, separator)),
@@ -41,24 +70,34 @@ pub(super) fn proven(text: &str) -> Option<(Order, char)> {
 }
 
 /// Rewrites such a date as `YYYY-MM-DD`, followed by `HH:MM:SS` if it has a time. Any other text is returned unchanged.
-/// `dotted` is the order of dates with dots, and `order` that of the others.
-pub(super) fn to_iso(text: &str, order: Option<Order>, dotted: Order) -> Result<Cow<'_, str>, String> {
-    let Some(([first, second, year], separator, time)) = parts(text) else { return Ok(text.into()) };
-    let (day, month) = match if separator == '.' { Some(dotted) } else { order } {
-        Some(Order::DayFirst) => (first, second),
-        Some(Order::MonthFirst) => (second, first),
-        None => {
-            return Err(format!(
-                "'{text}': --dates says what comes first in such dates, for example --dates day-first"
-            ));
+/// `dotted` is the order of dates with dots, and `order` that of the others. Short years count from `years_from` on.
+pub(super) fn to_iso(text: &str, order: Option<Order>, dotted: Order, years_from: Option<u16>) -> Result<String, String> {
+    let in_utc = text.strip_suffix(" UTC").or_else(|| text.strip_suffix(" GMT")).filter(|local| local.contains(':'));
+    let (local, zone) = in_utc.map_or((text, ""), |local| (local, "Z"));
+    let (year, month, day, time) = if let Some((year, month, day, time)) = evident(local) {
+        (year, month.to_string(), day, time)
+    } else if let Some(([first, second, year], separator, time)) = parts(local) {
+        match if separator == '.' { Some(dotted) } else { order } {
+            Some(Order::DayFirst) => (year, second.to_owned(), first, time),
+            Some(Order::MonthFirst) => (year, first.to_owned(), second, time),
+            None => return Err(format!("'{text}': --dates day-first or month-first says what comes first")),
         }
+    } else {
+        return Ok(format!("{local}{zone}"));
+    };
+    let year = match (year.parse::<u32>(), years_from.map(u32::from)) {
+        (Ok(short), Some(from)) if year.len() == 2 => (from + (short + 100 - from % 100) % 100).to_string(),
+        _ if year.len() == 2 => {
+            return Err(format!("'{text}' has no century: --years-from 1950 reads such years as 1950 to 2049"));
+        }
+        _ => year.to_owned(),
     };
     let date = format!("{year}-{month:0>2}-{day:0>2}");
     if time.trim().is_empty() {
-        return Ok(date.into());
+        return Ok(date);
     }
     let time = TIMES.iter().find_map(|format| Time::strptime(format, time.trim()).ok());
-    Ok(time.map_or_else(|| text.into(), |time| format!("{date} {time}").into()))
+    Ok(time.map_or_else(|| text.to_owned(), |time| format!("{date} {time}{zone}")))
 }
 
 #[cfg(test)]
@@ -78,14 +117,20 @@ mod tests {
             ("18-12-2026", day, "2026-12-18"),
             ("2026-12-18", None, "2026-12-18"),
             ("2026-12-18T01:00:00Z", None, "2026-12-18T01:00:00Z"),
-            ("18.12.26", None, "18.12.26"),
+            ("18.12.26", None, "2026-12-18"),
+            ("5/6/65", month, "1965-05-06"),
+            ("2026/12/18 13:45", None, "2026-12-18 13:45:00"),
+            ("18-Dec-2026", None, "2026-12-18"),
+            ("December 8, 2026 1:45 PM", None, "2026-12-08 13:45:00"),
+            ("2026-12-18 13:45:00 UTC", None, "2026-12-18 13:45:00Z"),
             ("18.12.2026 soon", None, "18.12.2026 soon"),
             ("", None, ""),
         ] {
-            assert_eq!(to_iso(text, order, Order::DayFirst).as_deref(), Ok(expected), "{text}");
+            assert_eq!(to_iso(text, order, Order::DayFirst, Some(1950)).as_deref(), Ok(expected), "{text}");
         }
         for text in ["12/18/2026", "02-03-2026 10:00"] {
-            assert!(to_iso(text, None, Order::DayFirst).unwrap_err().contains("--dates"), "{text}");
+            assert!(to_iso(text, None, Order::DayFirst, None).unwrap_err().contains("--dates"), "{text}");
         }
+        assert!(to_iso("12/18/26", month, Order::DayFirst, None).unwrap_err().contains("--years-from"));
     }
 }

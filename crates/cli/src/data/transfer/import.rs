@@ -102,6 +102,7 @@ impl Import {
         let mut progress = earlier.unwrap_or_else(|| Progress::new(subject, self.from_line));
         let mut report = Report::open(self.refused.as_deref(), &mut progress)?;
         let reader = self.reader(input, &fields).with_context(|| file.display().to_string())?;
+        reader.survey.assumptions.iter().for_each(|assumption| eprintln!("warning: {}", plain(assumption)));
         let (repeated, count) = scan(&reader, input, progress.next_line)?;
         if self.dry_run {
             println!("{}", preview::describe(&reader)?);

@@ -66,7 +66,7 @@ impl Input {
             out.flush()?;
             Form::Workbook { sheet, rows }
         } else if let Some(encoding) = encoding {
-            Form::Text { is_packed, encoding }
+            Form::Text { is_packed, encoding: encoding.confirm(content()?)? }
         } else {
             Form::Text { is_packed, encoding: Encoding::detect(content()?)? }
         };

@@ -3,13 +3,15 @@
 use super::convert::{Cell, KEY, OTHER_KEY, needs_quotes};
 use super::input::{Input, Opened};
 use super::progress::Refused;
+use super::widths::Outline;
 use crate::terminal::show::plain;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use api::types::FieldSpec as Field;
 use archive::table::{Kind, Table};
 use indicatif::ProgressBar;
 use model::FieldKind;
-use pipeline::sheet::{self, OpenError, workbook};
+use pipeline::sheet::workbook::{self, Shown};
+use pipeline::sheet::{self, OpenError};
 use serde::Deserializer as _;
 use serde::de::{MapAccess, Visitor};
 use serde_json::Value as Json;
@@ -19,6 +21,7 @@ use serde_json::value::RawValue;
 const INDEX: &str = "__index_level_";
 /// Spreadsheets keep 15 digits of a number, and replace further ones with zeros.
 const SPREADSHEET_EXACT: f64 = 1e15;
+const UNKNOWN_FORMAT: &str = "the number is shown otherwise than it is stored: format the column as text or as General";
 
 /// A row of a file, whose cells are not parsed yet.
 #[derive(Default)]
@@ -30,6 +33,7 @@ pub(super) struct Line {
     pub(super) refused: Vec<Refused>,
     /// The number of empty cells beyond the header; `None` if the row ends early, or its format is not CSV.
     pub(super) surplus: Option<usize>,
+    pub(super) outline: Outline,
     /// Whether the format has a cell for each field, so that a row of empty ones is a record of nulls.
     pub(super) is_whole: bool,
     /// Whether it is the last row of a sheet, where sums are.
@@ -150,6 +154,7 @@ impl<'a> Layout<'a> {
                     _ if row.garbled.contains(&place) => Cell::Broken("the bytes are not UTF-8".into()),
                     (Some(text), Kind::Number) => Cell::Number(text),
                     (Some(text), Kind::Float { bits }) => Cell::float(text, (1_u64 << bits) as f64, kind),
+                    (Some(count), Kind::Duration { digits }) => Cell::Duration { count, digits },
                     (Some(text), Kind::Time) if kind == FieldKind::Time && text.parse::<i64>().is_ok() => {
                         Cell::Json(text.into())
                     }
@@ -221,6 +226,8 @@ impl<'a> Layout<'a> {
             line.refuse("all", reason);
             return line;
         }
+        let width = columns.iter().rposition(|column| *column != Column::Unnamed).map_or(0, |last| last + 1);
+        line.outline = Outline::of(&row.cells, width, row.has_end);
         let surplus = row.cells.len().checked_sub(columns.len());
         for (at, (text, is_quoted)) in row.cells.into_iter().zip(row.quoted).enumerate() {
             match columns.get(at) {
@@ -241,13 +248,13 @@ impl<'a> Layout<'a> {
                 workbook::Cell::Text(text) => Cell::Written(text),
                 workbook::Cell::Error(reason) => Cell::Broken(reason),
                 workbook::Cell::Number { value, .. } if kind == FieldKind::Float => Cell::Number(value.to_string()),
-                workbook::Cell::Number { value, width } => {
+                workbook::Cell::Number { value, shown } => {
                     // A spreadsheet shows 15 digits; further ones are noise of its arithmetic.
-                    let shown = format!("{value:.14e}").parse::<f64>().unwrap_or(value);
-                    let width = if kind == FieldKind::Text && shown.fract() == 0.0 { width } else { 0 };
-                    match Cell::float(shown.to_string(), SPREADSHEET_EXACT, kind) {
-                        Cell::Number(digits) if shown >= 0.0 => Cell::Number(format!("{digits:0>width$}")),
-                        other => other,
+                    let rounded = format!("{value:.14e}").parse::<f64>().unwrap_or(value);
+                    match (Cell::float(rounded.to_string(), SPREADSHEET_EXACT, kind), shown, kind) {
+                        (Cell::Number(_), Shown::As(text), FieldKind::Text) => Cell::Exact(text),
+                        (Cell::Number(_), Shown::Unknown, FieldKind::Text) => Cell::Broken(UNKNOWN_FORMAT.into()),
+                        (other, ..) => other,
                     }
                 }
             };

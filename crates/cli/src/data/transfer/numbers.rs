@@ -9,6 +9,24 @@ pub enum Mark {
     Point,
 }
 
+/// A value of `--decimal`: the mark of one field, or of all.
+#[derive(Clone, Debug)]
+pub(super) struct Choice {
+    pub(super) field: Option<String>,
+    pub(super) mark: Mark,
+}
+
+impl std::str::FromStr for Choice {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (field, mark) = text.rsplit_once('=').map_or((None, text), |(field, mark)| (Some(field), mark));
+        let mark = <Mark as clap::ValueEnum>::from_str(mark, true);
+        let mark = mark.map_err(|_| "expected comma, point, FIELD=comma or FIELD=point")?;
+        Ok(Self { field: field.map(|field| field.to_lowercase().replace(' ', "_")), mark })
+    }
+}
+
 /// Characters that separate thousands and are never a decimal mark.
 const GROUP_SEPARATORS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
 
@@ -17,7 +35,10 @@ const GROUP_SEPARATORS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
 pub(super) fn plain(text: &str, mark: Option<Mark>) -> Result<String, String> {
     match (read(text, Mark::Comma), read(text, Mark::Point), mark) {
         (Some(comma), Some(point), None) if comma != point => {
-            Err(format!("'{text}' can mean two numbers: --decimal says whether a comma or a point is before fractions"))
+            Err(format!(
+                "'{text}' can mean two numbers: --decimal comma or --decimal point says which is before fractions, \
+                 and --decimal FIELD=point says it for one column"
+            ))
         }
         (Some(number), _, Some(Mark::Comma) | None) | (_, Some(number), _) => Ok(number),
         _ => Ok(text.to_owned()),
@@ -31,6 +52,37 @@ pub(super) fn proven(text: &str) -> Option<Mark> {
         (None, Some(_)) => Some(Mark::Point),
         _ => None,
     }
+}
+
+/// Returns the comma or the point of a text that can mean two numbers, such as `1.234`.
+pub(super) fn unclear(text: &str) -> Option<Mark> {
+    let is_unclear = read(text, Mark::Comma)? != read(text, Mark::Point)?;
+    is_unclear.then(|| if text.contains(',') { Mark::Comma } else { Mark::Point })
+}
+
+/// Whether a whole number looks like a long one that a program has rounded, such as `4.41135E+11`. Round amounts such
+/// as `1E+3` and `2.5E+6` do not.
+pub(super) fn is_shortened(text: &str) -> bool {
+    scientific(text).is_some_and(|(places, exponent)| {
+        places < exponent && (places >= 1 && exponent >= 11 || places >= 2 && exponent >= 6)
+    })
+}
+
+/// The same for a text or a key. Only the notation of spreadsheets counts, since `1E5` may be a name.
+pub(super) fn is_shortened_text(text: &str) -> bool {
+    text.contains("E+") && scientific(text).is_some_and(|(places, exponent)| places < exponent && exponent >= 6)
+}
+
+pub(super) fn lost_digits(text: &str) -> String {
+    format!("'{}' has lost digits: format the column as text in the spreadsheet, and save the file again", text.trim())
+}
+
+/// Returns the number of decimal places and the positive exponent of a number in scientific notation.
+fn scientific(text: &str) -> Option<(usize, usize)> {
+    let (number, exponent) = text.trim().trim_start_matches(['-', '+']).split_once(['e', 'E'])?;
+    let (whole, fraction) = number.split_once(['.', ',']).unwrap_or((number, ""));
+    let is_number = whole.len() == 1 && whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit());
+    is_number.then_some((fraction.len(), exponent.parse::<usize>().ok()?))
 }
 
 fn read(text: &str, mark: Mark) -> Option<String> {

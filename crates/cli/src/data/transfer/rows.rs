@@ -3,6 +3,7 @@
 use super::convert::{Cell, Cells, is_total};
 use super::input::Input;
 use super::lines::{Layout, Line};
+use super::numbers::{is_shortened_text, lost_digits};
 use super::progress::Refused;
 use super::survey::Survey;
 use anyhow::Result;
@@ -46,6 +47,9 @@ impl<'a> RowReader<'a> {
         if line.surplus.is_some_and(|surplus| surplus > self.survey.surplus) {
             line.refuse("all", "the row has more cells than the others: put quotes around values with the delimiter");
         }
+        if let Some(reason) = self.survey.widths.fault(&line.outline) {
+            line.refuse("all", reason);
+        }
         if !line.refused.is_empty() {
             return Err(line.refused);
         }
@@ -77,10 +81,12 @@ impl<'a> RowReader<'a> {
                 key if is_last && is_total(key) => {
                     return Err(format!("'{key}' in the last row is taken for a sum, not for a key"));
                 }
+                _ if is_shortened_text(&text) => return Err(lost_digits(&text)),
                 key => key.to_owned(),
             },
             Cell::Exact(text) | Cell::Number(text) => text,
             Cell::Json(json) => crate::terminal::show::text(&json),
+            Cell::Duration { .. } => return Err("a duration is no key".to_owned()),
             Cell::Empty => String::new(),
             Cell::Broken(reason) => return Err(reason),
         };

@@ -4,8 +4,9 @@ use super::convert::{Cell, Cells, Format};
 use super::dates::{self, Order};
 use super::lines::{Lines, Style};
 use super::numbers::{self, Mark};
-use super::times;
-use anyhow::Result;
+use super::times::Counts;
+use super::widths::Widths;
+use anyhow::{Result, ensure};
 use api::types::FieldSpec as Field;
 use model::FieldKind;
 
@@ -18,25 +19,37 @@ pub(super) struct Survey {
     pub(super) surplus: usize,
     /// Whether the file has quotes that it does not need, so that quotes say nothing about a cell.
     pub(super) has_idle_quotes: bool,
+    pub(super) widths: Widths,
+    /// The decisions that the file does not prove, for the user to check.
+    pub(super) assumptions: Vec<String>,
 }
 
 /// The different formats that the cells of a column prove.
 #[derive(Clone, Default)]
 struct Seen {
     marks: Vec<Mark>,
+    /// The marks in numbers that can mean two things.
+    unclear: Vec<Mark>,
     orders: Vec<Order>,
     dotted: Vec<Order>,
-    has_doubtful_times: bool,
+    counts: Counts,
 }
 
 impl Survey {
     pub(super) fn of(lines: Lines<'_>, fields: &[Field], options: &Cells) -> Result<Self> {
+        for name in options.decimal.iter().filter_map(|choice| choice.field.as_ref()) {
+            let is_known = fields.iter().any(|field| field.name.eq_ignore_ascii_case(name));
+            ensure!(is_known, "--decimal names '{name}', but the table has no such field");
+        }
         let mut columns: Vec<Option<Seen>> = vec![None; fields.len()];
-        let (mut surplus, mut has_idle_quotes) = (usize::MAX, false);
+        let (mut surplus, mut has_idle_quotes, mut widths) = (usize::MAX, false, Widths::default());
         for line in lines.rows {
             let line = line?;
             surplus = surplus.min(line.surplus.unwrap_or(usize::MAX));
             has_idle_quotes = has_idle_quotes || line.has_idle_quotes();
+            if line.refused.is_empty() {
+                widths.add(&line.outline, line.number);
+            }
             for (field, cell) in &line.cells {
                 let seen = columns[*field].get_or_insert_default();
                 // The cells of a broken row may be in other columns than their own.
@@ -47,22 +60,32 @@ impl Survey {
         }
         let mut marks = Vec::new();
         columns.iter().flatten().flat_map(|seen| &seen.marks).for_each(|mark| note(&mut marks, Some(*mark)));
+        options.decimal.iter().for_each(|choice| note(&mut marks, Some(choice.mark)));
+        // Programs write a point. A semicolon hints at a spreadsheet, in a country that is not known.
         let style = lines.style;
+        let has_commas = columns.iter().flatten().any(|seen| seen.unclear.contains(&Mark::Comma));
+        let is_from_program = !has_commas && !matches!(style, Style::Delimited(';') | Style::Workbook);
+        let usual = if marks.is_empty() { is_from_program.then_some(Mark::Point) } else { only(&marks) };
+        let mut assumptions: Vec<String> = widths.assumption().into_iter().collect();
         let formats = columns.iter().zip(fields).map(|(seen, field)| {
             let seen = seen.as_ref()?;
+            let known = options.mark(&field.name).or_else(|| only(&seen.marks));
+            let assumed = usual.filter(|mark| known.is_none() && seen.allows(field.kind, *mark));
+            assumptions.extend(assumed.map(|mark| assumption(&field.name, mark)));
             Some(Format {
-                mark: options.decimal.or_else(|| seen.mark(field.kind, &marks, style)),
+                mark: known.or(assumed),
                 order: options.dates.or_else(|| only(&seen.orders)),
                 // Dots put the day first, unless the column proves the opposite.
                 dotted: match seen.dotted.as_slice() {
                     [Order::MonthFirst] => options.dates.unwrap_or(Order::MonthFirst),
                     _ => Order::DayFirst,
                 },
-                has_doubtful_times: seen.has_doubtful_times,
+                counts: seen.counts,
                 has_idle_quotes,
             })
         });
-        Ok(Self { style, left_out: lines.left_out, formats: formats.collect(), surplus, has_idle_quotes })
+        let formats: Vec<Option<Format>> = formats.collect();
+        Ok(Self { style, left_out: lines.left_out, formats, surplus, has_idle_quotes, widths, assumptions })
     }
 }
 
@@ -72,9 +95,10 @@ impl Seen {
         match kind {
             FieldKind::Int | FieldKind::Float | FieldKind::Decimal if !matches!(cell, Cell::Number(_)) => {
                 note(&mut self.marks, numbers::proven(text));
+                note(&mut self.unclear, numbers::unclear(text));
             }
             FieldKind::Time | FieldKind::Date => {
-                self.has_doubtful_times |= times::is_doubtful(text);
+                self.counts.add(text);
                 if let Some((order, separator)) = dates::proven(text) {
                     note(if separator == '.' { &mut self.dotted } else { &mut self.orders }, Some(order));
                 }
@@ -83,17 +107,16 @@ impl Seen {
         }
     }
 
-    /// Returns the decimal mark that the column proves, or else the one that the file's other columns prove.
-    fn mark(&self, kind: FieldKind, others: &[Mark], style: Style) -> Option<Mark> {
-        // Programs write a point. A semicolon or tab hints at a spreadsheet, in a country that is not known.
-        let is_from_program = matches!(style, Style::Delimited(',') | Style::Typed);
-        match (self.marks.as_slice(), others) {
-            ([], [Mark::Point]) if kind == FieldKind::Int && !is_from_program => None,
-            ([], [mark]) => Some(*mark),
-            ([], []) if is_from_program && kind != FieldKind::Int => Some(Mark::Point),
-            (marks, _) => only(marks),
-        }
+    /// Whether a column that proves no mark may take that of the file: only if its numbers then keep their fractions.
+    /// Other columns never turn `47.376` into thousands.
+    fn allows(&self, kind: FieldKind, mark: Mark) -> bool {
+        kind != FieldKind::Int && self.marks.is_empty() && only(&self.unclear) == Some(mark)
     }
+}
+
+fn assumption(field: &str, mark: Mark) -> String {
+    let (example, other) = if mark == Mark::Point { ("1.250", "comma") } else { ("1,250", "point") };
+    format!("{field}: numbers such as {example} are read as fractions; for thousands, give --decimal {field}={other}")
 }
 
 fn note<T: PartialEq>(seen: &mut Vec<T>, found: Option<T>) {

@@ -4,9 +4,8 @@ use super::convert::Cells;
 use super::export::{Format, Writer};
 use super::input::Input;
 use super::lines::Layout;
-use super::numbers::Mark;
 use super::rows::{Checked, RowReader};
-use super::times::{Repeated, Unit};
+use super::times::{Length, Repeated, Unit};
 use anyhow::Result;
 use api::types::FieldSpec as Field;
 use indicatif::ProgressBar;
@@ -79,6 +78,19 @@ fn in_zone(name: &str) -> Cells {
     Cells { zone: Some(TimeZone::get(name).unwrap()), ..Cells::default() }
 }
 
+fn decimal(choices: &[&str]) -> Cells {
+    Cells { decimal: choices.iter().map(|choice| choice.parse().unwrap()).collect(), ..Cells::default() }
+}
+
+fn assumptions(file: &str) -> String {
+    let (saved, fields, cells) = (tempfile::NamedTempFile::new().unwrap(), fields(&FIELDS), Cells::default());
+    std::fs::write(&saved, file).unwrap();
+    let layout = Layout { key: "key", fields: &fields, skips_unknown: false };
+    let input = Input::new(saved.path(), "key", None, None).unwrap();
+    let reader = RowReader::new(input, layout, &cells, &ProgressBar::hidden()).unwrap();
+    reader.survey.assumptions.join("\n")
+}
+
 fn fixture(name: &str) -> Vec<u8> {
     std::fs::read(format!("tests/tables/{name}")).unwrap()
 }
@@ -132,12 +144,65 @@ fn no_cell_is_dropped() {
 fn the_whole_column_decides_its_numbers_and_dates() {
     let none = Cells::default();
     let thousands = "key;price;calls\n1;2.500;15.000\n2;1.234,50;7\n";
-    check(thousands, &none, &[r#"1 price="2500" calls="15000""#, r#"2 price="1234.50" calls="7""#]);
+    let second = r#"2 price="1234.50" calls="7""#;
+    check(thousands, &none, &["line 2, calls…--decimal", second]);
+    check(thousands, &decimal(&["calls=comma"]), &[r#"1 price="2500" calls="15000""#, second]);
     check("key;price\n1;2.500\n2;7\n", &none, &["line 2, price…--decimal", r#"2 price="7""#]);
     check("key,calls\n1,15.000\n", &none, &["line 2, calls…--decimal"]);
     check("key,price\n1,1.125\n", &none, &[r#"1 price="1.125""#]);
     check("key,day\n1,05/12/2026\n2,12/18/2026\n", &none, &[r#"1 day="2026-05-12""#, r#"2 day="2026-12-18""#]);
     check("key,day\n1,05/12/2026\n", &none, &["line 2, day…--dates"]);
+}
+
+#[test]
+fn other_columns_make_no_thousands_and_an_assumed_mark_is_told() {
+    let (none, mixed) = (Cells::default(), "key;ratio;price\n1;1,50;47.376\n");
+    check(mixed, &none, &["line 2, price…--decimal"]);
+    check(mixed, &decimal(&["price=point", "comma"]), &[r#"1 price="47.376"…ratio="#]);
+    check("key,price\n1,\"1,234\"\n", &none, &["line 2, price…--decimal"]);
+    for file in ["key\tprice\n1\t1.125\n", "key,price\n1,1.125\n"] {
+        check(file, &none, &[r#"1 price="1.125""#]);
+        assert!(assumptions(file).contains("--decimal price=comma"));
+    }
+    assert_eq!(assumptions("key,price\n1,1.125\n2,1.5\n"), "");
+    assert!(shown(mixed.as_bytes(), "key", &decimal(&["prize=point"]), None).is_err());
+}
+
+#[test]
+fn a_short_row_is_read_only_if_its_last_cells_are_left_out() {
+    let (none, start) = (Cells::default(), "key,name,city,first_name\n1,Ann,Bern,4411\n");
+    let ann = r#"1 name="Ann" city="Bern" first_name="4411""#;
+    check(format!("{start}2,Bob\n"), &none, &[ann, r#"2 name="Bob""#]);
+    assert!(assumptions(&format!("{start}2,Bob\n")).contains("line 3"));
+    check(format!("{start}2,Bob,4412\n"), &none, &[ann, "line 3, all…later column"]);
+    check(format!("{start}2,Bob,Be"), &none, &[ann, "line 3, all…cut off"]);
+    check(format!("{start}2,Bob\n3,Cy,,\n"), &none, &[ann, "line 3, all…fewer cells", r#"3 name="Cy""#]);
+}
+
+#[test]
+fn numbers_that_a_spreadsheet_shortened_are_refused() {
+    let file = "key,calls,name\n1,4.41135E+11,a\n2,1,4.41135E+11\n8.9441E+19,1,a\n4,1E+3,1E5\n";
+    let lost = ["line 2, calls…lost digits", "line 3, name…lost digits", "line 4, key…lost digits"];
+    check(file, &Cells::default(), &[lost[0], lost[1], lost[2], r#"4 calls="1000" name="1E5""#]);
+    let records = [("4E+11".to_owned(), Map::from_iter([("name".to_owned(), json!("4.4E+11"))]))];
+    let exported = export(Format::Csv, &fields(&[("name", Kind::Text)]), &records, true);
+    check(exported, &Cells::default(), &[r#"4E+11 name="4.4E+11""#]);
+}
+
+#[test]
+fn the_column_decides_for_milliseconds_and_a_duration_needs_a_unit() {
+    let (none, first) = (Cells::default(), r#"1 at="2026-12-18T01:00:00.000Z""#);
+    let early = [first, r#"2 at="1970-01-01T00:00:00.000Z""#, r#"3 at="1970-01-02T00:00:00.000Z""#];
+    check(r#"[{"key":1,"at":1797555600000},{"key":2,"at":0},{"key":3,"at":86400000}]"#, &none, &early);
+    check("key,at\n1,1797555600000\n2,1797555600\n", &none, &[first, "line 3, at…--times"]);
+    check(fixture("durations.parquet"), &none, &["line 1, calls…--durations"]);
+    check(fixture("durations.parquet"), &Cells { durations: Some(Length::Seconds), ..none }, &[r#"a calls="95""#]);
+}
+
+#[test]
+fn merged_cells_and_formulas_that_were_never_calculated_are_refused() {
+    let expected = [r#"a name="+4411" city="Bern""#, "line 3, city…merged", "line 4, name…no saved value"];
+    check(fixture("report.xlsx"), &Cells::default(), &expected);
 }
 
 #[test]
@@ -161,7 +226,7 @@ fn times_are_not_guessed() {
 
 #[test]
 fn typed_numbers_keep_their_values() {
-    let comma = Cells { decimal: Some(Mark::Comma), ..Cells::default() };
+    let comma = decimal(&["comma"]);
     check(parquet("price", Kind::Decimal, &[json!("1.125")]), &comma, &[r#"1 price="1.125""#]);
     let phones = parquet("name", Kind::Float, &[json!(441_134_960_000.0), json!(8.9e19)]);
     check(phones, &comma, &[r#"1 name="441134960000""#, "line 2, name…lost digits"]);

@@ -30,6 +30,41 @@ pub enum Unit {
     Digits,
 }
 
+/// The unit in which a field holds durations. Its value is the number of decimal places of a second.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Length {
+    Seconds = 0,
+    Milliseconds = 3,
+    Microseconds = 6,
+    Nanoseconds = 9,
+}
+
+/// The evidence that the numbers of a column give about their unit.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Counts {
+    /// Whether one is a plausible time only in milliseconds.
+    has_milliseconds: bool,
+    /// Whether one is a time of these decades in another unit.
+    has_other_unit: bool,
+    has_doubtful: bool,
+}
+
+impl Counts {
+    pub(super) fn add(&mut self, text: &str) {
+        let Ok(number) = text.parse::<Decimal>().map(Decimal::sortable) else { return };
+        let (whole, is_doubtful) = (number / ONE, is_doubtful(text));
+        // Such small numbers are neither days of spreadsheets nor seconds of the years 1989 to 2103.
+        let is_early = number % ONE == 0
+            && whole.abs() < 10_000_000_000
+            && !(20_000..60_000).contains(&whole)
+            && !(600_000_000..4_200_000_000).contains(&whole)
+            && digits(text).is_none();
+        self.has_milliseconds |= CLEAR_MS.contains(&whole) && !is_doubtful;
+        self.has_other_unit |= is_doubtful && !is_early;
+        self.has_doubtful |= is_doubtful;
+    }
+}
+
 /// One of the two moments of a local time in the hour in which clocks go back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Repeated {
@@ -40,7 +75,7 @@ pub enum Repeated {
 }
 
 /// Whether a text is a number that is more likely a time in another unit than in milliseconds, the unit of the API.
-pub(super) fn is_doubtful(text: &str) -> bool {
+fn is_doubtful(text: &str) -> bool {
     let Ok(number) = text.parse::<Decimal>().map(Decimal::sortable) else { return false };
     let whole = number / ONE;
     // These are the years 1989 to 2103 in microseconds and in nanoseconds.
@@ -49,15 +84,15 @@ pub(super) fn is_doubtful(text: &str) -> bool {
     number % ONE != 0 || (10_000..10_000_000_000).contains(&whole.abs()) || is_finer || digits(text).is_some()
 }
 
-/// Rewrites a number as milliseconds or as a local time; `None` if the text is no number. `has_doubts` says that its
-/// column has a number that [`is_doubtful`].
-pub(super) fn from_number(text: &str, unit: Option<Unit>, has_doubts: bool) -> Result<Option<String>, String> {
+/// Rewrites a number as milliseconds or as a local time; `None` if the text is no number.
+pub(super) fn from_number(text: &str, unit: Option<Unit>, column: Counts) -> Result<Option<String>, String> {
     let Ok(number) = text.replace(',', ".").parse::<Decimal>().map(Decimal::sortable) else { return Ok(None) };
-    let is_doubted = has_doubts && !CLEAR_MS.contains(&(number / ONE)) || text.contains(',');
+    let is_doubted = column.has_doubtful && !CLEAR_MS.contains(&(number / ONE)) || text.contains(',');
     let unit = match unit {
         Some(unit) => unit,
         // ISO 8601 has this form of a date.
         None if text.len() == "20261218".len() && digits(text).is_some() => Unit::Digits,
+        None if column.has_milliseconds && !column.has_other_unit && !text.contains(',') => Unit::Milliseconds,
         None if is_doubted || is_doubtful(text) => {
             return Err(format!("'{text}': --times says how such numbers count time, for example --times seconds"));
         }
@@ -73,6 +108,14 @@ pub(super) fn from_number(text: &str, unit: Option<Unit>, has_doubts: bool) -> R
         Unit::Digits => digits(text).map(|local| local.to_string()),
     };
     time.map(Some).ok_or_else(|| format!("'{text}' is not a time of the kind that --times names"))
+}
+
+/// Converts a duration, which counts 10 to the power of `-digits` seconds, to the unit of `--durations`.
+pub(super) fn duration(count: &str, digits: i32, unit: Option<Length>) -> Result<String, String> {
+    let unit = unit.ok_or("it is a duration: --durations names the unit to store, for example --durations seconds")?;
+    let number = format!("{count}e{}", unit as i32 - digits).parse::<Decimal>();
+    let number = number.map_err(|_| "the duration is too long for the unit of --durations")?.to_string();
+    Ok(if number.contains('.') { number.trim_end_matches('0').trim_end_matches('.').to_owned() } else { number })
 }
 
 fn serial(days: i128) -> Option<DateTime> {

@@ -1,0 +1,79 @@
+//! Tells a CSV row that only leaves out its empty last cells from one that has lost a cell.
+
+/// The kinds of values, as bits. A column collects those of its cells.
+const NUMBER: u8 = 1;
+const ADDRESS: u8 = 2;
+const WORDS: u8 = 4;
+
+/// The outline of a row. It is empty in other formats than CSV.
+#[derive(Default)]
+pub(super) struct Outline {
+    /// The kind of each cell; 0 if it is empty.
+    kinds: Vec<u8>,
+    is_short: bool,
+    has_end: bool,
+}
+
+/// The outlines of all rows of a file.
+#[derive(Default)]
+pub(super) struct Widths {
+    /// The kinds that each column has in complete rows.
+    kinds: Vec<u8>,
+    /// Whether a complete row ends with an empty cell.
+    writes_empty_cells: bool,
+    /// The first short row that has a line end.
+    first_short: Option<u64>,
+}
+
+impl Outline {
+    /// `width` is the number of columns, and `has_end` says that the row has a line end.
+    pub(super) fn of(cells: &[String], width: usize, has_end: bool) -> Self {
+        let kind = |cell: &String| match cell.trim() {
+            "" => 0,
+            text if text.contains('@') => ADDRESS,
+            text if text.contains(char::is_alphabetic) => WORDS,
+            _ => NUMBER,
+        };
+        Self { kinds: cells.iter().take(width).map(kind).collect(), is_short: cells.len() < width, has_end }
+    }
+}
+
+impl Widths {
+    pub(super) fn add(&mut self, row: &Outline, line: u64) {
+        if row.is_short {
+            self.first_short = self.first_short.or(row.has_end.then_some(line));
+            return;
+        }
+        self.writes_empty_cells |= row.kinds.last() == Some(&0);
+        self.kinds.resize(self.kinds.len().max(row.kinds.len()), 0);
+        self.kinds.iter_mut().zip(&row.kinds).for_each(|(column, kind)| *column |= *kind);
+    }
+
+    /// Returns the reason why a short row is refused.
+    pub(super) fn fault(&self, row: &Outline) -> Option<&'static str> {
+        if !row.is_short {
+            None
+        } else if !row.has_end {
+            Some("the last row has fewer cells and no line end, as if the file is cut off: complete the row")
+        } else if self.writes_empty_cells {
+            Some("the row has fewer cells than the others: add a delimiter for each empty cell")
+        } else if self.is_shifted(row) {
+            Some("the row has fewer cells, and its last one looks like a later column: add the missing delimiter")
+        } else {
+            None
+        }
+    }
+
+    /// Returns the assumption with which short rows are read.
+    pub(super) fn assumption(&self) -> Option<String> {
+        let line = self.first_short.filter(|_| !self.writes_empty_cells)?;
+        Some(format!("rows with fewer cells than the header, first on line {line}, are taken to lack their last cells"))
+    }
+
+    /// Whether the last cell is of a kind that its own column never has, and a later one has.
+    fn is_shifted(&self, row: &Outline) -> bool {
+        let Some((&last, before)) = row.kinds.split_last() else { return false };
+        let Some([own, later @ ..]) = self.kinds.get(before.len()..) else { return false };
+        *own != 0 && (*own & last) == 0 && later.iter().any(|kinds| (*kinds & last) != 0)
+    }
+}
