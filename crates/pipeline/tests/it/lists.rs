@@ -150,6 +150,18 @@ fn countries_come_from_ranges_and_databases() {
 }
 
 #[test]
+fn a_column_that_no_record_of_a_database_has_is_refused() {
+    let known = open("l.mmdb", database(), "columns = ['country.iso_code', 'listed']");
+    assert_eq!(look_up(&known, "1.0.0.7:5060"), json!({"country.iso_code": "AU", "listed": true}));
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("l.mmdb"), database()).unwrap();
+    let text = text("l.mmdb", "columns = ['country.isocode']");
+    let (_, findings) = Topology::read_with("t.toml", &text, folder.path().to_owned(), Lists::default());
+    let reason = "no column 'country.isocode': the database has 'country.iso_code'";
+    assert!(findings.iter().any(|finding| finding.to_string().contains(reason)), "{findings:?}");
+}
+
+#[test]
 fn a_line_is_looked_up_as_rules_see_it_and_cannot_mark_itself() {
     let topology = open("l.txt", "203.0.113.9\n", "field = 'src_endpoint.ip'\nmatches = 'network'");
     let line = |address: &str| {

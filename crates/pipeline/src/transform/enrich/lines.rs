@@ -3,15 +3,22 @@
 
 use super::index::{Builder, Index};
 use super::ranges;
-use super::shape::{BadLine, COUNTRY, Matches, Shape, no_column};
+use super::shape::{BadLine, COUNTRY, LISTED, Matches, Shape, no_column};
 use crate::source::{DELIMITERS, Framing};
 use crate::table;
 use events::source::text;
 use serde_json::Value;
+use std::net::IpAddr;
 
 const COMMENTS: &[&str] = &["#", ";", "//"];
 /// The lines to skip in lists of addresses or numbers: comments, and what Tor says about an exit beside its address.
 const SKIPPED: &[&str] = &["#", ";", "//", "ExitNode ", "Published ", "LastStatus "];
+/// The words with which headers name a column of addresses or prefixes.
+const KEY_WORDS: [&str; 12] =
+    ["ip", "addr", "subnet", "netblock", "network", "cidr", "range", "start", "from", "prefix", "code", "number"];
+/// The names that a hosts file has for the machine itself, besides those that begin with `ip6-`.
+const LOCAL_NAMES: [&str; 6] = ["localhost", "localhost4", "localhost6", "local", "broadcasthost", "0.0.0.0"];
+const KEY_ADVICE: &str = "if the list has a title or a header, set key to the name of the column to compare";
 
 /// The rest of a text, and the number of its first line.
 #[derive(Clone, Copy)]
@@ -69,22 +76,34 @@ pub(super) fn read(text: &[u8], shape: &Shape) -> Result<Index, BadLine> {
         *name = COUNTRY.to_owned();
     }
     let mut builder = Builder::new(shape);
-    builder.has_decimal_comma = layout.delimiter == Some(b';');
-    let mut rows = layout.rows;
+    builder.has_semicolons = layout.delimiter == Some(b';');
+    let (mut rows, mut is_first) = (layout.rows, true);
     while let Some((line, row)) = rows.next_row(layout.delimiter, layout.skipped) {
         let cells = layout.cells(row, shape);
         if cells.iter().all(String::is_empty) {
             continue;
         }
+        let may_be_title = is_first && shape.key_name().is_none();
+        let bad = |why: String| (line, if may_be_title { format!("{why}: {KEY_ADVICE}") } else { why });
         if cells.len() != layout.names.len() {
-            return Err((line, format!("has {} columns, and the list has {}", cells.len(), layout.names.len())));
+            return Err(bad(format!("has {} columns, and the list has {}", cells.len(), layout.names.len())));
         }
-        let all = layout.names.iter().zip(&cells).enumerate();
-        let others = all.filter(|(at, _)| *at != layout.key && Some(*at) != last);
-        let values = others.map(|(_, (name, cell))| (name.as_str(), Value::from(cell.as_str()))).collect();
-        builder.add(&cells[layout.key], last.map(|at| cells[at].as_str()), values).map_err(|why| (line, why))?;
+        let key = &cells[layout.key];
+        if let Some(mut names) = hosts(key).filter(|_| layout.delimiter.is_none() && shape.matches == Matches::Same) {
+            names.try_for_each(|name| builder.add(line, name, None, Vec::new())).map_err(bad)?;
+        } else {
+            let all = layout.names.iter().zip(&cells).enumerate();
+            let others = all.filter(|(at, _)| *at != layout.key && Some(*at) != last);
+            let values = others.map(|(_, (name, cell))| (name.as_str(), Value::from(cell.as_str()))).collect();
+            builder.add(line, key, last.map(|at| cells[at].as_str()), values).map_err(bad)?;
+        }
+        is_first = false;
     }
-    builder.finish(layout.has_header).map_err(|why| (1, why))
+    let mut named = shape.columns.iter().chain(&shape.numbers).filter(|_| !is_first && !shape.is_basic());
+    match named.find(|name| *name != LISTED && !layout.names.contains(*name)) {
+        Some(name) => Err((1, no_column(name))),
+        None => builder.finish(layout.has_header),
+    }
 }
 
 impl Layout<'_> {
@@ -155,9 +174,9 @@ fn without_header<'a>(text: &'a [u8], shape: &Shape) -> Result<Layout<'a>, BadLi
     {
         return Err((1, no_column(name)));
     }
-    // A first row that is no address or number names the columns, in words that the settings do not know.
     let mut further = after;
-    if !shape.is_text() && !is_value && further.next_row(None, skipped).is_some() {
+    let second = further.next_row(None, skipped).map(|(_, row)| layout.cells(row, shape));
+    if !shape.is_text() && second.is_some_and(|second| is_header(&cells, &second, &layout)) {
         layout.rows = after;
         if layout.is_numbered {
             layout.names = cells.iter().map(|name| shape.configured_name(name)).collect();
@@ -165,6 +184,30 @@ fn without_header<'a>(text: &'a [u8], shape: &Shape) -> Result<Layout<'a>, BadLi
         }
     }
     Ok(layout)
+}
+
+/// Returns whether the first row names the columns, in words that the settings need not know. Any other row is data,
+/// so that a damaged one is refused.
+fn is_header(first: &[String], second: &[String], layout: &Layout<'_>) -> bool {
+    let Some(key) = first.get(layout.key).map(|key| key.to_lowercase()) else { return false };
+    let is_title = first.iter().filter(|cell| !cell.is_empty()).count() * 2 <= first.len();
+    if is_title || key.contains(['.', ':']) || first.iter().any(|cell| looks_like_key(cell)) {
+        return false;
+    }
+    let mut words = key.split(|letter: char| !letter.is_alphabetic());
+    let is_known = words.any(|word| KEY_WORDS.iter().any(|known| word.starts_with(known) || word.ends_with(known)));
+    let is_configured = layout.names.get(layout.key).is_some_and(|name| name.to_lowercase() == key);
+    let is_above_numbers = second.iter().enumerate().any(|(at, cell)| at != layout.key && looks_like_key(cell));
+    is_known || is_configured || is_above_numbers
+}
+
+/// Returns the blocked names, if this is a line of a hosts file.
+fn hosts(line: &str) -> Option<impl Iterator<Item = &str>> {
+    let (address, names) = line.split_once([' ', '\t'])?;
+    address.parse::<IpAddr>().ok().filter(|address| address.is_loopback() || address.is_unspecified())?;
+    let is_local =
+        |name: &str| LOCAL_NAMES.contains(&name) || name.starts_with("ip6-") || name.ends_with(".localdomain");
+    Some(names.split_whitespace().filter(move |name| !is_local(name)))
 }
 
 fn looks_like_key(cell: &str) -> bool {
@@ -201,8 +244,6 @@ fn only_value<'a>(line: &'a str, shape: &Shape) -> &'a str {
     let mut words = line.split_whitespace();
     let uncommented = |value: &'a str| value.split(['#', ';']).next().unwrap_or(value);
     match (shape.matches, words.next(), words.next()) {
-        // A line of a hosts file.
-        (Matches::Same, Some("0.0.0.0" | "127.0.0.1"), Some(name)) => name,
         (Matches::Network, Some("ExitAddress"), Some(address)) => address,
         // Words after an address describe it, unless they end its range.
         (Matches::Network, Some(first), Some(next)) if !first.ends_with('-') && !next.starts_with('-') => {

@@ -4,6 +4,7 @@ use super::index::{Builder, Index, Row};
 use super::lines;
 use super::mmdb::Database;
 use super::shape::{BadLine, Shape, no_column, quoted};
+use crate::sheet::Encoding;
 use bytes::Bytes;
 use events::source::text;
 use serde_json::{Map, Value};
@@ -39,6 +40,9 @@ impl List {
         let bytes = if is_packed { unpack(&bytes).map_err(|why| (1, why))? } else { bytes };
         if is_database(name) {
             let database = Database::open(bytes).map_err(|why| (1, why))?;
+            if !shape.is_countries {
+                database.check_has(&shape.columns).map_err(|why| (1, why))?;
+            }
             return Ok(Self { content: Content::Database(database), ends_in_line: false });
         }
         let text = text::whole(bytes);
@@ -46,6 +50,7 @@ impl List {
             toml_rows(&text::line(&text), shape)?
         } else {
             check_is_list(text.trim_ascii_start(), shape).map_err(|why| (1, why))?;
+            check_encoding(name, &text, shape)?;
             if text.starts_with(b"{\"") { json_rows(&text, shape)? } else { lines::read(&text, shape)? }
         };
         Ok(Self { content: Content::Rows(index), ends_in_line: !is_packed && !text.ends_with(b"\n") })
@@ -122,7 +127,27 @@ fn check_is_list(text: &[u8], shape: &Shape) -> Result<(), String> {
     }
 }
 
-fn add_object(builder: &mut Builder<'_>, mut object: Map<String, Value>, shape: &Shape) -> Result<(), String> {
+/// Refuses rows that would be garbled if they were read as Windows-1252.
+fn check_encoding(name: &str, text: &[u8], shape: &Shape) -> Result<(), BadLine> {
+    if std::str::from_utf8(text).is_ok() {
+        return Ok(());
+    }
+    let lines = (1_u64..).zip(text.split(|byte| *byte == b'\n'));
+    let Some(line) = Encoding::foreign_line(lines.filter(|(_, row)| !row.starts_with(b"#"))) else { return Ok(()) };
+    let why = "is not UTF-8, and does not look like Windows-1252: save the list as UTF-8";
+    if !shape.is_basic() {
+        return Err((line, why.to_owned()));
+    }
+    tracing::warn!(list = name, line, why, "a list may be misread");
+    Ok(())
+}
+
+fn add_object(
+    builder: &mut Builder<'_>,
+    line: u64,
+    mut object: Map<String, Value>,
+    shape: &Shape,
+) -> Result<(), String> {
     let mut take = |name: &str| match object.remove(name) {
         Some(Value::String(text)) => Ok(text),
         Some(Value::Number(number)) => Ok(number.to_string()),
@@ -130,7 +155,8 @@ fn add_object(builder: &mut Builder<'_>, mut object: Map<String, Value>, shape: 
     };
     let key = take(shape.key_name().ok_or("its rows have named columns: set key to one of them")?)?;
     let last = shape.key_end.as_deref().map(take).transpose()?;
-    builder.add(&key, last.as_deref(), object.iter().map(|(name, value)| (name.as_str(), value.clone())).collect())
+    let cells = object.iter().map(|(name, value)| (name.as_str(), value.clone())).collect();
+    builder.add(line, &key, last.as_deref(), cells)
 }
 
 /// Reads one JSON object a line.
@@ -141,10 +167,10 @@ fn json_rows(text: &[u8], shape: &Shape) -> Result<Index, BadLine> {
         let object: Map<String, Value> = serde_json::from_slice(row).map_err(|error| (line, error.to_string()))?;
         // Spamhaus ends its lists with a line about the list.
         if object.get("type").and_then(Value::as_str) != Some("metadata") {
-            add_object(&mut builder, object, shape).map_err(|why| (line, why))?;
+            add_object(&mut builder, line, object, shape).map_err(|why| (line, why))?;
         }
     }
-    builder.finish(true).map_err(|why| (1, why))
+    builder.finish(true)
 }
 
 fn toml_rows(text: &str, shape: &Shape) -> Result<Index, BadLine> {
@@ -162,9 +188,10 @@ fn toml_rows(text: &str, shape: &Shape) -> Result<Index, BadLine> {
     let mut builder = Builder::new(shape);
     for row in file.row {
         let start = row.span().start;
-        add_object(&mut builder, row.into_inner(), shape).map_err(|why| (line_at(start), why))?;
+        // Offsets stand in for lines, which are counted only for an error.
+        add_object(&mut builder, start as u64, row.into_inner(), shape).map_err(|why| (line_at(start), why))?;
     }
-    builder.finish(true).map_err(|why| (1, why))
+    builder.finish(true).map_err(|(start, why)| (line_at(start as usize), why))
 }
 
 /// Parses a text in every format and with every kind of comparison, then looks up a value.

@@ -5,6 +5,7 @@
 use model::Network;
 use std::cmp::Reverse;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::str::FromStr;
 
 /// The row of addresses that no range has.
 const NO_ROW: u32 = u32::MAX;
@@ -19,13 +20,29 @@ pub(super) fn bits(address: IpAddr) -> u128 {
     }
 }
 
+/// Parses the address in an event, which may have a port or brackets.
+pub(super) fn address(text: &str) -> Option<IpAddr> {
+    let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+    bare.parse().ok().or_else(|| text.parse::<SocketAddr>().ok().map(|socket| socket.ip()))
+}
+
+/// Parses a text of a list that begins with an address. The zeros in `045.148.010.000` are padding, and not octal.
+fn padded<T: FromStr>(text: &str) -> Option<T> {
+    text.parse().ok().or_else(|| {
+        let (address, rest) = text.split_at(text.find(['/', ':']).unwrap_or(text.len()));
+        let octet = |part: &str| part.parse::<u8>().ok().filter(|_| part.len() <= 3 && !part.starts_with('+'));
+        let octets: Vec<u8> = address.split('.').map(octet).collect::<Option<_>>()?;
+        format!("{}{rest}", Ipv4Addr::from(<[u8; 4]>::try_from(octets).ok()?)).parse().ok()
+    })
+}
+
 /// Parses an address, perhaps with a port, a network, or `FIRST-LAST`.
 pub(super) fn bounds(text: &str) -> Option<Bounds> {
     if let Some((first, last)) = text.split_once('-') {
         return between(first.trim(), last.trim());
     }
-    let Ok(network) = text.parse::<Network>() else {
-        let address = bits(text.parse::<SocketAddr>().ok()?.ip());
+    let Some(network) = padded::<Network>(text) else {
+        let address = bits(padded::<SocketAddr>(text)?.ip());
         return Some((address, address));
     };
     let (address, length) = network.parts();
@@ -41,7 +58,7 @@ pub(super) fn between(first: &str, last: &str) -> Option<Bounds> {
     } else if let (Ok(first), Ok(last)) = (first.parse::<u128>(), last.parse::<u128>()) {
         (first, last)
     } else {
-        let (first, last) = (first.parse::<IpAddr>().ok()?, last.parse::<IpAddr>().ok()?);
+        let (first, last) = (padded::<IpAddr>(first)?, padded::<IpAddr>(last)?);
         (first.is_ipv4() == last.is_ipv4()).then_some((bits(first), bits(last)))?
     };
     (first <= last).then_some((first, last))

@@ -54,6 +54,12 @@ impl Shape {
         matches!(self.matches, Matches::Same | Matches::Exactly)
     }
 
+    /// Returns whether every version of Holdfast takes these settings. Doubts about such a list do not refuse it.
+    pub(super) fn is_basic(&self) -> bool {
+        let has_more = self.key_end.is_some() || !self.header.is_empty() || !self.numbers.is_empty();
+        self.key_name().is_some() && !has_more && self.matches != Matches::Prefix
+    }
+
     pub(super) fn wants(&self, column: &str) -> bool {
         self.columns.is_empty() || self.columns.iter().any(|wanted| wanted == column)
     }
