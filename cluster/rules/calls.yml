@@ -1,5 +1,5 @@
 # Toll fraud and one-ring calls, from the records of finished calls.
-# The two filters at the end say which destinations are costly and which countries are usual.
+# The filters at the end say which numbers are costly, which countries are usual, and which one is home.
 title: Call to a costly destination
 name: costly_call
 logsource: {category: call}
@@ -73,6 +73,40 @@ detection:
     call.country|exists: true
     call.outcome: [cancelled, unanswered]
     call.ring_seconds|lte: 5
+  condition: selection
+level: informational
+---
+title: Call from a costly number that rang once
+name: one_ring_costly_call
+logsource: {category: call}
+detection:
+  selection:
+    call.direction: inbound
+    call.outcome: [cancelled, unanswered]
+    call.ring_seconds|lte: 5
+  condition: selection
+level: informational
+---
+title: Answered call abroad
+name: call_abroad
+logsource: {category: call}
+detection:
+  selection:
+    call.direction: outbound
+    call.country|exists: true
+    call.outcome: answered
+  condition: selection
+level: informational
+---
+# Few calls of a dialler last so long.
+title: Long call abroad
+name: long_call_abroad
+logsource: {category: call}
+detection:
+  selection:
+    call.direction: outbound
+    call.country|exists: true
+    call.seconds|gte: 900
   condition: selection
 level: informational
 ---
@@ -235,6 +269,53 @@ correlation:
   condition: {field: call.start_ms, gte: 4}
 level: high
 ---
+title: Long calls abroad at once
+name: long_calls_at_once
+correlation:
+  type: overlap
+  rules: [long_call_abroad]
+  group-by: [metadata.tenant_uid, user.name]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 4h
+  condition: {field: call.start_ms, gte: 10}
+level: informational
+---
+title: Hours of long calls abroad
+name: long_calls_hours
+correlation:
+  type: value_sum
+  rules: [long_call_abroad]
+  group-by: [metadata.tenant_uid, user.name]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 4h
+  condition: {field: call.seconds, gte: 72000}
+level: informational
+---
+title: Calls to one number abroad at once
+name: one_number_at_once
+correlation:
+  type: overlap
+  rules: [call_abroad]
+  group-by: [metadata.tenant_uid, user.name, call.destination]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 4h
+  condition: {field: call.start_ms, gte: 10}
+level: informational
+---
+title: Very many calls abroad by an extension
+name: toll_fraud_volume
+references: [runbooks/toll_fraud_volume.md]
+description: One extension has far more calls or minutes abroad than a person can, in whatever country.
+tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
+correlation:
+  type: event_count
+  rules: [long_calls_at_once, long_calls_hours, one_number_at_once]
+  group-by: [metadata.tenant_uid, user.name]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 1h
+  condition: {gte: 1}
+level: high
+---
 title: First call to a country
 name: first_call_to_country
 references: [runbooks/first_call_to_country.md]
@@ -251,12 +332,12 @@ level: low
 title: One-ring calls
 name: one_ring_calls
 references: [runbooks/one_ring_calls.md]
-description: Many calls from one unusual country end after a ring, so that people call back (Wangiri).
+description: Many calls from an unusual country or costly numbers end after a ring, so that people call back (Wangiri).
 alerts: true
 tags: [attack.initial-access, attack.t1566.004, holdfast.shared]
 correlation:
   type: event_count
-  rules: [one_ring_call]
+  rules: [one_ring_call, one_ring_costly_call]
   group-by: [metadata.tenant_uid, call.country]
   defaults: {metadata.tenant_uid: platform}
   timespan: 30m
@@ -270,23 +351,32 @@ description: A tenant called the country from which it had just received one-rin
 tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
 correlation:
   type: temporal_ordered
-  rules: [one_ring_calls, unusual_call]
+  rules: [one_ring_calls, unusual_call, costly_call_answered]
   group-by: [metadata.tenant_uid, call.country]
   defaults: {metadata.tenant_uid: platform}
   timespan: 12h
+  condition: one_ring_calls and (unusual_call or costly_call_answered)
 level: high
 ---
 title: Costly destinations
 name: costly_destinations
 logsource: {category: call}
 filter:
-  rules: [costly_call, costly_call_answered]
+  rules: [costly_call, costly_call_answered, one_ring_costly_call]
   # Satellite networks and international services.
   costly_networks:
     call.destination|startswith: ['+870', '+878', '+881', '+882', '+883', '+979']
   # Premium and personal numbers.
   costly_services:
-    call.destination|startswith: ['+1900', '+3389', '+4470', '+449', '+49137', '+49900', '0900', '1900']
+    call.destination|startswith: &services [
+      '+1900', '+30901', '+30909', '+31900', '+31906', '+31909', '+3290', '+3389', '+34803', '+34806',
+      '+34807', '+3690', '+3691', '+39892', '+39893', '+39894', '+39895', '+39899', '+4090', '+41900', '+41901',
+      '+41906', '+43900', '+43901', '+43930', '+43931', '+43939', '+4470', '+44871', '+44872', '+44873', '+449',
+      '+4590', '+46900', '+46939', '+46944', '+47820', '+47829', '+4870', '+49137', '+49900', '+52900', '+55900',
+      '+61190', '+6490', '+651900', '+81990', '+351607', '+351608', '+35176', '+35290', '+35315', '+358600',
+      '+358700', '+42090', '+421900', '+42197', '+42198', '0900', '1900']
+  costly_callers:
+    call.caller|startswith: *services
   # Countries with high termination rates.
   costly_countries:
     call.destination|startswith: [
@@ -302,7 +392,7 @@ filter:
 ---
 title: Usual countries
 name: usual_countries
-# National calls may be dialled in international form, so your own country must be among these.
+# National calls may be dialled in international form, so your own country must be among these, or in a `dial_plan`.
 logsource: {category: call}
 filter:
   rules: [unusual_call, unusual_call_out_of_hours, one_ring_call]
@@ -310,4 +400,20 @@ filter:
     call.country: [
       '1', '27', '30', '31', '32', '33', '34', '36', '39', '40', '41', '43', '44', '45', '46', '47', '48', '49',
       '52', '55', '61', '63', '64', '65', '81', '91', '351', '352', '353', '358', '420', '421']
-  condition: not usual
+  home:
+    call.is_abroad: false
+  condition: not usual and not home
+---
+title: Home country
+name: home_country
+# Name your own country here, or in the `dial_plan` of the topology, which sets `call.is_abroad` and then decides.
+logsource: {category: call}
+filter:
+  rules: [call_abroad, long_call_abroad]
+  home:
+    call.country: '49'
+  planned:
+    call.is_abroad|exists: true
+  abroad:
+    call.is_abroad: true
+  condition: abroad or not (planned or home)

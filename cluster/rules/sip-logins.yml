@@ -48,6 +48,56 @@ detection:
   condition: selection
 level: informational
 ---
+title: SIP request refused without a name
+name: sip_nameless_refused
+logsource: {category: sip}
+detection:
+  selection:
+    class_uid: 3002
+    activity_id: 1
+    status_id: 2
+    sip.method|exists: true
+    user.name|exists: false
+  # A phone with an outdated password fails once for each of its lamps.
+  lamps:
+    sip.method: SUBSCRIBE
+  condition: selection and not lamps
+level: informational
+---
+title: SIP login failed for a phone that is known at its address
+name: sip_known_phone_failed
+correlation:
+  type: temporal_ordered
+  rules: [sip_login_succeeded, sip_login_failed]
+  group-by: [metadata.tenant_uid, src_endpoint.ip, user.name]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 24h
+level: informational
+---
+# The phones of an office fail together too, but they have logged in from there before, or do so next.
+title: SIP login failed for an extension that does not log in from that address
+name: sip_stranger_failed
+correlation:
+  type: temporal
+  rules: [sip_login_failed, sip_login_succeeded, sip_known_phone_failed]
+  group-by: [metadata.tenant_uid, src_endpoint.ip, user.name]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 1m
+  condition: sip_login_failed and not sip_login_succeeded and not sip_known_phone_failed
+level: informational
+---
+# Asterisk may call an extension unknown before it challenges it.
+title: SIP extension unknown, and it does not log in from that address
+name: sip_stranger_unknown
+correlation:
+  type: temporal
+  rules: [sip_extension_unknown, sip_login_succeeded, sip_known_phone_failed]
+  group-by: [metadata.tenant_uid, src_endpoint.ip, user.name]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 1m
+  condition: sip_extension_unknown and not sip_login_succeeded and not sip_known_phone_failed
+level: informational
+---
 title: SIP password guessing
 name: sip_guessing
 references: [runbooks/sip_guessing.md]
@@ -78,6 +128,20 @@ correlation:
   condition: {gte: 25}
 level: medium
 ---
+title: SIP password guessing by calls
+name: sip_guessing_by_calls
+references: [runbooks/sip_guessing_by_calls.md]
+description: Calls from one address fail to authenticate again and again, and the log names no extension.
+tags: [attack.credential-access, attack.t1110.001, holdfast.shared]
+correlation:
+  type: event_count
+  rules: [sip_nameless_refused]
+  group-by: [metadata.tenant_uid, src_endpoint.ip]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 1m
+  condition: {gte: 10}
+level: medium
+---
 title: SIP password guessing succeeded
 name: sip_guessing_succeeded
 references: [runbooks/sip_guessing_succeeded.md]
@@ -101,7 +165,7 @@ correlation:
   type: event_count
   rules: [sip_login_failed]
   group-by: [metadata.tenant_uid, src_endpoint.ip, user.name]
-  defaults: {metadata.tenant_uid: platform}
+  defaults: {metadata.tenant_uid: platform, user.name: '-'}
   timespan: 6h
   condition: {gte: 20}
 level: low
@@ -127,7 +191,7 @@ description: One address tries again and again to log in as an extension that do
 tags: [attack.credential-access, attack.t1110.001, holdfast.shared]
 correlation:
   type: event_count
-  rules: [sip_extension_unknown]
+  rules: [sip_stranger_unknown]
   group-by: [metadata.tenant_uid, src_endpoint.ip, user.name]
   defaults: {metadata.tenant_uid: platform}
   timespan: 1m
@@ -137,17 +201,31 @@ level: medium
 title: Scan of SIP extensions
 name: sip_extension_scan
 references: [runbooks/sip_extension_scan.md]
-description: One address fails to log in as many extensions.
+description: One address fails to log in as many extensions that do not log in from there.
 alerts: true
 tags: [attack.discovery, attack.t1087, attack.credential-access, attack.t1110.003, holdfast.shared]
 correlation:
   type: value_count
-  rules: [sip_login_failed]
+  rules: [sip_stranger_failed]
   group-by: [metadata.tenant_uid, src_endpoint.ip]
   defaults: {metadata.tenant_uid: platform}
   timespan: 30m
   condition: {field: user.name, gte: 15}
 level: high
+---
+title: Many SIP passwords refused at one address
+name: sip_many_phones_refused
+references: [runbooks/sip_many_phones_refused.md]
+description: The passwords of many extensions are refused at one address, which may be their office.
+tags: [attack.credential-access, attack.t1110.003, holdfast.shared]
+correlation:
+  type: value_count
+  rules: [sip_password_refused]
+  group-by: [metadata.tenant_uid, src_endpoint.ip]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 5m
+  condition: {field: user.name, gte: 20}
+level: low
 ---
 title: Slow scan of SIP extensions
 name: sip_extension_scan_slow
@@ -156,7 +234,7 @@ description: One address tries many extensions that do not exist, however slowly
 tags: [attack.discovery, attack.t1087, holdfast.shared]
 correlation:
   type: value_count
-  rules: [sip_extension_unknown]
+  rules: [sip_stranger_unknown]
   group-by: [metadata.tenant_uid, src_endpoint.ip]
   defaults: {metadata.tenant_uid: platform}
   timespan: 24h

@@ -98,3 +98,44 @@
   events:
     - {count: 30, json: {category: call, call.direction: inbound, call.caller: "+49555010{n}", call.country: "49", call.outcome: cancelled, call.ring_seconds: 1}}
     - {count: 30, json: {category: call, call.direction: inbound, call.caller: "+216555010{n}", call.country: "216", call.outcome: cancelled, call.ring_seconds: 40}}
+- name: three calls to a premium number of a usual country
+  expect: [first_call_to_country, costly_destination_called, toll_fraud_costly_calls]
+  events:
+    - {count: 3, json: {category: call, call.direction: outbound, user.name: "100", call.destination: "+3989912300{n}", call.country: "39", call.outcome: answered}}
+- name: ten long calls to a usual country at once
+  expect: [first_call_to_country, toll_fraud_volume]
+  events:
+    - {count: 10, json: {category: call, call.direction: outbound, user.name: "100", call.destination: "+390255501{n}", call.country: "39", call.outcome: answered, call.seconds: 1000, call.start_ms: 1795427000000}}
+- name: ten short calls to one number there at once
+  expect: [first_call_to_country, toll_fraud_volume]
+  events:
+    - {count: 10, json: {category: call, call.direction: outbound, user.name: "100", call.destination: "+39025550100", call.country: "39", call.outcome: answered, call.seconds: 100, call.start_ms: 1795427000000}}
+- name: twenty hours with a usual country within four
+  expect: [first_call_to_country, toll_fraud_volume]
+  events:
+    - {count: 20, every_s: 600, json: {category: call, call.direction: outbound, user.name: "100", call.destination: "+390255501{n}", call.country: "39", call.outcome: answered, call.seconds: 3600}}
+- name: a dialler serves a usual country
+  expect: [first_call_to_country]
+  near: [toll_fraud_volume]
+  events:
+    - {count: 100, json: {category: call, call.direction: outbound, user.name: "100", call.destination: "+390255501{n}", call.country: "39", call.outcome: answered, call.seconds: 300, call.start_ms: 1795427000000}}
+- name: the dial plan says that a country is home
+  expect: [first_call_to_country]
+  near: [toll_fraud_volume, toll_fraud_parallel_calls]
+  events:
+    - {count: 10, json: {category: call, call.direction: outbound, user.name: "100", call.destination: "+902125550{n}", call.country: "90", call.outcome: answered, call.is_abroad: false, call.seconds: 1000, call.start_ms: 1795427000000}}
+- name: the dial plan says that a country is abroad
+  expect: [first_call_to_country, toll_fraud_volume]
+  events:
+    - {count: 10, json: {category: call, call.direction: outbound, user.name: "100", call.destination: "+49305550{n}", call.country: "49", call.outcome: answered, call.is_abroad: true, call.seconds: 1000, call.start_ms: 1795427000000}}
+- name: personal numbers of a usual country ring once, and an ordinary number there is called
+  expect: [first_call_to_country, one_ring_calls]
+  near: [one_ring_call_returned]
+  events:
+    - {count: 10, json: {category: call, call.direction: inbound, call.caller: "+44701234500{n}", call.country: "44", call.outcome: cancelled, call.ring_seconds: 1}}
+    - {after_s: 600, json: {category: call, call.direction: outbound, user.name: "100", call.destination: "+442079460000", call.country: "44", call.outcome: answered}}
+- name: one of the personal numbers is called back
+  expect: [first_call_to_country, costly_destination_called, one_ring_calls, one_ring_call_returned]
+  events:
+    - {count: 10, json: {category: call, call.direction: inbound, call.caller: "+44701234500{n}", call.country: "44", call.outcome: cancelled, call.ring_seconds: 1}}
+    - {after_s: 600, json: {category: call, call.direction: outbound, user.name: "100", call.destination: "+447012345003", call.country: "44", call.outcome: answered}}

@@ -70,3 +70,36 @@
   expect: [sip_extension_scan_slow]
   events:
     - {count: 20, every_s: 300, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "1{n}", src_endpoint.ip: "203.0.113.9", status_detail: unknown user}}
+- name: the phones of an office fail once and then log in
+  expect: [sip_many_phones_refused]
+  near: [sip_extension_scan, sip_scan_succeeded]
+  events:
+    - {count: 40, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, src_endpoint.ip: "203.0.113.9", user.name: "1{n}", status_detail: wrong password}}
+    - {count: 40, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 1, src_endpoint.ip: "203.0.113.9", user.name: "1{n}"}}
+- name: phones that logged in hours ago have outdated passwords
+  expect: []
+  near: [sip_extension_scan, sip_many_phones_refused]
+  events:
+    - {count: 19, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 1, src_endpoint.ip: "203.0.113.9", user.name: "1{n}"}}
+    - {after_s: 20000, count: 19, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, src_endpoint.ip: "203.0.113.9", user.name: "1{n}", status_detail: wrong password}}
+- name: extensions are unknown before their challenge
+  expect: []
+  near: [sip_extension_scan, sip_extension_scan_slow]
+  events:
+    - {count: 40, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, src_endpoint.ip: "203.0.113.9", user.name: "1{n}", status_detail: unknown user}}
+    - {count: 40, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 1, src_endpoint.ip: "203.0.113.9", user.name: "1{n}"}}
+- name: a scan from an office whose phones log in
+  expect: [sip_extension_scan]
+  events:
+    - {count: 15, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 1, src_endpoint.ip: "203.0.113.9", user.name: "2{n}"}}
+    - {count: 15, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, src_endpoint.ip: "203.0.113.9", user.name: "1{n}", status_detail: unknown user}}
+- name: ten calls fail to authenticate in a minute
+  expect: [sip_guessing_by_calls]
+  events:
+    - {count: 10, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, src_endpoint.ip: "203.0.113.9", sip.method: INVITE, call.to: "0025261234000"}}
+- name: a dialler with an outdated password, and the lamps of a phone
+  expect: [sip_guessing_slow]
+  near: [sip_guessing_by_calls, sip_extension_scan]
+  events:
+    - {count: 16, every_s: 60, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, src_endpoint.ip: "203.0.113.9", sip.method: INVITE, call.to: "0301234{n}"}}
+    - {count: 16, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, src_endpoint.ip: "203.0.113.9", sip.method: SUBSCRIBE}}

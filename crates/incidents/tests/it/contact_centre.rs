@@ -15,6 +15,7 @@ const WEEK_S: u64 = 7 * DAY_S;
 const AGENTS: u64 = 200;
 /// The proxy through which all phones register.
 const OFFICE: &str = "192.0.2.10";
+const BRANCH: &str = "192.0.2.20";
 const ATTACKER: &str = "198.51.100.23";
 const TICK_S: u64 = 600;
 
@@ -28,6 +29,7 @@ impl Week {
     fn normal(seed: u64) -> Self {
         let mut week = Self { seed, messages: Vec::new() };
         week.registrations();
+        week.mishaps();
         for hour in 0..WEEK_S / HOUR_S {
             week.calls_of_hour(hour);
         }
@@ -61,6 +63,27 @@ impl Week {
             }
         }
         self.security(6 * DAY_S, "SuccessfulAuth", 2_999, OFFICE);
+    }
+
+    fn mishaps(&mut self) {
+        for phone in 0..100 {
+            // After an outage, the phones of the office and those of a new branch fail once.
+            for (extension, address) in [(2_000 + phone, OFFICE), (4_000 + phone, BRANCH)] {
+                self.security(DAY_S + phone / 2, "ChallengeResponseFailed", extension, address);
+                self.security(DAY_S + phone / 2 + 30, "SuccessfulAuth", extension, address);
+            }
+            // Passwords are changed, and people take their time to enter them.
+            self.security(2 * DAY_S + phone / 2, "ChallengeResponseFailed", 2_000 + phone, OFFICE);
+            self.security(2 * DAY_S + 600 + phone * 20, "SuccessfulAuth", 2_000 + phone, OFFICE);
+            // Endpoints that are identified by their credentials are unknown until they are challenged.
+            for event in ["InvalidAccountID", "ChallengeSent", "SuccessfulAuth"] {
+                self.security(3 * DAY_S + phone, event, 5_000 + phone, BRANCH);
+            }
+        }
+        for phone in 0..16 {
+            self.security(4 * DAY_S + phone * 100, "ChallengeResponseFailed", 6_000 + phone, BRANCH);
+            self.security(4 * DAY_S + phone * 100 + 20, "SuccessfulAuth", 6_000 + phone, BRANCH);
+        }
     }
 
     fn calls_of_hour(&mut self, hour: u64) {
@@ -165,7 +188,7 @@ fn rules_of(incident: &Incident) -> impl Iterator<Item = &str> {
 fn a_normal_week_raises_no_incident_above_low() {
     let incidents = Week::normal(1).incidents();
     let rules: BTreeSet<&str> = incidents.iter().flat_map(rules_of).collect();
-    assert_eq!(rules, BTreeSet::from(["first_call_to_country", "sip_guessing_slow"]));
+    assert_eq!(rules, BTreeSet::from(["first_call_to_country", "sip_guessing_slow", "sip_many_phones_refused"]));
     assert!(incidents.iter().all(|incident| incident.severity == Severity::Low));
 }
 

@@ -10,6 +10,7 @@ use crate::moment::TimeParser;
 use crate::record::{Record, labelled};
 use events::RejectReason;
 use events::event::{FIELDS_MAX, Fields, PARSER_FIELD};
+use events::normalise::products::DialPlan;
 use events::normalise::{OCSF_VERSION, Unread, category_of, class, is_own_product, when};
 use serde::Deserialize;
 use serde_json::Value;
@@ -44,6 +45,8 @@ pub struct NormaliseConfig {
     /// The time zone of timestamps that name none, such as `Europe/Berlin`.
     #[serde(default = "utc")]
     time_zone: String,
+    /// The forms of the numbers in call records.
+    dial_plan: Option<Box<DialPlan>>,
     /// The original field for each OCSF name.
     #[serde(default)]
     map: BTreeMap<String, String>,
@@ -107,6 +110,9 @@ impl NormaliseConfig {
         if let Some(_object) = self.set.values().find(|value| value.is_object()) {
             return wrong("set", "has dotted names and plain values");
         }
+        if self.dial_plan.as_ref().is_some_and(|plan| !plan.is_valid()) {
+            return wrong("dial_plan", "has a calling code such as \"49\" as its country, and digits as its prefixes");
+        }
         if self.time.is_none() && (self.time_format.is_some() || self.time_zone != utc()) {
             return wrong("time", "is needed beside time_format and time_zone: the field that holds the time");
         }
@@ -160,6 +166,9 @@ impl Normalise {
         let services = (!config.services.is_empty()).then(|| Value::from(config.services.clone()));
         fields.extend(entry_of("logsource.service", services));
         fields.extend(config.set.clone());
+        if let Some(plan) = &config.dial_plan {
+            plan.apply(&mut fields);
+        }
         fields.extend(entry_of("severity_id", config.severity.map(Value::from)));
         add_defaults(&mut fields);
         schema::to_numbers(&mut fields);
@@ -396,6 +405,14 @@ mod tests {
             .filter_map(|(source, line)| run("", *source, line, None).err().map(|error| format!("{line}: {error}")))
             .collect();
         assert!(faults.is_empty(), "{}", faults.join("\n"));
+    }
+
+    #[test]
+    fn a_dial_plan_corrects_the_destination_of_a_call() {
+        let line = "NOTICE: acc [acc.c:287]: acc_log_request(): ACC: call missed: timestamp=1781489099;\
+                    method=INVITE;call_id=c;code=486;reason=Busy;src_user=2001;dst_user=8765550100";
+        let fields = run("dial_plan = { country = '1', international = '011' }", SourceKind::Syslog, line, None);
+        assert_eq!(fields.unwrap()["call.destination"], "+18765550100");
     }
 
     #[test]

@@ -116,11 +116,13 @@ runbooks!(
     "sip_extension_scan",
     "sip_extension_scan_slow",
     "sip_guessing",
+    "sip_guessing_by_calls",
     "sip_guessing_slow",
     "sip_guessing_spread",
     "sip_guessing_steady",
     "sip_guessing_succeeded",
     "sip_login_flood",
+    "sip_many_phones_refused",
     "sip_scan_succeeded",
     "toll_fraud_costly_calls",
     "toll_fraud_extension_cost",
@@ -130,6 +132,7 @@ runbooks!(
     "toll_fraud_parallel_calls",
     "toll_fraud_tenant_cost",
     "toll_fraud_tenant_minutes",
+    "toll_fraud_volume",
 );
 
 /// The built-in pack, a folder, or both. A file in the folder replaces the pack's file of the same name.

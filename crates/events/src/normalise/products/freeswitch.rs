@@ -73,10 +73,11 @@ fn request(message: &str) -> Option<(Request<'_>, Verdict)> {
     if let Some(rest) = message.strip_prefix("SIP auth ") {
         let (result, rest) = rest.split_once(" (")?;
         let (method, rest) = rest.split_once(") on sofia profile '")?;
-        let (user, address) = rest.split_once("' for [")?.1.rsplit_once("] from ip ")?;
+        let (name, address) = rest.split_once("' for [")?.1.rsplit_once("] from ip ")?;
         let verdict = if result == "failure" { Verdict::Failure(FAILED) } else { Verdict::Routine };
-        // The name is that of the To header. In an INVITE it is the dialled number, and the only name to count by.
-        let to = if method == "INVITE" { user.split('@').next()? } else { "" };
+        // The name is that of the To header, which is the sender's own only in a registration.
+        let user = if method == "REGISTER" { name } else { "" };
+        let to = if method == "INVITE" { name.split('@').next()? } else { "" };
         return Some((Request { method, user, to, address, ..Request::default() }, verdict));
     }
     if let Some(rest) = message.strip_prefix("Can't find user [") {

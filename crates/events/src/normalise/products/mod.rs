@@ -17,6 +17,7 @@ mod web;
 
 pub(super) use freeswitch::restore_call;
 pub use objects::{WINDOWS_LOGONS, markers};
+pub use telephony::DialPlan;
 
 use super::draft::Draft;
 use crate::event::PARSER_FIELD;

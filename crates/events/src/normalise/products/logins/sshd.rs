@@ -27,7 +27,7 @@ const CONNECTIONS: [&str; 15] = [
     "ROOT LOGIN REFUSED FROM ",
 ];
 /// The beginnings of messages that report no attempt. Some of them follow one that has its own line.
-const ROUTINE: [&str; 30] = [
+const ROUTINE: [&str; 29] = [
     "Server listening on ",
     "Received signal ",
     "Received SIGHUP",
@@ -49,7 +49,6 @@ const ROUTINE: [&str; 30] = [
     "reverse mapping checking ",
     "Address ",
     "Authentication refused",
-    "Access denied for user ",
     "Could not get shadow information ",
     "PAM service(",
     "srclimit_penalise: ",
@@ -59,6 +58,7 @@ const ROUTINE: [&str; 30] = [
     "Write failed",
     "debug",
 ];
+const BY_PAM: &str = " by PAM account configuration";
 const TOO_MANY: &str = "too many attempts";
 const UNKNOWN_USER: &str = "unknown user";
 /// The length of the short id of a container.
@@ -76,7 +76,8 @@ pub(super) fn read(line: &Syslog, message: &str, draft: &mut Draft) -> bool {
     // Other servers close connections in the same words.
     let is_certain = |login: &Login<'_>| {
         let has_address = login.origin.is_some_and(is_address);
-        has_address && (login.user.is_some() || login.succeeded.is_some() || message.ends_with(" [preauth]"))
+        let is_unmistakable = text.ends_with(BY_PAM);
+        is_unmistakable || has_address && (login.user.is_some() || login.succeeded.is_some() || message.ends_with(" [preauth]"))
     };
     match login.filter(|login| is_named || is_certain(login)) {
         Some(login) => {
@@ -123,6 +124,9 @@ fn refusal(text: &str) -> Option<Login<'_>> {
     } else if let Some(rest) = text.strip_prefix("Disconnecting: Too many authentication failures") {
         let user = rest.strip_prefix(" for ");
         (user.and_then(user_from).unwrap_or(Login { user, ..Login::NOTE }), TOO_MANY)
+    } else if let Some(rest) = text.strip_prefix("Access denied for user ") {
+        // The attempt has its own line `Failed …`, with the address.
+        (Login { user: Some(rest.strip_suffix(BY_PAM)?), ..Login::NOTE }, "forbidden")
     } else {
         let (user, reason) = text.strip_prefix("User ")?.split_once(" not allowed because ")?;
         (user_from(user).unwrap_or(Login { user: Some(user), ..Login::NOTE }), reason)

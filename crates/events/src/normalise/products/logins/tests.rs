@@ -36,6 +36,7 @@ fn each_way_to_fail_has_user_and_address_whoever_names_the_program() {
         Failed keyboard-interactive/pam for invalid user bob from 192.0.2.9 port 4 ssh2 => 99 2 bob 192.0.2.9 4
         Invalid user bob from 192.0.2.9 port 4 => 99 2 bob 192.0.2.9 4
         User root from 192.0.2.9 not allowed because not listed in AllowUsers => 99 2 root 192.0.2.9 -
+        fatal: Access denied for user ann by PAM account configuration [preauth] => 99 2 ann - -
         ROOT LOGIN REFUSED FROM 192.0.2.9 port 4 [preauth] => 99 2 root 192.0.2.9 4
         error: maximum authentication attempts exceeded for root from ::1 port 4 ssh2 [preauth] => 99 2 root ::1 4
         Disconnecting authenticating user root ::1 port 4: Too many authentication failures => 99 2 root ::1 4

@@ -19,16 +19,47 @@ pub fn is_public(number: &str) -> bool {
     !number.starts_with('*') && number.bytes().filter(u8::is_ascii_digit).count() > EXTENSION_DIGITS_MAX
 }
 
-/// Returns `+` and the digits of a number that is written with `+`, `00`, `011` or Australia's `0011`.
+/// Returns `+` and the digits of a number that is international in the usual dial plans.
 pub fn international(number: &str) -> Option<String> {
+    let number = without_punctuation(number);
+    // 9 or 0 may fetch an outside line. Shorter numbers that begin with 900 or 901 are national.
+    let after_outside_line = || after_prefix(number.strip_prefix(['9', '0'])?).filter(|rest| rest.len() >= 8);
+    let bare = || Some(number.as_str()).filter(|digits| is_bare_international(digits));
+    with_plus(after_prefix(&number).or_else(after_outside_line).or_else(bare)?)
+}
+
+pub fn without_punctuation(number: &str) -> String {
     // Parameters may follow the number, and `#` ends dialling.
-    let number = number.split([';', '#']).next()?.replace([' ', '-', '.', '(', ')'], "");
-    // British numbers such as 0113 496 0000 only look like a call to a country.
-    if number.len() == 11 && matches!(number.as_bytes(), [b'0', b'1', b'1', b'3'..=b'8', ..]) {
+    number.split([';', '#']).next().unwrap_or(number).replace([' ', '-', '.', '(', ')'], "")
+}
+
+/// Returns the international form of digits that can be a calling code and a number.
+pub fn with_plus(digits: &str) -> Option<String> {
+    (is_digits(digits) && is_public(digits) && !digits.starts_with('0')).then(|| format!("+{digits}"))
+}
+
+/// Returns the digits after `+`, `00`, `011` or Australia's `0011`.
+fn after_prefix(number: &str) -> Option<&str> {
+    // Numbers of Johannesburg, Turin or Leeds, such as 0113 496 0000, only look like a call to a country.
+    let is_national = |rest: &str| matches!((rest.len(), rest.as_bytes()), (7, _) | (8, [b'3'..=b'8', ..]));
+    if number.strip_prefix("011").is_some_and(is_national) {
         return None;
     }
     let digits = ["+", "0011", "00", "011"].iter().find_map(|prefix| number.strip_prefix(*prefix))?;
-    (is_digits(digits) && is_public(digits) && !digits.starts_with('0')).then(|| format!("+{digits}"))
+    (!digits.starts_with('0')).then_some(digits)
+}
+
+/// Returns whether digits without any prefix begin with a calling code, because no common national plan explains them.
+fn is_bare_international(digits: &str) -> bool {
+    match (digits.len(), digits.as_bytes()) {
+        (11, [b'1', _, _, _, b'2'..=b'9', ..]) => digits.get(1..4).is_some_and(|area| ISLANDS.contains(&area)),
+        // Russia's 8 or an outside line before ten digits, and Brazil's mobile numbers.
+        (11, [b'8' | b'9', ..] | [_, b'1'..=b'9', b'9', ..]) => false,
+        // An outside line before a national prefix.
+        (_, [b'9', b'0' | b'1', ..]) => false,
+        (11..=15, [b'2'..=b'9', ..]) => true,
+        _ => false,
+    }
 }
 
 /// Returns the calling code of a result of [`international`].

@@ -1,5 +1,6 @@
 //! Tests of forged and arbitrary lines, and of numbers. `deploy/pipeline/telephony.toml` has the ordinary lines.
 
+use super::DialPlan;
 use super::number::{country, international};
 use crate::event::Fields;
 use crate::normalise::syslog;
@@ -78,6 +79,20 @@ fn international_numbers_have_their_calling_code() {
         ("+1 (876) 555-0100", Some(("+18765550100", "1876"))),
         ("+12125550100", Some(("+12125550100", "1"))),
         ("001174951234567", Some(("+74951234567", "7"))),
+        ("90025261234000", Some(("+25261234000", "252"))),
+        ("00025261234000", Some(("+25261234000", "252"))),
+        ("90115352345678", Some(("+5352345678", "53"))),
+        ("25261234000", Some(("+25261234000", "252"))),
+        ("8821234567890", Some(("+8821234567890", "882"))),
+        ("18765550100", Some(("+18765550100", "1876"))),
+        ("12125550100", None),
+        ("8765550100", None),
+        ("9005550100", None),
+        ("912125550100", None),
+        ("901134960000", None),
+        ("88125550100", None),
+        ("53991234567", None),
+        ("0115312345", None),
         ("01134960000", None),
         ("03012345678", None),
         ("0042", None),
@@ -85,6 +100,38 @@ fn international_numbers_have_their_calling_code() {
         let number = international(dialled);
         assert_eq!(number.as_deref().zip(number.as_deref().and_then(country)), expected, "{dialled}");
     }
+}
+
+#[test]
+fn a_dial_plan_decides_about_ambiguous_numbers() {
+    let usa = serde_json::json!({"country": "1", "international": "011", "national": "1", "outside_line": "9"});
+    let china = serde_json::json!({"country": "86", "international": "00", "national": "0", "national_digits": 11});
+    for (plan, direction, written, number, code, is_abroad) in [
+        (&usa, "outbound", "98765550100", "+18765550100", Some("1876"), true),
+        (&usa, "outbound", "912125550100", "+12125550100", Some("1"), false),
+        (&usa, "outbound", "90116834002", "+6834002", Some("683"), true),
+        (&usa, "outbound", "95550100", "95550100", None, false),
+        (&usa, "inbound", "9175550100", "+19175550100", Some("1"), false),
+        (&usa, "inbound", "919876543210", "+919876543210", Some("91"), true),
+        (&usa, "inbound", "anonymous", "anonymous", None, false),
+        (&china, "outbound", "18765550100", "+8618765550100", Some("86"), false),
+    ] {
+        let plan: DialPlan = serde_json::from_value(plan.clone()).unwrap();
+        assert!(plan.is_valid());
+        let call = [("call.direction", direction), ("call.to", written), ("call.from", written), ("call.country", "7")];
+        let mut fields: Fields = call.into_iter().map(|(name, value)| (name.to_owned(), value.into())).collect();
+        plan.apply(&mut fields);
+        assert_eq!(fields[if direction == "outbound" { "call.destination" } else { "call.caller" }], number);
+        assert_eq!(fields.get("call.country").and_then(Value::as_str), code, "{written}");
+        assert_eq!(fields["call.is_abroad"], is_abroad, "{written}");
+    }
+}
+
+#[test]
+fn the_number_in_a_refused_call_is_no_user() {
+    let fields = fields(&LINES[5].replace("REGISTER", "INVITE").replace('§', "0301234000"));
+    assert_eq!(fields.get("user.name"), None);
+    assert_eq!(fields["call.to"], "0301234000");
 }
 
 #[test]
@@ -129,6 +176,7 @@ proptest! {
     fn arbitrary_lines_never_panic(index in 0..LINES.len(), text in "[\\PC\"'\\\\%<>;]{0,40}", length in 1..300_usize) {
         let line = LINES[index].replace('§', &text);
         fields(&line);
+        international(&text);
         fields(&(line.chars().take(length).collect::<String>() + &text));
         fields(&format!("\"{text}\",\"{text}\""));
         fields(&format!("NOTICE: <script>: holdfast: call start=1781489099 end={text} to={text}"));
