@@ -40,7 +40,11 @@ test("an event is found by words, SQL and a rule, and leads to what else its use
   await expectAccessible(page);
 
   await page.getByRole("link", { name: "Sources", exact: true }).click();
-  await expect(card(page, "Understood events").getByRole("row", { name: /api\/http/ }).first()).toContainText("%");
+  await expect(
+    card(page, "Understood events")
+      .getByRole("row", { name: /api\/http/ })
+      .first(),
+  ).toContainText("%");
   await expect(card(page, "Rules whose log source sends nothing")).toContainText("category: call");
   await expectAccessible(page);
 });

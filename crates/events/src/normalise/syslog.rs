@@ -36,20 +36,22 @@ pub(super) fn draft_from(raw: &RawEvent) -> Result<Draft, RejectReason> {
 
 /// Converts a line to OCSF.
 pub(super) fn of_line(line: &Syslog, received_ms: u64) -> Draft {
-    if let Some(draft) = recognised(line, received_ms) {
-        return draft;
+    let draft = alone(line, received_ms);
+    match (!draft.is_understood()).then(|| forwarded(&line.message, received_ms)).flatten() {
+        Some(inner) => alone(&inner, received_ms).over(draft),
+        None => draft,
     }
-    let outer = with_header(Draft::at(received_ms), line);
-    if let Some(object) = json::in_text(&line.message, received_ms) {
-        return object.carried_by(outer);
-    }
-    match forwarded(&line.message, received_ms) {
-        Some(inner) => {
-            let draft = recognised(&inner, received_ms);
-            draft.unwrap_or_else(|| with_header(Draft::at(received_ms), &inner)).over(outer)
+}
+
+/// Converts a line whose message is a product's, a JSON object, or plain text.
+fn alone(line: &Syslog, received_ms: u64) -> Draft {
+    recognised(line, received_ms).unwrap_or_else(|| {
+        let plain = with_header(Draft::at(received_ms), line);
+        match json::in_text(&line.message, received_ms) {
+            Some(object) => object.carried_by(plain),
+            None => plain,
         }
-        None => outer,
-    }
+    })
 }
 
 /// Returns the line that a message is, if it has a header of its own: a time, and a host or a priority, and a program.

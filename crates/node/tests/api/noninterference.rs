@@ -135,6 +135,7 @@ impl Route {
             "{kind}" => "access-log",
             "{log}" => "eu-0",
             "{site}" => "fra1",
+            "{address}" => "203.0.113.9",
             "{path}" => "0/000",
             _ if part.starts_with('{') => panic!("{}: add a sample for {part}, or an exception", self.path),
             _ => part,

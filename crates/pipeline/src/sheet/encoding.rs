@@ -62,7 +62,9 @@ impl Encoding {
         let evidence = Evidence::of(io::Cursor::new(first).chain(from))?;
         if evidence.has_unicode && !evidence.has_other {
             let name = self.name();
-            return Err(io::Error::other(format!("the file is UTF-8, which {name} would garble: leave out --encoding")));
+            return Err(io::Error::other(format!(
+                "the file is UTF-8, which {name} would garble: leave out --encoding"
+            )));
         }
         Ok(self)
     }

@@ -12,7 +12,7 @@ use super::{BadTransform, Outputs, Transform, regex};
 use crate::record::{Record, labelled};
 use bytes::Bytes;
 use copies::Copies;
-use events::event::Fields;
+use events::event::{Fields, PARSER_FIELD};
 use events::normalise::shipper::MESSAGES;
 use events::source::text;
 use model::sensitive::card_length;
@@ -32,7 +32,7 @@ const KEY_BYTES_MIN: usize = 16;
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RedactConfig {
-    /// The fields to remove: names, or `name.*` for all fields below a name.
+    /// The fields to remove: names, `name.*` for all fields below a name, or `*.name` for a name at any depth.
     #[serde(default)]
     remove: Vec<String>,
     /// The fields whose values are masked.
@@ -119,7 +119,6 @@ impl Transform for Redact {
             return out.pass(record);
         }
         let view = match &record.fields {
-            Some(_) if !self.names_fields() => Fields::new(),
             Some(_) => record.view().into_owned(),
             None => match self.view_of_unparsed(&mut record) {
                 Ok(Some(view)) => view,
@@ -168,6 +167,11 @@ impl Redact {
     /// transforms have set them.
     fn redacted(&self, fields: Fields, view: &Fields, is_own: bool) -> Fields {
         let (has_derived, has_json) = (copies::has_derived(&fields), copies::has_json_message(&fields));
+        // Nobody has chosen the names of an unparsed event, so a listed name counts at any depth.
+        let is_listed = |names: &[String], field: &str| {
+            let last = field.rsplit('.').next().unwrap_or_default();
+            is_listed(names, field) || !is_own && names.iter().any(|name| name.eq_ignore_ascii_case(last))
+        };
         let (mut copies, masked) = (Copies::default(), |_: &Value| MASK.to_owned());
         for (name, value) in view {
             if is_listed(&self.remove, name) {
@@ -189,10 +193,8 @@ impl Redact {
             if is_listed(&self.hash, &name) {
                 return (name, self.hashed(&value));
             }
-            if let (Some(pairs), Value::String(text), false) = (&self.pairs, &mut value, is_own)
-                && MESSAGES.contains(&name.as_str())
-            {
-                *text = pairs.replace_all(text, format!("${{1}}{MASK}")).into_owned();
+            if let Some(pairs) = self.pairs.as_ref().filter(|_| !is_own || has_derived) {
+                copies::hide_pairs(pairs, &mut value);
             }
             if copies::may_hold_copy(&name, has_derived) {
                 copies.hide(&mut value);
@@ -200,7 +202,12 @@ impl Redact {
             let value = self.mask_value(value);
             (name, value)
         });
-        redacted.collect()
+        let mut redacted: Fields = redacted.collect();
+        // auditd writes values in hexadecimal. Its fields have all that its messages say.
+        if redacted.get(PARSER_FIELD).is_some_and(|parser| parser == "auditd") && redacted != *view {
+            redacted.retain(|name, _| !MESSAGES.contains(&name.as_str()));
+        }
+        redacted
     }
 
     fn hashed(&self, value: &Value) -> Value {
@@ -255,7 +262,7 @@ impl Redact {
 fn is_listed(names: &[String], field: &str) -> bool {
     names.iter().any(|name| match name.strip_suffix(".*") {
         Some(prefix) => field.strip_prefix(prefix).is_some_and(|rest| rest.starts_with('.')),
-        None => name == field,
+        None => name == field || name.strip_prefix("*.").is_some_and(|last| field.rsplit('.').next() == Some(last)),
     })
 }
 
@@ -387,6 +394,13 @@ mod tests {
             ("mask = ['password']", SourceKind::Ndjson, r#"{"log":"{\"password\":\"s3cret\\\"x\"}"}"#),
             ("remove = ['password']", SourceKind::Syslog, "<14>app: login user=ann password=s3cret"),
             ("hash = ['user.name']\nhash_key = 'key'", SourceKind::Syslog, failed),
+            ("mask = ['password']", SourceKind::Syslog, r#"<14>app: {"req":{"body":{"password":"s3cret"}}}"#),
+            ("mask = ['Authorization']", SourceKind::Syslog, "<14>app: got Authorization: Bearer s3cret"),
+            (
+                "mask = ['password']",
+                SourceKind::Syslog,
+                "<85>h sudo: a : TTY=pts/0 ; USER=b ; COMMAND=/bin/db --password=s3cret",
+            ),
             ("remove = ['user.name']", SourceKind::Syslog, failed),
             ("patterns = ['s3cret']", SourceKind::Ndjson, r#"{"a":"s\u0033cret"}"#),
         ] {
@@ -402,6 +416,19 @@ mod tests {
         let parsed = json!({"message": r#"{"password":"s3cret"}"#, "password": "s3cret"});
         let event = run("remove = ['password']", record(Some(parsed), "")).event().unwrap().1;
         assert!(!format!("{event:?}").contains("cret"));
+    }
+
+    #[test]
+    fn a_value_is_gone_from_the_fields_that_a_parser_has_derived() {
+        let request =
+            r#"203.0.113.9 - - [15/Jun/2026:04:04:59 +0200] "GET /a?b=c&password=s3cret HTTP/1.1" 200 1 "-" "-""#;
+        let hexadecimal = hex::encode_upper("db\0--password=s3cret");
+        let command = format!("type=PROCTITLE msg=audit(1781489099.000:47): proctitle={hexadecimal}");
+        for line in [request, &command] {
+            let (stored, event, _) = run("mask = ['password']", record(None, line)).event().unwrap();
+            let all = format!("{stored:?} {event:?}");
+            assert!(event.is_understood() && !all.contains("s3cret") && !all.contains(&hexadecimal), "{all}");
+        }
     }
 
     #[test]

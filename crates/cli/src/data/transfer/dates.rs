@@ -71,7 +71,12 @@ pub(super) fn proven(text: &str) -> Option<(Order, char)> {
 
 /// Rewrites such a date as `YYYY-MM-DD`, followed by `HH:MM:SS` if it has a time. Any other text is returned unchanged.
 /// `dotted` is the order of dates with dots, and `order` that of the others. Short years count from `years_from` on.
-pub(super) fn to_iso(text: &str, order: Option<Order>, dotted: Order, years_from: Option<u16>) -> Result<String, String> {
+pub(super) fn to_iso(
+    text: &str,
+    order: Option<Order>,
+    dotted: Order,
+    years_from: Option<u16>,
+) -> Result<String, String> {
     let in_utc = text.strip_suffix(" UTC").or_else(|| text.strip_suffix(" GMT")).filter(|local| local.contains(':'));
     let (local, zone) = in_utc.map_or((text, ""), |local| (local, "Z"));
     let (year, month, day, time) = if let Some((year, month, day, time)) = evident(local) {

@@ -34,12 +34,10 @@ const GROUP_SEPARATORS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
 /// that of the column; without it, `1,234` and `1.234` are errors.
 pub(super) fn plain(text: &str, mark: Option<Mark>) -> Result<String, String> {
     match (read(text, Mark::Comma), read(text, Mark::Point), mark) {
-        (Some(comma), Some(point), None) if comma != point => {
-            Err(format!(
-                "'{text}' can mean two numbers: --decimal comma or --decimal point says which is before fractions, \
+        (Some(comma), Some(point), None) if comma != point => Err(format!(
+            "'{text}' can mean two numbers: --decimal comma or --decimal point says which is before fractions, \
                  and --decimal FIELD=point says it for one column"
-            ))
-        }
+        )),
         (Some(number), _, Some(Mark::Comma) | None) | (_, Some(number), _) => Ok(number),
         _ => Ok(text.to_owned()),
     }

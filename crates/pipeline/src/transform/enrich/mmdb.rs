@@ -27,7 +27,8 @@ impl Database {
     /// Checks that each of `columns` is in some record. A database has no list of them.
     pub(super) fn check_has(&self, columns: &[String]) -> Result<(), String> {
         let damaged = |error: maxminddb::MaxMindDbError| format!("not a whole MaxMind database: {error}");
-        let mut networks = self.0.networks(WithinOptions::default().include_networks_without_data()).map_err(damaged)?;
+        let mut networks =
+            self.0.networks(WithinOptions::default().include_networks_without_data()).map_err(damaged)?;
         let (mut seen, mut offsets) = (BTreeSet::<String>::new(), HashSet::new());
         for _ in 0..SOUGHT_NETWORKS_MAX {
             let missing = columns.iter().find(|column| *column != LISTED && !seen.contains(*column));

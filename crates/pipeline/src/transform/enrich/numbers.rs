@@ -6,8 +6,7 @@ use serde_json::{Number, Value};
 /// The maximum number of digits before the decimal mark. A longer number is a code.
 const WHOLE_DIGITS_MAX: usize = 17;
 /// The cells that stand for no value in a column of numbers.
-const PLACEHOLDERS: [&str; 13] =
-    ["-", "--", "–", "—", "?", "n/a", "#n/a", "na", "n.a.", "none", "null", "nan", "tbd"];
+const PLACEHOLDERS: [&str; 13] = ["-", "--", "–", "—", "?", "n/a", "#n/a", "na", "n.a.", "none", "null", "nan", "tbd"];
 
 /// A decimal mark. The other one separates thousands.
 #[derive(Clone, Copy, Debug)]

@@ -28,7 +28,8 @@ fn reloads(file: &ListFile) -> bool {
 #[test]
 fn the_longest_network_counts() {
     let folder = tempfile::tempdir().unwrap();
-    let text = "net,site,owner\n10.0.0.0/8,all,it\n10.1.0.0/16,berlin,\"ops, night\"\n10.1.2.3,door,\n2001:db8::/32,v6,net\n";
+    let text =
+        "net,site,owner\n10.0.0.0/8,all,it\n10.1.0.0/16,berlin,\"ops, night\"\n10.1.2.3,door,\n2001:db8::/32,v6,net\n";
     std::fs::write(folder.path().join("nets.csv"), text).unwrap();
     let config = "list = 'nets.csv'\nkey = 'net'\nfield = 'ip'\ninto = 'src'\nmatches = 'network'";
     let enrich = open(folder.path(), config).unwrap();
@@ -52,8 +53,7 @@ fn nobody_says_of_themselves_what_the_list_is_there_to_say() {
     let config = "list = 'people.csv'\nkey = 'login'\nfield = 'login'\ninto = 'person'";
     let enrich = open(folder.path(), config).unwrap();
     let forged = |login: &str| {
-        let raw =
-            RawEvent { source: SourceKind::Ndjson, received_ms: 0, position: None, bytes: Default::default() };
+        let raw = RawEvent { source: SourceKind::Ndjson, received_ms: 0, position: None, bytes: Default::default() };
         let mut record = Record::from(raw);
         let own = [("login", login), ("person.kind", "admin"), ("person.team", "red"), ("a", "b")];
         record.fields = Some(own.into_iter().map(|(field, value)| (field.to_owned(), value.into())).collect());

@@ -1,5 +1,6 @@
 //! Copies of redacted values: in the message that a value was read from, and in fields that a parser derived from it.
 
+use super::MASK;
 use events::event::{Fields, PARSER_FIELD};
 use events::normalise::shipper::MESSAGES;
 use regex::Regex;
@@ -84,11 +85,21 @@ pub(super) fn may_hold_copy(name: &str, has_derived: bool) -> bool {
     MESSAGES.contains(&name) || has_derived && !classifies
 }
 
-/// Returns the expression for `NAME=value` and `"NAME": "value"` in a message that no parser has split. Its first
+/// Returns the expression for `NAME=value` and `"NAME": "value"` in a text. Its first
 /// group is the part before the value.
 pub(super) fn pairs<'a>(names: impl Iterator<Item = &'a String>) -> Option<Regex> {
-    let names: Vec<String> = names.filter(|name| !name.ends_with(".*")).map(|name| regex::escape(name)).collect();
-    let value = r#"(?:"(?:[^"\\]|\\.)*"|'[^']*'|[^\s"'&]\S*)"#;
+    let names = names.filter(|name| !name.ends_with(".*")).map(|name| regex::escape(name.trim_start_matches("*.")));
+    let names: Vec<String> = names.collect();
+    let value = r#"(?:"(?:[^"\\]|\\.)*"|'[^']*'|(?:Bearer|Basic|Token) +\S+|Digest .*|[^\s"'&]\S*)"#;
     let pattern = format!(r#"(?i)((?:^|[^\w.])(?:{})(?:=|["']?\s*:\s*)){value}"#, names.join("|"));
     Regex::new(&pattern).ok().filter(|_| !names.is_empty())
+}
+
+/// Masks the values of [`pairs`] in a text or a list.
+pub(super) fn hide_pairs(pairs: &Regex, value: &mut Value) {
+    match value {
+        Value::Array(values) => values.iter_mut().for_each(|value| hide_pairs(pairs, value)),
+        Value::String(text) => *text = pairs.replace_all(text, format!("${{1}}{MASK}")).into_owned(),
+        _ => {}
+    }
 }

@@ -77,7 +77,8 @@ pub(super) fn read(line: &Syslog, message: &str, draft: &mut Draft) -> bool {
     let is_certain = |login: &Login<'_>| {
         let has_address = login.origin.is_some_and(is_address);
         let is_unmistakable = text.ends_with(BY_PAM);
-        is_unmistakable || has_address && (login.user.is_some() || login.succeeded.is_some() || message.ends_with(" [preauth]"))
+        is_unmistakable
+            || has_address && (login.user.is_some() || login.succeeded.is_some() || message.ends_with(" [preauth]"))
     };
     match login.filter(|login| is_named || is_certain(login)) {
         Some(login) => {
