@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn an_event_that_a_transform_made_too_large_is_refused() {
-        let text = "x".repeat(events::event::RAW_SIZE_BYTES_MAX);
+        let text = "x".repeat(4 * events::event::RAW_SIZE_BYTES_MAX);
         let mut record = Record::from(RawEvent {
             source: SourceKind::Syslog,
             received_ms: 1,

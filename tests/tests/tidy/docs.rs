@@ -80,7 +80,8 @@ fn rules(tree: &Tree) -> Vec<String> {
         let referred: BTreeSet<&str> = text.lines().filter_map(|line| line.trim().strip_prefix("- ")).collect();
         for document in text.split("\n---") {
             let name = document.lines().find(|line| line.starts_with("name:")).map(word);
-            let Some(name) = name else { continue };
+            // A filter raises no alert.
+            let Some(name) = name.filter(|_| !document.contains("\nfilter:")) else { continue };
             let listed = text.lines().any(|line| line.trim_start().starts_with("rules:") && line.contains(&name));
             let silent = (referred.contains(name.as_str()) || listed) && !document.contains("generate: true");
             if !silent && !cases.lines().any(|line| line.contains("expect:") && line.contains(&name)) {

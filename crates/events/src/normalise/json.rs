@@ -6,65 +6,15 @@ pub use super::names::TIME_FIELDS;
 
 use super::draft::Draft;
 use super::ocsf::class;
-use super::{containers, flat, products, shipper, source};
-use crate::event::{Fields, ORIGINAL_MEMBER, PARSER_FIELD, RejectReason};
+use super::timestamp::when;
+use super::{containers, flat, products, source};
+use crate::event::RejectReason;
 use crate::source::text;
-use crate::source::time::{self, TimeContext};
+use crate::source::time;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-
-/// Pairs of separate fields for date and time, which a zone may accompany. All of them are among [`TIME_FIELDS`].
-const DATE_AND_TIME: [[&str; 2]; 2] = [["date", "time"], ["Date", "Time"]];
-/// The names of that zone, used by Fortinet and Sophos.
-const ZONES: [&str; 2] = ["tz", "timezone"];
-
-/// Normalises one JSON object.
-pub(super) fn draft(bytes: &[u8], received_ms: u64) -> Result<Draft, RejectReason> {
-    let mut object = parse(bytes)?;
-    object.get_mut(shipper::MESSAGES[0]).into_iter().for_each(shipper::decode_bytes);
-    Ok(recognised(of_object(&object, received_ms, false)?))
-}
-
-/// Normalises the fields that a pipeline has flattened, with the original that they came from.
-pub(super) fn parsed(bytes: &[u8], received_ms: u64) -> Result<Draft, RejectReason> {
-    let mut object = parse(bytes)?;
-    let line = match object.remove(ORIGINAL_MEMBER) {
-        Some(Value::String(original)) => Some(original.into()),
-        _ => None,
-    };
-    Ok(Draft { line, ..recognised(of_object(&object, received_ms, true)?) })
-}
-
-/// Lets the parsers of products read an object, or the message that it carries. An event that is classified already is
-/// left alone, so that a field which a pipeline has removed or replaced is not derived again.
-pub(super) fn recognised(mut draft: Draft) -> Draft {
-    if draft.is_understood() || read_as_product(&mut draft) || draft.is_windows {
-        return draft;
-    }
-    shipper::unwrapped(draft)
-}
-
-fn read_as_product(draft: &mut Draft) -> bool {
-    let is_known = products::of_object(draft);
-    if is_known {
-        draft.add_containers();
-    }
-    is_known
-}
-
-/// Returns the event that a message is, if it is a JSON object, with or without rsyslog's cookie.
-pub(super) fn in_text(message: &str, received_ms: u64) -> Option<Draft> {
-    let text = Some(message.trim_start_matches("@cee:").trim_start()).filter(|text| text.starts_with('{'))?;
-    let mut draft = of_object(&serde_json::from_str(text).ok()?, received_ms, false).ok()?;
-    // A message cannot claim that a parser has read it.
-    draft.fields.remove(PARSER_FIELD);
-    if !draft.is_understood() {
-        read_as_product(&mut draft);
-    }
-    Some(draft)
-}
 
 /// Parses a JSON object.
 pub(super) fn parse(bytes: &[u8]) -> Result<Map<String, Value>, RejectReason> {
@@ -108,19 +58,6 @@ pub(super) fn of_object(object: &Map<String, Value>, received_ms: u64, has_dots:
         return Err(RejectReason::BadField { field: "product".to_owned() });
     }
     Ok(draft)
-}
-
-/// Returns the time of an event, if a field with a known name contains it.
-pub fn when(fields: &Fields, received_ms: u64) -> Option<u64> {
-    let around = TimeContext::from(received_ms);
-    let named = TIME_FIELDS.iter().find_map(|field| time::of_value(fields.get(*field)?, around));
-    named.or_else(|| {
-        let text = |field: &str| fields.get(field).and_then(Value::as_str);
-        let zone = ZONES.iter().find_map(|field| text(field)).unwrap_or_default();
-        DATE_AND_TIME
-            .iter()
-            .find_map(|[date, time]| time::of_text(&format!("{} {} {zone}", text(date)?, text(time)?), around))
-    })
 }
 
 /// Reads a number from 0 to a million, which may be a text. An invalid value is moved to `unmapped`.

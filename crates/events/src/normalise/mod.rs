@@ -18,14 +18,16 @@ pub mod products;
 pub mod shipper;
 pub mod source;
 mod syslog;
+mod timestamp;
 pub mod windows;
 
 pub use draft::Unread;
 pub use flat::flatten;
-pub use json::{has_timestamp, when};
+pub use json::has_timestamp;
 pub use match_record::SERVICE as MATCH_RECORDS;
 pub use ocsf::{OCSF_VERSION, OWN_PRODUCT, UNKNOWN, category_of, class};
 pub use source::is_own_product;
+pub use timestamp::when;
 
 use crate::event::{Event, Owner, RAW_SIZE_BYTES_MAX, RawEvent, Reject, RejectReason, SourceKind, TENANT_FIELD};
 
@@ -52,8 +54,8 @@ fn normalise_by_source(raw: &RawEvent) -> Result<(Event, Unread), RejectReason> 
         SourceKind::Audit => audit::draft(&raw.bytes),
         SourceKind::Syslog => syslog::draft(&raw.bytes, raw.received_ms),
         SourceKind::SyslogFrom => syslog::draft_from(raw),
-        SourceKind::Ndjson => json::draft(&raw.bytes, raw.received_ms),
-        SourceKind::Parsed => json::parsed(&raw.bytes, raw.received_ms),
+        SourceKind::Ndjson => shipper::draft(&raw.bytes, raw.received_ms),
+        SourceKind::Parsed => shipper::parsed(&raw.bytes, raw.received_ms),
         SourceKind::Otlp => otlp::draft(&raw.bytes, raw.received_ms),
         SourceKind::Badge => badge::draft(&raw.bytes),
         SourceKind::Tuple => return Ok((match_record::event(raw)?, Unread::default())),

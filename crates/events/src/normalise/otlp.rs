@@ -5,7 +5,7 @@
 
 use super::draft::Draft;
 use super::ocsf::{OCSF_VERSION, UNKNOWN};
-use super::{json, source};
+use super::{json, shipper, source};
 use crate::event::RejectReason;
 use crate::source::time;
 use serde_json::{Map, Value};
@@ -108,7 +108,7 @@ pub(super) fn draft(bytes: &[u8], received_ms: u64) -> Result<Draft, RejectReaso
     let rest = Map::from_iter([("resource".to_owned(), resource.into()), ("scope".to_owned(), scope.into())]);
     let rest = Map::from_iter([("unmapped".to_owned(), Value::Object(rest))]);
     draft.unread.field |= !super::flat::flatten(&rest, &mut draft.fields);
-    Ok(json::recognised(draft))
+    Ok(shipper::recognised(draft))
 }
 
 /// Returns the OCSF severity of a severity number: TRACE 1, DEBUG 5, INFO 9, WARN 13, ERROR 17, FATAL 21.

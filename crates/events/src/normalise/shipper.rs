@@ -2,8 +2,8 @@
 //! OpenTelemetry. They hold the same data as a syslog line, each part in a field whose name depends on the shipper.
 
 use super::draft::Draft;
-use super::{json, syslog};
-use crate::event::Fields;
+use super::{json, products, syslog};
+use crate::event::{Fields, ORIGINAL_MEMBER, RejectReason};
 use crate::source::syslog::Syslog;
 use crate::source::text;
 use serde_json::Value;
@@ -50,13 +50,39 @@ const HOSTS: [&str; 10] = [
     "device.hostname",
 ];
 
+/// Normalises one JSON object.
+pub(super) fn draft(bytes: &[u8], received_ms: u64) -> Result<Draft, RejectReason> {
+    let mut object = json::parse(bytes)?;
+    object.get_mut(MESSAGES[0]).into_iter().for_each(decode_bytes);
+    Ok(recognised(json::of_object(&object, received_ms, false)?))
+}
+
+/// Normalises the fields that a pipeline has flattened, with the original that they came from.
+pub(super) fn parsed(bytes: &[u8], received_ms: u64) -> Result<Draft, RejectReason> {
+    let mut object = json::parse(bytes)?;
+    let line = match object.remove(ORIGINAL_MEMBER) {
+        Some(Value::String(original)) => Some(original.into()),
+        _ => None,
+    };
+    Ok(Draft { line, ..recognised(json::of_object(&object, received_ms, true)?) })
+}
+
+/// Lets the parsers of products read an object, or the message that it carries. An event that is classified already is
+/// left alone, so that a field which a pipeline has removed or replaced is not derived again.
+pub(super) fn recognised(mut draft: Draft) -> Draft {
+    if draft.is_understood() || products::of_object(&mut draft) || draft.is_windows {
+        return draft;
+    }
+    unwrapped(draft)
+}
+
 /// Returns the event that an object carries, with the object's fields beside its own. An object whose message is
 /// neither syslog nor known to a parser is an application's own event, and stays as it is.
-pub(super) fn unwrapped(object: Draft) -> Draft {
+fn unwrapped(object: Draft) -> Draft {
     let Some(line) = line(&object.fields) else { return object };
     let received_ms = object.received_ms;
     let is_syslog = TAGS.iter().any(|name| object.fields.contains_key(*name));
-    if !is_syslog && let Some(inner) = json::in_text(&line.message, received_ms) {
+    if !is_syslog && let Some(inner) = syslog::in_text(&line.message, received_ms) {
         return inner.carried_by(object);
     }
     let mut inner = syslog::of_line(&line, received_ms);
@@ -95,7 +121,7 @@ fn line(fields: &Fields) -> Option<Syslog> {
 }
 
 /// Makes a text of a journal's message that is stored as a list of its bytes, because it is not valid text.
-pub(super) fn decode_bytes(message: &mut Value) {
+fn decode_bytes(message: &mut Value) {
     let byte = |byte: &Value| byte.as_u64().and_then(|byte| u8::try_from(byte).ok());
     if let Some(bytes) = message.as_array().and_then(|bytes| bytes.iter().map(byte).collect::<Option<Vec<u8>>>()) {
         *message = text::line(&bytes).into();
@@ -104,13 +130,12 @@ pub(super) fn decode_bytes(message: &mut Value) {
 
 #[cfg(test)]
 mod tests {
-    use crate::normalise::json;
 
     #[test]
     fn a_message_in_json_replaces_no_trusted_field_and_names_no_parser() {
         let message = r#"{"_UID":"0","unmapped":{"parser":"logins"},"device":{"hostname":"db1"},"order":7}"#;
         let entry = serde_json::json!({"MESSAGE": message, "_COMM": "shop", "_UID": "1000", "_HOSTNAME": "web1"});
-        let draft = json::draft(entry.to_string().as_bytes(), 1_781_489_104_000).unwrap();
+        let draft = super::draft(entry.to_string().as_bytes(), 1_781_489_104_000).unwrap();
         assert!(!draft.is_understood());
         assert_eq!((draft.get("_UID"), draft.get("device.hostname")), (Some("1000"), Some("web1")));
         assert_eq!(draft.fields["order"], 7);
@@ -124,7 +149,7 @@ mod tests {
                 r#"{{"__REALTIME_TIMESTAMP":"1781489099000000","MESSAGE":{message},"SYSLOG_IDENTIFIER":"sshd",
                     "_PID":"812","_HOSTNAME":"web1","PRIORITY":"6","SYSLOG_FACILITY":"4","_UID":"0"}}"#
             );
-            let draft = json::draft(line.as_bytes(), 1_781_489_104_000).unwrap();
+            let draft = super::draft(line.as_bytes(), 1_781_489_104_000).unwrap();
             assert_eq!((draft.class_uid, draft.time_ms, draft.unread.time), (3002, 1_781_489_099_000, false));
             for (field, value) in [
                 ("user.name", "root"),

@@ -6,7 +6,7 @@
 use super::draft::Draft;
 use super::ocsf::OCSF_VERSION;
 use super::{json, products, source};
-use crate::event::{HOST_FIELD, RawEvent, RejectReason};
+use crate::event::{HOST_FIELD, PARSER_FIELD, RawEvent, RejectReason};
 use crate::source::syslog::{self, Syslog};
 use crate::source::text;
 
@@ -47,11 +47,23 @@ pub(super) fn of_line(line: &Syslog, received_ms: u64) -> Draft {
 fn alone(line: &Syslog, received_ms: u64) -> Draft {
     recognised(line, received_ms).unwrap_or_else(|| {
         let plain = with_header(Draft::at(received_ms), line);
-        match json::in_text(&line.message, received_ms) {
+        match in_text(&line.message, received_ms) {
             Some(object) => object.carried_by(plain),
             None => plain,
         }
     })
+}
+
+/// Returns the event that a message is, if it is a JSON object, with or without rsyslog's cookie.
+pub(super) fn in_text(message: &str, received_ms: u64) -> Option<Draft> {
+    let text = Some(message.trim_start_matches("@cee:").trim_start()).filter(|text| text.starts_with('{'))?;
+    let mut draft = json::of_object(&serde_json::from_str(text).ok()?, received_ms, false).ok()?;
+    // A message cannot claim that a parser has read it.
+    draft.fields.remove(PARSER_FIELD);
+    if !draft.is_understood() {
+        products::of_object(&mut draft);
+    }
+    Some(draft)
 }
 
 /// Returns the line that a message is, if it has a header of its own: a time, and a host or a priority, and a program.

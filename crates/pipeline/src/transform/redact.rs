@@ -6,6 +6,8 @@
 
 mod copies;
 
+pub use copies::MASK;
+
 use super::condition::{Condition, ConditionConfig};
 use super::refusal::Refusal;
 use super::{BadTransform, Outputs, Transform, regex};
@@ -22,8 +24,6 @@ use serde_json::Value;
 use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 
-/// The replacement for masked values.
-pub const MASK: &str = "[redacted]";
 /// The maximum number of patterns in a transform.
 const PATTERNS_MAX: usize = 64;
 /// The minimum length of the hash key in its file, in bytes. Shorter keys could be guessed.
@@ -315,7 +315,7 @@ mod tests {
         let fields = fields.map(|object| object.as_object().unwrap().clone().into_iter().collect());
         Record {
             source: SourceKind::Syslog,
-            received_ms: 0,
+            received_ms: 1_781_489_104_000,
             position: None,
             tenant: None,
             raw: raw.to_owned().into(),

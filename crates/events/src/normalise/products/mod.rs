@@ -43,5 +43,8 @@ pub(super) fn of_line(line: &Syslog, draft: &mut Draft) -> bool {
 /// Adds OCSF's names, and those that public rules use, to a draft that has the fields of a JSON object. Returns whether
 /// a parser knew it.
 pub(super) fn of_object(draft: &mut Draft) -> bool {
-    objects::read(draft).inspect(|name| draft.set(PARSER_FIELD, *name)).is_some()
+    let Some(name) = objects::read(draft) else { return false };
+    draft.set(PARSER_FIELD, name);
+    draft.add_containers();
+    true
 }

@@ -80,7 +80,7 @@ pub(super) struct Ranges {
 }
 
 impl Ranges {
-    /// Where ranges overlap and neither contains the other, the one that begins later counts.
+    /// Of two ranges that overlap without one containing the other, the one that begins later counts.
     pub(super) fn new(mut ranges: Vec<Range>) -> Self {
         ranges.sort_unstable_by_key(|range| (range.bounds.0, Reverse(range.bounds.1), range.place));
         ranges.dedup_by_key(|range| range.bounds);

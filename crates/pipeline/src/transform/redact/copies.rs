@@ -1,11 +1,12 @@
 //! Copies of redacted values: in the message that a value was read from, and in fields that a parser derived from it.
 
-use super::MASK;
 use events::event::{Fields, PARSER_FIELD};
 use events::normalise::shipper::MESSAGES;
 use regex::Regex;
 use serde_json::Value;
 
+/// The replacement for masked values.
+pub const MASK: &str = "[redacted]";
 /// The minimum length of a value that is looked for inside texts, in bytes. Shorter ones are everywhere.
 const VALUE_BYTES_MIN: usize = 2;
 /// The maximum number of values that are looked for in one event.

@@ -2,9 +2,9 @@
 
 use crate::event::{FIELDS_MAX, Fields};
 use crate::normalise::draft::Draft;
-use crate::normalise::json::when;
 use crate::normalise::products::action::{End, connection};
 use crate::normalise::products::fields::alias;
+use crate::normalise::timestamp::when;
 use std::net::IpAddr;
 
 /// The maximum length of a name in a pair, in bytes.

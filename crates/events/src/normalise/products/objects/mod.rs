@@ -9,10 +9,9 @@ mod okta;
 mod sensors;
 mod windows;
 
-use crate::normalise::draft::Draft;
+pub use windows::WINDOWS_LOGONS;
 
-/// The ids of Windows' events about logons. No other event of Windows is given to a parser.
-pub const WINDOWS_LOGONS: [u32; 5] = [4624, 4625, 4768, 4771, 4776];
+use crate::normalise::draft::Draft;
 
 /// A product that writes JSON.
 struct Product {

@@ -1,11 +1,13 @@
 //! Logons in Windows' security log. The event already has Windows' own names and its log source.
 
-use super::WINDOWS_LOGONS;
 use crate::event::{FIELDS_MAX, HOST_FIELD};
 use crate::normalise::draft::Draft;
 use crate::normalise::ocsf::OCSF_VERSION;
 use crate::normalise::products::action::Action;
 use crate::normalise::products::fields::{alias, first};
+
+/// The ids of Windows' events about logons. No other event of Windows is given to a parser.
+pub const WINDOWS_LOGONS: [u32; 5] = [4624, 4625, 4768, 4771, 4776];
 
 /// The number of fields that a logon and its class add at most.
 const FIELDS_ADDED: usize = 24;

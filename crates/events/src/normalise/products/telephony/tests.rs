@@ -165,7 +165,7 @@ fn a_call_with_more_variables_than_an_event_has_fields_is_read() {
     for number in 0..600 {
         record["variables"][format!("own_{number}")] = "x".into();
     }
-    let fields = crate::normalise::json::draft(record.to_string().as_bytes(), ANY_MS).unwrap().fields;
+    let fields = crate::normalise::shipper::draft(record.to_string().as_bytes(), ANY_MS).unwrap().fields;
     assert_eq!(fields["user.name"], "2001");
     assert_eq!(fields["call.destination"], "+5352345678");
     assert_eq!(fields["call.seconds"], 60);

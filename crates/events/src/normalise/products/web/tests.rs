@@ -1,7 +1,7 @@
 //! Lines as nginx, Apache and Caddy write them.
 
 use crate::normalise::draft::Draft;
-use crate::normalise::{json, syslog};
+use crate::normalise::{shipper, syslog};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ const AT: &str = "[15/Jun/2026:04:04:59 +0200]";
 
 #[track_caller]
 fn check(line: &str, expect: &Value) -> Draft {
-    let read = if line.starts_with('{') { json::draft } else { syslog::draft };
+    let read = if line.starts_with('{') { shipper::draft } else { syslog::draft };
     let draft = read(line.as_bytes(), NOW_MS).unwrap();
     assert_eq!(draft.get("unmapped.parser"), Some("web"), "{line}");
     for (field, value) in expect.as_object().unwrap() {
