@@ -1,3 +1,4 @@
+#!/usr/bin/env python3
 """Writes report.xlsx and durations.parquet with XlsxWriter and PyArrow. Run it in this folder."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+#!/usr/bin/env python3
 """Writes contacts.xlsx and contacts.csv.gz. Run it in this folder."""
 
 from __future__ import annotations
