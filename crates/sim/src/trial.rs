@@ -59,19 +59,19 @@ pub const TRIALS: &[Trial] = {
         model("snapshot-skips", Inside(D::SnapshotSkips), "records", &[Snapshots, Large, Deletes])
             .under(&[Fault::Sever])
             .at(1997),
-        model("erased-once", Inside(D::ErasedOnce), "removal", &[Erasures]).under(&[Fault::Sever]).at(82),
+        model("erased-once", Inside(D::ErasedOnce), "removal", &[Erasures]).under(&[Fault::Sever]).at(94),
         model("expiry-early", Inside(D::ExpiryEarly), "records", &[Expiry]).under(&[Fault::Sever]).at(88),
         Trial { load: None, ..model("page-torn", Inside(D::PageTorn), "atomicity", &[Bank]) },
         model("feed-outdated", Inside(D::FeedOutdated), "feed", &[Feed, Fields]).at(70),
         model("index-rechosen", Inside(D::IndexRechosen), "pages", &[Pages, Indexes]).at(7),
-        model("transaction-moved", Inside(D::TransactionMoved), "uniqueness", &[Stock, Seats]).at(120),
+        model("transaction-moved", Inside(D::TransactionMoved), "uniqueness", &[Stock, Seats]).at(137),
         model("unique-early", Inside(D::UniqueEarly), "uniqueness", &[Seats]).at(81),
         model("stock-orphaned", Inside(D::StockOrphaned), "stock", &[Stock]).under(&[Fault::LostRegion]).at(31),
         model("counter-blind", Inside(D::CounterBlind), "counters", &[Counters, Deletes]).at(68),
         model("index-stale", Inside(D::IndexStale), "pages", &[Pages]).at(15),
         model("home-ignored", Inside(D::HomeIgnored), "uniqueness", &[Seats]).at(5),
         model("floor-ignored", Inside(D::FloorIgnored), "stock", &[Stock]).at(4),
-        model("version-lost", Inside(D::VersionLost), "history", &[History]).at(7),
+        model("version-lost", Inside(D::VersionLost), "history", &[History]).at(10),
         model("place-ignored", Inside(D::PlaceIgnored), "counters", &[Fields, Counters]).at(35),
         model("copy-torn", Inside(D::CopyTorn), "atomicity", &[Copies, Bank]).at(7),
         model("gap-ignored", Inside(D::GapIgnored), "feed", &[Feed]).at(7),
@@ -79,7 +79,7 @@ pub const TRIALS: &[Trial] = {
         model("deletion-forgotten", Inside(D::DeletionForgotten), "convergence", &[Deletes])
             .under(&[Fault::Sever])
             .at(37),
-        model("deletion-not-restored", Inside(D::DeletionNotRestored), "backups", &[Backups, Leavers]).at(1544),
+        model("deletion-not-restored", Inside(D::DeletionNotRestored), "backups", &[Backups, Leavers]).at(1603),
         model("timeline-reused", Inside(D::TimelineReused), "backups", &[Backups]).at(82),
         model("cut-forgotten", Inside(D::CutForgotten), "records", &[Backups, Erasures]).at(40),
         model("erased-returns", Inside(D::ErasedReturns), "removal", &[Backups, Erasures]).at(52),
