@@ -1,6 +1,7 @@
 //! The node's services that the server and [`crate::guard`] need for every request, whatever its route.
 
 use crate::problem::ApiResult;
+use crate::relay::{Place, RelayFailed, RelayedRequest, RelayedResponse};
 use crate::types::{Caller, Who};
 use model::TenantId;
 use std::time::Duration;
@@ -22,4 +23,29 @@ pub trait Gateway: Send + Sync + 'static {
     /// Returns whether this node is about to stop. If so, each connection closes after its next response, so that clients
     /// move to other nodes before the shutdown.
     fn is_leaving(&self) -> bool;
+
+    /// Returns the epoch of the topology. With 0, every node has every tenant, and the methods below are not called.
+    fn epoch(&self) -> u64 {
+        0
+    }
+
+    /// Returns whether this node's region is being removed, and takes no more writes.
+    fn is_closing(&self) -> bool {
+        false
+    }
+
+    /// Returns where the requests for a tenant of this name are served.
+    fn place(&self, _tenant: &str) -> Place {
+        Place::Here { version: (0, 0, 0), may_move: false }
+    }
+
+    /// Like [`Gateway::authenticate`], but uses no quota.
+    async fn verify(&self, _caller: &Caller) -> ApiResult<()> {
+        Ok(())
+    }
+
+    /// Sends a request to a node that has the tenant.
+    async fn relay(&self, _tenant: &str, _request: &RelayedRequest) -> Result<RelayedResponse, RelayFailed> {
+        Err(RelayFailed::NothingDone)
+    }
 }

@@ -7,12 +7,12 @@ use crate::gateway::Gateway;
 use crate::headers::{RECIPIENT, RECIPIENT_BYTES_MAX};
 use crate::limit::REQUEST_TIME_MAX;
 use crate::problem::{Problem, Unavailable};
+use crate::relay::{self, Relayed};
 use crate::types::{Caller, TraceParent, Traffic};
 use axum::body::HttpBody as _;
 use axum::extract::{MatchedPath, Request};
 use axum::response::{IntoResponse, Response};
 use axum::routing::Route;
-use axum::routing::future::RouteFuture;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Either};
 use http::header::{AUTHORIZATION, CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
@@ -54,6 +54,9 @@ pub(crate) enum NoPeer {
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("holdfast-request");
 
+/// The epoch of the topology. When it rises, clients ask for the nodes again.
+const TOPOLOGY: HeaderName = HeaderName::from_static("holdfast-topology");
+
 /// A route behind the guard. Axum's `from_fn` would box and clone the route once more for each request.
 #[derive(Clone)]
 pub(crate) struct Guarded {
@@ -72,10 +75,14 @@ impl Service<Request> for Guarded {
 
     fn call(&mut self, mut request: Request) -> Self::Future {
         let guard = Arc::clone(&self.guard);
-        let (started, id, traffic) = (guard.gateway.monotonic(), guard.gateway.request_id(), Traffic::default());
+        let (started, epoch, traffic) = (guard.gateway.monotonic(), guard.gateway.epoch(), Traffic::default());
+        let relayed = request.extensions().get::<Relayed>().map(|relayed| relayed.0);
+        let id = relayed.unwrap_or_else(|| guard.gateway.request_id());
         let info = RequestInfo {
             started,
             id,
+            epoch,
+            is_relayed: relayed.is_some(),
             method: method_name(request.method()),
             route: request.extensions().get::<MatchedPath>().cloned(),
             origin: guard.origins.allowed_origin(request.headers()),
@@ -85,6 +92,15 @@ impl Service<Request> for Guarded {
         // A CORS preflight, or a request with a malformed `Authorization` or a refused client, skips the route.
         let early = guard.origins.preflight(request.method(), request.headers());
         let early = early.or_else(|| attach_caller(&guard, &mut request, &info).err().map(Problem::into_response));
+        let early = early.or_else(|| (epoch > 0).then(|| refusal_while_closing(&guard, &request)).flatten());
+        if let Some(tenant) = (epoch > 0 && early.is_none()).then(|| relay::tenant_of(request.uri().path())).flatten() {
+            let route = self.route.clone();
+            return Box::pin(async move {
+                let work = async { Ok(relay::serve(&*guard.gateway, &tenant, route, request).await) };
+                let response = run_handler(work, id).await;
+                Ok(complete(&guard, info, response).await)
+            });
+        }
         let work = match early {
             Some(response) => Either::Left(std::future::ready(response)),
             // The route does nothing until its future is polled.
@@ -98,6 +114,8 @@ impl Service<Request> for Guarded {
 struct RequestInfo {
     started: Duration,
     id: u128,
+    epoch: u64,
+    is_relayed: bool,
     method: &'static str,
     route: Option<MatchedPath>,
     origin: Option<HeaderValue>,
@@ -107,7 +125,7 @@ struct RequestInfo {
 
 /// Renders a problem, compresses the body, adds the common headers, and records the traffic and the metrics.
 async fn complete(guard: &Guard, info: RequestInfo, mut response: Response) -> Response {
-    let RequestInfo { started, id, method, route, origin, accepts_gzip, traffic } = info;
+    let RequestInfo { started, id, epoch, is_relayed, method, route, origin, accepts_gzip, traffic } = info;
     // An error arrives as an extension without a body, because its document needs the request's id.
     if let Some(problem) = response.extensions_mut().remove::<Problem>() {
         problem.write(&mut response, id);
@@ -123,12 +141,27 @@ async fn complete(guard: &Guard, info: RequestInfo, mut response: Response) -> R
     let headers = response.headers_mut();
     guard.origins.add_headers(headers, origin);
     headers.insert(REQUEST_ID, hex(id));
+    if epoch > 0 {
+        headers.insert(TOPOLOGY, epoch.into());
+    }
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     let elapsed = guard.gateway.monotonic().saturating_sub(started);
     let route = route.as_ref().map_or("unmatched", MatchedPath::as_str);
-    guard.gateway.observe(method, route, response.status().as_u16(), elapsed);
+    // The node at which a request has arrived counts it.
+    if !is_relayed {
+        guard.gateway.observe(method, route, response.status().as_u16(), elapsed);
+    }
     response
+}
+
+/// Refuses writes in a region that is being removed, except those by which an operator goes on or cancels.
+fn refusal_while_closing(guard: &Guard, request: &Request) -> Option<Response> {
+    let is_needed = || ["/v1/topology", "/v1/sessions"].iter().any(|route| request.uri().path().starts_with(route));
+    (!request.method().is_safe() && guard.gateway.is_closing() && !is_needed()).then(|| {
+        let detail = "this region is being removed: use another; nothing was done";
+        Problem::unavailable(Unavailable::ShuttingDown, detail, Duration::from_secs(1)).into_response()
+    })
 }
 
 /// Stores the caller in a request, for the extractors.
@@ -150,7 +183,7 @@ fn attach_caller(guard: &Guard, request: &mut Request, info: &RequestInfo) -> Re
 }
 
 /// Runs the handler. A panic becomes a 500, and exceeding the time limit a 503.
-async fn run_handler(work: RouteFuture<Infallible>, id: u128) -> Response {
+async fn run_handler(work: impl Future<Output = Result<Response, Infallible>>, id: u128) -> Response {
     match tokio::time::timeout(REQUEST_TIME_MAX, AssertUnwindSafe(work).catch_unwind()).await {
         Ok(Ok(Ok(response))) => response,
         Ok(Err(_)) => {

@@ -29,6 +29,7 @@ pub mod openapi;
 pub mod page;
 pub mod problem;
 mod proxy;
+pub mod relay;
 mod render;
 pub mod response;
 mod router;

@@ -69,6 +69,8 @@ pub enum Unavailable {
     Timeout,
     /// An identity provider cannot be reached.
     Provider,
+    /// The tenant is moving within its region, and nothing was done. Clients see it as `no-quorum`, which all retry.
+    Moved,
 }
 
 /// An error of a request. Each has a stable type and status.

@@ -72,7 +72,7 @@ impl Unauthenticated {
 impl Unavailable {
     const fn kind(self) -> &'static str {
         match self {
-            Self::NoQuorum => "no-quorum",
+            Self::NoQuorum | Self::Moved => "no-quorum",
             Self::RpoGuard => "rpo-guard",
             Self::ShuttingDown => "shutting-down",
             Self::Starting => "starting",

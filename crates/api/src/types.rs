@@ -41,6 +41,7 @@ mod strict;
 mod subject;
 mod table;
 mod ticket;
+mod topology;
 
 pub use access::*;
 pub use admin::*;
@@ -80,3 +81,4 @@ pub use strict::*;
 pub use subject::*;
 pub use table::*;
 pub use ticket::*;
+pub use topology::*;

@@ -1,36 +1,24 @@
-//! A Raft group on this node: starting it, proposing commands, reading, and changing its members.
-//!
-//! `Defect` conditions are bugs planted for the simulator; they are false in the product.
+//! A Raft group on this node: starting it, proposing commands, and reading. `membership` changes its members.
 
 use crate::error::{ChangeError, ProposeError, StartError};
-use crate::gate::Gate;
-use crate::load::Commits;
-use crate::log::LogStore;
+use crate::instance::Instance;
 use crate::machine::Machine;
-use crate::members::{change, change_error};
-use crate::network::Factory;
 use crate::options::{COMMAND_BYTES_MAX, GroupOptions};
-use crate::read_index::{Lease, ReadIndexClient};
-use crate::serve::{self, Inbound};
-use crate::state::{Raft, StateMachine};
-use crate::status::{GroupStatus, Pulse, Role, leader, pulse, quorum_age, role};
+use crate::serve;
+use crate::status::{GroupStatus, Pulse, Role, leader, quorum_age, role};
 use crate::types::{Command, LogId};
-use crate::upkeep::{Upkeep, maintain};
-use crate::voting::Voting;
 use bytes::Bytes;
-use futures::future::OptionFuture;
-use model::{Defect, GroupId, NodeId};
+use model::{GroupId, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason, InitializeError, RaftError};
-use openraft::{ChangeMembers, EmptyNode, ReadPolicy};
-use parking_lot::Mutex;
+use openraft::{EmptyNode, ReadPolicy};
+use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use storage::Log;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 use transport::{FrameStream, Link, Peer};
 
@@ -58,29 +46,21 @@ pub struct Applied {
 /// A Raft group on this node. Clones refer to the same group.
 #[derive(Clone)]
 pub struct Group {
-    inner: Arc<Inner>,
+    shared: Arc<Shared>,
 }
 
-struct Inner {
-    options: GroupOptions,
-    raft: Raft,
-    machine: Arc<dyn Machine>,
-    /// Shut while this leader hears no quorum and keeps silent, so that the others can elect a new one.
-    gate: Arc<Gate>,
-    inbound: Arc<Inbound>,
-    /// The time for which a quorum has promised this leader to vote for no other node.
-    lease: Arc<Lease>,
-    /// Delays votes and campaigns after a start, until a lease granted before it has expired.
-    voting: Arc<Voting>,
-    read_index_client: ReadIndexClient,
-    commits: Arc<Commits>,
-    applied: watch::Receiver<Option<u64>>,
-    /// The last log index at the start of this node.
-    last_at_start: Option<u64>,
+struct Shared {
+    id: GroupId,
+    log: Arc<dyn Log>,
+    link: Arc<dyn Link>,
+    /// Replaced by [`Group::delete_replica`].
+    current: RwLock<Arc<Instance>>,
     pulse: watch::Receiver<Pulse>,
-    /// Held while a snapshot is received, so that only one is received at a time.
-    receiving: tokio::sync::Mutex<()>,
-    tasks: Mutex<JoinSet<()>>,
+    /// The sender of `pulse` for the next instance; `None` after the shutdown.
+    sender: Mutex<Option<watch::Sender<Pulse>>>,
+    /// Whether the replica is being deleted, and so has stopped only for a moment.
+    is_restarting: AtomicBool,
+    deletions: AtomicU64,
 }
 
 impl Group {
@@ -92,73 +72,60 @@ impl Group {
         link: Arc<dyn Link>,
         machine: Arc<dyn Machine>,
     ) -> Result<Self, StartError> {
-        let group = options.group;
-        let config = options.config().validate();
-        let config = config.map_err(|error| StartError::Options { group, reason: error.to_string() })?;
-        let mut store = LogStore::open(group, log)?;
-        store.syncs_commits = options.syncs_commits && !options.defect.has(Defect::CommitForgotten);
-        let (state, applied) =
-            StateMachine::open(Arc::clone(&machine)).map_err(|source| StartError::Disk { group, source })?;
-        store.check_reaches(state.applied())?;
-        let last_at_start = store.last();
-        let gate = Arc::new(Gate::default());
-        let shipping = Arc::new(AtomicUsize::new(0));
-        let factory = Factory::new(&options, Arc::clone(&link), Arc::clone(&gate), Arc::clone(&shipping));
-        let (commits, lease) = (Arc::clone(&factory.commits), Arc::clone(&factory.lease));
-        let voting = Arc::new(Voting::new(&options, last_at_start.is_some(), store.lease_ms()?));
-        let raft = Raft::new(options.node.get(), Arc::new(config), factory, store.clone(), state).await;
-        let raft = raft.map_err(|error| StartError::Refused { group, reason: error.to_string() })?;
-        let (sender, pulse) = watch::channel(pulse(&raft));
-        let mut tasks = JoinSet::new();
-        tasks.spawn({
-            let (voting, raft, store) = (Arc::clone(&voting), raft.clone(), store.clone());
-            let campaigns = !options.has_lost_log;
-            async move {
-                let campaigning = OptionFuture::from(campaigns.then(|| voting.begin_campaigns(&raft)));
-                futures::join!(voting.store_lease(&store), campaigning);
-            }
-        });
-        let inbound = Arc::new(Inbound::default());
-        let upkeep = Upkeep {
-            inbound: Arc::clone(&inbound),
-            options: options.clone(),
-            raft: raft.clone(),
-            machine: Arc::clone(&machine),
-            store,
-            gate: Arc::clone(&gate),
-            shipping,
-        };
-        tasks.spawn(maintain(upkeep, applied.clone(), sender));
-        let leader = pulse.clone();
-        let (read_index_client, read_index_task) = ReadIndexClient::new(group, link, move || leader.borrow().leader);
-        tasks.spawn(read_index_task);
-        let inner = Inner {
-            options,
-            raft,
-            machine,
-            gate,
-            inbound,
-            lease,
-            voting,
-            read_index_client,
-            commits,
-            applied,
-            last_at_start,
+        let (id, (sender, pulse)) = (options.group, watch::channel(Pulse::default()));
+        let instance = Instance::start(options, Arc::clone(&log), Arc::clone(&link), machine, sender.clone()).await?;
+        let (current, sender) = (RwLock::new(Arc::new(instance)), Mutex::new(Some(sender)));
+        let shared = Shared {
+            id,
+            log,
+            link,
+            current,
             pulse,
-            receiving: tokio::sync::Mutex::default(),
-            tasks: Mutex::new(tasks),
+            sender,
+            is_restarting: AtomicBool::new(false),
+            deletions: AtomicU64::new(0),
         };
-        Ok(Self { inner: Arc::new(inner) })
+        Ok(Self { shared: Arc::new(shared) })
+    }
+
+    pub(crate) fn instance(&self) -> Arc<Instance> {
+        Arc::clone(&self.shared.current.read())
+    }
+
+    /// Deletes the log and the state, and starts again as a node that waits to be added. The caller has made sure that
+    /// the group's committed members do not include this node.
+    pub async fn delete_replica(&self) -> Result<(), StartError> {
+        let (Shared { log, link, is_restarting, .. }, old) = (&*self.shared, self.instance());
+        let Some(sender) = self.shared.sender.lock().clone() else { return Ok(()) };
+        old.joining.begin_deletion().await.map_err(|source| StartError::Disk { group: self.id(), source })?;
+        is_restarting.store(true, Ordering::SeqCst);
+        self.shared.deletions.fetch_add(1, Ordering::SeqCst);
+        old.stop().await;
+        let (options, machine) =
+            (GroupOptions { has_lost_log: false, ..old.options.clone() }, Arc::clone(&old.machine));
+        let started = Instance::start(options, Arc::clone(log), Arc::clone(link), machine, sender.clone()).await;
+        let replaced = started.map(|new| *self.shared.current.write() = Arc::new(new));
+        if replaced.is_err() {
+            sender.send_modify(|pulse| pulse.role = Role::Stopped);
+        }
+        is_restarting.store(false, Ordering::SeqCst);
+        replaced
+    }
+
+    /// Returns how often the replica was deleted since the start. A read during which it changes is void.
+    pub fn deletions(&self) -> u64 {
+        self.shared.deletions.load(Ordering::SeqCst)
     }
 
     pub fn id(&self) -> GroupId {
-        self.inner.options.group
+        self.shared.id
     }
 
     /// Creates the group with these voters. Does nothing if it exists, so founding voters may call it at every start.
     pub async fn initialize(&self, voters: &BTreeSet<NodeId>) -> Result<(), ChangeError> {
+        let inner = self.instance();
         let voters: BTreeMap<u64, EmptyNode> = voters.iter().map(|node| (node.get(), EmptyNode {})).collect();
-        match self.inner.raft.initialize(voters).await {
+        match inner.raft.initialize(voters).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(RaftError::APIError(error)) => Err(ChangeError::Refused { reason: error.to_string() }),
             Err(RaftError::Fatal(_)) => Err(ChangeError::Stopped),
@@ -169,17 +136,18 @@ impl Group {
     ///
     /// Concurrent calls are allowed and share a sync.
     pub async fn propose(&self, command: Bytes) -> Result<Applied, ProposeError> {
+        let inner = self.instance();
         if command.len() > COMMAND_BYTES_MAX {
             return Err(ProposeError::TooLarge { size_bytes: command.len() });
         }
         if self.has_stopped() {
             return Err(ProposeError::Stopped);
         }
-        let timing = &self.inner.options.timing;
+        let timing = &inner.options.timing;
         let proposing = async {
             let deadline = Instant::now() + Duration::from_millis(timing.election_max_ms);
             loop {
-                let written = self.inner.raft.client_write(Command(command.clone())).await;
+                let written = inner.raft.client_write(Command(command.clone())).await;
                 let Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) = written else {
                     return written.map_err(|_| ProposeError::Unknown);
                 };
@@ -200,7 +168,8 @@ impl Group {
 
     /// Waits until this node has applied everything up to `index`. Has no timeout.
     pub async fn wait_applied(&self, index: u64) -> Result<(), ProposeError> {
-        let mut applied = self.inner.applied.clone();
+        let inner = self.instance();
+        let mut applied = inner.applied.clone();
         let waited = applied.wait_for(|applied| applied.is_some_and(|applied| applied >= index)).await;
         waited.map(|_| ()).map_err(|_| ProposeError::Stopped)
     }
@@ -208,9 +177,10 @@ impl Group {
     /// Waits until this leader has applied its whole log, and returns the last applied index. A new leader, or one whose
     /// proposal timed out, has entries that are not committed yet.
     pub async fn settled(&self) -> Result<u64, ProposeError> {
-        let last = self.inner.raft.metrics().borrow_watched().last_log_index;
+        let inner = self.instance();
+        let last = inner.raft.metrics().borrow_watched().last_log_index;
         let settling = async {
-            let (mut applied, mut changes) = (self.inner.applied.clone(), self.changes());
+            let (mut applied, mut changes) = (inner.applied.clone(), self.changes());
             tokio::select! {
                 biased;
                 Ok(applied) = applied.wait_for(|applied| *applied >= last) => return Ok(applied.unwrap_or(0)),
@@ -218,89 +188,90 @@ impl Group {
             }
             Err(ProposeError::NotLeader { leader: self.leader() })
         };
-        let deadline = Duration::from_millis(self.inner.options.timing.propose_ms);
+        let deadline = Duration::from_millis(inner.options.timing.propose_ms);
         tokio::time::timeout(deadline, settling).await.unwrap_or(Err(ProposeError::NotLeader { leader: None }))
     }
 
     /// Returns a log index for a linearizable read: a node that has applied it sees every command that was acknowledged
     /// before this call. Returns `None` if the leader cannot give one now, or runs a version without read indices.
     pub async fn read_index(&self) -> Option<u64> {
-        if self.is_leader() { self.confirmed_index().await } else { self.inner.read_index_client.get().await }
+        let inner = self.instance();
+        if self.is_leader() { self.confirmed_index().await } else { inner.read_index_client.get().await }
     }
 
     /// Returns the read index for a follower, which then learns of that commit without delay.
     pub(crate) async fn read_index_for(&self, follower: NodeId) -> Option<u64> {
-        self.confirmed_index().await.inspect(|index| self.inner.commits.expedite(follower, *index))
+        let inner = self.instance();
+        self.confirmed_index().await.inspect(|index| inner.commits.expedite(follower, *index))
     }
 
     /// Returns the read index if this node's leadership is confirmed: by its lease, or else by a round of heartbeats.
     async fn confirmed_index(&self) -> Option<u64> {
+        let inner = self.instance();
         let (index, is_leased) = self.leader_read_index()?;
         if is_leased {
             return Some(index);
         }
         // Takes a longest election timeout at most. Boxed, which keeps the future of every read small.
-        let _confirmed = Box::pin(self.inner.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await.ok()?;
+        let _confirmed = Box::pin(inner.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await.ok()?;
         self.leader_read_index().map(|(index, _)| index)
     }
 
     /// Returns the read index if this node believes that it leads, and whether its lease proves that.
     fn leader_read_index(&self) -> Option<(u64, bool)> {
+        let inner = self.instance();
         // Read before the lease is checked, so that nothing acknowledged by then is missing.
         let applied = self.applied();
-        let metrics = self.inner.raft.metrics();
+        let metrics = inner.raft.metrics();
         let (in_metrics, is_leased) = {
             let metrics = metrics.borrow_watched();
-            (self.inner.lease.applied(&metrics)?, self.inner.lease.is_granted(&metrics))
+            (inner.lease.applied(&metrics)?, inner.lease.is_granted(&metrics))
         };
         let applied = in_metrics.max(applied?);
-        let (changed, announced) =
-            (self.inner.machine.last_change(), self.inner.commits.announced.load(Ordering::SeqCst));
+        let (changed, announced) = (inner.machine.last_change(), inner.commits.announced.load(Ordering::SeqCst));
         // Reads need only the last entry that changed data. But a follower may already serve an announced commit that
         // this node has not applied, and that `last_change` therefore misses.
         Some((changed.unwrap_or(applied).max(if announced > applied { announced } else { 0 }), is_leased))
     }
 
-    pub(crate) fn raft(&self) -> &Raft {
-        &self.inner.raft
-    }
-
     pub fn leader(&self) -> Option<NodeId> {
-        self.inner.pulse.borrow().leader
+        self.shared.pulse.borrow().leader
     }
 
     /// Returns whether this node believes that it is the leader. Not sufficient for a linearizable read.
     pub fn is_leader(&self) -> bool {
-        self.inner.pulse.borrow().role == Role::Leader
+        self.shared.pulse.borrow().role == Role::Leader
     }
 
     /// Returns whether there was recent contact with a leader that has a quorum. [`Group::leader`] may name a dead
     /// leader, because without a quorum no other node can replace it.
     pub fn is_led(&self) -> bool {
-        let bound = Duration::from_millis(self.inner.options.timing.election_max_ms) * LEADER_LOST_TIMEOUTS;
-        let metrics = self.inner.raft.metrics();
+        let inner = self.instance();
+        let bound = Duration::from_millis(inner.options.timing.election_max_ms) * LEADER_LOST_TIMEOUTS;
+        let metrics = inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let is_alone = metrics.membership_config.membership().voter_ids().all(|id| id == metrics.id);
         match role(&metrics) {
             Role::Leader => is_alone || quorum_age(&metrics).is_some_and(|age| age < bound),
-            Role::Follower | Role::Learner => self.inner.inbound.last_contact().is_some_and(|at| at.elapsed() < bound),
+            Role::Follower | Role::Learner => inner.inbound.last_contact().is_some_and(|at| at.elapsed() < bound),
             Role::Candidate | Role::Stopped => false,
         }
     }
 
     /// Returns the last index applied on this node.
     pub fn applied(&self) -> Option<u64> {
-        *self.inner.applied.borrow()
+        *self.shared.current.read().applied.borrow()
     }
 
     /// Waits until this node has applied every entry that its log held at the start, except entries that another leader
     /// has since truncated. Until then the state may be older than what this node has acknowledged. Has no timeout:
     /// without a quorum no entry is known to be committed.
     pub async fn recovered(&self) -> Result<(), ProposeError> {
-        let mut changes = self.inner.raft.metrics();
+        let inner = self.instance();
+        let mut changes = inner.raft.metrics();
         loop {
             let last_now = changes.borrow_watched().last_log_index;
-            if self.applied() >= self.inner.last_at_start.min(last_now) {
+            if self.applied() >= inner.last_at_start.min(last_now) {
                 return Ok(());
             }
             changes.changed().await.map_err(|_| ProposeError::Stopped)?;
@@ -309,7 +280,7 @@ impl Group {
 
     /// Returns a receiver that is notified of later changes of role, term or leader.
     pub fn changes(&self) -> watch::Receiver<Pulse> {
-        let mut pulse = self.inner.pulse.clone();
+        let mut pulse = self.shared.pulse.clone();
         // A clone inherits the last version seen by the original. The original never reads, so without this every clone
         // would be notified at once.
         pulse.mark_unchanged();
@@ -318,24 +289,25 @@ impl Group {
 
     /// Returns whether the group has stopped on this node, through [`Group::shutdown`] or a disk error.
     pub fn has_stopped(&self) -> bool {
-        self.inner.pulse.borrow().role == Role::Stopped
+        self.shared.pulse.borrow().role == Role::Stopped && !self.shared.is_restarting.load(Ordering::SeqCst)
     }
 
     pub fn status(&self) -> GroupStatus {
-        let metrics = self.inner.raft.metrics().borrow_watched().clone();
+        let inner = self.instance();
+        let metrics = inner.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let index = |id: &Option<LogId>| id.as_ref().map(LogId::index);
         let matched = metrics.replication.iter().flatten();
         let heartbeats = metrics.heartbeat.iter().flatten();
         GroupStatus {
             group: self.id(),
-            node: self.inner.options.node,
+            node: inner.options.node,
             role: role(&metrics),
             term: metrics.current_term,
             leader: metrics.current_leader.map(NodeId::new),
             last_log: metrics.last_log_index,
             committed: index(&metrics.local_committed),
-            applied: *self.inner.applied.borrow(),
+            applied: *inner.applied.borrow(),
             snapshot: index(&metrics.snapshot),
             purged: index(&metrics.purged),
             voters: membership.voter_ids().map(NodeId::new).collect(),
@@ -353,7 +325,7 @@ impl Group {
                 .map(|(node, id)| (NodeId::new(*node), index(id)))
                 .collect(),
             is_led: self.is_led(),
-            silent: self.inner.gate.is_shut(),
+            silent: inner.gate.is_shut(),
             fault: metrics
                 .running_state
                 .err()
@@ -365,12 +337,13 @@ impl Group {
     /// Enables elections on a node with [`GroupOptions::has_lost_log`] that has rejoined. First waits until its log
     /// reaches a leader's commit index, because a leader of an earlier version promotes it before that. Has no timeout.
     pub async fn caught_up(&self) {
+        let inner = self.instance();
         let mut wanted = None;
         while !self.has_stopped() {
-            wanted = wanted.or_else(|| self.inner.inbound.committed());
-            let last = self.inner.raft.metrics().borrow_watched().last_log_index;
+            wanted = wanted.or_else(|| inner.inbound.committed());
+            let last = inner.raft.metrics().borrow_watched().last_log_index;
             if wanted.is_some() && last >= wanted {
-                return self.inner.voting.begin_campaigns(&self.inner.raft).await;
+                return inner.voting.begin_campaigns(&inner.raft).await;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -378,50 +351,59 @@ impl Group {
 
     /// Asks another voter to take over leadership. Watch [`Group::changes`] for the outcome. Works on the leader only.
     pub async fn transfer_leader(&self, to: NodeId) -> Result<(), ChangeError> {
-        self.inner.lease.end(self.inner.pulse.borrow().term);
-        self.inner.raft.trigger().transfer_leader(to.get()).await.map_err(|_| ChangeError::Stopped)
+        let inner = self.instance();
+        inner.lease.end(self.shared.pulse.borrow().term);
+        inner.raft.trigger().transfer_leader(to.get()).await.map_err(|_| ChangeError::Stopped)
     }
 
     /// Allows a member to rejoin with an empty log after losing its disk: the leader then sends it everything instead
     /// of reporting damage. Valid once, and only for a group that has no majority without this member. In any other
     /// group, remove the member and add it again. Works on the leader only.
     pub async fn begin_again_with(&self, node: NodeId) -> Result<(), ChangeError> {
-        let allowed = self.inner.raft.trigger().allow_next_revert(&node.get(), true).await;
+        let inner = self.instance();
+        let allowed = inner.raft.trigger().allow_next_revert(&node.get(), true).await;
         allowed.map_err(|_| ChangeError::Stopped)?.map_err(|error| ChangeError::Refused { reason: error.to_string() })
     }
 
     /// Answers a call of [`transport::Service::Raft`] for this group. Returns `None` to refuse it.
     pub async fn handle_call(&self, peer: &Peer, request: Bytes) -> Option<Bytes> {
-        let (inner, read_index) = (&self.inner, self.read_index_for(peer.node));
+        let inner = self.instance();
+        let read_index = self.read_index_for(peer.node);
+        if !inner.joining.admits(&request) {
+            return None;
+        }
         serve::respond(&inner.raft, self.id(), &inner.inbound, &inner.voting, peer, &request, read_index).await
     }
 
     /// Serves a stream of [`transport::Service::Snapshot`] whose first frame named this group.
     pub async fn handle_stream(&self, peer: &Peer, first: Bytes, mut stream: Box<dyn FrameStream>) {
+        let inner = self.instance();
+        if inner.joining.is_closed() {
+            return;
+        }
         // Closes the stream if another snapshot is being received; the leader retries.
-        let Ok(_one_at_a_time) = self.inner.receiving.try_lock() else { return };
-        let space = self.inner.machine.space();
-        serve::receive_snapshot(&self.inner.raft, &*space, self.id(), peer, &first, &mut *stream).await;
+        let Ok(_one_at_a_time) = inner.receiving.try_lock() else { return };
+        let space = inner.machine.space();
+        serve::receive_snapshot(&inner.raft, &*space, self.id(), peer, &first, &mut *stream).await;
     }
 
     /// Requests a checkpoint now. The log may then be purged up to it.
     pub async fn checkpoint(&self) -> Result<(), ChangeError> {
-        self.inner.raft.trigger().snapshot().await.map_err(|_| ChangeError::Stopped)
+        let inner = self.instance();
+        inner.raft.trigger().snapshot().await.map_err(|_| ChangeError::Stopped)
     }
 
     /// Requests that the log is purged up to an index, as far as a checkpoint covers it. Members that lack those entries
     /// get a snapshot then.
     pub async fn purge(&self, upto: u64) -> Result<(), ChangeError> {
-        self.inner.raft.trigger().purge_log(upto).await.map_err(|_| ChangeError::Stopped)
+        let inner = self.instance();
+        inner.raft.trigger().purge_log(upto).await.map_err(|_| ChangeError::Stopped)
     }
 
     /// Leaves the group on this node. Acknowledged commands are on disk.
     pub async fn shutdown(&self) {
-        if let Err(error) = self.inner.raft.shutdown().await {
-            tracing::error!(group = %self.id(), %error, "the group did not stop cleanly");
-        }
-        let mut tasks = std::mem::take(&mut *self.inner.tasks.lock());
-        tasks.shutdown().await;
+        self.shared.sender.lock().take();
+        self.instance().stop().await;
     }
 }
 
@@ -429,52 +411,5 @@ impl Group {
 async fn sleep_while_running(time: Duration) {
     for _ in 0..SLEEP_STEPS {
         tokio::time::sleep(time / SLEEP_STEPS).await;
-    }
-}
-
-impl Group {
-    /// Adds a learner and waits until it has every entry committed before this call. Has no timeout. Leader only.
-    pub async fn add_learner(&self, node: NodeId) -> Result<(), ChangeError> {
-        self.add_and_catch_up(node).await.map(|_| ())
-    }
-
-    /// Adds a learner, waits as [`Group::add_learner`] does, then promotes it to a voter.
-    pub async fn add_voter(&self, node: NodeId) -> Result<(), ChangeError> {
-        let members = self.add_and_catch_up(node).await?;
-        change(self.raft(), ChangeMembers::AddVoterIds([node.get()].into()), members).await
-    }
-
-    /// Removes a voter or a learner, and all that the leader knows about its log. Commits an entry even if the node is
-    /// no member, so that a leader that was replaced cannot succeed. Works on the leader only.
-    pub async fn remove_member(&self, node: NodeId) -> Result<(), ChangeError> {
-        let members = self.raft().metrics().borrow_watched().membership_config.clone();
-        let nodes = BTreeSet::from([node.get()]);
-        let is_voter = members.voter_ids().any(|id| id == node.get());
-        let removal = if is_voter { ChangeMembers::RemoveVoters(nodes) } else { ChangeMembers::RemoveNodes(nodes) };
-        change(self.raft(), removal, *members.log_id()).await
-    }
-
-    /// Adds a learner and waits until it has caught up. Returns the id of the membership entry at that moment.
-    async fn add_and_catch_up(&self, node: NodeId) -> Result<Option<LogId>, ChangeError> {
-        // `false` skips openraft's own wait, which ends while thousands of entries, possibly all, are still missing.
-        let added = self.raft().add_learner(node.get(), EmptyNode {}, false).await.map_err(change_error)?.log_id;
-        let mut changes = self.raft().metrics();
-        loop {
-            {
-                let metrics = changes.borrow_watched();
-                let members = &metrics.membership_config;
-                // Only a leader has replication progress: the last entry that each member is known to have.
-                let Some(matched) = &metrics.replication else {
-                    return Err(ChangeError::NotLeader { leader: metrics.current_leader.map(NodeId::new) });
-                };
-                if matched.get(&node.get()).is_some_and(|matched| *matched >= Some(added)) {
-                    return Ok(*members.log_id());
-                }
-                if *members.log_id() >= Some(added) && members.get_node(&node.get()).is_none() {
-                    return Err(ChangeError::Refused { reason: "the learner was removed meanwhile".into() });
-                }
-            }
-            changes.changed().await.map_err(|_| ChangeError::Stopped)?;
-        }
     }
 }

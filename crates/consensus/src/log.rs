@@ -27,7 +27,7 @@ use tokio::sync::oneshot;
 
 /// Names of the values stored beside the entries.
 pub(crate) const VOTE: &str = "vote";
-const COMMITTED: &str = "committed";
+pub(crate) const COMMITTED: &str = "committed";
 const LEASE: &str = "lease";
 pub(crate) const PURGED: &str = "purged";
 /// Maximum number of bytes per read from disk.
@@ -247,7 +247,8 @@ pub(crate) fn meta<T: DeserializeOwned>(
             reason: "a vote or position does not decode",
         })
     };
-    bytes.map(decode).transpose()
+    // The deletion of a replica leaves empty values.
+    bytes.filter(|bytes| !bytes.is_empty()).map(decode).transpose()
 }
 
 /// Returns the range as its first index and the index after its last.

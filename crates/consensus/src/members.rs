@@ -1,7 +1,7 @@
-//! Changes the members of a group, one node at a time.
+//! Proposes changes of members to openraft.
 //!
-//! A change names only its own node, and takes effect only on the members for which it was decided. So concurrent
-//! changes never undo each other: one of them is [`ChangeError::Busy`].
+//! A change takes effect only on the members for which it was decided. So concurrent changes never undo each other:
+//! one of them is [`ChangeError::Busy`].
 
 use crate::error::ChangeError;
 use crate::state::Raft;
@@ -32,8 +32,18 @@ pub(crate) async fn change(
     change: ChangeMembers<u64, EmptyNode>,
     members: Option<LogId>,
 ) -> Result<(), ChangeError> {
+    change_retaining(raft, change, members, false).await
+}
+
+/// Like [`change`]. With `retains`, removed voters stay as learners.
+pub(crate) async fn change_retaining(
+    raft: &Raft,
+    change: ChangeMembers<u64, EmptyNode>,
+    members: Option<LogId>,
+    retains: bool,
+) -> Result<(), ChangeError> {
     let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: members };
-    raft.change_membership_if(change, false, [unchanged]).await.map(|_| ()).map_err(change_error)
+    raft.change_membership_if(change, retains, [unchanged]).await.map(|_| ()).map_err(change_error)
 }
 
 pub(crate) fn change_error(error: RaftError<Types, ClientWriteError<Types>>) -> ChangeError {

@@ -81,6 +81,8 @@ pub struct GroupOptions {
     /// Whether this node was a member and has lost its log. It then starts no election before [`crate::Group::caught_up`]:
     /// a part of the log may name it as the only voter. A restart before that must set this again.
     pub has_lost_log: bool,
+    /// Whether the group exists without this node. An empty replica then votes only after it has caught up.
+    pub waits_to_be_added: bool,
     /// A bug planted for the simulator. `defect.has(..)` is always false in the product.
     pub defect: Planted,
 }
@@ -98,6 +100,7 @@ impl GroupOptions {
             keep_bytes: 64 * 1024 * 1024,
             syncs_commits: false,
             has_lost_log: false,
+            waits_to_be_added: false,
             defect: Planted::NONE,
         }
     }

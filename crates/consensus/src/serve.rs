@@ -143,11 +143,12 @@ async fn handle_append(
     order: Option<Order>,
     request: AppendEntriesRequest<Types>,
 ) -> Option<AppendEntriesResponse<Types>> {
-    inbound.committed.fetch_max(request.leader_commit.map_or(0, |commit| commit.index()), Ordering::SeqCst);
+    let committed = request.leader_commit.map_or(0, |commit| commit.index());
     let response = append(raft, inbound, peer, order, request).await?;
     // Counts as contact with the leader even if the entries conflict, unless there is a newer leader.
     if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
         *inbound.last_contact.lock() = Some(Instant::now());
+        inbound.committed.fetch_max(committed, Ordering::SeqCst);
     }
     Some(response)
 }

@@ -89,7 +89,7 @@ impl DataMachine {
         self.refresh(state)?;
         // If execution fails, `state` is ahead of the store and must be reloaded.
         state.basis = Basis::Unknown;
-        state.log_writer.begin(entry.nonce);
+        state.log_writer.begin_replayed(entry.nonce);
         self.observer.entry(self.group, entry.wall_ms);
         // `begun` counts the commands of this entry that an early flush stored before a crash; they are skipped.
         let done = if state.begun.index == index { state.begun.commands } else { 0 };

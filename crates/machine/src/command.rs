@@ -80,6 +80,10 @@ pub enum Command {
     Fence(TenantId, Fence),
     /// Hands stock (units of a bounded counter) to another region. Since edition 3.
     Handover(Handover),
+    /// A step of moving a partition to another group. Since edition 3.
+    Tenure(crate::tenure::TenureCommand),
+    /// A step of changing the regions of a tenant. Since edition 3.
+    Residence(crate::residence::ResidenceCommand),
 }
 
 impl Command {
@@ -90,6 +94,7 @@ impl Command {
             Self::Read(read) => read.tenant,
             Self::Exact(Exact { transact, .. }) | Self::Write(Write { transact, .. }) => transact.tenant,
             Self::Fence(tenant, _) | Self::Handover(Handover { tenant, .. }) => *tenant,
+            Self::Residence(command) => command.tenant,
             _ => TenantId::PLATFORM,
         }
     }

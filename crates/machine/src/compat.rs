@@ -58,6 +58,9 @@ pub mod since {
     pub const STRICT_MODE: Edition = Third;
     /// Tenants have registers, changes can need a second person, and probes have a tenant.
     pub const REGISTERS: Edition = Third;
+
+    /// The control plane can store the topology, and nodes serve the calls of topics.
+    pub const TOPOLOGY: Edition = Third;
 }
 
 impl Edition {

@@ -4,6 +4,7 @@
 //! the control group is unavailable. Start at [`ControlCommand`] and `ControlMachine::execute`, which dispatches to the
 //! submodules; each changes [`Control`] in memory and writes the same change as a row, which `load` reads back.
 
+pub mod topology;
 pub mod access;
 mod admission;
 mod begin;
@@ -39,6 +40,7 @@ mod user;
 #[cfg(test)]
 mod user_tests;
 
+use crate::known_topology::KnownTopology;
 use crate::compat::{Edition, edition, needs_marker, since, stored_edition};
 use crate::draft::AuditDraft;
 use crate::entry::{EFFECTS_BYTES_MAX, Effects, Entry, OUTDATED, WRITTEN};
@@ -69,7 +71,9 @@ pub use state::{Control, ControlOutcome};
 /// The state machine of the control group.
 pub struct ControlMachine {
     space: Arc<dyn StateStore>,
+    /// The description that counts until the state has a topology.
     cluster: Arc<Cluster>,
+    known: KnownTopology,
     log_writer: Mutex<AuditLogWriter>,
     control: ArcSwap<Control>,
     changed: watch::Sender<u64>,
@@ -80,6 +84,7 @@ impl ControlMachine {
         let machine = Self {
             space,
             cluster,
+known: log_writer.topology().clone(),
             log_writer: Mutex::new(log_writer),
             control: ArcSwap::default(),
             changed: watch::Sender::new(0),
@@ -116,13 +121,18 @@ impl ControlMachine {
     fn load(&self) -> io::Result<()> {
         let mut control = Control::load(&*self.space, &self.cluster)?;
         control.version = self.control.load().version + 1;
-        self.control.store(Arc::new(control));
+        self.publish(control);
         self.log_writer.lock().reload(&*self.space)
+    }
+
+    fn publish(&self, control: Control) {
+        let topology = Arc::clone(&control.topology);
+        self.control.store(Arc::new(control));
+        self.known.learn(&topology);
     }
 
     /// Admits a command, executes it, and records it in the audit log.
     fn execute(
-        &self,
         control: &mut Control,
         view: &mut View,
         log_writer: &mut AuditLogWriter,
@@ -138,7 +148,7 @@ impl ControlMachine {
         let ((outcome, mut draft), admitted) = match admitted {
             Ok(admitted) => {
                 let entry = (edition, hlc, admitted.signatures);
-                (self.dispatch(control, view, log_writer, entry, command, &mut more), admitted)
+                (Self::dispatch(control, view, log_writer, entry, command, &mut more), admitted)
             }
             Err(refusal) => (*refusal, Admitted::default()),
         };
@@ -164,7 +174,6 @@ impl ControlMachine {
     /// Executes a command, and returns its outcome and its audit draft. `more` gets the drafts of its consequences,
     /// such as accesses that end, which are recorded only if it succeeds.
     fn dispatch(
-        &self,
         control: &mut Control,
         view: &mut View,
         log_writer: &mut AuditLogWriter,
@@ -181,7 +190,7 @@ impl ControlMachine {
                 (begin::bootstrap(control, view, key, account, since), draft)
             }
             ControlCommand::CreateTenant { name, allowed_regions, continuity_class, draft } => {
-                (self.create_tenant(control, view, name, allowed_regions, continuity_class), draft)
+                (Self::create_tenant(control, view, name, allowed_regions, continuity_class), draft)
             }
             ControlCommand::CreateTable { tenant, name, fields, draft } => {
                 (table::create(control, view, tenant, name, fields), draft)
@@ -233,16 +242,17 @@ impl ControlMachine {
             }
             ControlCommand::Audit(draft) => (ControlOutcome::Noted, draft),
             ControlCommand::Register { tenant, changes, draft } => {
-                (register::change(control, view, &self.cluster, (tenant, changes), (signatures, hlc.wall_ms())), draft)
+                let topology = Arc::clone(&control.topology);
+(register::change(control, view, &topology.cluster, (tenant, changes), (signatures, hlc.wall_ms())), draft)
             }
-            ControlCommand::CreateProbeTenant { draft } => (self.create_probe_tenant(control, view), draft),
+            ControlCommand::CreateProbeTenant { draft } => (Self::create_probe_tenant(control, view), draft),
             ControlCommand::Retain { changes, draft } if destroy::is_late(control, &changes, hlc.wall_ms()) => {
                 let why = "the tenant is deleted and can no longer be restored, so the hold comes too late";
                 (ControlOutcome::Invalid(why.into()), draft)
             }
             ControlCommand::Retain { changes, draft } => (retention::change(control, view, changes), draft),
             ControlCommand::Erase { change, draft } => {
-                let regions: Vec<RegionId> = self.cluster.regions.iter().map(|region| region.id).collect();
+                let regions: Vec<RegionId> = control.topology.cluster.regions.iter().map(|region| region.id).collect();
                 (erasure::change(control, view, change, hlc.wall_ms(), &regions), draft)
             }
             ControlCommand::Destroy { data, draft } => (destroy::decide(control, view, data, hlc.wall_ms()), draft),
@@ -256,6 +266,9 @@ impl ControlMachine {
             ControlCommand::Truncate { before, draft } => {
                 (ControlOutcome::Noted, draft.with_first(log_writer.truncate(view, before)))
             }
+            ControlCommand::Topology { update, draft } => {
+                (topology::replace(control, view, *update, (edition, hlc.wall_ms())), draft)
+            }
             ControlCommand::BeginAnew { region, described, draft } => {
                 (begin::begin_anew(control, view, region, described), draft)
             }
@@ -263,9 +276,10 @@ impl ControlMachine {
     }
 
     /// Creates the tenant of the probes, in all regions and in strict mode.
-    fn create_probe_tenant(&self, control: &mut Control, view: &mut View) -> ControlOutcome {
-        let regions = self.cluster.regions.iter().map(|region| region.id).collect();
-        let outcome = self.create_tenant(control, view, register::PROBE_TENANT.into(), regions, 3);
+    fn create_probe_tenant(control: &mut Control, view: &mut View) -> ControlOutcome {
+        let regions = control.topology.cluster.regions.iter().map(|region| region.id);
+ let regions = regions.filter(|region| control.topology.is_serving(*region)).collect();
+        let outcome = Self::create_tenant(control, view, register::PROBE_TENANT.into(), regions, 3);
         if let ControlOutcome::Tenant(tenant) = &outcome {
             view.put(keys::DATA, b"i", encode(&tenant.id));
             control.probe_tenant = Some(tenant.id);
@@ -275,7 +289,6 @@ impl ControlMachine {
     }
 
     fn create_tenant(
-        &self,
         control: &mut Control,
         view: &mut View,
         name: String,
@@ -288,7 +301,7 @@ impl ControlMachine {
         if let Err(error) = model::schema::check_name(&name) {
             return ControlOutcome::Invalid(error.to_string());
         }
-        if allowed.is_empty() || allowed.iter().any(|region| self.cluster.region(*region).is_none()) || class > 3 {
+        if allowed.is_empty() || allowed.iter().any(|region| !control.topology.is_serving(*region)) || class > 3 {
             return ControlOutcome::Invalid("a tenant needs existing regions and a continuity class of 0 to 3".into());
         }
         // `ids_from` skips the ids that may have been used before a restore.
@@ -318,16 +331,14 @@ fn set_quota(control: &mut Control, view: &mut View, tenant: TenantId, quota: Qu
 impl ControlMachine {
     /// Executes the commands of an entry, and returns their encoded outcomes.
     fn execute_all(
-        &self,
         entry: &Entry,
         control: &mut Control,
         view: &mut View,
         log_writer: &mut AuditLogWriter,
     ) -> Vec<Bytes> {
-        log_writer.begin(entry.nonce);
         let hlc = log_writer.advance(entry.edition, entry.wall_ms);
         let execute = |command: &Bytes| match decode(command) {
-            Ok(command) => self.execute(control, view, log_writer, (entry.edition, hlc), command),
+            Ok(command) => Self::execute(control, view, log_writer, (entry.edition, hlc), command),
             Err(_) => ControlOutcome::Invalid("the command cannot be read".into()),
         };
         let outcomes = entry.commands.iter().map(execute).map(|outcome| encode(&outcome).into()).collect();
@@ -356,7 +367,8 @@ impl ControlMachine {
             None => {
                 let entry = Entry::decode(committed.command).map_err(invalid)?;
                 let mut view = View::new(Arc::clone(&self.space));
-                let outcomes = self.execute_all(&entry, control, &mut view, &mut log_writer);
+                log_writer.begin_replayed(entry.nonce);
+ let outcomes = Self::execute_all(&entry, control, &mut view, &mut log_writer);
                 (view.take_batch(), encode(&outcomes).into())
             }
         };
@@ -382,7 +394,8 @@ impl Prepare for ControlMachine {
         let mut log_writer = self.log_writer.lock().clone();
         let mut control = Control::clone(&self.control.load());
         let mut view = View::new(Arc::clone(&self.space));
-        let outcomes = self.execute_all(&entry, &mut control, &mut view, &mut log_writer);
+        log_writer.begin(entry.nonce);
+ let outcomes = Self::execute_all(&entry, &mut control, &mut view, &mut log_writer);
         view.put(keys::META, keys::META_EDITION, encode(&entry.edition));
         // Nodes of older releases stop at this unknown row, instead of following rules that they lack.
         if needs_marker(control.edition, entry.edition) {
@@ -414,7 +427,7 @@ impl consensus::Machine for ControlMachine {
         if !commands.is_empty() {
             control.edition = stored_edition(&*self.space)?;
             control.version += 1;
-            self.control.store(Arc::new(control));
+            self.publish(control);
             self.changed.send_modify(|count| *count += 1);
         }
         Ok(results)

@@ -304,6 +304,8 @@ impl Step<'_> {
             Command::Purge(_) => "forget",
             Command::Fence(..) => "fence",
             Command::Handover(_) => "hand",
+ Command::Tenure(_) => "tenure",
+ Command::Residence(_) => "residence",
         };
         self.machine.observer.command(self.machine.group, kind);
         match command {
@@ -328,6 +330,8 @@ impl Step<'_> {
             Command::Write(write) => self.execute_write(write),
             Command::Fence(tenant, fence) => self.fence(tenant, fence),
             Command::Handover(handover) => self.hand(handover),
+ Command::Tenure(command) => self.tenure(command),
+ Command::Residence(command) => self.residence(command),
         }
     }
 

@@ -117,6 +117,7 @@ const OF_CONTROL: &[Kind] = &[
     (DATA, b"z", Backup::Latest, Erasure::Nothing),
     (DATA, b"E", Backup::Latest, Erasure::Nothing),
     (DATA, b"R", Backup::Object, Erasure::Found),
+    (DATA, b"T", Backup::Latest, Erasure::Nothing),
 ];
 
 /// Returns the kind of a row of the control group or of a data group.

@@ -8,6 +8,9 @@
 //! They are deterministic: no clock, no randomness, nothing outside the log entry and the group's own state store.
 //! Throughout the crate, `space` is that state store, and `edition` the group's feature version ([`compat`]).
 
+pub mod residence;
+pub mod tenure;
+pub mod known_topology;
 mod apply;
 pub mod command;
 pub mod compat;

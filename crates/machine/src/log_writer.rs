@@ -1,5 +1,7 @@
 //! The audit log writer of a group. An entry is stored in the same batch as the operation that it describes.
 
+use model::NodeId;
+use crate::known_topology::KnownTopology;
 use crate::compat::{Edition, since};
 use crate::draft::AuditDraft;
 use crate::keys;
@@ -8,18 +10,18 @@ use crate::view::{View, stored};
 use audit::event::{DetailDigest, Salt};
 use audit::merkle::leaf_hash;
 use audit::{Action, AuditEvent, Detail, Frontier, Outcome};
-use model::cluster::Cluster;
 use model::codec::encode;
 use model::{GroupId, Hlc};
 use replication::stamp;
 use std::io;
-use std::sync::Arc;
 use storage::StateStore;
 
 /// The state for appending to a group's audit log.
 #[derive(Clone)]
 pub struct AuditLogWriter {
-    cluster: Arc<Cluster>,
+    topology: KnownTopology,
+    /// Whether every replica writes the present entries itself, and not the leader for all.
+    is_replayed: bool,
     region: String,
     group: GroupId,
     /// The right edge of the Merkle tree, which is enough to append and to compute the root.
@@ -30,13 +32,17 @@ pub struct AuditLogWriter {
 
 impl AuditLogWriter {
     /// Creates an empty log; [`AuditLogWriter::reload`] loads the stored state.
-    pub fn new(cluster: Arc<Cluster>, region: impl Into<String>, group: GroupId) -> Self {
-        Self { cluster, region: region.into(), group, frontier: Frontier::new(), hlc: Hlc::ZERO, nonce: [0; 16] }
+    pub fn new(topology: impl Into<KnownTopology>, region: impl Into<String>, group: GroupId) -> Self {
+        Self { topology: topology.into(), is_replayed: false, region: region.into(), group, frontier: Frontier::new(), hlc: Hlc::ZERO, nonce: [0; 16] }
     }
 
     /// The number of data groups of a region.
     pub fn groups(&self) -> u16 {
-        self.cluster.groups
+        self.topology.with(|topology| topology.cluster.groups)
+    }
+
+    pub(crate) const fn topology(&self) -> &KnownTopology {
+        &self.topology
     }
 
     pub fn reload(&mut self, space: &dyn StateStore) -> io::Result<()> {
@@ -54,7 +60,21 @@ impl AuditLogWriter {
 
     /// Begins a log entry with the leader's random bytes, from which salts are derived.
     pub fn begin(&mut self, nonce: [u8; 16]) {
-        self.nonce = nonce;
+        (self.nonce, self.is_replayed) = (nonce, false);
+    }
+
+    /// Like [`Self::begin`], for an entry whose commands every replica executes.
+    pub(crate) fn begin_replayed(&mut self, nonce: [u8; 16]) {
+        (self.nonce, self.is_replayed) = (nonce, true);
+    }
+
+    /// Returns the name of a node for an entry. Replicas may know different topologies, but all know the founders.
+    fn node_name(&self, id: NodeId) -> String {
+        self.topology.with(|topology| match topology.founding.node(id) {
+            Some((_, founder)) => founder.name.clone(),
+            None if self.is_replayed || !topology.is_adopted() || id == NodeId::default() => String::new(),
+            None => topology.node_name(id),
+        })
     }
 
     /// Advances the log clock of a group that has no other clock, and returns the new time.
@@ -94,7 +114,7 @@ impl AuditLogWriter {
             Some(_) if draft.action == Action::Denied => Outcome::Denied,
             Some(_) => Outcome::Failure,
         };
-        let node = self.cluster.node(draft.node).map(|(_, node)| node.name.as_str()).unwrap_or_default();
+        let node = self.node_name(draft.node);
         let action = draft.action.clone();
         let event = AuditEvent {
             reason: draft.refused.clone(),

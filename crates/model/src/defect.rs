@@ -114,4 +114,14 @@ pub enum Defect {
     TenantIgnored,
     /// Every session counts as if it had begun with a second factor.
     FactorIgnored,
+    /// A group goes on writing to a partition that it has sealed for a move.
+    SealIgnored,
+    /// A new replica replaces an old one before it has caught up.
+    PromotedEarly,
+    /// A node deletes its replica as soon as the topology has another place for it.
+    DeletedEarly,
+    /// A region that has left a tenant still gets the content of its changes.
+    LeaverSupplied,
+    /// A partition that was sealed when its leader crashed is neither opened again nor moved.
+    SealAbandoned,
 }

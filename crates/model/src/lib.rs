@@ -27,6 +27,7 @@ pub mod schema;
 pub mod sensitive;
 pub mod tenant;
 pub mod time;
+pub mod topology;
 pub mod value;
 pub mod vector;
 
@@ -41,5 +42,6 @@ pub use rule::FieldRule;
 pub use schema::{Field, FieldKind, Merge, Table};
 pub use tenant::{Quota, Tenant};
 pub use time::Hlc;
+pub use topology::Topology;
 pub use value::Value;
 pub use vector::VersionVector;

@@ -74,7 +74,7 @@ async fn main() -> Result<()> {
     let hash = Some(&session.account().password);
     let hashing = cost_us(1_000, async || Ok(password::verify(PASSWORD, hash, Cost::Cheap))).await?;
     let note = Command::Audit(AuditDraft::new(audit::Action::Login));
-    let commit = || node.propose(node.cluster.home(), &note);
+    let commit = || node.propose(node.home_id(), &note);
     for count in [1, 4, 16] {
         let all = cost_us(500, async || Ok(try_join_all((0..count).map(|_| log_in())).await?)).await?;
         let entries = cost_us(500, async || Ok(try_join_all((0..count).map(|_| commit())).await?)).await?;
@@ -194,6 +194,7 @@ async fn start(folder: &Path) -> Result<Running> {
         epoch: 1,
     };
     let start = Start {
+        topology: Arc::clone(&cluster).into(),
         name: member.name.clone(),
         cluster,
         world,

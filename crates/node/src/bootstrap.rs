@@ -134,7 +134,7 @@ fn towards_strict_mode(node: &Node) -> Option<ControlCommand> {
         return Some(ControlCommand::Strict { tenant: TenantId::PLATFORM, change: StrictChange::Enable, draft });
     }
     // A new group has the first edition. It takes a later one with an entry, once every node has reported it.
-    let others: Vec<NodeId> = node.cluster.nodes().map(|(_, one)| one.id).filter(|id| *id != node.local.id).collect();
+    let others: Vec<NodeId> = node.cluster().nodes().map(|(_, one)| one.id).filter(|id| *id != node.local.id).collect();
     let supported = node.clocks.edition(&others);
     let upgrade = draft(audit::Action::ClusterUpgrade, format!("editions/{}", supported as u8 + 1));
     (supported >= since::STRICT_MODE).then_some(ControlCommand::Audit(upgrade))

@@ -2,9 +2,11 @@
 
 use crate::topics::Topics;
 use crate::{cluster, keys};
+use api::relay::{Place, RelayFailed, RelayedRequest, RelayedResponse};
 use api::types::{Caller, Who};
 use api::{ApiResult, Origins, Router, Routes};
 use model::TenantId;
+use model::topology::RegionState;
 use parking_lot::Mutex;
 use replica::Node;
 use siem::detection::pace::Pace;
@@ -31,6 +33,7 @@ pub static ROUTES: LazyLock<Routes<Topics>> = LazyLock::new(|| {
         .topic(siem::blocks::routes::router(), |topics| &topics.blocks)
         .topic(backup::schedule::routes::router(), |topics| &topics.backups)
         .topic(cluster::routes::router(), |topics| &topics.overview)
+        .topic(topology::routes::router(), |topics| &topics.topology)
         .topic(keys::routes::router(), |topics| &topics.rotations)
         .topic(controls::registers::routes::router(), |topics| &topics.registers)
         .topic(controls::probes::routes::router(), |topics| &topics.prober)
@@ -47,7 +50,9 @@ pub static ROUTES: LazyLock<Routes<Topics>> = LazyLock::new(|| {
 pub fn router(topics: &Topics, origins: Origins) -> (Router, Arc<dyn api::Gateway>) {
     let gateway =
         Arc::new(Gateway { node: Arc::clone(&topics.node), request_ids: Mutex::default(), pace: Pace::default() });
-    (ROUTES.router(topics, Arc::clone(&gateway) as _, origins), gateway)
+    let router = ROUTES.router(topics, Arc::clone(&gateway) as _, origins);
+    topics.relays.open(&router);
+    (router, gateway)
 }
 
 struct Gateway {
@@ -95,6 +100,29 @@ impl api::Gateway for Gateway {
 
     fn is_leaving(&self) -> bool {
         self.node.stopping.load(Ordering::Acquire)
+    }
+
+    fn epoch(&self) -> u64 {
+        self.node.known.with(|topology| topology.epoch)
+    }
+
+    fn is_closing(&self) -> bool {
+        self.node.known.with(|topology| topology.regions.get(&self.node.region.id) == Some(&RegionState::Leaving))
+    }
+
+    fn place(&self, tenant: &str) -> Place {
+        // An unknown tenant is refused here. If it is created meanwhile, its place differs, and a read is repeated.
+        let unknown = Place::Here { version: (u16::MAX, 0, 0), may_move: true };
+        self.node.control().tenant_ids.get(tenant).map_or(unknown, |tenant| self.node.place(*tenant))
+    }
+
+    async fn verify(&self, caller: &Caller) -> ApiResult<()> {
+        self.node.verified(caller).await.map(drop)
+    }
+
+    async fn relay(&self, tenant: &str, request: &RelayedRequest) -> Result<RelayedResponse, RelayFailed> {
+        let tenant = self.node.control().tenant_ids.get(tenant).copied().ok_or(RelayFailed::NothingDone)?;
+        crate::relay::send(&self.node, tenant, request).await
     }
 }
 

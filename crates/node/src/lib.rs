@@ -15,6 +15,7 @@ pub mod http;
 pub mod keys;
 mod peers;
 pub mod rejoin;
+mod relay;
 pub mod start;
 #[cfg(test)]
 mod tests;

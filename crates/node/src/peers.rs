@@ -59,6 +59,12 @@ impl Router {
     }
 }
 
+/// Returns whether a peer is in another region, and neither of the two is fenced.
+fn is_other_region(node: &Node, peer: &Peer) -> bool {
+    let are_linked = node.known.with(|topology| topology.is_source(peer.region) && topology.is_source(node.region.id));
+    node.region.id != peer.region && are_linked
+}
+
 #[async_trait]
 impl Handler for Router {
     async fn call(&self, peer: &Peer, service: Service, request: Bytes) -> Option<Bytes> {
@@ -98,16 +104,17 @@ impl Handler for Router {
             }
             // Commands that another region sends here to be executed.
             Service::Home => {
-                let topics = self.running().filter(|topics| topics.node.region.id != peer.region)?;
+                let topics = self.running().filter(|topics| is_other_region(&topics.node, peer))?;
                 // A region that is still catching up would evaluate commands on incomplete data.
                 topics.node.data.keys().all(|group| !self.gates.has_lost(*group)).then_some(())?;
                 home::answer(&topics.node, peer, &request).await.map(Bytes::from)
             }
             // A snapshot of partitions, for another region that lacks purged changes.
             Service::Pull => {
-                let topics = self.running().filter(|topics| topics.node.region.id != peer.region)?;
+                let topics = self.running().filter(|topics| is_other_region(&topics.node, peer))?;
                 snapshot::answer(&topics.node, &topics.links, peer, &request).await
             }
+            Service::Call | Service::Forward => self.running()?.calls.answer(peer, &request).await,
             Service::Snapshot => None,
         }
     }
@@ -126,7 +133,7 @@ impl Handler for Router {
                 }
             }
             Service::Pull => {
-                if let Some(topics) = self.running().filter(|topics| topics.node.region.id != peer.region) {
+                if let Some(topics) = self.running().filter(|topics| is_other_region(&topics.node, peer)) {
                     serve::serve(Arc::clone(&topics.node), peer.clone(), stream).await;
                 }
             }
@@ -136,7 +143,7 @@ impl Handler for Router {
                     copy::serve(&topics.search, stream).await;
                 }
             }
-            Service::Raft | Service::Propose | Service::Home => {}
+            Service::Raft | Service::Propose | Service::Home | Service::Call | Service::Forward => {}
         }
     }
 

@@ -20,6 +20,7 @@ use iam::audit::Auditor;
 use pipeline::sink::Sink;
 use pipeline::transform::enrich::Addresses;
 use replica::Node;
+use replica::call::Calls;
 use replica::leases::assign::LeasedTasks;
 use replica::leases::handle::LeasedTask;
 use siem::blocks::Blocks;
@@ -83,10 +84,29 @@ pub struct Topics {
     pub releases: Arc<Releases>,
     pub continuity: Arc<Continuity>,
     pub reports: Arc<Reports>,
+    pub topology: Arc<topology::Manager>,
+    /// The handlers of the requests of other nodes.
+    pub(crate) calls: Arc<Calls>,
+    pub(crate) relays: Arc<crate::relay::Relays>,
 }
 
 impl Topics {
-    pub(crate) fn new(node: &Arc<Node>, settings: &Settings) -> Self {
+    pub(crate) fn new(node: &Arc<Node>, settings: &Settings) -> Arc<Self> {
+        let mut topics = Self::connect(node, settings);
+        topics.calls = Arc::new(topics.handlers());
+        node.calls.get_or_init(|| Arc::downgrade(&topics.calls));
+        Arc::new(topics)
+    }
+
+    fn handlers(&self) -> Calls {
+        let mut calls = Calls::new(self.node.region.id);
+        replica::locate::register(&mut calls, &self.node);
+        crate::relay::register(&mut calls, &self.relays);
+        topology::register(&mut calls, &self.topology);
+        calls
+    }
+
+    fn connect(node: &Arc<Node>, settings: &Settings) -> Self {
         let Settings { session_ms, password_cost, rules, addresses, sinks, backup, .. } = settings.clone();
         let node = || Arc::clone(node);
         let links = Arc::new(Links::default());
@@ -126,6 +146,9 @@ impl Topics {
             continuity: Arc::new(Continuity::new(node())),
             subjects: Arc::new(Subjects::new(node(), Arc::clone(&records), Arc::clone(&retention))),
             reports: Arc::new(Reports::new(node(), Arc::clone(&assessor), Arc::clone(&processing))),
+            topology: Arc::new(topology::Manager::new(node(), Arc::clone(&links))),
+            calls: Arc::new(Calls::new(node().region.id)),
+            relays: Arc::default(),
             records,
             retention,
             detection,
@@ -155,7 +178,7 @@ impl Topics {
     /// Returns the tasks that one node of the region runs at a time.
     pub(crate) fn leased_tasks(&self, settings: Settings) -> Vec<Arc<dyn LeasedTask>> {
         let Settings { rules, limits, addresses, .. } = settings;
-        let of = self.node.cluster.detection_shards;
+        let of = self.node.cluster().detection_shards;
         let shard =
             |number| Shard { number, of, rules: rules.clone(), limits: limits.clone(), addresses: addresses.clone() };
         let mut tasks = self.incidents.tasks();

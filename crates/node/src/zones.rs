@@ -19,8 +19,16 @@ use transport::{Handler, Peer, Service};
 
 /// The zone from which a node tries its own services. No certificate can have it, because it is not a name.
 pub(crate) const TRIAL_ZONE: &str = "(trial)";
-const SERVICES: [Service; 6] =
-    [Service::Raft, Service::Snapshot, Service::Propose, Service::Home, Service::Pull, Service::Status];
+const SERVICES: [Service; 8] = [
+    Service::Raft,
+    Service::Snapshot,
+    Service::Propose,
+    Service::Home,
+    Service::Pull,
+    Service::Status,
+    Service::Call,
+    Service::Forward,
+];
 /// The interval at which a node looks whether observations are wanted, and repeats one that was not stored.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 

@@ -14,7 +14,7 @@ impl Node {
     /// Returns the exposures of all nodes, as each has last published them: the node's name, and key with remedy.
     pub fn exposures(&self) -> ApiResult<Vec<(String, String)>> {
         let mut all = Vec::new();
-        for (_, node) in self.cluster.nodes() {
+        for (_, node) in self.cluster().nodes() {
             all.extend(self.exposures_of(node.id)?.into_iter().map(|exposure| (node.name.clone(), exposure)));
         }
         Ok(all)

@@ -4,6 +4,7 @@ use crate::node::Node;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::Health;
+use model::topology::NodeState;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -23,9 +24,16 @@ impl Node {
         if self.control().keys.is_empty() {
             return not_ready(Unavailable::Starting, "the control plane has not been set up or read yet".into());
         }
-        let leaderless = self.data.iter().find(|(_, data)| !data.group.is_led());
+        let topology = self.topology();
+        if topology.state_of(self.local.id) != Some(NodeState::Active) {
+            return not_ready(Unavailable::ShuttingDown, "the node is drained, joining or being removed".into());
+        }
+        if !topology.is_serving(self.region.id) {
+            return not_ready(Unavailable::ShuttingDown, "the region is joining, fenced or being removed".into());
+        }
+        let leaderless = self.held().find(|data| !data.group.is_led()).map(|data| data.group.id());
         match leaderless {
-            Some((group, _)) => {
+            Some(group) => {
                 not_ready(Unavailable::NoQuorum, format!("group {} has no leader with a majority", group.get()))
             }
             None => Ok(self.health_view()),
@@ -48,7 +56,8 @@ impl Node {
             });
             oldest.max().unwrap_or(0)
         };
-        let others = self.cluster.regions.iter().map(|region| region.id).filter(|region| *region != self.region.id);
+        let cluster = self.cluster();
+        let others = cluster.regions.iter().map(|region| region.id).filter(|region| *region != self.region.id);
         others.map(|region| (region, age_of(region))).collect()
     }
 }

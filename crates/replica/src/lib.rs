@@ -10,13 +10,16 @@
 
 pub mod audit_log;
 pub mod auth;
+pub mod call;
 pub mod control;
 pub mod exposure;
 pub mod health;
 pub mod leases;
 pub mod ledger;
+pub mod locate;
 pub mod node;
 pub mod observation;
+pub mod placement;
 pub mod platform;
 pub mod problems;
 pub mod raft;

@@ -3,7 +3,10 @@
 use crate::audit_log::pending::PendingReads;
 use crate::audit_log::refusals::Refusals;
 use crate::auth::Auth;
+use crate::call::Calls;
 use crate::ledger::Ledger;
+use crate::locate::Locator;
+use crate::placement::{OwnRegion, Shape};
 use crate::problems::failed;
 use crate::raft::batch::ProposeFailed;
 use crate::raft::clocks::Clocks;
@@ -20,12 +23,14 @@ use machine::compat::Edition;
 use machine::control::{Control, ControlCommand, ControlMachine, ControlOutcome};
 use machine::data::DataMachine;
 use machine::draft::AuditDraft;
-use model::cluster::{Cluster, Node as NodeConfig, Region};
+use machine::known_topology::KnownTopology;
+use model::cluster::{Cluster, Node as NodeConfig};
 use model::codec::{decode, encode, encode_sized};
 use model::{GroupId, NodeId, TenantId};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 /// The initial buffer capacity for a tenant's encoded command, in bytes.
@@ -36,6 +41,14 @@ const APPLY_WAIT: Duration = Duration::from_secs(2);
 /// Waits at most [`APPLY_WAIT`] until the entry is applied here. It is durable, so a timeout is no error.
 async fn await_applied(group: &Group, index: u64) {
     let _ = tokio::time::timeout(APPLY_WAIT, group.wait_applied(index)).await;
+}
+
+fn outcome(result: &[u8]) -> Result<Outcome, ProposeFailed> {
+    match decode(result) {
+        Ok(Outcome::Moved) => Err(ProposeFailed::Moved),
+        Ok(outcome) => Ok(outcome),
+        Err(_) => Err(ProposeFailed::Unknown),
+    }
 }
 
 /// A data group on this node.
@@ -58,15 +71,21 @@ pub struct ControlGroup {
 
 /// A running node. All request handlers and background tasks share it.
 pub struct Node {
-    pub cluster: Arc<Cluster>,
-    pub region: Region,
+    pub known: KnownTopology,
+    /// The cache of [`Node::cluster`], with its epoch.
+    pub described: Mutex<Option<(u64, Arc<Cluster>)>>,
+    pub shape: Shape,
+    pub region: OwnRegion,
+    pub locator: Arc<Locator>,
+    /// The handlers of this node's topics, for calls to itself.
+    pub calls: OnceLock<Weak<Calls>>,
     /// The description of this node.
     pub local: NodeConfig,
     /// The environment of this node. Its wall clock is the time that the nodes agree on.
     pub world: World,
     /// The control group, which spans all regions.
     pub control: ControlGroup,
-    /// The data groups of this node's region.
+    /// The data groups of this node's region, also those that it does not hold: see [`crate::placement`].
     pub data: BTreeMap<GroupId, DataGroup>,
     pub metrics: Arc<Metrics>,
     /// The key that signs this region's audit checkpoints.
@@ -101,12 +120,12 @@ impl Node {
 
     /// Returns the group that holds a tenant.
     pub fn data_of(&self, tenant: TenantId) -> &DataGroup {
-        self.data.get(&self.cluster.group(tenant)).expect("a node has every data group of its region")
+        self.data.get(&self.group_of(tenant)).expect("a node has every data group of its region")
     }
 
     /// Returns the group that holds the platform's own records and the leases of this region.
     pub fn home(&self) -> &DataGroup {
-        self.data_of(TenantId::PLATFORM)
+        &self.data[&self.home_id()]
     }
 
     pub fn proposer(&self, group: GroupId) -> Option<&Proposer> {
@@ -130,15 +149,17 @@ impl Node {
     ) -> Result<Outcome, ProposeFailed> {
         let group = self.data.get(&group).expect("a node has every data group of its region");
         let done = group.proposer.propose(tenant, encode_sized(command, COMMAND_BYTES).into()).await?;
-        decode(&done.result).map_err(|_| ProposeFailed::Unknown)
+        outcome(&done.result)
     }
 
     /// Like [`Node::propose`], and waits until this node has applied the command, so that the next request sees it.
     pub async fn propose_and_apply(&self, group: GroupId, command: &Command) -> Result<Outcome, ProposeFailed> {
         let group = self.data.get(&group).expect("a node has every data group of its region");
         let done = group.proposer.propose(command.tenant(), Bytes::from(encode(command))).await?;
-        await_applied(&group.group, done.index).await;
-        decode(&done.result).map_err(|_| ProposeFailed::Unknown)
+        if self.holds(group.group.id()) {
+            await_applied(&group.group, done.index).await;
+        }
+        outcome(&done.result)
     }
 
     /// Sends a command to the control group, and waits until this node has applied it.
@@ -157,12 +178,12 @@ impl Node {
 
     /// Returns the name of a region, or its id if the region is unknown.
     pub fn region_name(&self, id: model::RegionId) -> String {
-        self.cluster.region(id).map_or_else(|| id.to_string(), |region| region.name.clone())
+        self.known.with(|topology| topology.region_name(id))
     }
 
     /// Returns the name of a node, or its id if the node is unknown.
     pub fn node_name(&self, id: NodeId) -> String {
-        self.cluster.node(id).map_or_else(|| id.to_string(), |(_, node)| node.name.clone())
+        self.known.with(|topology| topology.node_name(id))
     }
 
     pub fn tenant_name(&self, id: TenantId) -> Option<String> {
@@ -171,7 +192,7 @@ impl Node {
 
     /// Writes an entry to the audit log of a tenant's group.
     pub async fn record(&self, tenant: TenantId, draft: AuditDraft) -> ApiResult<()> {
-        let group = self.cluster.group(tenant);
+        let group = self.group_of(tenant);
         // Boxed, because most requests never get here, and each would copy the memory for it.
         let note = async move { self.propose_for(tenant, group, &Command::Audit(draft)).await };
         Box::pin(note).await.map(|_| ()).map_err(failed)
@@ -190,8 +211,7 @@ impl Node {
 
     /// Returns the newest edition (feature version) that all nodes of the region support.
     pub fn edition(&self) -> Edition {
-        // `clocks` polls the nodes for their editions. `reads.others` are the other nodes of the region.
-        self.clocks.edition(&self.home().reads.others)
+        self.known.with(|topology| self.clocks.edition_in(topology, Some(self.region.id), self.local.id))
     }
 
     /// The secret that seals page tokens: the same on every node of the cluster, used for nothing else.

@@ -101,7 +101,7 @@ impl Node {
     /// Writes records, all of them or none, and waits until this node has applied them.
     pub async fn keep_all(&self, operations: Vec<RecordOperation>, draft: AuditDraft) -> ApiResult<()> {
         let command = Command::Transact(transact(operations, draft));
-        match self.propose_and_apply(self.cluster.home(), &command).await.map_err(failed)? {
+        match self.propose_and_apply(self.home_id(), &command).await.map_err(failed)? {
             Outcome::Written(_) => Ok(()),
             Outcome::Refused(Refusal::PreconditionFailed(_)) => {
                 Err(Problem::conflict("it has changed in the meantime: look again, then decide"))

@@ -18,6 +18,9 @@ pub fn failed(failure: ProposeFailed) -> Problem {
             "the request timed out: the outcome is unknown; retry with the same Idempotency-Key",
         ),
         ProposeFailed::TooLarge => Problem::TooLarge { max_bytes: COMMAND_BYTES_MAX as u64 },
+        ProposeFailed::Moved => {
+            unavailable(Unavailable::Moved, "the tenant is moving to other nodes; nothing was done")
+        }
         ProposeFailed::Busy => Problem::TooMany { retry_after: RETRY_AFTER },
         ProposeFailed::Stopped => unavailable(Unavailable::ShuttingDown, "the node is stopping; nothing was done"),
     }

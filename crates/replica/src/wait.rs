@@ -16,7 +16,7 @@ pub const SEEN_WAIT: Duration = Duration::from_secs(2);
 impl Node {
     /// Waits at most `wait` until this node has the changes in `wanted`, and returns whether it has them.
     pub async fn has_seen(&self, tenant: TenantId, wanted: &VersionVector, wait: Duration) -> bool {
-        let (machine, partition) = (&self.data_of(tenant).machine, self.cluster.partition(tenant));
+        let (machine, partition) = (&self.data_of(tenant).machine, self.partition_of(tenant));
         let mut seen = std::pin::pin!(until(machine, wait, || machine.vector(partition).covers(wanted)));
         tokio::select! {
             biased;

@@ -101,7 +101,7 @@ impl Authority {
     /// Creates a key and a certificate for a node's links.
     pub fn issue_node(&self, node: &Identity, now_ms: u64, entropy: &dyn Entropy) -> Result<Issued, AuthorityError> {
         let name = node.to_string();
-        if node.cluster != self.cluster || name.parse().as_ref() != Ok(node) {
+        if node.cluster() != self.cluster || name.parse().as_ref() != Ok(node) {
             return Err(AuthorityError::Name { cluster: self.cluster.clone(), name });
         }
         let mut params = params(now_ms, CERTIFICATE_VALIDITY, entropy);

@@ -52,8 +52,8 @@ impl Opening {
 }
 
 pub(crate) fn service_from_number(number: u8) -> Option<Service> {
-    use Service::{Home, Propose, Pull, Raft, Snapshot, Status};
-    [Raft, Snapshot, Propose, Home, Pull, Status].into_iter().find(|service| *service as u8 == number)
+    use Service::{Call, Forward, Home, Propose, Pull, Raft, Snapshot, Status};
+    [Raft, Snapshot, Propose, Home, Pull, Status, Call, Forward].into_iter().find(|service| *service as u8 == number)
 }
 
 /// The response to a call.

@@ -27,6 +27,10 @@ pub enum Service {
     Pull = 5,
     /// Status, hashes and other requests between nodes (calls), and the archive of events (streams).
     Status = 6,
+    /// Requests of topics, each named by its type (calls).
+    Call = 7,
+    /// Requests of clients, for a node that has their tenant (calls). They may wait long, so they have their own limit.
+    Forward = 8,
 }
 
 /// The node at the other end, taken from its certificate.

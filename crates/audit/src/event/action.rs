@@ -365,6 +365,28 @@ actions! {
     ClusterBootstrap = "cluster.bootstrap",
     /// All nodes support a newer feature version, which the cluster uses from now on.
     ClusterUpgrade = "cluster.upgrade",
+    /// The control plane begins to store the topology.
+    TopologyAdopt = "topology.adopt",
+    /// A change of the topology begins.
+    TopologyChange = "topology.change",
+    /// A change of the topology reaches its next stage.
+    TopologyAdvance = "topology.advance",
+    /// A change of the topology is complete.
+    TopologyFinish = "topology.finish",
+    /// A change of the topology is cancelled.
+    TopologyCancel = "topology.cancel",
+    /// A change of the topology makes no progress.
+    TopologyStalled = "topology.stalled",
+    /// A token for a new node is issued.
+    NodeInvite = "node.invite",
+    /// A new node presents a token.
+    NodeJoin = "node.join",
+    /// A node has new addresses.
+    NodeAddress = "node.address",
+    /// The key or the disk of a removed node is destroyed.
+    NodeDestroy = "node.destroy",
+    /// A node deletes its replica of a group, which has moved.
+    ReplicaDelete = "replica.delete",
     /// A setting, key or rule of the platform was changed.
     ConfigUpdate = "config.update",
 }

@@ -278,7 +278,7 @@ impl Destination {
         if self.config.is_exposed() && node.control().is_strict(TenantId::PLATFORM) {
             return Err(io::Error::other("strict mode refuses backup.bucket.endpoint without TLS: write https://…"));
         }
-        let (cluster, region) = (node.cluster.name.clone(), node.region.name.clone());
+        let (cluster, region) = (node.cluster().name.clone(), node.region.name.clone());
         let (to, signer) = (Arc::clone(self), node.audit_key.verifying_key());
         let work = move || work(Catalog { store: to.store()?, cluster, region, signer });
         match self.simulated {

@@ -85,7 +85,7 @@ impl BackupWriter {
         let is_complete = control.edition >= since::FULL_RESTORES;
         let mut manifest = Manifest {
             version: VERSION,
-            cluster: node.cluster.name.clone(),
+            cluster: node.cluster().name.clone(),
             region: node.region.name.clone(),
             incarnation: node.region.incarnation,
             number,
@@ -198,7 +198,7 @@ impl BackupWriter {
         if source.name != CONTROL {
             return Ok(());
         }
-        out.push((keys::META, keys::META_DESCRIPTION, Update::Put(self.node.cluster.to_toml().as_bytes())))
+        out.push((keys::META, keys::META_DESCRIPTION, Update::Put(self.node.cluster().to_toml().as_bytes())))
     }
 
     /// Writes the changes since the last backup. If an object of the control plane has changed, all are written.

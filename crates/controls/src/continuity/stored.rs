@@ -82,7 +82,7 @@ pub(super) fn drills(node: &Node) -> ApiResult<Vec<DrillReport>> {
 /// Returns the name of each node, with its report if that is young enough.
 pub(super) fn reports(node: &Node, now_ms: u64) -> ApiResult<Vec<(String, Option<NodeReport>)>> {
     let mut all = Vec::new();
-    for (_, member) in node.cluster.nodes() {
+    for (_, member) in node.cluster().nodes() {
         let report = report_of(node, &member.name)?;
         all.push((member.name.clone(), report.filter(|report| now_ms.saturating_sub(report.at_ms) < REPORT_MS_MAX)));
     }

@@ -179,7 +179,7 @@ fn grants_reviewed(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
 }
 
 fn platform_log_reviewed(facts: &Facts<'_>, kind: LogKind) -> Finding {
-    let regions: Vec<_> = facts.node.cluster.regions.iter().map(|region| (region.id, region.name.as_str())).collect();
+    let regions: Vec<_> = facts.node.cluster().regions.iter().map(|region| (region.id, region.name.as_str())).collect();
     log_reviewed(facts.control, kind, &regions, facts.now_ms)
 }
 

@@ -45,7 +45,7 @@ impl Processing {
         tenants.sort_by(|one, other| one.name.cmp(&other.name));
         let processor = control.register(TenantId::PLATFORM).get(PROCESSOR.0, PROCESSOR.1);
         let processor =
-            processor.map_or_else(|| self.node.cluster.name.clone(), |entry| marked(entry, &entry.content.title));
+            processor.map_or_else(|| self.node.cluster().name.clone(), |entry| marked(entry, &entry.content.title));
         let (backups, mut record) = (self.backups(days.clone())?, ProcessingRecord { processor, tenants: Vec::new() });
         for tenant in tenants {
             let instructions =

@@ -101,5 +101,5 @@ async fn expire(node: &Node, table: TableId, keys: Vec<String>, now_ms: u64) -> 
     let draft = AuditDraft { tenant, resource, node: node.local.id, ..AuditDraft::new(audit::Action::RecordExpire) };
     let before = Hlc::new(now_ms, 0);
     let expired = Expired { tenant: TenantId::PLATFORM, table, schema_version: 1, keys, before, draft };
-    node.propose(node.cluster.home(), &Command::Purge(PurgeCommand::Expire(expired))).await.map(drop).map_err(failed)
+    node.propose(node.home_id(), &Command::Purge(PurgeCommand::Expire(expired))).await.map(drop).map_err(failed)
 }

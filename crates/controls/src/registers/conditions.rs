@@ -56,8 +56,8 @@ fn has_left(facts: &Facts<'_>, login: &str) -> bool {
 
 fn servers_registered(facts: &Facts<'_>) -> Finding {
     let is_registered = |name: &str| platform(facts).open(SERVER).any(|server| server.field("node") == name);
-    let nodes = facts.node.cluster.nodes().count();
-    match facts.node.cluster.nodes().filter(|(_, node)| !is_registered(&node.name)).count() {
+    let nodes = facts.node.cluster().nodes().count();
+    match facts.node.cluster().nodes().filter(|(_, node)| !is_registered(&node.name)).count() {
         0 => Finding::passed(format!("all {nodes} nodes are registered")),
         lacking => Finding::missing(format!("{lacking} of {nodes} nodes have no entry")),
     }

@@ -68,7 +68,7 @@ pub async fn round(node: &Node, delay_ms: u64) -> Option<Result<String, String>>
 }
 
 pub(super) fn witnesses(node: &Node) -> Vec<&Region> {
-    node.cluster.regions.iter().filter(|region| region.id != node.region.id).collect()
+    node.cluster().regions.iter().filter(|region| region.id != node.region.id).collect()
 }
 
 /// Returns whether a witness has countersigned all that is due, or else the fault if it refuses or is overdue.

@@ -36,8 +36,8 @@ pub(super) fn content(node: &Node, reader: TenantId, tenant: Option<&Tenant>, do
     let own: Vec<&Arc<Entry>> =
         register.entries().filter(|entry| !OF_SUBJECTS.contains(&entry.content.kind.as_str())).collect();
     let subject = Subject {
-        cluster: node.cluster.name.clone(),
-        regions: node.cluster.regions.iter().map(|region| region.name.clone()).collect(),
+        cluster: node.cluster().name.clone(),
+        regions: node.cluster().regions.iter().map(|region| region.name.clone()).collect(),
         tenant: tenant.map(|tenant| tenant.name.clone()),
         from_ms: dossier.period_ms.start,
         until_ms: dossier.period_ms.end,
@@ -76,7 +76,7 @@ pub(super) async fn seal(node: &Node, who: &Who, tenant: Option<&Tenant>, conten
     require_upgraded(node)?;
     let content = RawValue::from_string(content).map_err(|error| internal("the content is not JSON", &error))?;
     let (own, hash) = (who.session.tenant(), commitment(&content));
-    let group = node.cluster.group(own);
+    let group = node.group_of(own);
     let size_before = LogReader::open(node, group).size;
     let mut draft = AuditDraft {
         resource: Some("controls/exports/evidence".into()),

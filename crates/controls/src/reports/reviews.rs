@@ -96,7 +96,7 @@ fn subject(node: &Node, control: &Control, reader: Option<&Tenant>, review: &Mis
     }
     Some(match review.subject.split('/').collect::<Vec<_>>()[..] {
         ["logs", kind, region] => {
-            let named = node.cluster.regions.iter().find(|one| one.id.to_string() == region);
+            let named = node.cluster().regions.iter().find(|one| one.id.to_string() == region);
             format!("log {kind} of region {}", named.map_or(region, |one| one.name.as_str()))
         }
         // The name of a service account may say which customer it works for.

@@ -81,7 +81,7 @@ pub(super) fn row(region: &Region, group: GroupId, witness: &Region) -> String {
 
 /// Returns the public audit key of this node's region.
 pub(super) fn own_key(node: &Node) -> ApiResult<CosignerKey> {
-    CosignerKey::new(&node.cluster.name, &node.region.name, node.audit_key.verifying_key())
+    CosignerKey::new(&node.cluster().name, &node.region.name, node.audit_key.verifying_key())
         .map_err(|error| internal("the region's name cannot be signed for", &error))
 }
 
@@ -93,7 +93,7 @@ pub fn is_request(request: &[u8]) -> bool {
 /// Responds to the request of another region. Returns `None` if it is malformed, or cannot be decided at present.
 pub async fn answer(node: &Node, from: RegionId, request: &[u8]) -> Option<Vec<u8>> {
     let (_, request): (String, Request) = decode(request).ok()?;
-    let region = node.cluster.region(from).filter(|region| region.id != node.region.id)?;
+    let region = node.cluster().region(from).filter(|region| region.id != node.region.id)?;
     let is_log = request.group == GroupId::CONTROL || node.data.contains_key(&request.group);
     if !is_log || node.control().edition < since::REGISTERS || request.history != history(node, region) {
         return None;
@@ -102,7 +102,7 @@ pub async fn answer(node: &Node, from: RegionId, request: &[u8]) -> Option<Vec<u
     if key.is_same_key(&own_key(node).ok()?) {
         return Some(encode(&Response::Refused("both regions have the same audit key".into())));
     }
-    let of_log = key.of_log(&origin(&node.cluster.name, &region.name, request.group)).ok()?;
+    let of_log = key.of_log(&origin(&node.cluster().name, &region.name, request.group)).ok()?;
     let checkpoint = Checkpoint::open(&request.checkpoint, &of_log).ok()?;
     Some(encode(&decide(node, region, &request, &checkpoint).await.ok()?))
 }

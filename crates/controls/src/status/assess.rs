@@ -40,7 +40,7 @@ impl Assessor {
         let has_sample =
             |id: TenantId| control.register(id).entries().any(|one| one.is_open() && one.content.is_sample);
         Ok(Assessment {
-            cluster: self.node.cluster.name.clone(),
+            cluster: self.node.cluster().name.clone(),
             tenant: tenant.map(|tenant| tenant.name.clone()),
             at_ms: round.facts.now_ms,
             sample: has_sample(TenantId::PLATFORM) || tenants.iter().any(|tenant| has_sample(tenant.id)),

@@ -91,7 +91,7 @@ fn quorum(node: &Node) -> Found {
     let mut groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
     match groups.find(|group| !group.is_led()) {
         Some(group) => Err(format!("the group {} has no leader with a majority", group.id().name())),
-        None => Ok(format!("each group has a leader with a majority; nodes: {}", node.region.nodes.len())),
+        None => Ok(format!("each group has a leader with a majority; nodes: {}", node.region_nodes().len())),
     }
 }
 
@@ -99,7 +99,7 @@ fn replication(node: &Node) -> Found {
     let mut exposures = node.data.values().flat_map(|data| node.exposure_ms(data));
     match exposures.find(|(_, age_ms)| *age_ms > REPLICATION_LAG_MS_MAX) {
         Some((region, _)) => Err(format!("{} lacks changes that are older than a minute", node.region_name(region))),
-        None if node.cluster.regions.len() < 2 => Err("the cluster has only one region".into()),
+        None if node.cluster().regions.len() < 2 => Err("the cluster has only one region".into()),
         None => Ok("the other regions have confirmed all changes that are older than a minute".into()),
     }
 }

@@ -115,7 +115,7 @@ impl<'a> Round<'a> {
 
     /// Returns the worst observation. Each subject of the cluster needs one, so a silent node or region shows.
     fn observed(&self, name: &str, per: Subject, freshness_ms: u64) -> Outcome {
-        let cluster = &self.facts.node.cluster;
+        let cluster = &self.facts.node.cluster();
         let (things, subjects): (&str, Vec<&str>) = match per {
             Subject::Node => ("nodes", cluster.nodes().map(|(_, node)| node.name.as_str()).collect()),
             Subject::Region => ("regions", cluster.regions.iter().map(|region| region.name.as_str()).collect()),

@@ -65,7 +65,7 @@ impl LeasedTask for Assessing {
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
         let node = Arc::clone(&lease.node);
-        let is_first = node.cluster.regions.first().is_some_and(|first| first.id == node.region.id);
+        let is_first = node.cluster().regions.first().is_some_and(|first| first.id == node.region.id);
         let (gauge, mut known) = (Gauge(&node), None);
         loop {
             tokio::time::sleep(node.world.until_beat(INTERVAL)).await;
@@ -174,7 +174,7 @@ async fn delete(node: &Node, scope: Scope) -> ApiResult<()> {
             before: Hlc::from_bits(u64::MAX),
             draft: entry(node, audit::Action::RecordExpire, format!("assessments/{}", scope.prefix())),
         }));
-        node.propose(node.cluster.home(), &command).await.map_err(failed)?;
+        node.propose(node.home_id(), &command).await.map_err(failed)?;
     }
     Ok(())
 }

@@ -148,7 +148,7 @@ impl Accounts {
         let draft = AuditDraft { refused: Some(why.into()), ..attempt.draft.clone() };
         // Probes fail on purpose, and must not lock their own accounts. No client has their addresses.
         if model::probe::is_probe(attempt.address) {
-            let recorded = self.node.propose_and_apply(self.node.cluster.home(), &Command::Audit(draft)).await;
+            let recorded = self.node.propose_and_apply(self.node.home_id(), &Command::Audit(draft)).await;
             return recorded.map_or_else(failed, |_| Problem::Unauthenticated(cause));
         }
         let [by_login, by_address] = &attempt.lockouts;
@@ -203,7 +203,7 @@ impl Accounts {
     /// Returns the failures counted under a key in all regions, as far as they are known here.
     fn failures(&self, key: &str) -> ApiResult<Failures> {
         let mut counts = Vec::new();
-        for region in &self.node.cluster.regions {
+        for region in &self.node.cluster().regions {
             let Found { records, .. } =
                 self.node.platform_records(platform::FAILURES, &Select::Key(row_of(key, region.id)))?;
             let Some((_, record)) = records.first() else { continue };

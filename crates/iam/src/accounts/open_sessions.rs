@@ -145,7 +145,7 @@ async fn delete(node: &Node, keys: Vec<String>, draft: AuditDraft) -> ApiResult<
         before: Hlc::from_bits(u64::MAX),
         draft: AuditDraft { node: node.local.id, ..draft },
     }));
-    node.propose(node.cluster.home(), &command).await.map(drop).map_err(failed)
+    node.propose(node.home_id(), &command).await.map(drop).map_err(failed)
 }
 
 #[cfg(test)]

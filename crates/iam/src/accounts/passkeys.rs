@@ -67,7 +67,7 @@ impl Accounts {
         let challenge = self.challenge(&who.caller, Purpose::Enrolment(who.session.id()))?;
         let (party, profile) = (&self.logins()?.party, self.node.control().profile(who.session.user()));
         let public_key =
-            party.creation_options(&challenge, &self.node.cluster.name, who.session.account(), &profile.passkeys);
+            party.creation_options(&challenge, &self.node.cluster().name, who.session.account(), &profile.passkeys);
         Ok(PasskeyOptions { public_key })
     }
 

@@ -34,7 +34,7 @@ impl Accounts {
         }
         let password = self.hash_password(NewPassword::given(password, login)).await?;
         let secret = TotpSecret::generate(&*self.node.world.entropy);
-        let uri = secret.uri(login, &format!("Holdfast {}", self.node.cluster.name));
+        let uri = secret.uri(login, &format!("Holdfast {}", self.node.cluster().name));
         // The lockout ends first: a failure after the next step would lose the new secret.
         self.reset_lockout(&known, AuditDraft { action: audit::Action::UserUnlock, ..draft.clone() }).await?;
         // A new secret also removes the passkeys and the recovery codes.

@@ -83,7 +83,7 @@ impl Accounts {
             self.reset_lockout(&account, unlock).await?;
         }
         let secret = account.totp.as_ref().filter(|_| account.totp != known.totp);
-        let totp_uri = secret.map(|secret| secret.uri(login, &format!("Holdfast {}", self.node.cluster.name)));
+        let totp_uri = secret.map(|secret| secret.uri(login, &format!("Holdfast {}", self.node.cluster().name)));
         Ok(CreatedUser { user: user_view(&self.node, &account), totp_uri })
     }
 
@@ -156,7 +156,7 @@ impl Accounts {
         let needs_code = grants.iter().any(|grant| grant.role.needs_second_factor());
         let totp = needs_code.then(|| TotpSecret::generate(&*self.node.world.entropy));
         let totp_uri =
-            totp.as_ref().map(|secret| secret.uri(login.as_str(), &format!("Holdfast {}", self.node.cluster.name)));
+            totp.as_ref().map(|secret| secret.uri(login.as_str(), &format!("Holdfast {}", self.node.cluster().name)));
         let account = Account {
             id: UserId::new(0),
             login,

@@ -44,7 +44,7 @@ impl LogReader {
             let machine = &node.data[&group].machine;
             (node.region.name.as_str(), machine.audit_head(), machine.read_space())
         };
-        let (name, origin) = (format!("{owner}-{}", group.get()), origin(&node.cluster.name, owner, group));
+        let (name, origin) = (format!("{owner}-{}", group.get()), origin(&node.cluster().name, owner, group));
         Self { name, origin, first: first_entry(&*space).unwrap_or(0), space, size, root }
     }
     /// Returns the hashes that prove that an entry is in the log.

@@ -39,6 +39,10 @@ pub enum Outcome {
     Reached(VersionVector),
     /// Stock was handed over by a change that the vector covers. The flag tells whether the request was met in full.
     Handed(VersionVector, bool),
+    /// Nothing was done, because the group does not have the command's partition.
+    Moved,
+    Tenure(crate::tenure::TenureOutcome),
+    Residence(crate::residence::ResidenceOutcome),
 }
 
 /// Transactions of a report that were refused.

@@ -170,4 +170,6 @@ pub enum ControlCommand {
     Register { tenant: TenantId, changes: Vec<RegisterChange>, draft: AuditDraft },
     /// Creates the tenant in which probes try violations. Since feature version 3.
     CreateProbeTenant { draft: AuditDraft },
+    /// Replaces the topology, if nobody has changed it in the meantime. Since feature version 3.
+    Topology { update: Box<super::topology::Update>, draft: AuditDraft },
 }

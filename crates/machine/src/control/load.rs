@@ -1,7 +1,7 @@
 //! Loads the control plane's state from its rows. The first byte of a key names the kind (`docs/data-on-disk.md`).
 
 use super::state::{Control, Cut, Discarded, Source};
-use super::{platform, table};
+use super::table;
 use crate::compat::stored_edition;
 use crate::keys;
 use crate::view::stored;
@@ -21,7 +21,7 @@ impl Control {
     /// Reads all objects.
     pub fn load(space: &dyn StateStore, cluster: &Cluster) -> io::Result<Self> {
         let mut control = Self::default();
-        control.insert_tenant(platform::tenant(cluster));
+        control.set_topology(model::Topology::seed(cluster));
         for (key, value) in space.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)? {
             control.load_row(&key, &value)?;
         }
@@ -98,6 +98,7 @@ impl Control {
                 let (id, rotation) = stored(value)?;
                 self.rotations.insert(id, rotation);
             }
+            Some(b'T') => self.set_topology(stored(value)?),
             Some(b'n') => self.timeline = stored(value)?,
             Some(b'o') => self.cuts.extend([stored::<(u64, Cut)>(value)?]),
             Some(b'w') => self.former_names.extend([stored::<((TenantId, TableId), BTreeSet<String>)>(value)?]),

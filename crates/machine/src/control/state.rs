@@ -94,6 +94,8 @@ pub struct Control {
     pub sources: BTreeMap<(TenantId, TableId), Source>,
     /// The names that tables had before they were swapped. The audit log has their records under these too.
     pub former_names: BTreeMap<(TenantId, TableId), BTreeSet<String>>,
+    /// The topology as of this version. A node may know a later one.
+    pub topology: Arc<model::Topology>,
     /// The restores of the cluster.
     pub timeline: Timeline,
     /// The feature version that all nodes support; it never decreases. Its commands and messages may go to any node.

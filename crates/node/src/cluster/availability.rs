@@ -23,9 +23,9 @@ impl Overview {
             api: region.nodes.iter().map(|node| format!("https://{}", node.api)).collect(),
         };
         Ok(Endpoints {
-            cluster: self.node.cluster.name.clone(),
+            cluster: self.node.cluster().name.clone(),
             region: self.node.region.name.clone(),
-            regions: self.node.cluster.regions.iter().map(region).collect(),
+            regions: self.node.cluster().regions.iter().map(region).collect(),
         })
     }
 

@@ -22,7 +22,7 @@ impl Overview {
         peers: &BTreeMap<NodeId, Probe>,
         readings: &BTreeMap<NodeId, Reading>,
     ) -> Vec<RegionLink> {
-        let regions = &self.node.cluster.regions;
+        let regions = &self.node.cluster().regions;
         let pairs = regions.iter().flat_map(|from| regions.iter().map(move |to| (from, to)));
         let link = |(from, to): (&Region, &Region)| {
             let (state, behind) = progress(peers, from, to);

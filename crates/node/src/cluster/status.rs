@@ -37,7 +37,7 @@ impl Overview {
     pub async fn cluster_metrics(&self, who: &Who, minutes: u64) -> ApiResult<ClusterMetrics> {
         self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, "cluster/metrics").await?;
         let from_ms = self.node.world.clock.wall_ms().saturating_sub(minutes.saturating_mul(60_000));
-        Ok(self.history.lock().since(&self.node.cluster, from_ms))
+        Ok(self.history.lock().since(&self.node.cluster(), from_ms))
     }
 
     /// Returns the hash and version vector of each partition in this region. Equal vectors must have equal hashes.
@@ -46,7 +46,7 @@ impl Overview {
         let control = self.node.control();
         // A partition is partial if one of its tenants is not stored in this region, so its hash may differ.
         let elsewhere = control.tenants.values().filter(|tenant| !tenant.allows(self.node.region.id));
-        let partial: BTreeSet<PartitionId> = elsewhere.map(|tenant| self.node.cluster.partition(tenant.id)).collect();
+        let partial: BTreeSet<PartitionId> = elsewhere.map(|tenant| self.node.partition_of(tenant.id)).collect();
         let mut partitions = Vec::new();
         for data in self.node.data.values() {
             for (partition, vector, hash) in
@@ -99,13 +99,13 @@ impl Overview {
             since_ms: Some(self.node.world.clock.wall_ms().saturating_sub(*ms)),
         }));
         Ok(ClusterStatus {
-            cluster: self.node.cluster.name.clone(),
+            cluster: self.node.cluster().name.clone(),
             region: self.node.region.name.clone(),
             node: self.node.local.name.clone(),
             version: env!("CARGO_PKG_VERSION").into(),
             nodes: self
                 .node
-                .cluster
+                .cluster()
                 .nodes()
                 .map(|(region, node)| node_view(region, node, peers.get(&node.id)))
                 .collect(),
@@ -153,7 +153,7 @@ impl Overview {
 
     /// Returns the links from other regions, as reported by the leaders of this region's groups.
     fn links_of(&self, peers: &BTreeMap<NodeId, Probe>) -> BTreeMap<(GroupId, RegionId), LinkView> {
-        let local = self.node.region.nodes.iter().filter_map(|node| match peers.get(&node.id) {
+        let local = self.node.region_nodes().iter().filter_map(|node| match peers.get(&node.id) {
             Some(Probe::Reported(report)) => Some(&report.links),
             _ => None,
         });
@@ -172,7 +172,7 @@ impl Overview {
     fn silent_regions(&self, peers: &BTreeMap<NodeId, Probe>) -> Vec<RegionId> {
         let is_silent = |id: &NodeId| matches!(peers.get(id), Some(Probe::Silent));
         let regions =
-            self.node.cluster.regions.iter().filter(|region| region.nodes.iter().all(|node| is_silent(&node.id)));
+            self.node.cluster().regions.iter().filter(|region| region.nodes.iter().all(|node| is_silent(&node.id)));
         regions.map(|region| region.id).collect()
     }
 
@@ -223,7 +223,7 @@ impl Overview {
                 since_ms: None,
             })
             .collect();
-        let others = self.node.cluster.nodes().filter(|(region, _)| !silent.contains(&region.id));
+        let others = self.node.cluster().nodes().filter(|(region, _)| !silent.contains(&region.id));
         stuck.extend(others.filter_map(|(_, node)| {
             let what = format!("node {}", node.name);
             match peers.get(&node.id) {
@@ -262,7 +262,7 @@ impl Overview {
                     if matches!(peers.get(id), Some(Probe::Silent)) {
                         continue;
                     }
-                    let region = self.node.cluster.node(*leader).map_or("", |(region, _)| region.name.as_str());
+                    let region = self.node.cluster().node(*leader).map_or("", |(region, _)| region.name.as_str());
                     stuck.push(Stuck {
                         what: format!("node {}", self.node.node_name(*id)),
                         why: format!("lacks {} entries of group {} in {region}", last - matched, status.group.name()),
@@ -301,7 +301,7 @@ impl Overview {
             let since_ms = (status.number > 0).then_some(status.moment_ms);
             Some(Stuck { what: format!("backups of region {}", region.name), why: status.failed?.1, since_ms })
         };
-        join_all(self.node.cluster.regions.iter().map(&stuck)).await.into_iter().flatten().collect()
+        join_all(self.node.cluster().regions.iter().map(&stuck)).await.into_iter().flatten().collect()
     }
 }
 

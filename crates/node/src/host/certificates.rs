@@ -194,7 +194,7 @@ pub(crate) async fn watch(node: Arc<Node>, link: Arc<QuicLink>, api: Arc<ApiCert
         }
         // Without a leader nothing can be recorded. The next round tries again.
         while let Some(draft) = drafts.last() {
-            if node.propose(node.cluster.home(), &Command::Audit(AuditDraft::clone(draft))).await.is_err() {
+            if node.propose(node.home_id(), &Command::Audit(AuditDraft::clone(draft))).await.is_err() {
                 break;
             }
             drafts.pop();

@@ -35,8 +35,8 @@ pub(crate) async fn run(node: Arc<Node>, links: Arc<Links>, data: PathBuf) {
     loop {
         groups.iter_mut().for_each(|led| led.check(&node));
         // The leader of the home group sees the nodes of its region. The leader of the control group sees all others.
-        for led in groups.iter().filter(|led| [node.cluster.home(), GroupId::CONTROL].contains(&led.group.id())) {
-            let is_local = |id: &NodeId| node.region.nodes.iter().any(|local| local.id == *id);
+        for led in groups.iter().filter(|led| [node.home_id(), GroupId::CONTROL].contains(&led.group.id())) {
+            let is_local = |id: &NodeId| node.region_nodes().iter().any(|local| local.id == *id);
             let is_watched = |id: &NodeId| is_local(id) == (led.group.id() != GroupId::CONTROL);
             nodes.check(led.silent(&node), is_watched, |id| node.node_name(*id), "node");
         }

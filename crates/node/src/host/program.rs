@@ -84,7 +84,7 @@ async fn sha256() -> anyhow::Result<&'static str> {
 
 /// Tries this node's own identity, with each other environment, against the check that links make.
 fn environment(node: &Node) -> Result<String, String> {
-    let own = Identity::described(&node.cluster, node.local.id).ok_or("the node is not in the description")?;
+    let own = Identity::described(&node.cluster(), node.local.id).ok_or("the node is not in the description")?;
     let all = [Environment::Development, Environment::Qa, Environment::Staging, Environment::Production];
     let others = all.into_iter().filter(|other| *other != own.environment);
     match others

@@ -143,7 +143,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle, detection
         return Err(refusal);
     }
     // The node has its data: records that in the data folder, and completes the topics before the API opens.
-    folder_state.mark_started(&node.cluster, &config.node)?;
+    folder_state.mark_started(&node.cluster(), &config.node)?;
     open_archive(&topics, &config, &files, folder_state.mode == StartMode::Lost).context("the archive of events")?;
     node.auth.confirmation.get_or_init(|| Confirmation::new(config.sessions.when_cut_off));
     topics.accounts.logins.get_or_init(|| logins);

@@ -39,7 +39,7 @@ impl Rotations {
     }
 
     fn rotation_view(&self, id: u64, rotation: &Rotation) -> RotationView {
-        let nodes = self.node.cluster.nodes().map(|(region, node)| {
+        let nodes = self.node.cluster().nodes().map(|(region, node)| {
             let done = rotation.nodes.get(&node.id);
             RotatedNode {
                 region: region.name.clone(),

@@ -1,6 +1,7 @@
 //! Filters the Raft messages of other nodes by group. A node that lost its log opens each group's gate step by step.
 
 use consensus::Group;
+use machine::known_topology::KnownTopology;
 use model::{GroupId, RegionId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -22,15 +23,22 @@ pub enum Gate {
 
 /// The groups, and the requests of other nodes that may reach each.
 pub struct Gates {
-    region: RegionId,
+    pub(super) region: RegionId,
+    pub(super) known: KnownTopology,
     incarnation: std::sync::OnceLock<u16>,
     groups: Mutex<BTreeMap<GroupId, Group>>,
     gates: Mutex<BTreeMap<GroupId, Gate>>,
 }
 
 impl Gates {
-    pub fn new(region: RegionId) -> Self {
-        Self { region, incarnation: std::sync::OnceLock::new(), groups: Mutex::default(), gates: Mutex::default() }
+    pub fn new(region: RegionId, known: KnownTopology) -> Self {
+        Self {
+            region,
+            known,
+            incarnation: std::sync::OnceLock::new(),
+            groups: Mutex::default(),
+            gates: Mutex::default(),
+        }
     }
     pub fn set_incarnation(&self, incarnation: u16) {
         assert!(self.incarnation.set(incarnation).is_ok(), "the incarnation is set once");

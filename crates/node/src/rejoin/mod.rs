@@ -169,13 +169,24 @@ impl Rejoin {
     pub async fn data(&self, raft: &Group) {
         let (group, region_peers) = (raft.id(), self.region_peers());
         let mut waiting = WaitLog::default();
-        while !self.try_rejoin(group, &region_peers).await {
+        let is_adopted = self.gates.known.get().is_adopted();
+        // In an adopted cluster it only leaves. The leader adds it again if the topology has a replica for it.
+        while !(if is_adopted { self.try_leave(raft).await } else { self.try_rejoin(group, &region_peers).await }) {
             waiting.log(&format!("group {} has no majority without this node, or no leader yet", group.name()));
             tokio::time::sleep(PAUSE).await;
         }
         self.gates.set(group, Gate::Open);
+        if is_adopted {
+            return;
+        }
         raft.caught_up().await;
         tracing::info!(group = group.name(), "this node is back in the group");
+    }
+
+    /// Leaves a data group, and becomes a replica that waits to be added. Returns `false` if no leader has removed it.
+    async fn try_leave(&self, raft: &Group) -> bool {
+        let leave = Request { group: raft.id(), step: Step::Leave };
+        self.send_to_leader(leave, &self.region_peers()).await.is_some() && raft.delete_replica().await.is_ok()
     }
 
     /// Leaves the group and joins it again. Returns `false` if no leader has done both.
@@ -289,7 +300,8 @@ impl Rejoin {
     }
 
     fn others(&self, counts: impl Fn(&Region) -> bool) -> BTreeSet<NodeId> {
-        let nodes = self.cluster.nodes().filter(|(region, node)| counts(region) && node.id != self.member.id);
+        let topology = self.gates.known.get();
+        let nodes = topology.cluster.nodes().filter(|(region, node)| counts(region) && node.id != self.member.id);
         nodes.map(|(_, node)| node.id).collect()
     }
 
@@ -347,8 +359,11 @@ pub async fn answer(gates: &Gates, peer: &Peer, request: &[u8], report: impl FnO
         return Some(encode(&Response::Reports(Box::new(report()))).into());
     }
     let group = group?;
-    let response =
-        if group.is_leader() { change(&group, peer.node, ask.step).await } else { Response::NotLeader(group.leader()) };
+    let response = if group.is_leader() {
+        change(gates, &group, peer.node, ask.step).await
+    } else {
+        Response::NotLeader(group.leader())
+    };
     Some(encode(&response).into())
 }
 
@@ -359,8 +374,9 @@ fn has_majority_without(status: &GroupStatus, node: NodeId) -> bool {
     reachable > status.voters.len() / 2
 }
 
-async fn change(group: &Group, node: NodeId, step: Step) -> Response {
+async fn change(gates: &Gates, group: &Group, node: NodeId, step: Step) -> Response {
     let status = group.status();
+    let shall_vote = gates.known.get().voters(gates.region, group.id()).contains(&node);
     let changed = match step {
         Step::Begin if status.is_led => return Response::Failed("the group has a majority".into()),
         Step::Begin => group.begin_again_with(node).await,
@@ -369,7 +385,8 @@ async fn change(group: &Group, node: NodeId, step: Step) -> Response {
             return Response::Failed("the group has no majority without this node".into());
         }
         Step::Leave => group.remove_member(node).await,
-        Step::Return => group.add_voter(node).await,
+        Step::Return if shall_vote => group.add_voter(node).await,
+        Step::Return => group.add_learner(node).await,
         Step::Look | Step::Report => return Response::Failed("that changes nothing".into()),
     };
     match changed {

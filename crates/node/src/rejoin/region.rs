@@ -9,7 +9,7 @@ use bytes::Bytes;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::codec::{decode, encode};
-use model::{GroupId, RegionId, TenantId};
+use model::{RegionId, TenantId};
 use replica::{ControlGroup, Node};
 use std::time::Duration;
 use store::replication::links::Links;
@@ -31,8 +31,8 @@ pub enum NewIncarnation {
 impl Rejoin {
     /// Finds out whether the region has kept data. This node must have rejoined the control group before.
     pub async fn region(&self, control: &ControlGroup) -> NewIncarnation {
-        // All groups have the same voters, so one stands for all.
-        let (region_peers, group) = (self.region_peers(), GroupId::new(0));
+        // Every node is a member of the home group, so it stands for all.
+        let (region_peers, group) = (self.region_peers(), self.cluster.home());
         let mut waiting = WaitLog::default();
         loop {
             let reported = self.poll_states(group, &region_peers).await;
@@ -100,15 +100,19 @@ impl Rejoin {
 
 /// Waits until a restored region has everything that the other regions had when they first connected.
 pub async fn catch_up(node: &Node, links: &Links) {
-    let others: Vec<RegionId> =
-        node.cluster.regions.iter().map(|region| region.id).filter(|id| *id != node.region.id).collect();
+    let others: Vec<RegionId> = node
+        .cluster()
+        .regions
+        .iter()
+        .map(|region| region.id)
+        .filter(|id| *id != node.region.id && node.topology().is_source(*id))
+        .collect();
     let (began, mut logged_at) = (Instant::now(), Instant::now());
     loop {
         let links = links.views.lock().clone();
         let of = |region: RegionId| links.iter().filter(move |((_, from), _)| *from == region).map(|(_, link)| link);
-        let is_caught_up = |region: &&RegionId| {
-            of(**region).filter(|link| link.has_caught_up).count() == usize::from(node.cluster.groups)
-        };
+        let is_caught_up =
+            |region: &&RegionId| of(**region).filter(|link| link.has_caught_up).count() == node.data.len();
         let is_connected = |region: &&RegionId| of(**region).any(|link| link.connected);
         let missing: Vec<&RegionId> = others.iter().filter(|region| !is_caught_up(region)).collect();
         let are_missing_silent = missing.iter().all(|region| !is_connected(region)) && began.elapsed() >= SILENT_AFTER;

@@ -21,11 +21,14 @@ use machine::keys::KEYSPACES;
 use machine::log_writer::AuditLogWriter;
 use model::cluster::{Cluster, Node as NodeConfig, Region};
 use model::time::Clock;
+use model::topology::RegionState;
 use model::{GroupId, NodeId};
 use parameters::Recovery;
 use replica::audit_log::pending::PendingReads;
 use replica::audit_log::refusals::Refusals;
 use replica::audit_log::{anchor, reads, record};
+use replica::locate::Locator;
+use replica::placement::{OwnRegion, Shape};
 use replica::raft::clocks::Clocks;
 use replica::raft::edition;
 use replica::raft::log_clock::LogClock;
@@ -67,6 +70,9 @@ struct Groups<'a> {
     clocks: Arc<Clocks>,
     /// Whether this node has lost the logs of the groups that are created next.
     has_lost_log: bool,
+    /// Whether other nodes have created them.
+    waits_to_be_added: bool,
+    locator: Arc<Locator>,
     tasks: &'a mut JoinSet<()>,
 }
 
@@ -89,6 +95,7 @@ impl Groups<'_> {
             timing,
             first_beat: tokio::time::Instant::now() + world.until_beat(Duration::from_millis(timing.heartbeat_ms)),
             has_lost_log: self.has_lost_log,
+            waits_to_be_added: self.waits_to_be_added,
             syncs_commits: id == GroupId::CONTROL,
             defect: self.start.defect,
             ..GroupOptions::new(id, self.member.id)
@@ -103,15 +110,15 @@ impl Groups<'_> {
         machine: Arc<dyn Prepare>,
         control: &Arc<ControlMachine>,
     ) -> Proposer {
-        let is_member = |region: &Region| id == GroupId::CONTROL || region.id == self.region.id;
-        let others = self.start.cluster.nodes().filter(|(region, node)| is_member(region) && node.id != self.member.id);
         let sender = BatchSender {
             group: group.clone(),
             id,
             machine,
             control: Arc::clone(control),
             local: self.member.id,
-            others: others.map(|(_, node)| node.id).collect(),
+            region: (id != GroupId::CONTROL).then_some(self.region.id),
+            known: self.start.topology.clone(),
+            locator: Arc::clone(&self.locator),
             clocks: Arc::clone(&self.clocks),
             world: self.start.world.clone(),
             defect: self.start.defect,
@@ -120,10 +127,10 @@ impl Groups<'_> {
     }
 
     async fn control(&mut self) -> Result<ControlGroup, StartFailed> {
-        let cluster = &self.start.cluster;
+        let founding = Arc::new(self.start.topology.get().founding.clone());
         let space = self.start.world.engine.space("control", &KEYSPACES)?;
-        let log_writer = AuditLogWriter::new(Arc::clone(cluster), "control", GroupId::CONTROL);
-        let machine = Arc::new(ControlMachine::open(space, Arc::clone(cluster), log_writer)?);
+        let log_writer = AuditLogWriter::new(self.start.topology.clone(), "control", GroupId::CONTROL);
+        let machine = Arc::new(ControlMachine::open(space, founding, log_writer)?);
         let group = self
             .consensus(GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn consensus::Machine>, CONTROL_TIMING_FACTOR)
             .await?;
@@ -139,13 +146,12 @@ impl Groups<'_> {
     ) -> Result<DataGroup, StartFailed> {
         let cluster = &self.start.cluster;
         let space = self.start.world.engine.space(&format!("data-{}", id.get()), &KEYSPACES)?;
-        let log_writer = AuditLogWriter::new(Arc::clone(cluster), self.region.name.as_str(), id);
+        let log_writer = AuditLogWriter::new(self.start.topology.clone(), self.region.name.as_str(), id);
         let machine = DataMachine::open(id, self.region.origin(), cluster.partitions, space, log_writer, observer)?;
         let machine = Arc::new(machine.planted(self.start.defect).sized(self.start.sizes));
         let group = self.consensus(id, Arc::clone(&machine) as Arc<dyn consensus::Machine>, 1).await?;
         let proposer = self.proposer(&group, id, Arc::clone(&machine) as Arc<dyn Prepare>, &control.machine);
-        let others = self.region.nodes.iter().map(|node| node.id).filter(|node| *node != self.member.id).collect();
-        let pending = PendingReads::new(&*self.start.world.entropy, others, self.start.journals.open(id)?)?;
+        let pending = PendingReads::new(&*self.start.world.entropy, self.start.journals.open(id)?)?;
         Ok(DataGroup { group, machine, proposer, reads: pending })
     }
 }
@@ -163,7 +169,7 @@ impl Running {
         let described = Arc::clone(&start.cluster);
         let (region, member) =
             described.node_named(&start.name).ok_or_else(|| StartFailed::Unknown(start.name.clone()))?;
-        let gates = Arc::new(Gates::new(region.id));
+        let gates = Arc::new(Gates::new(region.id, start.topology.clone()));
         let router =
             Arc::new(Router { gates: Arc::clone(&gates), zones: Zones::of(&described), topics: Default::default() });
         let link = Arc::clone(&start.world.link);
@@ -182,22 +188,34 @@ impl Running {
         let clock = Arc::clone(&start.world.clock);
         let log_clock = Arc::new(LogClock::default());
         let (of_metrics, of_log_clock) = (Arc::clone(&metrics), Arc::clone(&log_clock));
-        let watcher = Watcher { metrics: of_metrics, clock, log_clock: of_log_clock, cluster: Arc::clone(&described) };
+        let watcher = Watcher { metrics: of_metrics, clock, log_clock: of_log_clock, known: start.topology.clone() };
         let watcher = Arc::new(watcher);
         let mut tasks = JoinSet::new();
-        let others = described.nodes().map(|(_, node)| node.id).filter(|node| *node != member.id).collect();
-        tasks.spawn(Arc::clone(&clocks).run(start.world.clone(), others));
+        tasks.spawn(Arc::clone(&clocks).run(start.world.clone(), start.topology.clone(), member.id));
         let (region, has_lost_log) = (region.clone(), rejoin.is_some());
-        let mut groups =
-            Groups { start: &start, region, member, clocks: Arc::clone(&clocks), has_lost_log, tasks: &mut tasks };
+        let locator = Arc::new(Locator::new(link, start.topology.clone(), region.id, member.id));
+        let topology = start.topology.get();
+        let founds_region = topology.regions.get(&region.id) == Some(&RegionState::Joining { founder: member.id });
+        let waits_to_be_added = topology.is_adopted() && matches!(disk, Disk::New);
+        let mut groups = Groups {
+            start: &start,
+            region,
+            member,
+            clocks: Arc::clone(&clocks),
+            has_lost_log,
+            waits_to_be_added,
+            locator: Arc::clone(&locator),
+            tasks: &mut tasks,
+        };
         let control = groups.control().await?;
         gates.add(control.group.clone());
-        let is_first = matches!(disk, Disk::New);
+        let is_first = matches!(disk, Disk::New) && !waits_to_be_added;
         // After a lost disk this rejoins the control group, and learns the region's incarnation (the number of times
         // that it started over), which the data groups need. `recovery` is the work left for `finish_rejoin`.
         let recovery = disk.recover(&start, rejoin, &control, &mut groups.region).await?;
         let region = groups.region.clone();
         groups.has_lost_log = matches!(recovery, Recovery::Rejoining(_));
+        groups.waits_to_be_added &= !founds_region;
         if matches!(recovery, Recovery::CatchingUp) {
             // The other nodes of the region rejoin from this node, once it has all data.
             (0..described.groups).map(GroupId::new).for_each(|group| gates.set(group, Gate::Closed));
@@ -211,14 +229,17 @@ impl Running {
         if is_first {
             initialize(&described, &region, &control, &data).await;
         }
-        if matches!(recovery, Recovery::CatchingUp) {
+        if matches!(recovery, Recovery::CatchingUp) || founds_region && waits_to_be_added {
             initialize_data(&data, &BTreeSet::from([member.id])).await;
         }
-        let cluster = with_incarnation(&described, &region);
         let bootstrap = start.bootstrap.take();
         let node = Arc::new(Node {
-            cluster,
-            region,
+            known: start.topology.clone(),
+            described: Default::default(),
+            shape: Shape { partitions: described.partitions, groups: described.groups },
+            region: OwnRegion { id: region.id, name: region.name, incarnation: region.incarnation },
+            locator,
+            calls: Default::default(),
             local: member.clone(),
             world: start.world.clone(),
             control,
@@ -232,7 +253,7 @@ impl Running {
             clocks,
             log_clock,
         });
-        let topics = Arc::new(Topics::new(&node, &start.settings));
+        let topics = Topics::new(&node, &start.settings);
         let weak = std::sync::Weak::clone(router.topics.get_or_init(|| Arc::downgrade(&topics)));
         topics.prober.connect(move || weak.upgrade().map(|topics| crate::http::router(&topics, Default::default()).0));
         tasks.spawn(router.observe_zones(Arc::clone(&node)));
@@ -247,11 +268,8 @@ impl Running {
     /// Starts the tasks that run during recovery too: pulling from other regions, auditing reads, and cluster setup.
     fn spawn_links(&mut self, bootstrap: Option<(SessionKey, Account)>) {
         let node = &self.node;
-        for group in node.data.keys() {
-            for peer in node.cluster.regions.iter().filter(|peer| peer.id != node.region.id) {
-                self.tasks.spawn(pull::run(Arc::clone(node), Arc::clone(&self.topics.links), *group, peer.id));
-            }
-        }
+        self.tasks.spawn(pull::run_all(Arc::clone(node), Arc::clone(&self.topics.links)));
+        self.tasks.spawn(topology::run(Arc::clone(&self.topics.topology)));
         for group in node.data.keys() {
             self.tasks.spawn(reads::run(Arc::clone(node), *group));
         }
@@ -284,14 +302,17 @@ impl Running {
     pub async fn finish_rejoin(&mut self) {
         match &self.recovery {
             Recovery::Complete => return,
+            Recovery::Joining => topology::admitted(&self.node).await,
             Recovery::Rejoining(rejoin) => {
                 for data in self.node.data.values() {
                     rejoin.data(&data.group).await;
                 }
+                topology::admitted(&self.node).await;
             }
             // `raise_fences` deletes erased records that the restored or copied data has brought back.
             Recovery::Restored => erasure::task::raise_fences(&self.node).await,
             Recovery::CatchingUp => {
+                store::partitions::aligned(&self.node).await;
                 region::catch_up(&self.node, &self.topics.links).await;
                 erasure::task::raise_fences(&self.node).await;
                 self.node.data.keys().for_each(|group| self.gates.set(*group, Gate::Open));
@@ -344,14 +365,4 @@ async fn initialize_group(group: &Group, voters: &BTreeSet<NodeId>) {
     if let Err(error) = group.initialize(voters).await {
         tracing::warn!(group = group.id().name(), %error, "the group could not be initialised");
     }
-}
-
-/// Returns the description with the current incarnation of a region.
-fn with_incarnation(described: &Arc<Cluster>, region: &Region) -> Arc<Cluster> {
-    let mut cluster = Arc::clone(described);
-    if described.region(region.id) != Some(region) {
-        let regions = &mut Arc::make_mut(&mut cluster).regions;
-        regions.iter_mut().filter(|one| one.id == region.id).for_each(|one| one.clone_from(region));
-    }
-    cluster
 }

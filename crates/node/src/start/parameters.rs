@@ -7,6 +7,7 @@ use backup::restore::region::Restored;
 use consensus::{StartError, Timing};
 use identity::{Account, SessionKey};
 use keyring::SigningKey;
+use machine::known_topology::KnownTopology;
 use model::cluster::{Cluster, Region};
 use replica::ControlGroup;
 use replica::audit_log::journal::Journals;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 pub enum Disk {
     /// The data that the node acknowledged.
     Kept,
-    /// Empty, because the cluster is new.
+    /// Empty, because the cluster is new, or because this node joins an adopted one.
     New,
     /// Empty, because the data was lost, or with only the data groups of a restore. Each group must remove the node and
     /// add it again. If the node stops before [`crate::start::Running::finish_rejoin`] has returned, its next start is
@@ -37,6 +38,8 @@ pub type Keep = Box<dyn FnOnce(u16) -> io::Result<()> + Send + Sync>;
 pub(super) enum Recovery {
     /// None.
     Complete,
+    /// The node is new, and has to be admitted.
+    Joining,
     /// The data groups have to add the node again.
     Rejoining(Rejoin),
     /// The region starts over with this node and has to fetch its data from the other regions.
@@ -64,6 +67,7 @@ impl Disk {
                 let reason = format!("node {other} runs already: start this one with --rejoin");
                 return Err(StartFailed::Restored(reason));
             }
+            (Self::New, _) if start.topology.get().is_adopted() => return Ok(Recovery::Joining),
             _ => return Ok(Recovery::Complete),
         };
         // `Yes`: the region starts over with this node, in a new incarnation. `No`: other nodes have kept its data.
@@ -89,7 +93,10 @@ impl Disk {
 
 /// The parameters of a node's start.
 pub struct Start {
+    /// The regions and nodes at the start, with the incarnation of this node's data.
     pub cluster: Arc<Cluster>,
+    /// The topology that this node had stored, or else that of `cluster`. The node keeps it up to date.
+    pub topology: KnownTopology,
     /// The name of this node in the description.
     pub name: String,
     pub world: World,

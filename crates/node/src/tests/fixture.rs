@@ -140,7 +140,7 @@ impl Fixture {
             encode(&Taken { raw, tenant: None })
         };
         let command = Ingest { events: lines.into_iter().map(event).collect(), ..ingest() };
-        self.node.propose(self.node.cluster.home(), &Command::Ingest(command)).await.unwrap();
+        self.node.propose(self.node.home_id(), &Command::Ingest(command)).await.unwrap();
     }
 
     /// Returns the stored alerts, at most 1,000.
@@ -210,6 +210,7 @@ pub(crate) fn start_of(
     let link = network.join(Peer { node: member.id, region: region.id, zone: member.zone.clone() });
     let (background, entropy) = (tokio::runtime::Handle::current(), Arc::new(Counted::default()));
     Start {
+        topology: Arc::clone(cluster).into(),
         cluster: Arc::clone(cluster),
         name: member.name.clone(),
         audit_key: SigningKey::generate(&*entropy),

@@ -153,7 +153,7 @@ impl Machines {
         };
         let command = Command::Transact(write);
         until("a write is acknowledged", async || {
-            let done = node.propose(node.cluster.group(tenant), &command).await;
+            let done = node.propose(node.group_of(tenant), &command).await;
             matches!(done, Ok(Outcome::Written(_))).then_some(())
         })
         .await;

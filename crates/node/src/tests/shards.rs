@@ -86,7 +86,7 @@ async fn the_next_leaseholder_counts_on_from_segments_or_tells_that_they_are_dam
             fixture.node.home().machine.read_space().write(batch).unwrap();
         }
         let assign = Command::Assign { task: task.clone(), to: fixture.node.local.id };
-        fixture.node.propose_and_apply(fixture.node.cluster.home(), &assign).await.unwrap();
+        fixture.node.propose_and_apply(fixture.node.home_id(), &assign).await.unwrap();
         tokio::time::sleep(Duration::from_secs(5)).await;
         fixture.ingest([knock("a", now_ms + 49)]).await;
         tokio::time::sleep(Duration::from_secs(5)).await;

@@ -19,15 +19,14 @@ impl Shop {
         let mut transact = record(TableId::new(1), "ann".into(), Condition::Nothing, Vec::new(), draft());
         transact.tenant = self.tenant;
         transact.operations[0].change = OperationChange::Upsert { set, increment: Vec::new() };
-        let done =
-            self.node.propose_and_apply(self.node.cluster.group(self.tenant), &Command::Transact(transact)).await;
+        let done = self.node.propose_and_apply(self.node.group_of(self.tenant), &Command::Transact(transact)).await;
         assert!(matches!(done, Ok(Outcome::Written(_))), "{done:?}");
     }
 
     /// Returns the token of a session that has seen the next write.
     fn ahead(&self) -> Option<String> {
         let (node, origin) = (&self.node, self.node.region.origin());
-        let mut vector = node.data_of(self.tenant).machine.vector(node.cluster.partition(self.tenant));
+        let mut vector = node.data_of(self.tenant).machine.vector(node.partition_of(self.tenant));
         vector.raise(origin, vector.get(origin) + 1);
         Some(self.topics.records.sign(self.tenant, vector).unwrap())
     }

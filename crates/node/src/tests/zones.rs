@@ -15,7 +15,11 @@ async fn the_trial_fails_if_another_zone_gets_through() {
     let router = |zone: &str| {
         let mut cluster = Cluster::clone(&machines.cluster);
         zone.clone_into(&mut cluster.regions[0].nodes[0].zone);
-        Router { gates: Arc::new(Gates::new(node.region.id)), zones: Zones::of(&cluster), topics: Default::default() }
+        Router {
+            gates: Arc::new(Gates::new(node.region.id, node.known.clone())),
+            zones: Zones::of(&cluster),
+            topics: Default::default(),
+        }
     };
     let (guarded, open) = (router("data"), router(TRIAL_ZONE));
     assert_eq!(

@@ -132,7 +132,7 @@ async fn a_lifted_block_stays_lifted_in_all_regions_when_the_lease_changes() {
     assert_eq!(us.send("DELETE", &format!("/v1/blocks/{BAD}"), &[], "").await.status, 204);
     until(async || listed(&eu).await.is_empty().then_some(())).await;
     let assign = Command::Assign { task: "blocks".into(), to: eu.node.local.id };
-    eu.node.propose_and_apply(eu.node.cluster.home(), &assign).await.unwrap();
+    eu.node.propose_and_apply(eu.node.home_id(), &assign).await.unwrap();
     assert_eq!(block(&eu, LAST).await, [LAST]);
     assert_eq!(audited(&eu, "block.set").await.len(), 2);
 }

@@ -170,6 +170,7 @@ impl Client {
         };
         let carol = account("carol", TenantId::PLATFORM, &[Role::PlatformAdmin, Role::Soc, Role::Auditor]);
         let start = Start {
+            topology: Arc::clone(cluster).into(),
             cluster: Arc::clone(cluster),
             name,
             world: World {

@@ -3,7 +3,7 @@
 use super::journal::Journal;
 use super::queue::{Queue, View};
 use model::entropy::Entropy;
-use model::{NodeId, SessionId, TableId, TenantId};
+use model::{SessionId, TableId, TenantId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
@@ -24,8 +24,6 @@ type Reader = (Option<SessionId>, TenantId, TableId);
 
 /// The reads that this node has served in one group, until the audit log has them.
 pub struct PendingReads {
-    /// The other nodes of the region.
-    pub(crate) others: Vec<NodeId>,
     /// The readers that have a `table.open` entry in the audit log, with its monotonic time.
     open: Mutex<BTreeMap<Reader, Duration>>,
     pub(super) unwritten: Mutex<Unwritten>,
@@ -51,11 +49,10 @@ impl Unwritten {
 
 impl PendingReads {
     /// Continues with the reads that an earlier process left in the journal.
-    pub fn new(entropy: &dyn Entropy, others: Vec<NodeId>, journal: Box<dyn Journal>) -> io::Result<Self> {
+    pub fn new(entropy: &dyn Entropy, journal: Box<dyn Journal>) -> io::Result<Self> {
         let unwritten =
             Unwritten { queue: Queue::new(entropy.number(), journal)?, since: Duration::ZERO, committed: None };
         Ok(Self {
-            others,
             open: Mutex::default(),
             unwritten: Mutex::new(unwritten),
             arrived: Notify::new(),

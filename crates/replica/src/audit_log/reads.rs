@@ -117,5 +117,5 @@ pub async fn settle(node: &Node, wait: Duration) {
         let committed = reads.unwritten.lock().committed?;
         group.wait_applied(committed).await.ok()
     };
-    let _ = tokio::time::timeout(wait, join_all(node.data.values().map(applied))).await;
+    let _ = tokio::time::timeout(wait, join_all(node.held().map(applied))).await;
 }

@@ -177,7 +177,9 @@ impl Node {
 
     /// Returns the sessions that this node honours now. The only region of a cluster cannot be cut off.
     pub fn honoured(&self) -> Honoured {
-        let Some(confirmation) = self.auth.confirmation.get().filter(|_| self.cluster.regions.len() > 1) else {
+        let Some(confirmation) =
+            self.auth.confirmation.get().filter(|_| self.known.with(|topology| topology.cluster.regions.len() > 1))
+        else {
             return Honoured::All;
         };
         let Confirmation { when_cut_off, at_ms } = confirmation;
@@ -221,7 +223,10 @@ pub fn cut_off() -> Problem {
 
 /// Renews the confirmation until the node stops, and logs when the honoured sessions change. One region needs none.
 pub async fn confirm(node: Arc<Node>) {
-    let Some(confirmation) = node.auth.confirmation.get().filter(|_| node.cluster.regions.len() > 1) else { return };
+    let Some(confirmation) = node.auth.confirmation.get() else { return };
+    // An adopted cluster may get a second region at any time.
+    let has_regions = node.cluster().regions.len() > 1;
+    let _ = node.known.changes().wait_for(|epoch| *epoch > 0 || has_regions).await;
     let mut before = Honoured::All;
     loop {
         let started = node.world.clock.monotonic();

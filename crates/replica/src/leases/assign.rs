@@ -8,6 +8,7 @@ use super::handle::{self, Alert, LeaseHandle, LeasedTask, RETRY_AFTER};
 use crate::node::Node;
 use machine::command::{Command, Lease};
 use model::NodeId;
+use model::topology::NodeState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -174,7 +175,7 @@ async fn restart(node: Arc<Node>, task: String, (epoch, boot_id): (u64, u64), ex
 /// Claims an assigned lease for this boot. This creates a lease with a new epoch, under which the task starts.
 async fn claim(node: Arc<Node>, task: String, epoch: u64, boot_id: u64) {
     let command = Command::Claim { task, epoch, boot_id };
-    while node.propose(node.cluster.home(), &command).await.is_err() {
+    while node.propose(node.home_id(), &command).await.is_err() {
         tokio::time::sleep(RETRY_AFTER).await;
     }
 }
@@ -195,13 +196,18 @@ async fn assign_leases(node: Arc<Node>, wanted: LeasedTasks) {
         let is_live = |id: &NodeId| {
             *id == node.local.id || heard_ms.get(id).is_some_and(|ms| Duration::from_millis(*ms) < LIVENESS_TIMEOUT)
         };
-        let live: BTreeSet<NodeId> = node.region.nodes.iter().map(|node| node.id).filter(is_live).collect();
+        let topology = node.topology();
+        let mut live: BTreeSet<NodeId> = topology.nodes_in(node.region.id).into_iter().filter(is_live).collect();
+        let is_active = |id: &NodeId| topology.state_of(*id) == Some(NodeState::Active);
+        if live.iter().any(is_active) {
+            live.retain(is_active);
+        }
         let Ok(leases) = node.home().machine.leases() else { continue };
         let tasks: BTreeSet<String> = wanted.borrow().iter().map(|work| work.task()).collect();
         if let Some((task, to)) = state.next(now, live, &tasks, &leases) {
             let command = Command::Assign { task: task.clone(), to };
             // A failed proposal is repeated in the next round.
-            if node.propose_and_apply(node.cluster.home(), &command).await.is_ok() {
+            if node.propose_and_apply(node.home_id(), &command).await.is_ok() {
                 tracing::info!(task, to = node.node_name(to), "a leased task was assigned");
             }
         }

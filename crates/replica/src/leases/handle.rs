@@ -86,7 +86,7 @@ impl LeaseHandle {
         let report = Report { task: self.task.clone(), epoch, number: number + 1, is_whole, rows, writes };
         let command = Command::Report(report);
         loop {
-            let refused = match self.node.propose_and_apply(self.node.cluster.home(), &command).await {
+            let refused = match self.node.propose_and_apply(self.node.home_id(), &command).await {
                 Ok(Outcome::Noted) => Refused::default(),
                 Ok(Outcome::Partly(refused)) => refused,
                 Ok(Outcome::Fenced) => return Err(LeaseLost),
@@ -145,7 +145,7 @@ pub(crate) async fn degraded(node: &Node, alert: Alert, task: &str, text: String
 
 /// Proposes a command to the home group until it succeeds, the node stops, or the command proves too large.
 pub async fn certainly(node: &Node, command: &Command) {
-    while let Err(error) = node.propose(node.cluster.home(), command).await {
+    while let Err(error) = node.propose(node.home_id(), command).await {
         if matches!(error, ProposeFailed::Stopped | ProposeFailed::TooLarge) {
             return tracing::error!(%error, "a required record could not be stored");
         }

@@ -146,6 +146,9 @@ pub enum ProposeFailed {
     /// The command is larger than any command may be. Nothing was done, and retrying is useless.
     #[error("the command is too large")]
     TooLarge,
+    /// The group does not have the partition any more. Nothing was done.
+    #[error("the partition has moved to another group")]
+    Moved,
 }
 
 #[cfg(test)]

@@ -7,9 +7,12 @@
 use crate::world::World;
 use bytes::Bytes;
 use machine::compat::Edition;
+use machine::compat::since;
+use machine::known_topology::KnownTopology;
 use model::NodeId;
 use model::codec::{decode, encode};
 use model::time::Clock;
+use model::{RegionId, Topology};
 use parking_lot::Mutex;
 use replication::stamp::{SKEW_MS_MAX, agreed_ms};
 use serde::{Deserialize, Serialize};
@@ -105,6 +108,19 @@ impl Clocks {
         nodes.iter().map(reads).min().unwrap_or(Edition::NEWEST)
     }
 
+    /// Like [`Clocks::edition`], for the other nodes of a region or of the cluster. No older node joins an adopted one.
+    pub fn edition_in(&self, topology: &Topology, region: Option<RegionId>, local: NodeId) -> Edition {
+        let peers = self.peers.lock();
+        let others =
+            topology.cluster.nodes().filter(|(of, node)| node.id != local && region.is_none_or(|id| id == of.id));
+        let editions = others.map(|(_, node)| peers.get(&node.id).map_or(Edition::First, |(_, edition)| *edition));
+        editions.min().unwrap_or(Edition::NEWEST).max(if topology.is_adopted() {
+            since::TOPOLOGY
+        } else {
+            Edition::First
+        })
+    }
+
     /// Waits for the first round of polling, since a leader that has just started may have a wrong clock.
     pub async fn asked(&self) {
         let _ = self.asked.subscribe().wait_for(|asked| *asked).await;
@@ -173,9 +189,11 @@ impl Clocks {
     }
 
     /// Polls the other nodes until the node stops.
-    pub async fn run(self: Arc<Self>, world: World, others: Vec<NodeId>) {
+    pub async fn run(self: Arc<Self>, world: World, known: KnownTopology, local: NodeId) {
         let (mut rounds, mut fault) = (0, None);
         loop {
+            let others: Vec<NodeId> = known.get().members.keys().copied().filter(|node| *node != local).collect();
+            self.peers.lock().retain(|node, _| others.contains(node));
             let polls = others.iter().map(|node| self.poll(&world, *node));
             self.update(futures::future::join_all(polls).await.into_iter().flatten());
             self.asked.send_replace(true);

@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Runs until the cluster has the newest edition. Acts only while this node leads the control group.
 pub async fn run(node: Arc<Node>) {
     let others: Vec<NodeId> =
-        node.cluster.nodes().map(|(_, other)| other.id).filter(|other| *other != node.local.id).collect();
+        node.cluster().nodes().map(|(_, other)| other.id).filter(|other| *other != node.local.id).collect();
     // The edition from which the next upgrade entry leads: the cluster's, when this task first sees it after setup or
     // after the last such entry. The loop ends at the newest edition, unless this node leads and still owes the entry.
     let mut upgraded_from = None;

@@ -6,6 +6,7 @@
 use super::batch::{BATCH_COMMANDS_MAX, Batch, COMMAND_BYTES_MAX, Executed, PendingCommands, ProposeFailed, Response};
 use super::clocks::Clocks;
 use super::queue::{Lane, Receiver, Refused, Sender, queue};
+use crate::locate::Locator;
 use crate::world::World;
 use bytes::Bytes;
 use consensus::{Group, ProposeError};
@@ -15,8 +16,9 @@ use machine::Defect;
 use machine::control::ControlMachine;
 use machine::entry::Entry;
 use machine::evaluate::Prepare;
+use machine::known_topology::KnownTopology;
 use model::codec::{decode, encode};
-use model::{GroupId, NodeId, TenantId};
+use model::{GroupId, NodeId, RegionId, TenantId, Topology};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -143,8 +145,10 @@ pub struct BatchSender {
     /// The control plane. A group of a new or restored region has no edition of its own yet, and takes the cluster's.
     pub control: Arc<ControlMachine>,
     pub local: NodeId,
-    /// The other nodes that apply the group's entries.
-    pub others: Vec<NodeId>,
+    /// The region of a data group; `None` for the control group.
+    pub region: Option<RegionId>,
+    pub known: KnownTopology,
+    pub locator: Arc<Locator>,
     /// The agreed time, and the entry formats that other nodes can read.
     pub clocks: Arc<Clocks>,
     pub world: World,
@@ -208,6 +212,7 @@ impl BatchSender {
     async fn deliver(&self, mut batch: Batch) {
         let deadline = Instant::now() + LEADER_WAIT;
         let mut changes = self.group.changes();
+        let mut has_failed = false;
         loop {
             let leader = self.group.leader();
             // Commands that other nodes forwarded are not forwarded again: they go back with `NoLeader`.
@@ -220,6 +225,7 @@ impl BatchSender {
             }
             let attempt = match leader {
                 Some(leader) if leader == self.local => self.propose_here(commands).await,
+                _ if self.must_search(has_failed) => self.search_and_forward(leader, commands).await,
                 Some(leader) => self.forward(leader, commands).await,
                 None => Err(ProposeFailed::NoLeader),
             };
@@ -228,6 +234,7 @@ impl BatchSender {
                 // Commands without a result stay in the batch for the next pass. The loop ends when none is left.
                 Ok(executed) => batch.respond(executed),
                 Err(ProposeFailed::NoLeader) if Instant::now() < deadline => {
+                    has_failed = true;
                     let leader_changed = changes.wait_for(|pulse| pulse.leader != leader);
                     // A group that has stopped answers at once with an error, which must not end the pause.
                     tokio::select! {
@@ -239,6 +246,31 @@ impl BatchSender {
                 Err(failed) => return batch.fail(failed),
             }
         }
+    }
+
+    /// Returns whether this node may not hear of the leader, because it has no replica or was removed.
+    fn must_search(&self, has_failed: bool) -> bool {
+        self.region.is_some() && self.known.with(Topology::is_adopted) && (has_failed || !self.group.is_led())
+    }
+
+    /// Asks the other nodes for the leader, and sends it commands. `known` is the leader that this node knows.
+    async fn search_and_forward(&self, known: Option<NodeId>, commands: Vec<Bytes>) -> Response {
+        let mut changes = self.group.changes();
+        let found = tokio::select! {
+            biased;
+            true = async { changes.wait_for(|pulse| pulse.leader != known).await.is_ok() } => None,
+            found = self.locator.find(self.id) => found,
+        };
+        let leader = found.filter(|holder| holder.is_leader).ok_or(ProposeFailed::NoLeader)?.node;
+        let response = tokio::select! {
+            biased;
+            response = self.forward(leader, commands) => response,
+            () = self.locator.lost(self.id, leader) => Err(ProposeFailed::Unknown),
+        };
+        if response.is_err() {
+            self.locator.forget(self.id).await;
+        }
+        response
     }
 
     /// Sends commands to a leader on another node. Gives up as soon as the group has a new leader.
@@ -277,7 +309,8 @@ impl BatchSender {
             self.world.entropy.fill(&mut nonce);
             let wall_ms = self.world.clock.wall_ms();
             // The newest edition that all voters have reported, or the cluster's if that is newer.
-            let edition = self.clocks.edition(&self.others).max(self.control.control().edition);
+            let edition = self.known.with(|topology| self.clocks.edition_in(topology, self.region, self.local));
+            let edition = edition.max(self.control.control().edition);
             let entry = Entry { wall_ms, nonce, commands: commands.clone(), edition };
             let mut prepared = match self.machine.prepare(base, entry) {
                 Ok(prepared) => prepared,

@@ -4,7 +4,7 @@ use super::metrics::Metrics;
 use crate::raft::log_clock::LogClock;
 use machine::command::Refusal;
 use machine::data::Observer;
-use model::cluster::Cluster;
+use machine::known_topology::KnownTopology;
 use model::time::Clock;
 use model::{GroupId, Hlc, Origin};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ pub struct Watcher {
     pub metrics: Arc<Metrics>,
     pub clock: Arc<dyn Clock>,
     pub log_clock: Arc<LogClock>,
-    pub cluster: Arc<Cluster>,
+    pub known: KnownTopology,
 }
 
 impl Observer for Watcher {
@@ -23,8 +23,7 @@ impl Observer for Watcher {
     }
     fn foreign(&self, _group: GroupId, origin: Origin, hlc: Hlc) {
         let behind_ms = self.clock.wall_ms().saturating_sub(hlc.wall_ms());
-        let from =
-            self.cluster.region(origin.region).map_or_else(|| origin.region.to_string(), |region| region.name.clone());
+        let from = self.known.with(|topology| topology.region_name(origin.region));
         self.metrics.remote_durable_seconds.with_label_values(&[&from]).observe(behind_ms as f64 / 1000.0);
     }
     fn conflict(&self, group: GroupId) {
@@ -41,7 +40,7 @@ impl Observer for Watcher {
         self.metrics.reports_refused.with_label_values(&[action]).inc();
     }
     fn entry(&self, group: GroupId, wall_ms: u64) {
-        if group == self.cluster.home() {
+        if group == self.known.with(|topology| topology.cluster.home()) {
             self.log_clock.observe(&*self.clock, wall_ms);
         }
     }

@@ -94,7 +94,7 @@ impl Blocks {
         let cause = Cause { alert: None, by: Some(by.to_owned()), why: Some(request.why) };
         let mut block = Block { tenant: tenant.id, address, id, until_ms: request.until_ms, cause };
         // The record goes to all regions, like an alert, and the audit log stays in this one.
-        if !node.cluster.regions.iter().all(|region| tenant.allows(region.id)) {
+        if !node.cluster().regions.iter().all(|region| tenant.allows(region.id)) {
             let why = block.cause.why.take();
             let (draft, values) = (node.draft(who, audit::Action::BlockReason), serde_json::json!({ "why": why }));
             node.record(tenant.id, described(draft, block.resource(), &values)).await?;

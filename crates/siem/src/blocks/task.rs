@@ -208,7 +208,7 @@ fn audited(node: &Node, action: audit::Action, block: &Block, operation: RecordO
 
 /// Returns the position of this region's last change that is too old to block.
 fn last_old_change(node: &Node) -> io::Result<u64> {
-    let (partition, origin) = (node.cluster.partition(TenantId::PLATFORM), node.region.origin());
+    let (partition, origin) = (node.partition_of(TenantId::PLATFORM), node.region.origin());
     let machine = &node.home().machine;
     let head = machine.positions().remove(&partition).and_then(|mut all| all.remove(&origin));
     let Some(head) = head else { return Ok(0) };

@@ -71,7 +71,7 @@ impl Detection {
                 correlations: loaded.rules.correlations().len() as u64,
                 is_foretold: loaded.forecast.is_some(),
             },
-            shards: (0..self.node.cluster.detection_shards).map(shard).collect::<ApiResult<_>>()?,
+            shards: (0..self.node.cluster().detection_shards).map(shard).collect::<ApiResult<_>>()?,
             tenants: tenants(&loaded.rules).into_iter().map(limits).collect(),
         })
     }
@@ -101,7 +101,7 @@ impl Detection {
 
     /// Returns the last reported status of each shard.
     pub(super) fn shard_statuses(&self) -> ApiResult<Vec<Option<Status>>> {
-        (0..self.node.cluster.detection_shards).map(|shard| self.shard_status(shard)).collect()
+        (0..self.node.cluster().detection_shards).map(|shard| self.shard_status(shard)).collect()
     }
 }
 

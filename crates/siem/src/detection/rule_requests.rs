@@ -69,7 +69,7 @@ impl Detection {
                 .map(|(entity, events)| Concerned { entity: entity.clone(), events: *events })
                 .collect(),
         };
-        for shard in 0..self.node.cluster.detection_shards {
+        for shard in 0..self.node.cluster().detection_shards {
             let read = |error| internal("the alerts of rules in shadow cannot be read", &error);
             if let Some(found) = shard::would_raise(&self.node, shard).map_err(read)?.get(rule) {
                 return Ok(found.iter().map(view).collect());

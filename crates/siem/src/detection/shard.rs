@@ -77,7 +77,7 @@ pub(crate) fn positions_of(node: &Node, shard: u16) -> io::Result<BTreeMap<Strin
 /// Returns the lowest position in a stream that some shard of the region has not read yet.
 pub fn next_of_all(node: &Node, stream: &str) -> io::Result<u64> {
     let next = |shard| Ok(positions_of(node, shard)?.get(stream).copied().unwrap_or(0));
-    (0..node.cluster.detection_shards).map(next).try_fold(u64::MAX, |all, next: io::Result<u64>| Ok(all.min(next?)))
+    (0..node.cluster().detection_shards).map(next).try_fold(u64::MAX, |all, next: io::Result<u64>| Ok(all.min(next?)))
 }
 
 pub(crate) fn status_of(node: &Node, shard: u16) -> io::Result<Option<Status>> {
@@ -122,7 +122,7 @@ impl Shard {
     /// Returns the shard's part of a rule set.
     fn own(&self, node: &Node, rules: &RuleSet) -> Arc<RuleSet> {
         let own = rules.shard(u32::from(self.number), u32::from(self.of));
-        Arc::new(if node.cluster.regions.len() > 1 { own.across_regions() } else { own })
+        Arc::new(if node.cluster().regions.len() > 1 { own.across_regions() } else { own })
     }
 }
 

@@ -48,7 +48,7 @@ impl CacheState {
     pub(crate) fn refresh(&mut self, node: &Node) -> ApiResult<&mut IncidentEngine> {
         let machine = &node.home().machine;
         // Read before the records, which are therefore at least as new.
-        let now = machine.vector(node.cluster.partition(TenantId::PLATFORM));
+        let now = machine.vector(node.partition_of(TenantId::PLATFORM));
         let options = self.options(node);
         let engine = self.engine.get_or_insert_with(|| IncidentEngine::new(options));
         if self.read_at.as_ref() != Some(&now) {

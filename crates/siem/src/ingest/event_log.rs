@@ -66,7 +66,7 @@ pub(crate) async fn append(node: &Node, events: Vec<Taken>, dedup: Dedup<'_>, dr
             }
         };
         let command = Command::Ingest(Ingest { events: part.encoded, dedup: key, draft: draft.clone() });
-        match node.propose(node.cluster.home(), &command).await.map_err(failed)? {
+        match node.propose(node.home_id(), &command).await.map_err(failed)? {
             Outcome::Taken { applied, .. } => new_count += u64::from(applied),
             Outcome::Refused(Refusal::IdempotencyReuse) => return Err(Problem::IdempotencyReuse),
             other => return Err(internal("storing events had an unexpected result", &format!("{other:?}"))),

@@ -54,7 +54,7 @@ pub fn is_audit(stream: &str) -> bool {
 
 /// Returns all streams that detection reads: [`names`], and match records if this region correlates across regions.
 pub fn detected(node: &Node) -> Vec<String> {
-    let regions = node.cluster.regions.iter().filter(|_| correlates_across_regions(node));
+    let regions = node.cluster().regions.iter().filter(|_| correlates_across_regions(node));
     names(node).into_iter().chain(regions.flat_map(|region| match_streams(node, region))).collect()
 }
 
@@ -70,7 +70,7 @@ fn match_streams(node: &Node, region: &Region) -> Vec<String> {
 
 /// Returns whether this region evaluates correlations across regions. The first region of a cluster with several does.
 fn correlates_across_regions(node: &Node) -> bool {
-    let regions = &node.cluster.regions;
+    let regions = &node.cluster().regions;
     regions.len() > 1 && regions.first().is_some_and(|first| first.id == node.region.id)
 }
 
@@ -172,12 +172,12 @@ pub(crate) fn origin_of(node: &Node, stream: &str) -> Option<Origin> {
     let name = stream.strip_prefix(MATCH_PREFIX)?;
     // The names of regions contain no dots.
     let (name, incarnation) = name.split_once('.').map_or((name, None), |(name, number)| (name, number.parse().ok()));
-    let region = node.cluster.region_named(name)?;
+    let region = node.cluster().region_named(name)?;
     Some(Origin::new(region.id, incarnation.unwrap_or(region.incarnation)))
 }
 
 fn partition(node: &Node) -> PartitionId {
-    node.cluster.partition(TenantId::PLATFORM)
+    node.partition_of(TenantId::PLATFORM)
 }
 
 /// Returns the match record that a change wrote, if any.

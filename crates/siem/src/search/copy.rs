@@ -33,7 +33,7 @@ pub(super) fn lacks(node: &Node, archive: &Archive) -> bool {
 /// Fills a new archive from the first neighbour that has one, or else records what it lacks.
 pub(super) async fn fill(node: &Node, archive: &Arc<Archive>) {
     let mut others: Vec<NodeId> =
-        node.region.nodes.iter().map(|one| one.id).filter(|id| *id != node.local.id).collect();
+        node.region_nodes().iter().map(|one| one.id).filter(|id| *id != node.local.id).collect();
     let until = Instant::now() + COPY_TIMEOUT;
     // A node without an archive is dropped, and one that fails is asked again, until none is left or the time is up.
     while let Some(from) = others.pop().filter(|_| Instant::now() < until) {

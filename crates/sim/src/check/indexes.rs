@@ -35,9 +35,7 @@ pub fn they_hold_what_records_hold(world: &World, findings: &mut Findings) {
             // The keys of index entries begin with `y`, see `keys::index_entries`.
             let stored: BTreeMap<_, _> = stored.into_iter().filter(|(key, _)| key.starts_with(b"y")).collect();
             let mut expected = BTreeMap::new();
-            for (tenant, table) in
-                control.table_details.keys().filter(|(tenant, _)| node.cluster.group(*tenant) == *group)
-            {
+            for (tenant, table) in control.table_details.keys().filter(|(tenant, _)| node.group_of(*tenant) == *group) {
                 // `derived` has the table's indexes and its changed fields; `seen` gives a record as readers see it.
                 let derived = data.machine.derived(*tenant, *table).unwrap_or_default();
                 let start = keys::record(*tenant, *table, "");

@@ -69,7 +69,7 @@ async fn copy(node: &Node, owner: &Tenant, table: &Table, from: TableId) -> Resu
         copy_batch(node, owner, table, from).await?;
     }
     // Gives the other regions time to acknowledge the copied records, then publishes the table in any case.
-    let (partition, others) = (node.cluster.partition(owner.id), node.other_regions(owner));
+    let (partition, others) = (node.partition_of(owner.id), node.other_regions(owner));
     let written = data.machine.vector(partition);
     until(&data.machine, REPLICATION_WAIT, || {
         let progress = data.machine.progress();
@@ -95,7 +95,7 @@ async fn copy_batch(node: &Node, owner: &Tenant, table: &Table, from: TableId) -
         schema_version: table.version,
         draft: draft(node, owner, table),
     });
-    match node.propose_and_apply(node.cluster.group(owner.id), &command).await? {
+    match node.propose_and_apply(node.group_of(owner.id), &command).await? {
         Outcome::Noted => Ok(()),
         other => Err(CopyError::Other(Box::new(other))),
     }

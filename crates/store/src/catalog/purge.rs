@@ -39,7 +39,7 @@ pub async fn delete_all<E: From<io::Error> + From<ProposeFailed>>(
             has_any = true;
             let before = Hlc::from_bits(u64::MAX);
             let all = Expired { tenant, table, schema_version: 1, keys, before, draft: draft.clone() };
-            node.propose_and_apply(node.cluster.group(tenant), &Command::Purge(PurgeCommand::Records(all))).await?;
+            node.propose_and_apply(node.group_of(tenant), &Command::Purge(PurgeCommand::Records(all))).await?;
         }
         tokio::task::yield_now().await;
     }

@@ -26,12 +26,12 @@ impl Catalog {
         let resource = format!("tenants/{}", request.name);
         self.node.permit(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
         let allowed_regions = if request.allowed_regions.is_empty() {
-            self.node.cluster.regions.iter().map(|region| region.id).collect()
+            self.node.cluster().regions.iter().map(|region| region.id).collect()
         } else {
-            let region = |name: &String| self.node.cluster.region_named(name).map(|region| region.id);
+            let region = |name: &String| self.node.cluster().region_named(name).map(|region| region.id);
             let found: Option<Vec<_>> = request.allowed_regions.iter().map(region).collect();
             let known =
-                || self.node.cluster.regions.iter().map(|region| region.name.as_str()).collect::<Vec<_>>().join(", ");
+                || self.node.cluster().regions.iter().map(|region| region.name.as_str()).collect::<Vec<_>>().join(", ");
             let found =
                 found.ok_or_else(|| Problem::invalid("allowed_regions", format!("the cluster has {}", known())))?;
             // Removes duplicates but keeps the order, because the first region is the home region.

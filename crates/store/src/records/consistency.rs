@@ -17,7 +17,7 @@ const REMOTE_WAIT: Duration = Duration::from_secs(5);
 impl Records {
     pub fn sign(&self, tenant: TenantId, vector: VersionVector) -> ApiResult<String> {
         let keys = self.node.session_keys().ok_or_else(starting)?;
-        let token = VectorToken { cluster: self.node.cluster.name.clone(), tenant, vector };
+        let token = VectorToken { cluster: self.node.cluster().name.clone(), tenant, vector };
         token.sign(&keys).map_err(|error| internal("a consistency token could not be made", &error))
     }
 
@@ -25,7 +25,7 @@ impl Records {
     pub(super) fn seen_by(&self, tenant: TenantId, token: &str) -> ApiResult<VersionVector> {
         let keys = self.node.session_keys().ok_or_else(starting)?;
         let signed = token.split_once(TABLE_SEPARATOR).map_or(token, |(signed, _)| signed);
-        VectorToken::verify(signed, &keys, &self.node.cluster.name, tenant)
+        VectorToken::verify(signed, &keys, &self.node.cluster().name, tenant)
             .map_err(|error| Problem::invalid("Holdfast-Session", error.to_string()))
     }
 
@@ -55,7 +55,7 @@ impl Records {
 
     /// Returns the origins for which this node has fewer changes than `wanted`.
     fn missing(&self, tenant: TenantId, wanted: &VersionVector) -> Vec<Missing> {
-        let known = self.node.data_of(tenant).machine.vector(self.node.cluster.partition(tenant));
+        let known = self.node.data_of(tenant).machine.vector(self.node.partition_of(tenant));
         wanted
             .iter()
             .filter(|(origin, sequence)| known.get(*origin) < *sequence)
@@ -79,7 +79,7 @@ impl Records {
     pub(super) async fn wait_durable(&self, tenant: &Tenant, stamp: Stamp, durability: Durability) -> Durable {
         let Durability::Remote(count) = durability else { return Durable::AsAsked };
         let machine = &self.node.data_of(tenant.id).machine;
-        let partition = self.node.cluster.partition(tenant.id);
+        let partition = self.node.partition_of(tenant.id);
         // The change may have been made in another region than this one.
         let others = || tenant.allowed_regions.iter().copied().filter(|region| *region != stamp.origin.region);
         let reached = until(machine, REMOTE_WAIT, || {

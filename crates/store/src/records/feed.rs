@@ -63,7 +63,7 @@ impl Records {
         options: &ReadOptions,
     ) -> ApiResult<Read<ChangeList>> {
         let (tenant, table) = (reading.target.tenant.id, reading.target.table.id);
-        let (data, partition, began) = (self.node.data_of(tenant), self.node.cluster.partition(tenant), Instant::now());
+        let (data, partition, began) = (self.node.data_of(tenant), self.node.partition_of(tenant), Instant::now());
         let mut at = match &options.token {
             Some(token) => self.position_in(&reading.target, token)?,
             None => {
@@ -144,7 +144,7 @@ impl Records {
         let tenant = consumer.target.tenant.id;
         let machine = &self.node.data_of(tenant).machine;
         let mut step = Step { changes: Vec::new(), size_bytes: 0, at: at.clone(), rest: Rest::Nothing };
-        if at.seen.covers(&machine.vector(self.node.cluster.partition(tenant))) {
+        if at.seen.covers(&machine.vector(self.node.partition_of(tenant))) {
             return Ok(step);
         }
         let reader = self.reader(tenant)?;

@@ -39,7 +39,7 @@ impl Records {
 
     /// Returns a snapshot of the tenant's partition.
     pub(super) fn reader(&self, tenant: TenantId) -> ApiResult<Reader> {
-        let reader = self.node.data_of(tenant).machine.reader(self.node.cluster.partition(tenant));
+        let reader = self.node.data_of(tenant).machine.reader(self.node.partition_of(tenant));
         reader.map_err(|error| internal("the state cannot be read", &error))
     }
 

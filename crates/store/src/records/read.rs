@@ -145,7 +145,7 @@ impl Records {
         let tenant = self.node.own_tenant(who, tenant).await?;
         let seen = self.seen_by(tenant.id, token)?;
         let progress = self.node.data_of(tenant.id).machine.progress();
-        let partition = self.node.cluster.partition(tenant.id);
+        let partition = self.node.partition_of(tenant.id);
         let (durable, pending) = self.node.other_regions(&tenant).into_iter().partition::<Vec<_>, _>(|region| {
             let vector = progress.get(region).and_then(|partitions| partitions.get(&partition));
             vector.is_some_and(|vector| vector.covers(&seen))

@@ -196,7 +196,7 @@ impl Records {
             Box::pin(self.commit_remote(tenant, home, &command, write)).await?
         } else {
             self.catch_up_to_write(who, tenant, write.token.as_deref()).await?;
-            let outcome = self.node.propose_for(tenant.id, self.node.cluster.group(tenant.id), &command).await;
+            let outcome = self.node.propose_for(tenant.id, self.node.group_of(tenant.id), &command).await;
             outcome.map_err(failed)?
         };
         // 2. Retries a command that was deferred here, and fetches stock for it. The home region does so by itself.

@@ -48,7 +48,7 @@ pub async fn retry_deferred(
     mut outcome: Outcome,
 ) -> Result<(Outcome, Option<RegionId>), ProposeFailed> {
     let (deadline, mut pause, mut unresponsive) = (Instant::now() + DEFERRED_WAIT, PAUSE_FIRST, None);
-    let group = node.cluster.group(command.tenant());
+    let group = node.group_of(command.tenant());
     let is_moved = node.data[&group].machine.has(Defect::TransactionMoved);
     while Instant::now() < deadline {
         match (&outcome, &mut *command) {
@@ -145,8 +145,8 @@ pub async fn forward(
 /// Returns the nodes of a region, rotated by this node's own position to spread the load.
 pub(crate) fn nodes_of(node: &Node, region: RegionId) -> Vec<NodeId> {
     let mut nodes: Vec<NodeId> =
-        node.cluster.region(region).into_iter().flat_map(|region| &region.nodes).map(|node| node.id).collect();
-    let own = node.region.nodes.iter().position(|other| other.id == node.local.id).unwrap_or(0);
+        node.cluster().region(region).into_iter().flat_map(|region| &region.nodes).map(|node| node.id).collect();
+    let own = node.region_nodes().iter().position(|other| other.id == node.local.id).unwrap_or(0);
     let count = nodes.len().max(1);
     nodes.rotate_left(own % count);
     nodes
@@ -176,7 +176,7 @@ pub async fn execute(node: &Node, mut command: Command, seen: &VersionVector) ->
     if !node.has_seen(tenant, seen, SEEN_WAIT).await {
         return Err(HomeFailed::Behind);
     }
-    let outcome = node.propose(node.cluster.group(tenant), &command).await.map_err(HomeFailed::Group)?;
+    let outcome = node.propose(node.group_of(tenant), &command).await.map_err(HomeFailed::Group)?;
     let (outcome, _) = retry_deferred(node, &mut command, outcome).await.map_err(HomeFailed::Group)?;
     Ok(outcome)
 }

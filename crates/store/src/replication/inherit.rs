@@ -22,13 +22,13 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns a region's incarnation, as far as this node knows.
 pub(super) fn incarnation(node: &Node, region: RegionId) -> u16 {
-    node.cluster.region(region).map_or(0, |region| node.control().incarnation(region))
+    node.cluster().region(region).map_or(0, |region| node.control().incarnation(region))
 }
 
 /// Returns this region's end for a partition, once no more changes can arrive from the incarnations before `requester`.
 /// Only the leader of the group responds: it alone pulls.
 pub(super) async fn serve_end(node: &Node, links: &Links, requester: Origin, partition: PartitionId) -> Option<Bytes> {
-    let group = partition.group(node.cluster.groups);
+    let group = node.group_of_partition(partition);
     let link = links.views.lock().get(&(group, requester.region)).copied()?;
     if link.incarnation < requester.incarnation {
         return None;
@@ -47,7 +47,7 @@ pub(super) fn lacks(node: &Node, own: &VersionVector, other: &VersionVector) -> 
 
 /// Requests the ends of the regions that are not in `ends` yet.
 pub(super) async fn ask_ends(node: &Node, request: &Bytes, ends: &mut Ends) {
-    for region in node.cluster.regions.iter().map(|region| region.id).filter(|id| *id != node.region.id) {
+    for region in node.cluster().regions.iter().map(|region| region.id).filter(|id| *id != node.region.id) {
         for to in nodes_of(node, region) {
             if !ends.contains_key(&region)
                 && let Ok(response) = node.world.link.call(to, Service::Pull, request.clone(), RESPONSE_TIMEOUT).await

@@ -91,7 +91,7 @@ struct Puller {
 
 impl Puller {
     fn new(node: Arc<Node>, links: Arc<Links>, group: GroupId, peer: RegionId) -> Self {
-        let region = node.cluster.region(peer).expect("a peer is in the cluster's description");
+        let region = node.cluster().region(peer).expect("a peer is in the cluster's description");
         // The nodes of a region are tried round robin. Leaders of different groups begin with different nodes.
         let mut nodes: Vec<NodeId> = region.nodes.iter().map(|node| node.id).collect();
         let begin = usize::from(group.get()) % nodes.len();
@@ -217,7 +217,7 @@ impl Puller {
     fn sync_links(&mut self) {
         let others: Vec<(RegionId, bool)> = {
             let links = self.links.views.lock();
-            let regions = self.node.cluster.regions.iter().map(|region| region.id);
+            let regions = self.node.cluster().regions.iter().map(|region| region.id);
             let third = regions.filter(|region| *region != self.peer && *region != self.node.region.id);
             third.map(|region| (region, links.get(&(self.group, region)).is_some_and(|link| link.connected))).collect()
         };

@@ -31,7 +31,7 @@ pub async fn run(node: Arc<Node>, links: Arc<Links>) {
             silences.clear();
             continue;
         }
-        for peer in node.cluster.regions.iter().map(|region| region.id).filter(|id| *id != node.region.id) {
+        for peer in node.cluster().regions.iter().map(|region| region.id).filter(|id| *id != node.region.id) {
             if links.views.lock().get(&(group_zero, peer)).is_some_and(|link| link.connected) {
                 silences.remove(&peer);
                 continue;

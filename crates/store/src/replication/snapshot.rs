@@ -96,7 +96,7 @@ pub async fn answer(node: &Arc<Node>, links: &Links, peer: &Peer, request: &[u8]
     if let Some(RequestOption::Ends(incarnation)) = option {
         return inherit::serve_end(node, links, Origin::new(peer.region, incarnation), partition).await;
     }
-    let machine = Arc::clone(&node.data.get(&partition.group(node.cluster.groups))?.machine);
+    let machine = Arc::clone(&node.data.get(&node.group_of_partition(partition))?.machine);
     if !machine.vector(partition).covers(&seen) {
         return None;
     }
@@ -110,7 +110,7 @@ pub async fn answer(node: &Arc<Node>, links: &Links, peer: &Peer, request: &[u8]
 /// Returns the tenants of a partition that a region may receive, or `None` while a tenant with records is unknown here.
 fn scope(node: &Node, partition: PartitionId, to: RegionId) -> Option<Scope> {
     let control = node.control();
-    let machine = &node.data[&partition.group(node.cluster.groups)].machine;
+    let machine = &node.data[&node.group_of_partition(partition)].machine;
     if !machine.tenants_with_records(partition).ok()?.iter().all(|tenant| control.tenants.contains_key(tenant)) {
         return None;
     }
@@ -137,12 +137,12 @@ fn scope(node: &Node, partition: PartitionId, to: RegionId) -> Option<Scope> {
 
 fn tenants_of(node: &Node, partition: PartitionId) -> Vec<Arc<Tenant>> {
     let control = node.control();
-    control.tenants.values().filter(|tenant| node.cluster.partition(tenant.id) == partition).cloned().collect()
+    control.tenants.values().filter(|tenant| node.partition_of(tenant.id) == partition).cloned().collect()
 }
 
 /// Joins a snapshot of a partition from another region. Continues where an earlier attempt ended.
 pub async fn fetch(node: &Node, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
-    let stored = node.data[&partition.group(node.cluster.groups)].machine.transfers(partition)?.remove(&from);
+    let stored = node.data[&node.group_of_partition(partition)].machine.transfers(partition)?.remove(&from);
     // Skips the transfer if one is complete but not adopted yet: the rest then has to come from other regions.
     if stored.is_none_or(|stored| stored.next.is_some() || has_reached(node, partition, &stored)) {
         transfer(node, from, partition).await?;
@@ -152,7 +152,7 @@ pub async fn fetch(node: &Node, from: RegionId, partition: PartitionId) -> Resul
 
 /// Joins the remaining pieces of a snapshot, or those of a new one.
 async fn transfer(node: &Node, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
-    let group = partition.group(node.cluster.groups);
+    let group = node.group_of_partition(partition);
     let machine = &node.data[&group].machine;
     let stored = machine.transfers(partition)?.remove(&from).filter(|stored| stored.next.is_some());
     let mut transfer = stored.unwrap_or_else(|| Transfer::begin(machine.vector(partition)));
@@ -175,7 +175,7 @@ async fn transfer(node: &Node, from: RegionId, partition: PartitionId) -> Result
 /// Returns whether this region has reached a transfer's positions, so that nothing is left to adopt. Its own current
 /// origin always counts as reached.
 fn has_reached(node: &Node, partition: PartitionId, transfer: &Transfer) -> bool {
-    let known = node.data[&partition.group(node.cluster.groups)].machine.vector(partition);
+    let known = node.data[&node.group_of_partition(partition)].machine.vector(partition);
     let is_known = |(origin, sequence)| origin == node.region.origin() || known.get(origin) >= sequence;
     vector(&transfer.positions).iter().all(is_known)
 }
@@ -198,7 +198,7 @@ async fn join(
 /// Advances the version vector as far as the joined snapshots allow, until it reaches the positions of `from`. Waits up
 /// to [`OTHERS_WAIT`] for the snapshots of other regions, and fetches one itself if their links make no progress.
 async fn adopt(node: &Node, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
-    let (group, here) = (partition.group(node.cluster.groups), node.region.id);
+    let (group, here) = (node.group_of_partition(partition), node.region.id);
     let (machine, until) = (&node.data[&group].machine, Instant::now() + OTHERS_WAIT);
     // `before` is the last seen state of transfers and version vector, and `changed` the time at which it changed.
     let (mut ends, mut before, mut changed) = (Ends::new(), (BTreeMap::new(), VersionVector::new()), Instant::now());
@@ -284,5 +284,5 @@ fn is_permitted(node: &Node, piece: &Piece, partition: PartitionId) -> bool {
         |tenant: &TenantId| control.tenants.get(tenant).is_some_and(|tenant| tenant.allows(node.region.id));
     piece.partition == partition
         && tenants.len() <= 1
-        && tenants.iter().all(|tenant| may_be_here(tenant) && node.cluster.partition(*tenant) == partition)
+        && tenants.iter().all(|tenant| may_be_here(tenant) && node.partition_of(*tenant) == partition)
 }

@@ -64,7 +64,7 @@ pub(super) async fn purge(
             // Purges up to `last`: changes past the feed's period that all regions have, and all past the other period.
             // The platform's changes also stay for the period of events, and until the SIEM has read them.
             let mut last = past_feed.min(replicated_upto(node, &progress, partition, origin)).max(past_limit);
-            if partition == node.cluster.partition(TenantId::PLATFORM) {
+            if partition == node.partition_of(TenantId::PLATFORM) {
                 last = last.min(consumers.unneeded_changes(origin, last_expired(Kept::Events)?)?);
             }
             // Proposes nothing if the oldest stored change is later than that.
@@ -81,7 +81,7 @@ pub(super) async fn purge(
 
 /// Returns the last change of an origin that every other region has on disk.
 fn replicated_upto(node: &Node, progress: &ProgressOfRegions, partition: PartitionId, origin: Origin) -> u64 {
-    let others = node.cluster.regions.iter().filter(|region| region.id != node.region.id);
+    let others = node.cluster().regions.iter().filter(|region| region.id != node.region.id);
     let has = |region: &model::cluster::Region| {
         progress.get(&region.id).and_then(|partitions| partitions.get(&partition)).map_or(0, |known| known.get(origin))
     };

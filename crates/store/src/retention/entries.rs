@@ -16,7 +16,7 @@ use storage::StateStore;
 pub(super) async fn purge(node: &Node, data: &DataGroup, now_ms: u64) -> Result<(), RetentionError> {
     let control = node.control();
     // An entry may be about any tenant of the group.
-    if control.retention.holds.keys().any(|tenant| node.cluster.group(*tenant) == data.group.id()) {
+    if control.retention.holds.keys().any(|tenant| node.group_of(*tenant) == data.group.id()) {
         return Ok(());
     }
     let size = data.machine.audit_head().0;

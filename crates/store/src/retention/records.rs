@@ -73,7 +73,7 @@ impl Sweep {
         }
         // The next candidate: the minimum (`meet`) of all regions' vectors, and the maximum (`join`) of the others'.
         let (mut everywhere, mut anywhere) = (here, Vectors::new());
-        for region in node.cluster.regions.iter().filter(|region| region.id != node.region.id) {
+        for region in node.cluster().regions.iter().filter(|region| region.id != node.region.id) {
             let known = progress.get(&region.id).cloned().unwrap_or_default();
             for (partition, all) in &mut everywhere {
                 *all = all.meet(known.get(partition).unwrap_or(&VersionVector::new()));
@@ -106,7 +106,7 @@ impl Sweep {
         let (mut deletions, mut expired) = (BTreeMap::<PartitionId, Vec<Vec<u8>>>::new(), Keys::new());
         for (row, value) in rows {
             let ((tenant, table, key), record) = (keys::parse_record(row), decode_record(value)?);
-            let partition = node.cluster.partition(tenant);
+            let partition = node.partition_of(tenant);
             let stable = self.stable.get(&partition).unwrap_or(&nothing);
             // Forgettable: only a tombstone is left, which `stable` covers and which is older than `before`.
             if is_forgettable(&record, stable, before) && !is_erased(tenant, table, key) {

@@ -35,5 +35,5 @@ pub(super) fn cutoff_at(node: &Node, kept: Kept, now_ms: u64) -> Hlc {
 
 /// Returns the partitions with tenants under a legal hold. Their change logs are not truncated.
 pub(super) fn held(node: &Node) -> BTreeSet<PartitionId> {
-    node.control().retention.holds.keys().map(|tenant| node.cluster.partition(*tenant)).collect()
+    node.control().retention.holds.keys().map(|tenant| node.partition_of(*tenant)).collect()
 }

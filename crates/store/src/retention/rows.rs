@@ -30,8 +30,7 @@ pub(super) async fn purge_requests(node: &Node, data: &DataGroup, sweep: &mut Sw
 
 pub(super) async fn purge_conflicts(node: &Node, data: &DataGroup, now_ms: u64) -> Result<(), RetentionError> {
     let (control, before) = (node.control(), cutoff_at(node, Kept::Conflicts, now_ms));
-    let may_purge =
-        |tenant| node.cluster.group(tenant) == data.group.id() && !control.retention.holds.contains_key(&tenant);
+    let may_purge = |tenant| node.group_of(tenant) == data.group.id() && !control.retention.holds.contains_key(&tenant);
     for tenant in control.tenants.keys().copied().filter(|tenant| may_purge(*tenant)) {
         if data.machine.has_conflicts_before(tenant, before)? {
             purge(node, data, PurgeCommand::Conflicts(tenant, before)).await?;

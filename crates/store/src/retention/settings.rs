@@ -45,7 +45,7 @@ impl Retention {
 
     /// Returns the shortest time that can be set. Clusters for development may try out short ones.
     fn least_ms(&self, kept: Kept) -> u64 {
-        if self.node.cluster.environment == Environment::Development { 1_000 } else { kept.least_ms() }
+        if self.node.cluster().environment == Environment::Development { 1_000 } else { kept.least_ms() }
     }
 
     fn retention_view(&self) -> RetentionView {

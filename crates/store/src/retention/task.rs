@@ -87,7 +87,7 @@ async fn round(
     now_ms: Option<u64>,
 ) -> Result<(), RetentionError> {
     changes::purge(node, consumers, data, &mut sweep.ages).await?;
-    if data.group.id() == node.cluster.home() {
+    if data.group.id() == node.home_id() {
         events::purge(node, consumers, data).await?;
     }
     rows::purge_requests(node, data, sweep).await?;

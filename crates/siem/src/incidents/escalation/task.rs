@@ -141,7 +141,7 @@ impl Planner {
         let node = Arc::clone(&lease.node);
         let now_ms = node.now_ms();
         // Read before the records, which are therefore at least as new.
-        let vector = node.home().machine.vector(node.cluster.partition(TenantId::PLATFORM));
+        let vector = node.home().machine.vector(node.partition_of(TenantId::PLATFORM));
         if self.read_at.as_ref() != Some(&vector) || now_ms >= self.next_ms {
             match self.plan(task, &node, now_ms).await {
                 Ok((steps, reminders, next_ms)) => {
@@ -349,7 +349,7 @@ fn count(node: &Node, step: &Step) {
 /// Stores notifications about tickets that two regions changed at the same time.
 async fn notify_tickets(cache: &Cache, lease: &mut LeaseHandle) -> Result<(), LeaseLost> {
     let node = Arc::clone(&lease.node);
-    if node.cluster.regions.len() == 1 {
+    if node.cluster().regions.len() == 1 {
         return Ok(());
     }
     let notifications = unsent_tickets(cache).await.unwrap_or_default();

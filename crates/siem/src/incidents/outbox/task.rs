@@ -188,7 +188,7 @@ impl<'a> NotificationSender<'a> {
     async fn read_new(&mut self) -> ApiResult<bool> {
         let node = Arc::clone(&self.lease.node);
         // Read before the records, which are therefore at least as new.
-        let vector = node.home().machine.vector(node.cluster.partition(TenantId::PLATFORM));
+        let vector = node.home().machine.vector(node.partition_of(TenantId::PLATFORM));
         if self.replays_read_at.as_ref() != Some(&vector) {
             let sink = self.outbox.sink.name();
             let is_replay = |one: &RejectedNotification| one.is_asked_for && one.region == node.region.id;

@@ -110,7 +110,7 @@ impl Retention {
     fn erasure_view(&self, id: u64, erasure: &Erasure, with_keys: bool) -> ErasureView {
         let control = self.node.control();
         let owner = control.tenants.get(&erasure.tenant);
-        let all: Vec<RegionId> = self.node.cluster.regions.iter().map(|region| region.id).collect();
+        let all: Vec<RegionId> = self.node.cluster().regions.iter().map(|region| region.id).collect();
         let region = |region: RegionId| {
             let erased = erasure.regions.get(&region);
             ErasedRegion {
@@ -193,7 +193,7 @@ fn copies(control: &Control, erasure: &Erasure, table: TableId) -> Vec<String> {
 fn keys_destroyed_ms(node: &Node, erasure: u64, region: RegionId) -> Option<u64> {
     let control = node.control();
     let rotation = control.rotations.values().find(|rotation| rotation.erasures.contains(&erasure))?;
-    node.cluster.region(region)?.nodes.iter().try_fold(0, |last_ms, node| {
+    node.cluster().region(region)?.nodes.iter().try_fold(0, |last_ms, node| {
         let done = rotation.nodes.get(&node.id).filter(|done| !done.destroyed.is_empty())?;
         Some(done.at_ms.max(last_ms))
     })

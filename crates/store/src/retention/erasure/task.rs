@@ -124,7 +124,7 @@ pub async fn raise_fences(node: &Node) {
         let is_open = erasure.ended_ms.is_none();
         let is_of_records = erasure.subject != Subject::Tenant;
         if is_here && is_open && is_of_records {
-            let (group, command) = (node.cluster.group(erasure.tenant), own_fence(node, *id, erasure));
+            let (group, command) = (node.group_of(erasure.tenant), own_fence(node, *id, erasure));
             while node.propose_and_apply(group, &command).await.is_err() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -216,7 +216,7 @@ impl Work<'_> {
             }
         }
         // All regions will wait for these changes, so another region must have them in case this one loses its disks.
-        let is_only_region = self.node.cluster.regions.len() == 1;
+        let is_only_region = self.node.cluster().regions.len() == 1;
         let is_safe = |changes: &VersionVector| is_only_region || self.regions_with(changes) > 0;
         if let Some(changes) = progress.fenced.clone().filter(is_safe) {
             self.report(ErasureChange::Fenced(self.id, self.node.region.id, changes)).await?;
@@ -266,7 +266,7 @@ impl Work<'_> {
         }
         // The report waits until all other regions have the deletions: a snapshot from one that lacks them would bring
         // counters back.
-        let others = self.node.cluster.regions.len() - 1;
+        let others = self.node.cluster().regions.len() - 1;
         if let Some(changes) = progress.deleting.take_if(|changes| self.regions_with(changes) == others) {
             self.report(ErasureChange::Deleted(self.id, changes)).await?;
         }
@@ -282,7 +282,7 @@ impl Work<'_> {
     /// Returns the number of other regions that have these changes.
     fn regions_with(&self, changes: &VersionVector) -> usize {
         let (confirmed, nothing) = (self.data.machine.progress(), VersionVector::new());
-        let others = self.node.cluster.regions.iter().filter(|region| region.id != self.node.region.id);
+        let others = self.node.cluster().regions.iter().filter(|region| region.id != self.node.region.id);
         let vectors = others.map(|region| confirmed.get(&region.id).and_then(|all| all.get(&self.partition())));
         vectors.filter(|vector| vector.unwrap_or(&nothing).covers(changes)).count()
     }
@@ -297,7 +297,7 @@ impl Work<'_> {
     }
 
     fn partition(&self) -> PartitionId {
-        self.node.cluster.partition(self.owner.id)
+        self.node.partition_of(self.owner.id)
     }
 
     /// Returns the changes of the tenant's partition that this node has applied.

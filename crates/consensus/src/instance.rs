@@ -1,0 +1,132 @@
+//! Starts openraft and its background tasks on the stored log and state of one group.
+//!
+//! `Defect` conditions are bugs planted for the simulator; they are false in the product.
+
+use crate::error::StartError;
+use crate::gate::Gate;
+use crate::joining::Joining;
+use crate::load::Commits;
+use crate::log::LogStore;
+use crate::machine::Machine;
+use crate::network::Factory;
+use crate::options::GroupOptions;
+use crate::read_index::{Lease, ReadIndexClient};
+use crate::serve::Inbound;
+use crate::state::{Raft, StateMachine};
+use crate::status::{Pulse, pulse};
+use crate::upkeep::{Upkeep, maintain};
+use crate::voting::Voting;
+use futures::future::OptionFuture;
+use model::Defect;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use storage::Log;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use transport::Link;
+
+/// The parts of a group that end when its replica on this node is deleted.
+pub(crate) struct Instance {
+    pub joining: Arc<Joining>,
+    pub options: GroupOptions,
+    pub raft: Raft,
+    pub machine: Arc<dyn Machine>,
+    /// Shut while this leader hears no quorum and keeps silent, so that the others can elect a new one.
+    pub gate: Arc<Gate>,
+    pub inbound: Arc<Inbound>,
+    /// The time for which a quorum has promised this leader to vote for no other node.
+    pub lease: Arc<Lease>,
+    /// Delays votes and campaigns after a start, until a lease granted before it has expired.
+    pub voting: Arc<Voting>,
+    pub read_index_client: ReadIndexClient,
+    pub commits: Arc<Commits>,
+    pub applied: watch::Receiver<Option<u64>>,
+    /// The last log index at the start of this node.
+    pub last_at_start: Option<u64>,
+    pub pulse: watch::Receiver<Pulse>,
+    /// Held while a snapshot is received, so that only one is received at a time.
+    pub receiving: tokio::sync::Mutex<()>,
+    pub tasks: Mutex<JoinSet<()>>,
+}
+
+impl Instance {
+    /// Starts a replica. `sender` publishes its role, term and leader.
+    pub async fn start(
+        options: GroupOptions,
+        log: Arc<dyn Log>,
+        link: Arc<dyn Link>,
+        machine: Arc<dyn Machine>,
+        sender: watch::Sender<Pulse>,
+    ) -> Result<Self, StartError> {
+        let group = options.group;
+        let config = options.config().validate();
+        let config = config.map_err(|error| StartError::Options { group, reason: error.to_string() })?;
+        let joining = Arc::new(Joining::open(&options, &log, &*machine).await?);
+        let mut store = LogStore::open(group, log)?;
+        store.syncs_commits = options.syncs_commits && !options.defect.has(Defect::CommitForgotten);
+        let (state, applied) =
+            StateMachine::open(Arc::clone(&machine)).map_err(|source| StartError::Disk { group, source })?;
+        store.check_reaches(state.applied())?;
+        let last_at_start = store.last();
+        let gate = Arc::new(Gate::default());
+        let shipping = Arc::new(AtomicUsize::new(0));
+        let factory = Factory::new(&options, Arc::clone(&link), Arc::clone(&gate), Arc::clone(&shipping));
+        let (commits, lease) = (Arc::clone(&factory.commits), Arc::clone(&factory.lease));
+        let voting = Arc::new(Voting::new(&options, last_at_start.is_some(), store.lease_ms()?));
+        let raft = Raft::new(options.node.get(), Arc::new(config), factory, store.clone(), state).await;
+        let raft = raft.map_err(|error| StartError::Refused { group, reason: error.to_string() })?;
+        sender.send_replace(pulse(&raft));
+        let pulse = sender.subscribe();
+        let (mut tasks, inbound) = (JoinSet::new(), Arc::new(Inbound::default()));
+        tasks.spawn({
+            let (voting, raft, store) = (Arc::clone(&voting), raft.clone(), store.clone());
+            let (campaigns, joining, inbound) = (!options.has_lost_log, Arc::clone(&joining), Arc::clone(&inbound));
+            async move {
+                let campaigning = async {
+                    joining.end_when_caught_up(&raft, &inbound).await;
+                    OptionFuture::from(campaigns.then(|| voting.begin_campaigns(&raft))).await
+                };
+                futures::join!(voting.store_lease(&store), campaigning);
+            }
+        });
+        let upkeep = Upkeep {
+            inbound: Arc::clone(&inbound),
+            options: options.clone(),
+            raft: raft.clone(),
+            machine: Arc::clone(&machine),
+            store,
+            gate: Arc::clone(&gate),
+            shipping,
+        };
+        tasks.spawn(maintain(upkeep, applied.clone(), sender));
+        let leader = pulse.clone();
+        let (read_index_client, read_index_task) = ReadIndexClient::new(group, link, move || leader.borrow().leader);
+        tasks.spawn(read_index_task);
+        Ok(Self {
+            joining,
+            options,
+            raft,
+            machine,
+            gate,
+            inbound,
+            lease,
+            voting,
+            read_index_client,
+            commits,
+            applied,
+            last_at_start,
+            pulse,
+            receiving: tokio::sync::Mutex::default(),
+            tasks: Mutex::new(tasks),
+        })
+    }
+
+    pub async fn stop(&self) {
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::error!(group = %self.options.group, %error, "the group did not stop cleanly");
+        }
+        let mut tasks = std::mem::take(&mut *self.tasks.lock());
+        tasks.shutdown().await;
+    }
+}

@@ -1,0 +1,120 @@
+//! Keeps an empty replica from voting until it has caught up, and deletes a replica so that a crash leaves no half.
+//!
+//! A node keeps its Raft id when it gets a replica of a group again. With an empty or partial log, it could give a
+//! majority to a node that still believes in earlier members. So it neither votes nor campaigns until its log reaches a
+//! leader's commit index, also across restarts. Its vote is never deleted, so it refuses the leaders of earlier terms.
+
+use crate::error::StartError;
+use crate::log::{COMMITTED, PURGED, meta};
+use crate::machine::Machine;
+use crate::options::GroupOptions;
+use crate::serve::Inbound;
+use crate::shipment::blocking;
+use crate::state::Raft;
+use crate::wire::asks_for_vote;
+use model::{GroupId, codec};
+use openraft::async_runtime::watch::WatchReceiver;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use storage::{Log, LogWrite};
+use tokio::sync::oneshot;
+
+/// The name under which the log stores the [`Stage`].
+const STAGE: &str = "replica";
+
+/// The longest time between two checks of a replica that catches up.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The stage of a replica. New variants go last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Stage {
+    Joined,
+    Joining,
+    Deleting,
+}
+
+pub(crate) struct Joining {
+    group: GroupId,
+    log: Arc<dyn Log>,
+    is_joining: AtomicBool,
+    is_closed: AtomicBool,
+}
+
+impl Joining {
+    /// Reads the stage, and completes a deletion that has begun.
+    pub async fn open(options: &GroupOptions, log: &Arc<dyn Log>, machine: &dyn Machine) -> Result<Self, StartError> {
+        let group = options.group;
+        let disk = |source| StartError::Disk { group, source };
+        let stage = meta::<Stage>(group, &**log, STAGE)?;
+        let is_new = stage.is_none()
+            && options.waits_to_be_added
+            && log.bounds(group).map_err(disk)?.is_none()
+            && machine.position().map_err(disk)?.is_none();
+        let is_joining = AtomicBool::new(is_new || stage.is_some_and(|stage| stage != Stage::Joined));
+        let joining = Self { group, log: Arc::clone(log), is_joining, is_closed: AtomicBool::new(false) };
+        if stage == Some(Stage::Deleting) {
+            joining.delete(machine).await.map_err(disk)?;
+        } else if is_new {
+            joining.store(Stage::Joining, Vec::new()).await.map_err(disk)?;
+        }
+        Ok(joining)
+    }
+
+    pub fn has_joined(&self) -> bool {
+        !self.is_joining.load(Ordering::SeqCst) && !self.is_closed()
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::SeqCst)
+    }
+
+    pub fn set_closed(&self, is_closed: bool) {
+        self.is_closed.store(is_closed, Ordering::SeqCst);
+    }
+
+    pub fn admits(&self, request: &[u8]) -> bool {
+        self.has_joined() || !self.is_closed() && !asks_for_vote(request)
+    }
+
+    /// Returns once the replica has joined. If the disk fails, it never does.
+    pub async fn end_when_caught_up(&self, raft: &Raft, inbound: &Inbound) {
+        let (mut wanted, mut changes) = (None, raft.metrics());
+        while self.is_joining.load(Ordering::SeqCst) {
+            wanted = wanted.or_else(|| inbound.committed());
+            let applied = changes.borrow_watched().last_applied.map(|last| last.index());
+            let has_caught_up = wanted.is_some() && applied >= wanted && !self.is_closed();
+            if has_caught_up && self.store(Stage::Joined, Vec::new()).await.is_ok() {
+                self.is_joining.store(false, Ordering::SeqCst);
+            } else if matches!(tokio::time::timeout(POLL_INTERVAL, changes.changed()).await, Ok(Err(_))) {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Decides the deletion, which the next [`Joining::open`] carries out.
+    pub async fn begin_deletion(&self) -> io::Result<()> {
+        self.set_closed(true);
+        self.store(Stage::Deleting, Vec::new()).await
+    }
+
+    async fn delete(&self, machine: &dyn Machine) -> io::Result<()> {
+        // A checkpoint without files is an empty store.
+        blocking(|| machine.space().install()?.finish(&[]))?;
+        machine.reloaded()?;
+        let group = self.group;
+        let forget = |key| LogWrite::Meta { group, key, value: Vec::new() };
+        let writes = vec![LogWrite::TruncateAfter { group, after: None }, forget(COMMITTED), forget(PURGED)];
+        self.store(Stage::Joining, writes).await
+    }
+
+    /// Makes some writes durable, and the stage after them.
+    async fn store(&self, stage: Stage, mut writes: Vec<LogWrite>) -> io::Result<()> {
+        writes.push(LogWrite::Meta { group: self.group, key: STAGE, value: codec::encode(&stage) });
+        let (sender, receiver) = oneshot::channel();
+        self.log.submit(writes, true, Box::new(move |result| drop(sender.send(result))));
+        receiver.await.unwrap_or_else(|_| Err(io::Error::other("the log has stopped")))
+    }
+}

@@ -1,0 +1,125 @@
+//! The members of a group: reading them, and the steps by which a leader changes them.
+
+use crate::error::ChangeError;
+use crate::group::Group;
+use crate::members::{change, change_error, change_retaining};
+use crate::types::LogId;
+use model::NodeId;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::{ChangeMembers, EmptyNode};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The latest members in this node's log. A step that is decided for them fails if they have changed since.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Members {
+    pub voters: BTreeSet<NodeId>,
+    pub learners: BTreeSet<NodeId>,
+    /// Whether they are committed, and not in joint consensus.
+    pub is_settled: bool,
+    id: Option<LogId>,
+}
+
+impl Members {
+    pub fn contains(&self, node: NodeId) -> bool {
+        self.voters.contains(&node) || self.learners.contains(&node)
+    }
+}
+
+/// One change of members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MemberStep {
+    AddLearner(NodeId),
+    /// Replaces the voters by joint consensus. New ones must be learners, and former ones become learners.
+    SetVoters(BTreeSet<NodeId>),
+    RemoveLearner(NodeId),
+}
+
+impl Group {
+    pub fn members(&self) -> Members {
+        let receiver = self.instance().raft.metrics();
+        let metrics = receiver.borrow_watched();
+        let (id, members) = (*metrics.membership_config.log_id(), metrics.membership_config.membership());
+        Members {
+            voters: members.voter_ids().map(NodeId::new).collect(),
+            learners: members.learner_ids().map(NodeId::new).collect(),
+            is_settled: members.get_joint_config().len() == 1 && metrics.last_applied >= id,
+            id,
+        }
+    }
+
+    /// Returns whether this node has caught up with the group once, and is a member as far as it knows.
+    pub fn is_member(&self) -> bool {
+        let instance = self.instance();
+        let receiver = instance.raft.metrics();
+        let metrics = receiver.borrow_watched();
+        instance.joining.has_joined() && metrics.membership_config.get_node(&metrics.id).is_some()
+    }
+
+    /// Returns whether this node would vote if it were a voter: it has caught up since its replica was last empty.
+    pub fn has_joined(&self) -> bool {
+        self.instance().joining.has_joined()
+    }
+
+    /// Refuses or accepts all messages of the group, so that no leader promotes a replica that is about to be deleted.
+    pub fn set_closed(&self, is_closed: bool) {
+        self.instance().joining.set_closed(is_closed);
+    }
+
+    /// Takes one step, if `from` are still the members. Works on the leader only.
+    pub async fn change_members(&self, from: &Members, step: MemberStep) -> Result<(), ChangeError> {
+        let step = match step {
+            MemberStep::AddLearner(node) => ChangeMembers::AddNodes(BTreeMap::from([(node.get(), EmptyNode {})])),
+            MemberStep::SetVoters(voters) => {
+                ChangeMembers::ReplaceAllVoters(voters.iter().map(|id| id.get()).collect())
+            }
+            MemberStep::RemoveLearner(node) => ChangeMembers::RemoveNodes(BTreeSet::from([node.get()])),
+        };
+        change_retaining(&self.instance().raft, step, from.id, true).await
+    }
+
+    /// Adds a learner and waits until it has every entry committed before this call. Has no timeout. Leader only.
+    pub async fn add_learner(&self, node: NodeId) -> Result<(), ChangeError> {
+        self.add_and_catch_up(node).await.map(|_| ())
+    }
+
+    /// Adds a learner, waits as [`Group::add_learner`] does, then promotes it to a voter.
+    pub async fn add_voter(&self, node: NodeId) -> Result<(), ChangeError> {
+        let members = self.add_and_catch_up(node).await?;
+        change(&self.instance().raft, ChangeMembers::AddVoterIds([node.get()].into()), members).await
+    }
+
+    /// Removes a voter or a learner, and all that the leader knows about its log. Commits an entry even if the node is
+    /// no member, so that a leader that was replaced cannot succeed. Works on the leader only.
+    pub async fn remove_member(&self, node: NodeId) -> Result<(), ChangeError> {
+        let members = self.instance().raft.metrics().borrow_watched().membership_config.clone();
+        let nodes = BTreeSet::from([node.get()]);
+        let is_voter = members.voter_ids().any(|id| id == node.get());
+        let removal = if is_voter { ChangeMembers::RemoveVoters(nodes) } else { ChangeMembers::RemoveNodes(nodes) };
+        change(&self.instance().raft, removal, *members.log_id()).await
+    }
+
+    /// Adds a learner and waits until it has caught up. Returns the id of the membership entry at that moment.
+    async fn add_and_catch_up(&self, node: NodeId) -> Result<Option<LogId>, ChangeError> {
+        // `false` skips openraft's own wait, which ends while thousands of entries, possibly all, are still missing.
+        let added =
+            self.instance().raft.add_learner(node.get(), EmptyNode {}, false).await.map_err(change_error)?.log_id;
+        let mut changes = self.instance().raft.metrics();
+        loop {
+            {
+                let metrics = changes.borrow_watched();
+                let members = &metrics.membership_config;
+                // Only a leader has replication progress: the last entry that each member is known to have.
+                let Some(matched) = &metrics.replication else {
+                    return Err(ChangeError::NotLeader { leader: metrics.current_leader.map(NodeId::new) });
+                };
+                if matched.get(&node.get()).is_some_and(|matched| *matched >= Some(added)) {
+                    return Ok(*members.log_id());
+                }
+                if *members.log_id() >= Some(added) && members.get_node(&node.get()).is_none() {
+                    return Err(ChangeError::Refused { reason: "the learner was removed meanwhile".into() });
+                }
+            }
+            changes.changed().await.map_err(|_| ChangeError::Stopped)?;
+        }
+    }
+}

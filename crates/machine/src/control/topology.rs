@@ -1,0 +1,70 @@
+//! Stores the topology. Its next version is computed elsewhere, and takes effect only directly after the present one.
+
+use super::state::put_tenant;
+use super::{Control, ControlOutcome, erasure, platform};
+use crate::compat::{Edition, since};
+use crate::keys;
+use crate::view::View;
+use model::codec::encode;
+use model::{RegionId, Tenant, TenantId, Topology};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub const ROW: &[u8] = b"T";
+
+/// The next topology, and what changes with it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Update {
+    pub topology: Topology,
+    /// The new regions of tenants, the home first.
+    pub tenants: BTreeMap<TenantId, Vec<RegionId>>,
+    /// What a person asks for, in words, if a second person may have to approve it. It is the same in each repetition.
+    pub effects: Vec<String>,
+}
+
+impl From<Topology> for Update {
+    fn from(topology: Topology) -> Self {
+        Self { topology, tenants: BTreeMap::new(), effects: Vec::new() }
+    }
+}
+
+pub(super) fn replace(
+    control: &mut Control,
+    view: &mut View,
+    update: Update,
+    (edition, now_ms): (Edition, u64),
+) -> ControlOutcome {
+    let Update { topology, tenants, .. } = update;
+    if edition < since::TOPOLOGY {
+        return ControlOutcome::Invalid("this requires all nodes of the cluster to be upgraded".into());
+    }
+    if topology.epoch != control.topology.epoch + 1 {
+        return ControlOutcome::Exists;
+    }
+    // A tenant may have been created since the update was computed.
+    let exists = |region: &RegionId| topology.cluster.region(*region).is_some();
+    let is_stranded = |tenant: &&Arc<Tenant>| {
+        tenant.id != TenantId::PLATFORM && !tenants.get(&tenant.id).unwrap_or(&tenant.allowed_regions).iter().all(exists)
+    };
+    if let Some(tenant) = control.tenants.values().find(is_stranded) {
+        return ControlOutcome::Invalid(format!("tenant {} would be left in a region that is gone", tenant.name));
+    }
+    for (id, allowed_regions) in tenants {
+        if let Some(old) = control.tenants.get(&id).filter(|_| id != TenantId::PLATFORM).cloned() {
+            put_tenant(control, view, Tenant { allowed_regions, ..Tenant::clone(&old) });
+        }
+    }
+    view.put(keys::DATA, ROW, encode(&topology));
+    control.set_topology(topology);
+    erasure::end_complete(control, view, now_ms);
+    ControlOutcome::Noted
+}
+
+impl Control {
+    /// Sets the topology, and with it the regions of the platform's own tenant.
+    pub(super) fn set_topology(&mut self, topology: Topology) {
+        self.insert_tenant(platform::tenant(&topology.cluster));
+        self.topology = Arc::new(topology);
+    }
+}

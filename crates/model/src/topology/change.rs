@@ -1,0 +1,62 @@
+//! Changes of the topology. One runs at a time.
+
+use super::Layout;
+use crate::{GroupId, NodeId, PartitionId, RegionId, TenantId};
+use serde::{Deserialize, Serialize};
+
+/// New variants go last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// Gives a node that has joined its replicas. It begins by itself once the node runs.
+    Admit(NodeId),
+    Drain(NodeId),
+    Undrain(NodeId),
+    RemoveNode {
+        node: NodeId,
+        /// Whether the node will never run again, and so cannot destroy its key.
+        is_dead: bool,
+        allows_fewer_copies: bool,
+    },
+    SetRack(NodeId, Option<String>),
+    /// Spreads replicas and partitions evenly over the active nodes.
+    Rebalance,
+    MovePartition(PartitionId, GroupId),
+    /// Gives a tenant these regions; the first one becomes its home.
+    MoveTenant(TenantId, Vec<RegionId>),
+    FenceRegion(RegionId),
+    UnfenceRegion(RegionId),
+    ForgetRegion {
+        region: RegionId,
+        /// Whether tenants may lose their only copy.
+        accepts_loss: bool,
+    },
+    RemoveRegion(RegionId),
+}
+
+/// The change that is in progress.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Running {
+    /// The epoch with which it began.
+    pub id: u64,
+    pub change: Change,
+    /// A description for people, such as `remove node eu-2`.
+    pub title: String,
+    /// The login of the person who began it.
+    pub by: String,
+    pub began_ms: u64,
+    /// The number of the present stage, from 0. Each kind of change has its own stages.
+    pub stage: u8,
+    /// The layout before it, to which a cancellation returns.
+    pub before: Layout,
+}
+
+/// A change that has ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finished {
+    pub id: u64,
+    pub title: String,
+    pub by: String,
+    pub began_ms: u64,
+    pub ended_ms: u64,
+    pub is_cancelled: bool,
+}

@@ -1,0 +1,149 @@
+//! The topology: the nodes and regions that a cluster has now, and the wanted place of each replica and partition.
+//!
+//! The control group stores it, and each change raises its epoch. Until a cluster is adopted, its topology has the epoch
+//! 0 and follows from the description: every node votes in every group. Groups move towards the [`Layout`] by
+//! themselves, so it says where data shall be, and never proves where it is.
+
+mod change;
+mod layout;
+mod node;
+mod region;
+mod residence;
+mod trust;
+
+pub use change::{Change, Finished, Running};
+pub use layout::{COPIES, Layout};
+pub use node::{FormerNode, JoinToken, KeyDestruction, Member, NodeState};
+pub use region::*;
+pub use residence::*;
+pub use trust::*;
+
+use crate::cluster::{Cluster, Environment};
+use crate::{GroupId, NodeId, PartitionId, RegionId, TenantId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Topology {
+    /// The version; 0 until the cluster is adopted.
+    pub epoch: u64,
+    /// The present regions and nodes, also those that join or leave.
+    pub cluster: Cluster,
+    /// The description at the adoption. Log entries from before it were applied with it, and must be again.
+    pub founding: Cluster,
+    pub members: BTreeMap<NodeId, Member>,
+    /// The states of the regions that do not simply serve.
+    pub regions: BTreeMap<RegionId, RegionState>,
+    pub layout: Layout,
+    /// The groups in which some region may still have a partition, besides the one in the layout.
+    pub unsettled: BTreeMap<PartitionId, BTreeSet<GroupId>>,
+    /// The tenants whose regions were changed.
+    pub residences: BTreeMap<TenantId, Residence>,
+    /// The unexpired tokens for new nodes, by their hash.
+    pub tokens: BTreeMap<[u8; 32], JoinToken>,
+    pub trust: Trust,
+    pub running: Option<Running>,
+    /// The latest changes that have ended, oldest first.
+    pub finished: Vec<Finished>,
+    pub former_nodes: BTreeMap<NodeId, FormerNode>,
+    pub former_regions: BTreeMap<RegionId, FormerRegion>,
+}
+
+impl Default for Topology {
+    /// Returns the topology of a cluster without nodes.
+    fn default() -> Self {
+        let (name, environment) = (String::new(), Environment::Development);
+        let (regions, links) = (Vec::new(), Vec::new());
+        Self::seed(&Cluster { name, environment, partitions: 1, groups: 1, detection_shards: 1, regions, links })
+    }
+}
+
+impl Topology {
+    /// Returns the topology of a cluster that is not adopted.
+    pub fn seed(cluster: &Cluster) -> Self {
+        Self {
+            epoch: 0,
+            cluster: cluster.clone(),
+            founding: cluster.clone(),
+            members: cluster.nodes().map(|(_, node)| (node.id, Member::default())).collect(),
+            regions: BTreeMap::new(),
+            layout: Layout::everywhere(cluster),
+            unsettled: BTreeMap::new(),
+            residences: BTreeMap::new(),
+            tokens: BTreeMap::new(),
+            trust: Trust::default(),
+            running: None,
+            finished: Vec::new(),
+            former_nodes: BTreeMap::new(),
+            former_regions: BTreeMap::new(),
+        }
+    }
+
+    pub const fn is_adopted(&self) -> bool {
+        self.epoch > 0
+    }
+
+    /// Returns a copy with the next epoch, to be changed and committed.
+    #[must_use]
+    pub fn next(&self) -> Self {
+        Self { epoch: self.epoch + 1, ..self.clone() }
+    }
+
+    /// Returns the state of a node, or `None` if it is not in the cluster.
+    pub fn state_of(&self, node: NodeId) -> Option<NodeState> {
+        self.members.get(&node).map(|member| member.state)
+    }
+
+    pub fn region_of(&self, node: NodeId) -> Option<RegionId> {
+        self.cluster.node(node).map(|(region, _)| region.id)
+    }
+
+    /// Returns the nodes of a region, in any state.
+    pub fn nodes_in(&self, region: RegionId) -> Vec<NodeId> {
+        self.cluster.region(region).into_iter().flat_map(|region| &region.nodes).map(|node| node.id).collect()
+    }
+
+    /// Returns the name of a present or former node, or else its id.
+    pub fn node_name(&self, id: NodeId) -> String {
+        let present = self.cluster.node(id).map(|(_, node)| &node.name);
+        present.or_else(|| Some(&self.former_nodes.get(&id)?.name)).map_or_else(|| id.to_string(), String::clone)
+    }
+
+    /// Returns the name of a present or former region, or else its id.
+    pub fn region_name(&self, id: RegionId) -> String {
+        let present = self.cluster.region(id).map(|region| &region.name);
+        present.or_else(|| Some(&self.former_regions.get(&id)?.name)).map_or_else(|| id.to_string(), String::clone)
+    }
+
+    /// Returns the group that shall have a partition, in every region.
+    pub fn group_of(&self, partition: PartitionId) -> GroupId {
+        self.layout.moved.get(&partition).copied().unwrap_or_else(|| partition.group(self.cluster.groups))
+    }
+
+    /// Returns the wanted voters of a group, the preferred leader first. The region does not matter for control.
+    pub fn voters(&self, region: RegionId, group: GroupId) -> &[NodeId] {
+        match group {
+            GroupId::CONTROL => &self.layout.control,
+            _ => self.layout.replicas.get(&(region, group)).map_or(&[], Vec::as_slice),
+        }
+    }
+
+    /// Returns the wanted members of a group. All nodes follow the control group and their region's home group.
+    pub fn wanted_members(&self, region: RegionId, group: GroupId) -> BTreeSet<NodeId> {
+        match group {
+            GroupId::CONTROL => self.members.keys().copied().collect(),
+            _ if group == self.cluster.home() => self.nodes_in(region).into_iter().collect(),
+            _ => self.voters(region, group).iter().copied().collect(),
+        }
+    }
+
+    /// Returns the nodes of a region in the order in which to ask them for a group: its wanted voters first. Those are
+    /// rotated by `turn`, to spread the load.
+    pub fn candidates(&self, region: RegionId, group: GroupId, turn: usize) -> Vec<NodeId> {
+        let mut nodes = self.voters(region, group).to_vec();
+        let count = nodes.len().max(1);
+        nodes.rotate_left(turn % count);
+        let others: Vec<NodeId> = self.nodes_in(region).into_iter().filter(|node| !nodes.contains(node)).collect();
+        [nodes, others].concat()
+    }
+}

@@ -1,0 +1,74 @@
+//! The life of a node in the topology: invited by a token, a member, and on record after its removal.
+
+use crate::NodeId;
+use serde::{Deserialize, Serialize};
+
+/// New variants go last.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeState {
+    /// It has used its token, and serves no client yet.
+    Joining,
+    #[default]
+    Active,
+    /// It leads nothing, runs no leased task, and gets no replica.
+    Draining,
+    /// It has no vote any more, and is to destroy its key.
+    Leaving,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    pub state: NodeState,
+    /// The failure domain. The replicas of a group are in different ones if possible.
+    pub rack: Option<String>,
+    /// The node whose replicas a joining one takes, and which is removed then.
+    pub replaces: Option<NodeId>,
+    /// The report of a leaving node.
+    pub destruction: Option<KeyDestruction>,
+}
+
+/// The permission for one node to join.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JoinToken {
+    pub name: String,
+    /// The name of the region, which the node founds if it is new.
+    pub region: String,
+    pub zone: String,
+    pub rack: Option<String>,
+    pub replaces: Option<NodeId>,
+    /// The login of the person who asked for it.
+    pub by: String,
+    pub expires_ms: u64,
+    /// The node that has used it, with the hash of its public key. Only that key may repeat the request.
+    pub used_by: Option<(NodeId, [u8; 32])>,
+}
+
+/// A node that was removed. Its id and name are never used again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerNode {
+    pub name: String,
+    /// The name of its region.
+    pub region: String,
+    pub removed_ms: u64,
+    /// `None` while its disk may still be readable.
+    pub destruction: Option<KeyDestruction>,
+}
+
+/// The record that the disk of a removed node cannot be read any more. New variants go last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeyDestruction {
+    /// The node has reported it, with the names of the keys. It has none if its data was not encrypted.
+    Reported { at_ms: u64, keys: Vec<String> },
+    /// A person has stated that the disk is destroyed.
+    Attested { at_ms: u64, by: String, evidence: String },
+}
+
+impl KeyDestruction {
+    /// Returns whether the disk is unreadable. Deleting files that were not encrypted does not make it so.
+    pub const fn is_effective(&self) -> bool {
+        match self {
+            Self::Reported { keys, .. } => !keys.is_empty(),
+            Self::Attested { .. } => true,
+        }
+    }
+}

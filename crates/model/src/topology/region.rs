@@ -1,0 +1,49 @@
+//! The states of regions, and the record of those that are gone.
+
+use super::Topology;
+use crate::{NodeId, Origin, PartitionId, RegionId, Tenant, VersionVector};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The changes of a fenced region that each other region had when it stopped taking them, by region and partition.
+pub type Cuts = BTreeMap<RegionId, BTreeMap<PartitionId, VersionVector>>;
+
+/// The state of a region that does not simply serve. New variants go last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RegionState {
+    /// It fetches the platform's data, and serves no client yet. Its first node has created its groups.
+    Joining { founder: NodeId },
+    /// No other region takes changes from it.
+    Fenced { at_ms: u64, cuts: Cuts },
+    /// It serves no client any more, and hands its last changes over.
+    Leaving,
+}
+
+/// A region that was removed or forgotten. Its id and name are never used again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerRegion {
+    pub name: String,
+    pub at_ms: u64,
+    /// The cuts of a region that was forgotten; `None` if it was removed with all its changes handed over.
+    pub cuts: Option<Cuts>,
+}
+
+impl Topology {
+    /// Returns whether a region is in the cluster, and neither joins, leaves nor is fenced.
+    pub fn is_serving(&self, region: RegionId) -> bool {
+        !self.regions.contains_key(&region) && self.cluster.region(region).is_some()
+    }
+
+    /// Returns whether other regions take changes and commands directly from a region.
+    pub fn is_source(&self, region: RegionId) -> bool {
+        self.cluster.region(region).is_some() && !matches!(self.regions.get(&region), Some(RegionState::Fenced { .. }))
+    }
+
+    /// Returns whether the content of a change of a forgotten region has reached no other region of its tenant. All
+    /// regions then go on with its header alone.
+    pub fn is_lost(&self, tenant: &Tenant, partition: PartitionId, origin: Origin, sequence: u64) -> bool {
+        let Some(FormerRegion { cuts: Some(cuts), .. }) = self.former_regions.get(&origin.region) else { return false };
+        let had = |region| cuts.get(region)?.get(&partition).map(|vector| vector.get(origin));
+        tenant.allowed_regions.iter().filter_map(had).all(|last| last < sequence)
+    }
+}

@@ -1,0 +1,124 @@
+//! Typed requests between nodes. A topic defines a [`Call`], and registers its handler in [`Calls`].
+//!
+//! Nodes of earlier releases refuse them, so they are sent only once the cluster has `since::TOPOLOGY`.
+
+use crate::Node;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use model::codec::{decode, encode};
+use model::{GroupId, NodeId, RegionId};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use transport::{Link, LinkError, Peer, Service};
+
+/// A request to another node.
+pub trait Call: Serialize + DeserializeOwned + Send + Sync + 'static {
+    /// The unique name, which is part of the wire format.
+    const NAME: &'static str;
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    /// Whether nodes of other regions may send it. Its handler then has to enforce residency itself.
+    const CROSSES_REGIONS: bool = false;
+    const SERVICE: Service = Service::Call;
+    type Response: Serialize + DeserializeOwned + Send;
+}
+
+type Handler = Box<dyn Fn(Peer, &[u8]) -> Option<BoxFuture<'static, Option<Bytes>>> + Send + Sync>;
+
+/// The handlers of a node.
+pub struct Calls {
+    region: RegionId,
+    handlers: BTreeMap<&'static str, Handler>,
+}
+
+impl Calls {
+    pub const fn new(region: RegionId) -> Self {
+        Self { region, handlers: BTreeMap::new() }
+    }
+
+    /// Registers the handler of a request. It returns `None` to refuse it, and must then have done nothing.
+    pub fn on<T, C, F>(&mut self, topic: &Arc<T>, handle: fn(Arc<T>, Peer, C) -> F)
+    where
+        T: Send + Sync + 'static,
+        C: Call,
+        F: Future<Output = Option<C::Response>> + Send + 'static,
+    {
+        let (topic, region) = (Arc::clone(topic), self.region);
+        let handler: Handler = Box::new(move |peer, request| {
+            let request = decode(request).ok().filter(|_| C::CROSSES_REGIONS || peer.region == region)?;
+            let work = handle(Arc::clone(&topic), peer, request);
+            Some(Box::pin(async move { work.await.map(|response| encode(&response).into()) }))
+        });
+        assert!(self.handlers.insert(C::NAME, handler).is_none(), "two calls are named {}", C::NAME);
+    }
+
+    /// Serves a request: its name, a zero byte, and its encoding.
+    pub async fn answer(&self, peer: &Peer, request: &[u8]) -> Option<Bytes> {
+        let (name, rest) = request.split_at(request.iter().position(|byte| *byte == 0)?);
+        self.handlers.get(str::from_utf8(name).ok()?)?(peer.clone(), &rest[1..])?.await
+    }
+}
+
+fn framed<C: Call>(request: &C) -> Bytes {
+    [C::NAME.as_bytes(), &[0], &encode(request)].concat().into()
+}
+
+/// Sends a request to another node. It works before this node has started.
+pub async fn send<C: Call>(link: &dyn Link, to: NodeId, request: &C) -> Result<C::Response, LinkError> {
+    decode(&link.call(to, C::SERVICE, framed(request), C::TIMEOUT).await?).map_err(|_| LinkError::Closed(to))
+}
+
+/// Returns whether it is certain that a failed request has done nothing.
+pub const fn has_done_nothing(error: &LinkError) -> bool {
+    matches!(error, LinkError::Unreachable(_) | LinkError::Refused(_))
+}
+
+impl Node {
+    /// Sends a request to a node, which may be this one.
+    pub async fn call<C: Call>(&self, to: NodeId, request: &C) -> Result<C::Response, LinkError> {
+        if to != self.local.id {
+            return send(&*self.world.link, to, request).await;
+        }
+        let calls = self.calls.get().and_then(Weak::upgrade).ok_or(LinkError::Refused(to))?;
+        let own = Peer { node: to, region: self.region.id, zone: self.local.zone.clone() };
+        let response = tokio::time::timeout(C::TIMEOUT, calls.answer(&own, &framed(request))).await;
+        let response = response.map_err(|_| LinkError::Timeout(to))?.ok_or(LinkError::Refused(to))?;
+        decode(&response).map_err(|_| LinkError::Closed(to))
+    }
+
+    /// Sends a request to a node of this region that holds a group: this one, else its leader, else any. Gives up early
+    /// if that node stops responding.
+    pub async fn call_holder<C: Call>(&self, group: GroupId, request: &C) -> Result<C::Response, LinkError> {
+        if self.holds(group) {
+            return self.call(self.local.id, request).await;
+        }
+        self.call_other_holder(group, request).await
+    }
+
+    /// Like [`Node::call_holder`], but never to this node.
+    pub async fn call_other_holder<C: Call>(&self, group: GroupId, request: &C) -> Result<C::Response, LinkError> {
+        let holder = self.locator.find(group).await.ok_or(LinkError::Unreachable(self.local.id))?.node;
+        let response = tokio::select! {
+            biased;
+            response = self.call(holder, request) => response,
+            () = self.locator.lost(group, holder) => Err(LinkError::Timeout(holder)),
+        };
+        if response.is_err() {
+            self.locator.forget(group).await;
+        }
+        response
+    }
+
+    /// Sends a request to the nodes of a region in turn, a group's voters first, until one responds. The request must
+    /// be safe to repeat.
+    pub async fn call_region<C: Call>(&self, region: RegionId, group: GroupId, request: &C) -> Option<C::Response> {
+        for to in self.candidates(region, group) {
+            if let Ok(response) = self.call(to, request).await {
+                return Some(response);
+            }
+        }
+        None
+    }
+}

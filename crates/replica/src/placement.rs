@@ -1,0 +1,121 @@
+//! The place of data, as this node knows it: the nodes and regions, the group of each partition, its own replicas.
+//!
+//! A node has an object for every group of its region, but an empty state in those that it does not hold. Code that
+//! reads a group's state must therefore check [`Node::holds`], or run for a request that was routed to a holder.
+
+use crate::{DataGroup, Node};
+use api::relay::Place;
+use model::cluster::{Cluster, Node as NodeConfig};
+use model::{GroupId, NodeId, Origin, PartitionId, RegionId, TenantId, Topology};
+use std::sync::Arc;
+
+/// The region of this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OwnRegion {
+    pub id: RegionId,
+    pub name: String,
+    /// The incarnation that this node's data belongs to.
+    pub incarnation: u16,
+}
+
+impl OwnRegion {
+    /// Returns the origin of this region's new changes.
+    pub const fn origin(&self) -> Origin {
+        Origin::new(self.id, self.incarnation)
+    }
+}
+
+impl Node {
+    /// Returns the newest topology that this node knows. That in [`Node::control`] may be older.
+    pub fn topology(&self) -> Arc<Topology> {
+        self.known.get()
+    }
+
+    pub fn is_adopted(&self) -> bool {
+        self.known.with(Topology::is_adopted)
+    }
+
+    /// Returns the present regions and nodes, with the present incarnation of this node's region.
+    pub fn cluster(&self) -> Arc<Cluster> {
+        let (topology, mut cached) = (self.topology(), self.described.lock());
+        if let Some((_, cluster)) = cached.as_ref().filter(|(epoch, _)| *epoch >= topology.epoch) {
+            return Arc::clone(cluster);
+        }
+        let mut cluster = topology.cluster.clone();
+        let own = cluster.regions.iter_mut().filter(|region| region.id == self.region.id);
+        own.for_each(|region| region.incarnation = self.region.incarnation);
+        Arc::clone(&cached.insert((topology.epoch, Arc::new(cluster))).1)
+    }
+
+    /// Returns the present nodes of this region, with this one.
+    pub fn region_nodes(&self) -> Vec<NodeConfig> {
+        self.known
+            .with(|topology| topology.cluster.region(self.region.id).map(|own| own.nodes.clone()))
+            .unwrap_or_default()
+    }
+
+    /// Returns the nodes of any region in the order in which to ask them for a group.
+    pub fn candidates(&self, region: RegionId, group: GroupId) -> Vec<NodeId> {
+        let topology = self.topology();
+        let own = topology.nodes_in(self.region.id).iter().position(|id| *id == self.local.id);
+        topology.candidates(region, group, own.unwrap_or(0))
+    }
+
+    pub fn partition_of(&self, tenant: TenantId) -> PartitionId {
+        tenant.partition(self.shape.partitions)
+    }
+
+    /// Returns the group that has a tenant in this region.
+    pub fn group_of(&self, tenant: TenantId) -> GroupId {
+        self.group_of_partition(self.partition_of(tenant))
+    }
+
+    /// Returns the group that has a partition in this region, as the home group has recorded it.
+    pub fn group_of_partition(&self, partition: PartitionId) -> GroupId {
+        self.home().machine.route(partition).unwrap_or_else(|| partition.group(self.shape.groups))
+    }
+
+    /// Returns the id of [`Node::home`]. The platform's partition never moves.
+    pub fn home_id(&self) -> GroupId {
+        self.partition_of(TenantId::PLATFORM).group(self.shape.groups)
+    }
+
+    /// Returns whether this node has a replica of a group that has caught up. It may lag like any follower.
+    pub fn holds(&self, group: GroupId) -> bool {
+        if !self.is_adopted() || group == GroupId::CONTROL || group == self.home_id() {
+            return true;
+        }
+        // A node that was removed from a group may never be told.
+        let is_wanted = || self.known.with(|topology| topology.voters(self.region.id, group).contains(&self.local.id));
+        self.data.get(&group).is_some_and(|data| data.group.is_member() && (is_wanted() || data.group.is_led()))
+    }
+
+    /// Returns the data groups that this node holds.
+    pub fn held(&self) -> impl Iterator<Item = &DataGroup> {
+        self.data.values().filter(|data| self.holds(data.group.id()))
+    }
+
+    /// Returns whether [`Node::data_of`] has a tenant's partition.
+    pub fn serves(&self, tenant: TenantId) -> bool {
+        self.place(tenant) != Place::Elsewhere
+    }
+
+    /// Returns where a tenant's requests are served. Compare it before and after a read outside of a routed request.
+    pub fn place(&self, tenant: TenantId) -> Place {
+        let (partition, data) = (self.partition_of(tenant), self.data_of(tenant));
+        let version = (data.group.id().get(), data.machine.generation(partition), data.group.deletions());
+        if !self.holds(data.group.id()) || !data.machine.owns(partition) {
+            return Place::Elsewhere;
+        }
+        let may_move =
+            self.known.with(|topology| topology.running.is_some() || topology.unsettled.contains_key(&partition));
+        Place::Here { version, may_move }
+    }
+}
+
+/// The numbers of partitions and groups, which never change.
+#[derive(Clone, Copy, Debug)]
+pub struct Shape {
+    pub partitions: u16,
+    pub groups: u16,
+}

@@ -1,0 +1,41 @@
+//! Adoption: the control plane takes the topology over from the descriptions of the nodes. There is no way back.
+
+use crate::manager::{Manager, RESOURCE};
+use crate::survey::{Survey, description};
+use api::types::Who;
+use api::{ApiResult, Problem};
+use machine::compat::since;
+use machine::draft::AuditDraft;
+
+pub(crate) const WARNING: &str = "this adopts the cluster: from then on the control plane has the nodes, and cluster.toml is only a seed";
+
+impl Manager {
+    pub(crate) fn require_edition(&self) -> ApiResult<()> {
+        let is_upgraded = self.node.control().edition >= since::TOPOLOGY;
+        if is_upgraded { Ok(()) } else { Err(Problem::conflict(replica::control::OLD_NODES)) }
+    }
+
+    /// Commits the present nodes as epoch 1, unless that was done. No data moves.
+    pub(crate) async fn adopt(&self, who: &Who) -> ApiResult<()> {
+        let seed = self.node.topology();
+        if seed.is_adopted() {
+            return Ok(());
+        }
+        self.require_edition()?;
+        let survey = Survey::take(&self.node, &seed, false).await;
+        for (id, report) in seed.members.keys().map(|id| (*id, survey.0.get(id))) {
+            if report.is_some_and(|report| report.epoch == 0 && report.description != description(&seed)) {
+                let (other, own) = (seed.node_name(id), &self.node.local.name);
+                return Err(Problem::conflict(format!("{other} and {own} have different cluster.toml files: make them equal")));
+            }
+        }
+        // A dead node must not prevent its own replacement. The commit needs a majority anyway.
+        let mut next = seed.next();
+        crate::trust::adopt(self, &mut next).await?;
+        let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(who, audit::Action::TopologyAdopt) };
+        if !self.try_commit(next.into(), draft).await? && !self.node.is_adopted() {
+            return Err(crate::manager::outdated());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,214 @@
+//! Evens out the bytes of the nodes, then their leaders, by moving replicas and partitions.
+//!
+//! It is a local search on the sum of the squared loads: each round makes the move that lowers it most. It stops once
+//! no node is much above the mean, so a second plan has nothing to do.
+
+use crate::place::{GROUP_BYTES_MIN, active_nodes, rack_mates, refill};
+use crate::plan::{Facts, Plan, Refusal, unsettle};
+use model::topology::COPIES;
+use model::{GroupId, NodeId, PartitionId, RegionId, TenantId, Topology};
+use std::collections::BTreeMap;
+
+/// The least weight of a partition with tenants, in bytes. Small tenants are thus spread by their number.
+const PARTITION_BYTES_MIN: u64 = 16 * 1024;
+
+/// Partitions move only while a node is this far above its region's mean.
+const TOLERANCE_PERCENT: i128 = 110;
+
+/// The sizes of the partitions of each region that has more nodes than copies.
+type Sizes = BTreeMap<RegionId, BTreeMap<PartitionId, u64>>;
+
+type Loads = BTreeMap<NodeId, i128>;
+
+pub(crate) fn plan(facts: Facts<'_>) -> Plan {
+    let (mut next, mut sizes) = (facts.topology.next(), Sizes::new());
+    let regions: Vec<RegionId> = next.cluster.regions.iter().map(|one| one.id).filter(|id| next.is_serving(*id)).collect();
+    for region in &regions {
+        refill(&mut next, facts.survey, *region, None);
+        if active_nodes(&next, *region).len() > COPIES {
+            let mut of_region = facts.survey.partition_bytes(&next, *region);
+            of_region.values_mut().for_each(|size_bytes| *size_bytes += PARTITION_BYTES_MIN);
+            sizes.insert(*region, of_region);
+        }
+    }
+    spread_over_racks(&mut next, &regions);
+    for (region, of_region) in &sizes {
+        while move_replica(&mut next, *region, of_region) {}
+    }
+    empty_home(&mut next, &sizes);
+    while move_partition(&mut next, &sizes) {}
+    let leaders: usize = regions.iter().map(|region| spread_leaders(&mut next, *region)).sum();
+    unsettle(facts.topology, &mut next);
+    let groups = usize::from(next.cluster.groups);
+    let is_large = |region: &&RegionId| active_nodes(&next, **region).len() > COPIES * (groups - 1).max(1);
+    let large: Vec<String> = regions.iter().filter(is_large).map(|region| next.region_name(*region)).collect();
+    let mut plan = Plan::new("rebalance".into(), next);
+    plan.steps.extend((leaders > 0).then(|| format!("move {leaders} leaders")));
+    let unused = |name: &String| format!("region {name} has more nodes than its {groups} groups can use for records");
+    plan.warnings.extend(large.iter().map(unused));
+    plan
+}
+
+pub(crate) fn plan_partition(facts: Facts<'_>, partition: PartitionId, to: GroupId) -> Result<Plan, Refusal> {
+    let cluster = &facts.topology.cluster;
+    if partition == cluster.partition(TenantId::PLATFORM) {
+        return Err("this partition has the platform's own records, and stays in the home group".into());
+    }
+    if to.get() >= cluster.groups {
+        return Err(format!("there is no group {}: the groups are 0 to {}", to.get(), cluster.groups - 1));
+    }
+    let mut next = facts.topology.next();
+    assign(&mut next, partition, to);
+    unsettle(facts.topology, &mut next);
+    Ok(Plan::new(format!("move partition {} to group {}", partition.get(), to.get()), next))
+}
+
+fn assign(next: &mut Topology, partition: PartitionId, to: GroupId) {
+    if partition.group(next.cluster.groups) == to {
+        next.layout.moved.remove(&partition);
+    } else {
+        next.layout.moved.insert(partition, to);
+    }
+}
+
+/// Returns the groups that only their voters store.
+fn spread_groups(topology: &Topology) -> Vec<GroupId> {
+    (0..topology.cluster.groups).map(GroupId::new).filter(|group| *group != topology.cluster.home()).collect()
+}
+
+/// Leaves each group [`COPIES`] voters in each region, in as many racks as possible.
+fn spread_over_racks(next: &mut Topology, regions: &[RegionId]) {
+    let spread = |topology: &Topology, region, mut voters: Vec<NodeId>| {
+        while let Some(at) = (0..voters.len()).max_by_key(|at| rack_mates(topology, voters[*at], &voters)) {
+            let worst = voters.remove(at);
+            if voters.len() >= COPIES {
+                continue;
+            }
+            let free = active_nodes(topology, region).into_iter().filter(|node| !voters.contains(node));
+            let mates = |node: &NodeId| rack_mates(topology, *node, &voters);
+            let better = free.min_by_key(mates).filter(|node| mates(node) < mates(&worst));
+            voters.insert(at, better.unwrap_or(worst));
+            if better.is_none() {
+                break;
+            }
+        }
+        voters
+    };
+    let mut control = Vec::new();
+    for region in regions {
+        for group in (0..next.cluster.groups).map(GroupId::new) {
+            let voters = spread(next, *region, next.voters(*region, group).to_vec());
+            next.layout.replicas.insert((*region, group), voters);
+        }
+        let own = next.layout.control.iter().copied().filter(|node| next.region_of(*node) == Some(*region));
+        control.extend(spread(next, *region, own.collect()));
+    }
+    next.layout.control = control;
+}
+
+fn weights(topology: &Topology, sizes: &BTreeMap<PartitionId, u64>) -> BTreeMap<GroupId, i128> {
+    let mut weights: BTreeMap<GroupId, i128> = spread_groups(topology).into_iter().map(|id| (id, GROUP_BYTES_MIN.into())).collect();
+    for (partition, size_bytes) in sizes {
+        weights.entry(topology.group_of(*partition)).and_modify(|weight| *weight += i128::from(*size_bytes));
+    }
+    weights
+}
+
+fn loads(topology: &Topology, region: RegionId, sizes: &BTreeMap<PartitionId, u64>) -> Loads {
+    let mut loads: Loads = active_nodes(topology, region).into_iter().map(|node| (node, 0)).collect();
+    for (group, weight) in weights(topology, sizes) {
+        topology.voters(region, group).iter().for_each(|node| *loads.entry(*node).or_default() += weight);
+    }
+    loads
+}
+
+/// Makes the best move of a replica. Returns `false` if none is worth its copying.
+fn move_replica(next: &mut Topology, region: RegionId, sizes: &BTreeMap<PartitionId, u64>) -> bool {
+    let (loads, active) = (loads(next, region, sizes), active_nodes(next, region));
+    let mut best: Option<(i128, GroupId, usize, NodeId)> = None;
+    for (group, weight) in weights(next, sizes) {
+        let voters = next.voters(region, group);
+        for (at, from) in voters.iter().enumerate() {
+            let others: Vec<NodeId> = voters.iter().copied().filter(|node| node != from).collect();
+            for to in active.iter().filter(|to| !voters.contains(to)) {
+                let gap = loads[from] - loads[to] - weight;
+                let keeps_racks = rack_mates(next, *to, &others) <= rack_mates(next, *from, &others);
+                if keeps_racks && gap > weight / 4 && best.is_none_or(|(gain, ..)| gap * weight > gain) {
+                    best = Some((gap * weight, group, at, *to));
+                }
+            }
+        }
+    }
+    let Some((_, group, at, to)) = best else { return false };
+    next.layout.replicas.entry((region, group)).and_modify(|voters| voters[at] = to);
+    true
+}
+
+/// Returns by how much the sum of the squared loads rises if a partition moves.
+fn cost(topology: &Topology, all: &[(RegionId, Loads)], sizes: &Sizes, partition: PartitionId, to: GroupId) -> i128 {
+    let (from, mut cost) = (topology.group_of(partition), 0);
+    for (region, loads) in all {
+        let weight = i128::from(sizes[region].get(&partition).copied().unwrap_or(0));
+        let old = if from == topology.cluster.home() { &[][..] } else { topology.voters(*region, from) };
+        let new = topology.voters(*region, to);
+        cost += new.iter().filter(|node| !old.contains(node)).map(|node| weight * (weight + 2 * loads[node])).sum::<i128>();
+        cost += old.iter().filter(|node| !new.contains(node)).map(|node| weight * (weight - 2 * loads[node])).sum::<i128>();
+    }
+    cost
+}
+
+fn all_loads(topology: &Topology, sizes: &Sizes) -> Vec<(RegionId, Loads)> {
+    sizes.iter().map(|(region, of_region)| (*region, loads(topology, *region, of_region))).collect()
+}
+
+/// Returns the partitions with tenants that may move, the largest first.
+fn movable(topology: &Topology, sizes: &Sizes) -> Vec<PartitionId> {
+    let mut totals = BTreeMap::<PartitionId, u64>::new();
+    sizes.values().flatten().for_each(|(partition, size_bytes)| *totals.entry(*partition).or_default() += size_bytes);
+    totals.remove(&topology.cluster.partition(TenantId::PLATFORM));
+    let mut partitions: Vec<PartitionId> = totals.keys().copied().collect();
+    partitions.sort_by_key(|partition| std::cmp::Reverse(totals[partition]));
+    partitions
+}
+
+/// Moves the tenants out of the home group, which every node stores.
+fn empty_home(next: &mut Topology, sizes: &Sizes) {
+    for partition in movable(next, sizes) {
+        if next.group_of(partition) == next.cluster.home() {
+            let all = all_loads(next, sizes);
+            let best = spread_groups(next).into_iter().min_by_key(|to| cost(next, &all, sizes, partition, *to));
+            best.into_iter().for_each(|to| assign(next, partition, to));
+        }
+    }
+}
+
+/// Makes the best move of a partition. Returns `false` if the loads are even enough, or no move helps.
+fn move_partition(next: &mut Topology, sizes: &Sizes) -> bool {
+    let all = all_loads(next, sizes);
+    let is_even = |loads: &Loads| {
+        let (total, count) = (loads.values().sum::<i128>(), loads.len() as i128);
+        loads.values().all(|load| load * count * 100 <= total * TOLERANCE_PERCENT)
+    };
+    if all.iter().all(|(_, loads)| is_even(loads)) {
+        return false;
+    }
+    let groups = spread_groups(next);
+    let moves = movable(next, sizes).into_iter().flat_map(|partition| groups.iter().map(move |to| (partition, *to)));
+    let best = moves.map(|(partition, to)| (cost(next, &all, sizes, partition, to), partition, to)).min();
+    let Some((_, partition, to)) = best.filter(|(cost, ..)| *cost < 0) else { return false };
+    assign(next, partition, to);
+    true
+}
+
+/// Puts the voter that leads the fewest groups first in each. Returns the number of groups with a new first voter.
+fn spread_leaders(next: &mut Topology, region: RegionId) -> usize {
+    let (active, mut led, mut moved) = (active_nodes(next, region), BTreeMap::<NodeId, usize>::new(), 0);
+    for (_, voters) in next.layout.replicas.iter_mut().filter(|((of, _), _)| *of == region) {
+        let best = (0..voters.len()).min_by_key(|at| (!active.contains(&voters[*at]), led.get(&voters[*at]).copied()));
+        let Some(at) = best else { continue };
+        voters.swap(0, at);
+        *led.entry(voters[0]).or_default() += 1;
+        moved += usize::from(at > 0);
+    }
+    moved
+}

@@ -1,0 +1,248 @@
+//! Takes the running change from stage to stage, and admits nodes that have joined, one at a time.
+//!
+//! Only the leader of the control group acts. It keeps nothing but the time since which it has waited: each step
+//! follows from the topology and a survey, and is committed only if the topology is still the same.
+
+use crate::manager::{Manager, Progress};
+use crate::plan::{Facts, Plan, Refusal, Step, end, partition_waits, region_waits, review, unsettle};
+use crate::survey::Survey;
+use crate::{balance, nodes, regions, tenants};
+use api::ApiResult;
+use machine::control::ControlCommand;
+use machine::control::topology::Update;
+use machine::draft::AuditDraft;
+use model::topology::{Change, NodeState, RegionState, Running};
+use model::{NodeId, Topology};
+use replica::call::{Call, Calls};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use transport::Peer;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The pause while only nodes that have not started yet are waited for.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A change has stalled after this long without progress. It is reported again after each such period.
+const STALLED_AFTER: Duration = Duration::from_secs(600);
+
+/// Asks the leader of the control group what it waits for.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Waiting;
+
+impl Call for Waiting {
+    const NAME: &'static str = "topology.waiting";
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Progress;
+}
+
+pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
+    calls.on(manager, |manager, _: Peer, _: Waiting| async move { Some(manager.progress.lock().clone()) });
+}
+
+/// Plans a change, and checks the plan.
+pub(crate) fn plan(facts: Facts<'_>, change: &Change) -> Result<Plan, Refusal> {
+    let mut plan = match change {
+        Change::Admit(node) => nodes::plan_admit(facts, *node),
+        Change::Drain(node) => nodes::plan_drain(facts, *node),
+        Change::Undrain(node) => nodes::plan_undrain(facts, *node),
+        Change::RemoveNode { node, is_dead, allows_fewer_copies } => {
+            nodes::plan_remove(facts, *node, *is_dead, *allows_fewer_copies)
+        }
+        Change::SetRack(node, rack) => nodes::plan_rack(facts, *node, rack.as_ref()),
+        Change::Rebalance => Ok(balance::plan(facts)),
+        Change::MovePartition(partition, to) => balance::plan_partition(facts, *partition, *to),
+        Change::MoveTenant(tenant, regions) => tenants::plan(facts, *tenant, regions),
+        Change::FenceRegion(_) | Change::UnfenceRegion(_) | Change::ForgetRegion { .. } | Change::RemoveRegion(_) => {
+            regions::plan(facts, change)
+        }
+    }?;
+    review(facts, &mut plan)?;
+    Ok(plan)
+}
+
+/// Returns the update with which a planned change begins.
+pub(crate) fn begin(facts: Facts<'_>, change: Change, plan: Plan, by: String) -> Update {
+    let Plan { title, mut update, .. } = plan;
+    let (id, before) = (update.topology.epoch, facts.topology.layout.clone());
+    update.topology.running = Some(Running { id, change, title, by, began_ms: facts.now_ms, stage: 0, before });
+    update
+}
+
+/// Returns the update that cancels the running change. Groups then move back by themselves.
+pub(crate) fn cancel(facts: Facts<'_>, running: &Running) -> Result<Update, Refusal> {
+    let mut update = match running.change {
+        Change::MoveTenant(..) => tenants::cancel(facts, running)?,
+        Change::FenceRegion(_) | Change::UnfenceRegion(_) | Change::ForgetRegion { .. } | Change::RemoveRegion(_) => {
+            regions::cancel(facts, running)?
+        }
+        _ => {
+            let mut next = facts.topology.next();
+            // A node that was told to destroy its key gets no replica back.
+            if !matches!(running.change, Change::RemoveNode { .. }) || running.stage == 0 {
+                let mut layout = running.before.clone();
+                let founded = next.layout.replicas.iter().filter(|(key, _)| !running.before.replicas.contains_key(key));
+                layout.replicas.extend(founded.map(|(key, voters)| (*key, voters.clone())));
+                next.layout = layout;
+            }
+            unsettle(facts.topology, &mut next);
+            nodes::cancel(&mut next, running);
+            next.into()
+        }
+    };
+    end(&mut update.topology, facts.now_ms, true);
+    Ok(update)
+}
+
+async fn step(manager: &Manager, facts: Facts<'_>, running: &Running) -> Step {
+    let topology = facts.topology;
+    let finish = || Step::finish(topology.next());
+    match &running.change {
+        Change::Admit(node) => {
+            let lacking = match topology.region_of(*node).filter(|region| !topology.is_serving(*region)) {
+                Some(region) => regions::lacking(manager, facts, region).await,
+                None => Vec::new(),
+            };
+            nodes::step_admit(facts, running, *node, lacking)
+        }
+        Change::Drain(node) => nodes::step_drain(facts, *node),
+        Change::Undrain(node) => {
+            Step::unless(topology.region_of(*node).map(|region| region_waits(facts, region)).unwrap_or_default(), finish)
+        }
+        Change::RemoveNode { node, is_dead, .. } => nodes::step_remove(facts, running, *node, *is_dead),
+        Change::SetRack(..) => finish(),
+        Change::Rebalance => Step::unless(rebalance_waits(facts), finish),
+        Change::MovePartition(..) => Step::unless(partition_waits(facts), finish),
+        Change::MoveTenant(..) => tenants::step(manager, facts, running).await,
+        Change::FenceRegion(_) | Change::UnfenceRegion(_) | Change::ForgetRegion { .. } | Change::RemoveRegion(_) => {
+            regions::step(manager, facts, running).await
+        }
+    }
+}
+
+fn rebalance_waits(facts: Facts<'_>) -> Vec<String> {
+    let topology = facts.topology;
+    let serving = topology.cluster.regions.iter().filter(|region| topology.is_serving(region.id));
+    let mut waiting: Vec<String> = serving.flat_map(|region| region_waits(facts, region.id)).collect();
+    waiting.sort();
+    waiting.dedup();
+    waiting.extend(partition_waits(facts));
+    if !waiting.is_empty() {
+        return waiting;
+    }
+    for ((region, group), voters) in topology.layout.replicas.iter().filter(|((of, _), _)| topology.is_serving(*of)) {
+        for (node, _) in facts.survey.replicas(topology, *region, *group) {
+            if !topology.wanted_members(*region, *group).contains(&node) {
+                waiting.push(format!("{} deletes its replica of group {}", topology.node_name(node), group.get()));
+            }
+        }
+        let leader = facts.survey.leader(topology, *region, *group).map(|(node, _)| node);
+        let can_lead = |node: &&NodeId| facts.survey.is_reachable(**node) && topology.state_of(**node) == Some(NodeState::Active);
+        if let Some(first) = voters.first().filter(can_lead).filter(|first| Some(**first) != leader) {
+            waiting.push(format!("{} takes the lead of group {}", topology.node_name(*first), group.get()));
+        }
+    }
+    waiting
+}
+
+/// Returns the nodes that wait for their admission. In a new region, the founder comes first.
+fn joining(topology: &Topology) -> Vec<NodeId> {
+    let is_due = |node: NodeId| match topology.region_of(node).and_then(|region| topology.regions.get(&region)) {
+        None => true,
+        Some(state) => *state == RegionState::Joining { founder: node },
+    };
+    let members = topology.members.iter().filter(|(node, member)| member.state == NodeState::Joining && is_due(**node));
+    members.map(|(node, _)| *node).collect()
+}
+
+/// Runs until the node stops.
+pub(crate) async fn run(manager: &Manager) {
+    let node = &manager.node;
+    let (mut changes, mut since) = (node.control.machine.changes(), Instant::now());
+    loop {
+        let topology = Arc::clone(&node.control().topology);
+        let is_busy = topology.running.is_some() || !topology.unsettled.is_empty();
+        if !is_busy && joining(&topology).is_empty() {
+            *manager.progress.lock() = Progress::default();
+            let _ = changes.changed().await;
+            continue;
+        }
+        let waiting = match node.control.group.is_leader() {
+            true => round(manager).await.unwrap_or_else(|problem| vec![problem.to_string()]),
+            false => Vec::new(),
+        };
+        let has_progressed = waiting.is_empty() || manager.progress.lock().waiting != waiting;
+        if has_progressed {
+            (since, *manager.progress.lock()) = (Instant::now(), Progress { waiting, is_stalled: false });
+        } else if let Some(running) = topology.running.as_ref().filter(|_| since.elapsed() >= STALLED_AFTER) {
+            manager.progress.lock().is_stalled = true;
+            let draft = manager.system_draft(audit::Action::TopologyStalled, resource(running.id), &running.title);
+            let draft = AuditDraft { refused: waiting.into_iter().next(), ..draft };
+            if node.propose_control(&ControlCommand::Audit(draft)).await.is_ok() {
+                since = Instant::now();
+            }
+        }
+        tokio::time::sleep(if is_busy { POLL_INTERVAL } else { IDLE_INTERVAL }).await;
+    }
+}
+
+pub(crate) fn resource(id: u64) -> String {
+    format!("topology/changes/{id}")
+}
+
+/// Commits the next step if there is one. Returns the reasons to wait.
+async fn round(manager: &Manager) -> ApiResult<Vec<String>> {
+    let control = manager.node.control();
+    let survey = Survey::take(&manager.node, &control.topology, false).await;
+    let now_ms = manager.node.world.clock.wall_ms();
+    let facts = Facts { control: &control, topology: &control.topology, survey: &survey, now_ms };
+    // Only a node that knows the present topology can tell which of its unsettled partitions it has.
+    let is_settled = !facts.topology.unsettled.is_empty() && partition_waits(facts).is_empty();
+    let Some(running) = &facts.topology.running else {
+        if is_settled {
+            let next = Topology { unsettled: Default::default(), ..facts.topology.next() };
+            let draft = manager.system_draft(audit::Action::TopologyAdvance, "topology".into(), "all partitions are in place");
+            return manager.commit(next.into(), draft).await.map(|()| Vec::new());
+        }
+        return Ok([admit(manager, facts).await?, partition_waits(facts)].concat());
+    };
+    let (action, mut update, text) = match step(manager, facts, running).await {
+        Step::Wait(waiting) => return Ok(waiting),
+        Step::Advance(update, text) => (audit::Action::TopologyAdvance, *update, text),
+        Step::Finish(mut update) => {
+            end(&mut update.topology, now_ms, false);
+            (audit::Action::TopologyFinish, *update, running.title.clone())
+        }
+    };
+    if is_settled {
+        update.topology.unsettled.clear();
+    }
+    manager.commit(update, manager.system_draft(action, resource(running.id), &text)).await?;
+    tracing::info!(change = running.title, "{}: {text}", action.as_str());
+    Ok(Vec::new())
+}
+
+/// Begins the admission of a node that has joined and runs. Returns the reasons why none begins.
+async fn admit(manager: &Manager, facts: Facts<'_>) -> ApiResult<Vec<String>> {
+    let mut waiting = Vec::new();
+    for node in joining(facts.topology) {
+        let (name, change) = (facts.topology.node_name(node), Change::Admit(node));
+        if !facts.survey.is_reachable(node) {
+            waiting.push(format!("{name} has joined, and does not respond yet: start it"));
+            continue;
+        }
+        match plan(facts, &change) {
+            Err(refusal) => waiting.push(format!("{name} cannot be admitted: {refusal}")),
+            Ok(plan) => {
+                let token = facts.topology.tokens.values().find(|token| token.name == name);
+                let draft = manager.system_draft(audit::Action::TopologyChange, resource(facts.topology.epoch + 1), &plan.title);
+                let update = begin(facts, change, plan, token.map(|token| token.by.clone()).unwrap_or_default());
+                return manager.commit(update, draft).await.map(|()| Vec::new());
+            }
+        }
+    }
+    Ok(waiting)
+}

@@ -1,0 +1,51 @@
+//! Fetches the topology from peers, for a node that was away so long that it refuses the present leader as a stranger.
+
+use machine::known_topology::KnownTopology;
+use model::{NodeId, Topology};
+use replica::Node;
+use replica::call::{Call, Calls, send};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use transport::{Link, Peer};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Asks for the topology, if it is later than this epoch.
+#[derive(Serialize, Deserialize)]
+struct Later(u64);
+
+impl Call for Later {
+    const NAME: &'static str = "topology.later";
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Option<Topology>;
+}
+
+pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, |node, _: Peer, Later(epoch)| async move {
+        Some(node.known.with(|topology| (topology.epoch > epoch).then(|| topology.clone())))
+    });
+}
+
+/// Asks all known peers once. It works before the node has started.
+pub async fn fetch(link: &dyn Link, known: &KnownTopology, own: NodeId) {
+    let (topology, mut asked) = (known.get(), Vec::new());
+    let request = Later(topology.epoch);
+    for peer in topology.members.keys().filter(|peer| **peer != own) {
+        asked.push(send(link, *peer, &request));
+    }
+    for later in futures::future::join_all(asked).await.into_iter().flatten().flatten() {
+        known.learn(&Arc::new(later));
+    }
+}
+
+/// Fetches the topology while the control group has no leader here. Runs until the node stops.
+pub async fn run(node: Arc<Node>) {
+    loop {
+        tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
+        if !node.control.group.is_led() {
+            fetch(&*node.world.link, &node.known, node.local.id).await;
+        }
+    }
+}

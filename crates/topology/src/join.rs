@@ -1,0 +1,191 @@
+//! New nodes: one-time tokens, their redemption, and the addresses that a node announces.
+
+use crate::coordinator;
+use crate::manager::Manager;
+use crate::plan::Facts;
+use crate::survey::{Report, Survey};
+use api::types::{InvitationView, NewInvitation, Who};
+use api::{ApiResult, Problem};
+use identity::Action;
+use machine::draft::AuditDraft;
+use model::address::Address;
+use model::cluster::{Node as NodeConfig, PROTECTED_ZONE, Region};
+use model::schema::check_name;
+use model::topology::{Change, JoinToken, Member, NodeState, RegionState};
+use model::{GroupId, NodeId, RegionId, TenantId, Topology};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+const TOKEN_LIFETIME_MS: u64 = 3_600_000;
+const TOKENS_MAX: usize = 100;
+const NODES_MAX: usize = 256;
+const REGIONS_MAX: usize = 16;
+
+const UNKNOWN_TOKEN: &str = "the token is not of this cluster, or has expired: ask for a new one";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Addresses {
+    pub link: Address,
+    pub api: Address,
+    pub metrics: Address,
+}
+
+/// A node that presents a token.
+pub struct Applicant {
+    /// The secret in the token.
+    pub secret: [u8; 32],
+    /// The hash of its public key.
+    pub key: [u8; 32],
+    pub addresses: Addresses,
+    /// The address that its request came from.
+    pub from: IpAddr,
+}
+
+fn hash(secret: &[u8; 32]) -> [u8; 32] {
+    blake3::derive_key("holdfast join token 1", secret)
+}
+
+/// Adds a joining node, and its region if that is new.
+pub(crate) fn register(next: &mut Topology, token: &JoinToken, addresses: Addresses) -> Result<NodeId, String> {
+    let was_used = |name: &String| {
+        next.former_nodes.values().any(|node| node.name == *name) || next.former_regions.values().any(|one| one.name == *name)
+    };
+    if let Some(name) = [&token.name, &token.region].into_iter().find(|name| was_used(name)) {
+        return Err(format!("the name {name} stays with what was removed, because the audit log has it: choose another"));
+    }
+    if next.cluster.node_named(&token.name).is_some() {
+        return Err(format!("the cluster has a node {} already", token.name));
+    }
+    let last = next.members.keys().chain(next.former_nodes.keys()).max();
+    let id = NodeId::new(last.map_or(1, |last| last.get() + 1));
+    let Addresses { link, api, metrics } = addresses;
+    let node = NodeConfig { id, name: token.name.clone(), zone: token.zone.clone(), link, api, metrics };
+    if let Some(region) = next.cluster.regions.iter_mut().find(|region| region.name == token.region) {
+        if matches!(next.regions.get(&region.id), Some(RegionState::Fenced { .. } | RegionState::Leaving)) {
+            return Err(format!("region {} is fenced or being removed", region.name));
+        }
+        region.nodes.push(node);
+    } else {
+        let last = next.cluster.regions.iter().map(|region| region.id).chain(next.former_regions.keys().copied()).max();
+        let region = RegionId::new(last.map_or(1, |last| last.get().saturating_add(1)));
+        next.cluster.regions.push(Region { id: region, name: token.region.clone(), incarnation: 0, nodes: vec![node] });
+        next.regions.insert(region, RegionState::Joining { founder: id });
+        next.layout.replicas.extend((0..next.cluster.groups).map(|group| ((region, GroupId::new(group)), vec![id])));
+    }
+    let (rack, replaces) = (token.rack.clone(), token.replaces);
+    next.members.insert(id, Member { state: NodeState::Joining, rack, replaces, destruction: None });
+    if next.members.len() > NODES_MAX || next.cluster.regions.len() > REGIONS_MAX {
+        return Err(format!("a cluster has at most {NODES_MAX} nodes and {REGIONS_MAX} regions"));
+    }
+    next.cluster.check().map(|()| id).map_err(|error| error.to_string())
+}
+
+/// Returns addresses that no node has, for the plan of one whose own are not known yet.
+fn placeholders() -> ApiResult<Addresses> {
+    let address = |port: u16| Address::try_from(format!("new-node.invalid:{port}")).map_err(|_| Problem::Internal);
+    Ok(Addresses { link: address(1)?, api: address(2)?, metrics: address(3)? })
+}
+
+impl Manager {
+    /// Issues a token, and returns it with the plan of the node's admission.
+    pub async fn invite(&self, who: &Who, request: NewInvitation) -> ApiResult<InvitationView> {
+        let (node, resource) = (&self.node, format!("nodes/{}", request.name.chars().take(64).collect::<String>()));
+        node.permit(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
+        for (at, name) in [("name", Some(&request.name)), ("region", Some(&request.region)), ("rack", request.rack.as_ref())] {
+            name.map(|name| check_name(name)).transpose().map_err(|error| Problem::invalid(at, error.to_string()))?;
+        }
+        self.require_edition()?;
+        let (control, topology, now_ms) = (node.control(), node.topology(), node.world.clock.wall_ms());
+        let replaced = |old: &String| {
+            let found = topology.cluster.node_named(old).filter(|(region, _)| region.name == request.region);
+            found.map(|(_, old)| old.id).ok_or_else(|| Problem::invalid("replaces", "the region has no node of this name"))
+        };
+        let token = JoinToken {
+            name: request.name.clone(),
+            region: request.region.clone(),
+            zone: PROTECTED_ZONE.into(),
+            rack: request.rack.clone(),
+            replaces: request.replaces.as_ref().map(replaced).transpose()?,
+            by: who.session.account().login.as_str().to_owned(),
+            expires_ms: now_ms + TOKEN_LIFETIME_MS,
+            used_by: None,
+        };
+        let (mut joined, mut survey) = (topology.next(), Survey::take(node, &topology, false).await);
+        let id = register(&mut joined, &token, placeholders()?).map_err(Problem::conflict)?;
+        survey.0.insert(id, Report::default());
+        let facts = Facts { control: &control, topology: &joined, survey: &survey, now_ms };
+        let plan = coordinator::plan(facts, &Change::Admit(id)).map_err(Problem::conflict)?;
+        self.adopt(who).await?;
+        let mut secret = [0; 32];
+        node.world.entropy.fill(&mut secret);
+        let draft = AuditDraft { resource: Some(resource), ..node.draft(who, audit::Action::NodeInvite) };
+        let store = |next: &mut Topology| {
+            // A new token for a name takes the place of an unused one.
+            next.tokens.retain(|_, old| old.expires_ms > now_ms && (old.name != token.name || old.used_by.is_some()));
+            next.tokens.insert(hash(&secret), token.clone());
+            let is_within_limit = next.tokens.len() <= TOKENS_MAX;
+            is_within_limit.then_some(()).ok_or_else(|| Problem::conflict(format!("at most {TOKENS_MAX} tokens in an hour")))
+        };
+        self.update(vec![plan.title.clone()], draft, store).await?;
+        let text = crate::trust::token_text(&node.topology(), node.local.id, &secret);
+        let (NewInvitation { name, region, .. }, plan) = (request, crate::view::plan(&topology, plan));
+        Ok(InvitationView { name, region, expires_ms: token.expires_ms, token: Some(text), plan: Some(plan) })
+    }
+
+    /// Adds the node that presents a token, and returns its id with the topology that has it. The same key may repeat it.
+    pub async fn redeem(&self, applicant: &Applicant) -> ApiResult<(NodeId, Arc<Topology>)> {
+        let (node, hash) = (&self.node, hash(&applicant.secret));
+        // The token may have been issued by another node a moment ago.
+        if !node.topology().tokens.contains_key(&hash) {
+            node.confirmed_now().await;
+        }
+        let (topology, now_ms) = (node.topology(), node.world.clock.wall_ms());
+        let token = topology.tokens.get(&hash);
+        let resource = token.map_or_else(|| "nodes".into(), |token| format!("nodes/{}", token.name));
+        let address = Some(applicant.from.to_canonical().to_string());
+        let draft = AuditDraft { address, ..self.system_draft(audit::Action::NodeJoin, resource, &applicant.addresses.link.to_string()) };
+        let repeated = |topology: &Topology| {
+            let (id, key) = topology.tokens.get(&hash).filter(|token| token.expires_ms > now_ms)?.used_by?;
+            (key == applicant.key && topology.members.contains_key(&id)).then_some(id)
+        };
+        let add = |next: &mut Topology| {
+            let token = next.tokens.get(&hash).filter(|token| token.expires_ms > now_ms).cloned();
+            let token = token.ok_or_else(|| Problem::forbidden(UNKNOWN_TOKEN))?;
+            if token.used_by.is_some() {
+                return Err(Problem::forbidden(format!("the token was used already, by {}: ask for a new one", token.name)));
+            }
+            let id = register(next, &token, applicant.addresses.clone()).map_err(Problem::conflict)?;
+            next.tokens.insert(hash, JoinToken { used_by: Some((id, applicant.key)), ..token });
+            crate::trust::admit_key(next, id, applicant.key);
+            Ok(())
+        };
+        let added = self.update(Vec::new(), draft.clone(), add).await;
+        let topology = node.topology();
+        if let Some(id) = repeated(&topology) {
+            return Ok((id, topology));
+        }
+        let problem = added.err().unwrap_or_else(crate::manager::outdated);
+        let draft = AuditDraft { refused: Some(problem.to_string()), values: None, ..draft };
+        node.record_refusal(TenantId::PLATFORM, applicant.from, None, draft).await?;
+        Err(problem)
+    }
+
+    /// Commits this node's addresses, if the topology has others.
+    pub async fn announce(&self, addresses: &Addresses) -> ApiResult<()> {
+        let (id, Addresses { link, api, metrics }) = (self.node.local.id, addresses.clone());
+        let topology = self.node.topology();
+        let Some((_, known)) = topology.cluster.node(id).filter(|_| topology.is_adopted()) else { return Ok(()) };
+        let own = NodeConfig { link, api, metrics, ..known.clone() };
+        if own == *known {
+            return Ok(());
+        }
+        let text = format!("link {}, api {}, metrics {}", own.link, own.api, own.metrics);
+        let draft = self.system_draft(audit::Action::NodeAddress, format!("nodes/{}", own.name), &text);
+        self.update(Vec::new(), draft, |next| {
+            let all = next.cluster.regions.iter_mut().flat_map(|region| &mut region.nodes);
+            all.filter(|node| node.id == id).for_each(|node| node.clone_from(&own));
+            next.cluster.check().map_err(|error| Problem::conflict(error.to_string()))
+        })
+        .await
+    }
+}

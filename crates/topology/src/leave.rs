@@ -1,0 +1,83 @@
+//! The last steps of a node that is being removed: it empties its journal of reads, destroys its key, and reports that.
+
+use crate::manager::Manager;
+use model::topology::{KeyDestruction, NodeState};
+use model::{NodeId, Topology};
+use replica::Node;
+use replica::call::{Call, Calls, send};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use transport::{Link, Peer};
+
+/// The time that clients have to learn of the other nodes, and that requests in flight have to end.
+const NOTICE: Duration = Duration::from_secs(2);
+
+/// The time that the audit log has to take the last reads and counts.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Reports that the sender has destroyed these keys. The response tells whether that is on record.
+#[derive(Serialize, Deserialize)]
+struct Destroyed(Vec<String>);
+
+impl Call for Destroyed {
+    const NAME: &'static str = "topology.destroyed";
+    const CROSSES_REGIONS: bool = true;
+    type Response = bool;
+}
+
+pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
+    calls.on(manager, |manager, peer: Peer, Destroyed(keys)| async move {
+        let mut next = manager.node.topology().next();
+        let (name, at_ms) = (next.node_name(peer.node), manager.node.world.clock.wall_ms());
+        let member = next.members.get_mut(&peer.node).filter(|member| member.state == NodeState::Leaving)?;
+        if member.destruction.is_some() {
+            return Some(true);
+        }
+        let text = if keys.is_empty() { "its data was not encrypted".into() } else { keys.join(", ") };
+        member.destruction = Some(KeyDestruction::Reported { at_ms, keys });
+        let draft = manager.system_draft(audit::Action::NodeDestroy, format!("nodes/{name}"), &text);
+        Some(manager.commit(next.into(), draft).await.is_ok())
+    });
+}
+
+/// Waits until this node has to leave, and has written all that only it knows. The caller then stops serving clients,
+/// destroys the key and calls [`report`].
+pub async fn due(node: &Node) {
+    let is_due = || node.topology().state_of(node.local.id).is_none_or(|state| state == NodeState::Leaving);
+    let mut changes = node.known.changes();
+    while !is_due() {
+        let _ = changes.changed().await;
+    }
+    node.stopping.store(true, Ordering::Release);
+    tokio::time::sleep(NOTICE).await;
+    flush(node).await;
+}
+
+/// Waits until the audit log has the reads and refusals that this node has served so far.
+pub async fn flush(node: &Node) {
+    let flushing = async {
+        replica::audit_log::record::close(node).await;
+        let _ = node.flush_ledger().await;
+        for data in node.data.values() {
+            data.reads.flushed().await;
+        }
+    };
+    if tokio::time::timeout(FLUSH_TIMEOUT, flushing).await.is_err() {
+        tracing::error!("the audit log has not taken the last reads of this node");
+    }
+}
+
+/// Asks each peer once to record the destroyed keys. Returns whether one has. It needs no running node.
+pub async fn report(link: &dyn Link, topology: &Topology, own: NodeId, keys: &[String]) -> bool {
+    let request = Destroyed(keys.to_vec());
+    let stays = |id: &&NodeId| **id != own && topology.state_of(**id) != Some(NodeState::Leaving);
+    let peers: Vec<NodeId> = topology.members.keys().filter(stays).copied().collect();
+    for peer in peers {
+        if send(link, peer, &request).await == Ok(true) {
+            return true;
+        }
+    }
+    false
+}

@@ -1,0 +1,86 @@
+//! Changes a cluster while it serves: its nodes, its regions, the regions of its tenants, and the place of its data.
+//!
+//! The control group stores the wanted [`model::Topology`]. Read first:
+//!
+//! - `plan`: a pure function from the topology, a `survey` of the nodes and a change to the next topology;
+//! - `coordinator`: the leader of the control group takes the running change from stage to stage;
+//! - `reconcile`: the leader of each group moves its members towards the layout, whether or not a change runs.
+//!
+//! Each step follows from the stored topology and from what the nodes report, so any node continues after a crash.
+
+mod adopt;
+mod balance;
+mod coordinator;
+pub mod follow;
+pub mod join;
+pub mod leave;
+mod nodes;
+mod place;
+mod plan;
+mod reconcile;
+mod regions;
+mod release;
+mod requests;
+pub mod routes;
+mod survey;
+mod tenants;
+#[cfg(test)]
+mod tests;
+pub mod trust;
+mod manager;
+mod view;
+
+pub use manager::Manager;
+
+use model::GroupId;
+use model::topology::{NodeState, RegionState};
+use replica::Node;
+use replica::call::Calls;
+use std::sync::Arc;
+use std::time::Duration;
+
+const ADMISSION_POLL: Duration = Duration::from_millis(100);
+
+/// Registers the handlers of the requests of other nodes.
+pub fn register(calls: &mut Calls, manager: &Arc<Manager>) {
+    survey::register(calls, &manager.node);
+    reconcile::register(calls, &manager.node);
+    release::register(calls, &manager.node);
+    follow::register(calls, &manager.node);
+    store::partitions::register(calls, &manager.node);
+    store::residence::register(calls, &manager.node);
+    coordinator::register(calls, manager);
+    leave::register(calls, manager);
+    regions::register(calls, manager);
+    trust::register(calls, manager);
+}
+
+/// Runs the tasks that change the topology, until the node stops. They are idle until the cluster is adopted.
+pub async fn run(manager: Arc<Manager>) {
+    let node = &manager.node;
+    let _ = node.known.changes().wait_for(|epoch| *epoch > 0).await;
+    let groups = node.data.keys().copied().chain([GroupId::CONTROL]);
+    let reconciling = futures::future::join_all(groups.map(|group| reconcile::run(node, group)));
+    futures::join!(
+        reconciling,
+        release::run(node),
+        coordinator::run(&manager),
+        store::partitions::run(Arc::clone(node)),
+        store::residence::run(Arc::clone(node)),
+    );
+}
+
+/// Waits until a node that is new or has lost its disk has the replicas that it needs to serve clients.
+pub async fn admitted(node: &Node) {
+    let is_admitted = || {
+        let (topology, own) = (node.topology(), node.local.id);
+        let is_wanted = |group: &&consensus::Group| topology.wanted_members(node.region.id, group.id()).contains(&own);
+        let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
+        topology.state_of(own) != Some(NodeState::Joining)
+            && !matches!(topology.regions.get(&node.region.id), Some(RegionState::Joining { .. }))
+            && groups.filter(is_wanted).all(consensus::Group::is_member)
+    };
+    while node.is_adopted() && !is_admitted() {
+        tokio::time::sleep(ADMISSION_POLL).await;
+    }
+}

@@ -1,0 +1,82 @@
+//! The state of the topic, and the one way in which it commits a topology.
+
+use api::{ApiResult, Problem};
+use machine::control::topology::Update;
+use machine::control::{ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+use model::Topology;
+use parking_lot::Mutex;
+use replica::Node;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use store::replication::links::Links;
+
+pub(crate) const RESOURCE: &str = "topology";
+
+/// The number of attempts to commit an edit that others keep overtaking.
+const ATTEMPTS: usize = 8;
+
+pub struct Manager {
+    pub node: Arc<Node>,
+    pub links: Arc<Links>,
+    /// Kept while this node leads the control group.
+    pub(crate) progress: Mutex<Progress>,
+}
+
+/// The things that the coordinator waits for.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    pub waiting: Vec<String>,
+    pub is_stalled: bool,
+}
+
+impl Manager {
+    pub fn new(node: Arc<Node>, links: Arc<Links>) -> Self {
+        Self { node, links, progress: Mutex::default() }
+    }
+
+    /// Commits the next topology. Returns `false` if another one was committed first.
+    pub(crate) async fn try_commit(&self, update: Update, draft: AuditDraft) -> ApiResult<bool> {
+        let topology = Arc::new(update.topology.clone());
+        match self.node.submit(&ControlCommand::Topology { update: Box::new(update), draft }).await? {
+            ControlOutcome::Noted => {
+                self.node.known.learn(&topology);
+                Ok(true)
+            }
+            ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
+            _ => Ok(false),
+        }
+    }
+
+    /// Like [`Manager::try_commit`], for a request whose sender decides whether to repeat it.
+    pub(crate) async fn commit(&self, update: Update, draft: AuditDraft) -> ApiResult<()> {
+        if self.try_commit(update, draft).await? { Ok(()) } else { Err(outdated()) }
+    }
+
+    /// Commits a small edit that may happen beside a running change, and repeats it if another one comes first.
+    pub(crate) async fn update(
+        &self,
+        effects: Vec<String>,
+        draft: AuditDraft,
+        edit: impl Fn(&mut Topology) -> ApiResult<()> + Send + Sync,
+    ) -> ApiResult<()> {
+        for _ in 0..ATTEMPTS {
+            let mut next = self.node.topology().next();
+            edit(&mut next)?;
+            if self.try_commit(Update { effects: effects.clone(), ..next.into() }, draft.clone()).await? {
+                return Ok(());
+            }
+        }
+        Err(outdated())
+    }
+
+    /// Returns the draft of an entry about something that the cluster does by itself.
+    pub(crate) fn system_draft(&self, action: audit::Action, resource: String, text: &str) -> AuditDraft {
+        let values = Some((None, Some(serde_json::Value::from(text).to_string())));
+        AuditDraft { user: None, values, ..replica::audit_log::record::draft(&self.node, action, resource) }
+    }
+}
+
+pub(crate) fn outdated() -> Problem {
+    Problem::conflict("the topology has changed in the meantime: look at the plan again")
+}

@@ -1,0 +1,193 @@
+//! The changes of nodes: their plans, their steps, and their cancellation.
+
+use crate::place::{active_nodes, refill, refill_control};
+use crate::plan::{Facts, Plan, Refusal, Step, region_waits};
+use model::topology::{COPIES, Change, FormerNode, NodeState, Running};
+use model::{GroupId, NodeId, RegionId, Topology};
+
+/// Returns the region and the name of a node.
+fn locate(topology: &Topology, node: NodeId) -> Result<(RegionId, String), Refusal> {
+    let name = topology.node_name(node);
+    topology.region_of(node).map(|region| (region, name.clone())).ok_or(format!("{name} is not in the cluster"))
+}
+
+pub(crate) fn set_state(next: &mut Topology, node: NodeId, state: NodeState) {
+    next.members.entry(node).and_modify(|member| member.state = state);
+}
+
+/// Returns the node that a joining one replaces, if that is still there.
+fn replaced_by(topology: &Topology, node: NodeId) -> Option<NodeId> {
+    topology.members.get(&node)?.replaces.filter(|old| topology.members.contains_key(old))
+}
+
+pub(crate) fn plan_admit(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal> {
+    let ((region, name), mut next) = (locate(facts.topology, node)?, facts.topology.next());
+    let old = replaced_by(&next, node);
+    set_state(&mut next, node, NodeState::Active);
+    old.into_iter().for_each(|old| set_state(&mut next, old, NodeState::Draining));
+    refill(&mut next, facts.survey, region, old);
+    let is_idle = !next.layout.replicas.values().any(|voters| voters.contains(&node));
+    let title = match old {
+        Some(old) => format!("replace node {} by {name}", next.node_name(old)),
+        None => format!("add node {name} to region {}", next.region_name(region)),
+    };
+    let is_first = !next.is_serving(region);
+    let mut plan = Plan::new(title, next);
+    plan.steps.push(format!("copy the control plane and the platform's records to {name}"));
+    plan.steps.extend(old.map(|old| format!("remove {}, which destroys its key if it runs", facts.topology.node_name(old))));
+    plan.warnings.extend(is_idle.then(|| format!("{name} gets tenants' records with the next rebalance")));
+    plan.warnings.extend(is_first.then(|| "the new region gets a tenant only when that is moved to it".to_owned()));
+    Ok(plan)
+}
+
+/// `lacking` is what the node's region has yet to fetch from the others, if it is new.
+pub(crate) fn step_admit(facts: Facts<'_>, running: &Running, node: NodeId, lacking: Vec<String>) -> Step {
+    let Ok((region, name)) = locate(facts.topology, node) else { return Step::finish(facts.topology.next()) };
+    let replicas = facts.survey.0.get(&node).map(|report| &report.replicas);
+    let follows = |group| replicas.and_then(|all| all.get(&group)).is_some_and(|replica| replica.is_held);
+    let mut waiting = [region_waits(facts, region), lacking].concat();
+    if waiting.is_empty() && !(follows(GroupId::CONTROL) && follows(facts.topology.cluster.home())) {
+        waiting.push(format!("{name} copies the control plane and the platform's records"));
+    }
+    Step::unless(waiting, || {
+        let mut next = facts.topology.next();
+        if let Some(model::topology::RegionState::Joining { .. }) = next.regions.get(&region) {
+            next.regions.remove(&region);
+            refill_control(&mut next, facts.survey, None);
+            return Step::next_stage(next, format!("region {} serves", facts.topology.region_name(region)));
+        }
+        let Some(old) = replaced_by(&next, node) else { return Step::finish(next) };
+        let change = Change::RemoveNode { node: old, is_dead: !facts.survey.is_reachable(old), allows_fewer_copies: false };
+        next.running = Some(Running { change, stage: 0, before: next.layout.clone(), ..running.clone() });
+        Step::Advance(Box::new(next.into()), format!("{name} has the replicas of {}", facts.topology.node_name(old)))
+    })
+}
+
+pub(crate) fn plan_drain(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal> {
+    let ((region, name), mut next) = (locate(facts.topology, node)?, facts.topology.next());
+    if next.state_of(node) != Some(NodeState::Active) {
+        return Err(format!("{name} is not active"));
+    }
+    set_state(&mut next, node, NodeState::Draining);
+    if active_nodes(&next, region).is_empty() {
+        return Err(format!("{name} is the last active node of region {}", next.region_name(region)));
+    }
+    refill(&mut next, facts.survey, region, None);
+    let keeps = next.layout.replicas.values().any(|voters| voters.contains(&node));
+    let mut plan = Plan::new(format!("drain node {name}"), next);
+    plan.steps.push(format!("move leaders and leased tasks off {name}, and tell clients to use other nodes"));
+    plan.warnings.extend(keeps.then(|| format!("{name} keeps its replicas, because no other node can take them")));
+    Ok(plan)
+}
+
+/// Returns what a node still does for the cluster, apart from voting.
+fn duties(facts: Facts<'_>, node: NodeId) -> Vec<String> {
+    let (name, Some(report)) = (facts.topology.node_name(node), facts.survey.0.get(&node)) else { return Vec::new() };
+    let led = report.replicas.iter().filter(|(_, replica)| replica.led.is_some());
+    let leads = led.map(|(group, _)| format!("{name} still leads group {}", group.name()));
+    leads.chain(report.has_leases.then(|| format!("{name} still runs leased tasks"))).collect()
+}
+
+pub(crate) fn step_drain(facts: Facts<'_>, node: NodeId) -> Step {
+    let moves = facts.topology.region_of(node).map(|region| region_waits(facts, region)).unwrap_or_default();
+    Step::unless([moves, duties(facts, node)].concat(), || Step::finish(facts.topology.next()))
+}
+
+pub(crate) fn plan_undrain(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal> {
+    let ((region, name), mut next) = (locate(facts.topology, node)?, facts.topology.next());
+    if next.state_of(node) != Some(NodeState::Draining) {
+        return Err(format!("{name} is not drained"));
+    }
+    set_state(&mut next, node, NodeState::Active);
+    refill(&mut next, facts.survey, region, None);
+    let mut plan = Plan::new(format!("undrain node {name}"), next);
+    plan.steps.push(format!("let {name} lead, run tasks and serve clients; the next rebalance gives it replicas"));
+    Ok(plan)
+}
+
+pub(crate) fn plan_rack(facts: Facts<'_>, node: NodeId, rack: Option<&String>) -> Result<Plan, Refusal> {
+    let ((_, name), mut next) = (locate(facts.topology, node)?, facts.topology.next());
+    next.members.entry(node).and_modify(|member| member.rack = rack.cloned());
+    let title = rack.map_or_else(|| format!("remove the rack of {name}"), |rack| format!("put {name} in rack {rack}"));
+    let mut plan = Plan::new(title.clone(), next);
+    plan.steps.push(format!("{title}; the next rebalance goes by it"));
+    Ok(plan)
+}
+
+pub(crate) fn plan_remove(facts: Facts<'_>, node: NodeId, is_dead: bool, allows_fewer: bool) -> Result<Plan, Refusal> {
+    let ((region, name), mut next) = (locate(facts.topology, node)?, facts.topology.next());
+    match (facts.survey.is_reachable(node), is_dead) {
+        (true, true) => return Err(format!("{name} responds: remove it as a running node, so that it destroys its key")),
+        (false, false) => return Err(format!("{name} does not respond: start it, or remove it as dead")),
+        _ => {}
+    }
+    set_state(&mut next, node, NodeState::Draining);
+    if active_nodes(&next, region).is_empty() {
+        let region = next.region_name(region);
+        return Err(format!("{name} has the last copy of region {region}: add a node, or remove the region"));
+    }
+    refill(&mut next, facts.survey, region, Some(node));
+    let copies = |topology: &Topology| topology.voters(region, topology.cluster.home()).len().min(COPIES);
+    let (had, left) = (copies(facts.topology), copies(&next));
+    let fewer = (left < had).then(|| format!("region {} would have {left} copies instead of {had}", next.region_name(region)));
+    if let Some(fewer) = fewer.as_ref().filter(|_| !allows_fewer) {
+        return Err(format!("{fewer}: add a node that replaces {name}, or allow fewer copies"));
+    }
+    let how = [is_dead.then_some(" as dead"), fewer.as_ref().map(|_| ", leaving fewer copies")];
+    let mut plan = Plan::new(format!("remove node {name}{}", how.into_iter().flatten().collect::<String>()), next);
+    plan.warnings.extend(fewer);
+    if is_dead {
+        plan.warnings.push(format!("{name} cannot destroy its key: destroy its disk, and record that"));
+    } else {
+        plan.steps.push(format!("{name} destroys its key and its data, and stops"));
+    }
+    plan.steps.push(format!("refuse {name} for good"));
+    Ok(plan)
+}
+
+/// Stage 0 moves everything off the node, and stage 1 waits for its key.
+pub(crate) fn step_remove(facts: Facts<'_>, running: &Running, node: NodeId, is_dead: bool) -> Step {
+    let (mut next, name) = (facts.topology.next(), facts.topology.node_name(node));
+    if running.stage == 0 {
+        if let Step::Wait(waiting) = step_drain(facts, node) {
+            return Step::Wait(waiting);
+        }
+        set_state(&mut next, node, NodeState::Leaving);
+        return Step::next_stage(next, format!("{name} has no vote and no task any more"));
+    }
+    if !is_dead && next.members.get(&node).is_some_and(|member| member.destruction.is_none()) {
+        return Step::Wait(vec![format!("{name} destroys its key")]);
+    }
+    strike_off(&mut next, node, facts.now_ms);
+    Step::finish(next)
+}
+
+/// Takes a node out of the cluster, and keeps its record.
+pub(crate) fn strike_off(next: &mut Topology, node: NodeId, removed_ms: u64) {
+    let (Some(region), Some(member)) = (next.region_of(node), next.members.remove(&node)) else { return };
+    let (name, region) = (next.node_name(node), next.region_name(region));
+    next.former_nodes.insert(node, FormerNode { name, region, removed_ms, destruction: member.destruction });
+    next.cluster.regions.iter_mut().for_each(|region| region.nodes.retain(|other| other.id != node));
+    next.layout.control.retain(|voter| *voter != node);
+    next.layout.replicas.values_mut().for_each(|voters| voters.retain(|voter| *voter != node));
+    crate::trust::forget_node(next, node);
+}
+
+/// Restores the states of nodes after a cancellation. The caller has restored the layout.
+pub(crate) fn cancel(next: &mut Topology, running: &Running) {
+    let votes = |topology: &Topology, node| topology.layout.replicas.values().any(|voters| voters.contains(&node));
+    match running.change {
+        // As a joining node it would be admitted again at once.
+        Change::Admit(node) => {
+            replaced_by(next, node).into_iter().for_each(|old| set_state(next, old, NodeState::Active));
+            next.members.entry(node).and_modify(|member| member.replaces = None);
+            set_state(next, node, NodeState::Draining);
+        }
+        Change::Drain(node) => set_state(next, node, NodeState::Active),
+        Change::Undrain(node) => set_state(next, node, NodeState::Draining),
+        Change::RemoveNode { node, .. } if running.stage == 0 && votes(next, node) => {
+            set_state(next, node, NodeState::Active);
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,71 @@
+//! Chooses the voters of groups when nodes come and go. It moves no more than it must; `balance` evens the load out.
+
+use crate::survey::Survey;
+use model::topology::{COPIES, NodeState};
+use model::{GroupId, NodeId, RegionId, Topology};
+use std::collections::BTreeMap;
+
+/// The least weight of a group in bytes, so that empty groups are spread too.
+pub(crate) const GROUP_BYTES_MIN: u64 = 64 * 1024;
+
+pub(crate) fn active_nodes(topology: &Topology, region: RegionId) -> Vec<NodeId> {
+    let nodes = topology.nodes_in(region).into_iter();
+    nodes.filter(|node| topology.state_of(*node) == Some(NodeState::Active)).collect()
+}
+
+/// Returns how many of `others` are in the rack of a node. A node without a rack shares it with none.
+pub(crate) fn rack_mates(topology: &Topology, node: NodeId, others: &[NodeId]) -> usize {
+    let rack = |node: &NodeId| topology.members.get(node).and_then(|member| member.rack.as_ref());
+    others.iter().filter(|other| **other != node && rack(other).is_some() && rack(other) == rack(&node)).count()
+}
+
+/// Replaces the voters that are not active, and adds voters up to [`COPIES`], in the data groups of a region and in the
+/// control group. A draining node keeps a vote that no other can take, unless it is `evicted`.
+pub(crate) fn refill(next: &mut Topology, survey: &Survey, region: RegionId, evicted: Option<NodeId>) {
+    let groups: Vec<GroupId> = (0..next.cluster.groups).map(GroupId::new).collect();
+    let weights: Vec<u64> = groups.iter().map(|group| survey.group_bytes(next, region, *group) + GROUP_BYTES_MIN).collect();
+    let mut loads = BTreeMap::<NodeId, u64>::new();
+    for (group, weight) in groups.iter().zip(&weights) {
+        next.voters(region, *group).iter().for_each(|node| *loads.entry(*node).or_default() += weight);
+    }
+    for (group, weight) in groups.into_iter().zip(weights) {
+        let old = next.voters(region, group).to_vec();
+        let new = fill(next, survey, region, (&old, evicted), &loads);
+        new.iter().filter(|node| !old.contains(node)).for_each(|node| *loads.entry(*node).or_default() += weight);
+        next.layout.replicas.insert((region, group), new);
+    }
+    refill_control(next, survey, evicted);
+}
+
+/// Like [`refill`], for the control group alone. Only regions that serve have voters in it.
+pub(crate) fn refill_control(next: &mut Topology, survey: &Survey, evicted: Option<NodeId>) {
+    let serving = next.cluster.regions.iter().map(|region| region.id).filter(|region| next.is_serving(*region));
+    let of_region = |region| {
+        let old: Vec<NodeId> = next.layout.control.iter().copied().filter(|node| next.region_of(*node) == Some(region)).collect();
+        fill(next, survey, region, (&old, evicted), &BTreeMap::new())
+    };
+    next.layout.control = serving.flat_map(of_region).collect();
+}
+
+fn fill(
+    topology: &Topology,
+    survey: &Survey,
+    region: RegionId,
+    (old, evicted): (&[NodeId], Option<NodeId>),
+    loads: &BTreeMap<NodeId, u64>,
+) -> Vec<NodeId> {
+    let active = active_nodes(topology, region);
+    let mut voters: Vec<NodeId> = old.iter().copied().filter(|node| active.contains(node)).collect();
+    while voters.len() < COPIES {
+        let free = active.iter().copied().filter(|node| !voters.contains(node));
+        let cost = |node: &NodeId| {
+            (!survey.is_reachable(*node), rack_mates(topology, *node, &voters), loads.get(node).copied(), *node)
+        };
+        let Some(best) = free.min_by_key(cost) else { break };
+        voters.push(best);
+    }
+    let stays = |node: &NodeId| topology.state_of(*node) == Some(NodeState::Draining) && Some(*node) != evicted;
+    let room = COPIES.saturating_sub(voters.len());
+    voters.extend(old.iter().copied().filter(stays).take(room));
+    voters
+}

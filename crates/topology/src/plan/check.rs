@@ -1,0 +1,132 @@
+//! The checks that every plan passes: no group loses its quorum, and the moves fit the disks.
+
+use super::{Facts, Plan, Refusal, size};
+use model::{GroupId, NodeId, PartitionId, RegionId, Topology};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The share of a node's free space that moves may fill. Compactions need the rest.
+const FILL_PERCENT: u64 = 80;
+
+/// Refuses an impossible plan, and adds its moves, its bytes and the failures that the cluster survives afterwards.
+pub(crate) fn review(facts: Facts<'_>, plan: &mut Plan) -> Result<(), Refusal> {
+    let (before, next) = (facts.topology, &plan.update.topology);
+    let (mut steps, mut incoming) = (Vec::new(), BTreeMap::<NodeId, u64>::new());
+    let control = (RegionId::default(), GroupId::CONTROL);
+    for (region, group) in next.layout.replicas.keys().copied().chain([control]) {
+        let set = |topology: &Topology| topology.voters(region, group).iter().copied().collect::<BTreeSet<_>>();
+        let (old, new) = (set(before), set(next));
+        if old == new {
+            continue;
+        }
+        let name = super::wait::group_name(next, region, group);
+        check_quorum(facts, &name, &old, &new)?;
+        let size_bytes = facts.survey.group_bytes(before, region, group);
+        let copies = new.difference(&old).filter(|node| !holds(facts, **node, group));
+        copies.for_each(|node| *incoming.entry(*node).or_default() += size_bytes);
+        let (gained, lost) = (names(next, new.difference(&old)), names(before, old.difference(&new)));
+        steps.push(match (gained.is_empty(), lost.is_empty()) {
+            (false, true) => format!("{name}: add {gained} as voter"),
+            (true, false) => format!("{name}: remove {lost} as voter"),
+            _ => format!("{name}: move the vote of {lost} to {gained}"),
+        });
+    }
+    steps.extend(partition_moves(facts, next, &mut incoming));
+    for (node, needed) in &incoming {
+        let free = facts.survey.0.get(node).and_then(|report| report.free_bytes);
+        if let Some(free) = free.filter(|free| *needed > free / 100 * FILL_PERCENT) {
+            return Err(format!("{} would get {}, and has only {} free", next.node_name(*node), size(*needed), size(free)));
+        }
+    }
+    plan.tolerance = tolerance(next);
+    plan.bytes += incoming.values().sum::<u64>();
+    plan.steps.splice(..0, steps);
+    Ok(())
+}
+
+fn holds(facts: Facts<'_>, node: NodeId, group: GroupId) -> bool {
+    facts.survey.0.get(&node).and_then(|report| report.replicas.get(&group)).is_some_and(|replica| replica.is_held)
+}
+
+fn names<'a>(topology: &Topology, nodes: impl Iterator<Item = &'a NodeId>) -> String {
+    nodes.map(|node| topology.node_name(*node)).collect::<Vec<_>>().join(", ")
+}
+
+fn check_quorum(facts: Facts<'_>, group: &str, old: &BTreeSet<NodeId>, new: &BTreeSet<NodeId>) -> Result<(), Refusal> {
+    let down = |voters: &BTreeSet<NodeId>| -> Vec<NodeId> {
+        voters.iter().copied().filter(|node| !facts.survey.is_reachable(*node)).collect()
+    };
+    if new.is_empty() {
+        return Err(format!("{group} would lose its last copy"));
+    }
+    for (voters, has) in [(old, "has"), (new, "would have")] {
+        let down = down(voters);
+        if !voters.is_empty() && 2 * down.len() >= voters.len() {
+            return Err(format!("{group} {has} no majority: no response from {}", names(facts.topology, down.iter())));
+        }
+    }
+    match down(new).into_iter().find(|node| !old.contains(node)) {
+        Some(node) => Err(format!("{group} would move to {}, which does not respond", facts.topology.node_name(node))),
+        None => Ok(()),
+    }
+}
+
+/// Describes the moves of partitions by their two groups, and adds their sizes to the nodes that receive them.
+fn partition_moves(facts: Facts<'_>, next: &Topology, incoming: &mut BTreeMap<NodeId, u64>) -> Vec<String> {
+    let before = facts.topology;
+    let mut moves = BTreeMap::<(GroupId, GroupId), Vec<PartitionId>>::new();
+    for partition in (0..before.cluster.partitions).map(PartitionId::new) {
+        let (from, to) = (before.group_of(partition), next.group_of(partition));
+        if from != to {
+            moves.entry((from, to)).or_default().push(partition);
+        }
+    }
+    for region in before.cluster.regions.iter().filter(|_| !moves.is_empty()) {
+        let sizes = facts.survey.partition_bytes(before, region.id);
+        for ((_, to), partitions) in &moves {
+            let size_bytes: u64 = partitions.iter().filter_map(|partition| sizes.get(partition)).sum();
+            next.voters(region.id, *to).iter().for_each(|node| *incoming.entry(*node).or_default() += size_bytes);
+        }
+    }
+    let describe = |((from, to), partitions): (&(GroupId, GroupId), &Vec<PartitionId>)| {
+        let what = match partitions.as_slice() {
+            [one] => format!("partition {}", one.get()),
+            many => format!("{} partitions", many.len()),
+        };
+        format!("all regions: move {what} from group {} to group {}", from.get(), to.get())
+    };
+    moves.iter().map(describe).collect()
+}
+
+fn tolerance(topology: &Topology) -> Vec<String> {
+    let spare = |voters: &[NodeId]| voters.len().saturating_sub(1) / 2;
+    let in_words = |count: usize| match count {
+        0 => "no node".to_owned(),
+        1 => "1 node".to_owned(),
+        _ => format!("{count} nodes"),
+    };
+    let mut lines = Vec::new();
+    for region in &topology.cluster.regions {
+        let groups = || (0..topology.cluster.groups).map(|group| topology.voters(region.id, GroupId::new(group)));
+        let nodes = in_words(groups().map(spare).min().unwrap_or(0));
+        let rack = |node: &NodeId| topology.members.get(node).and_then(|member| member.rack.as_ref());
+        let survives_rack = |voters: &[NodeId]| {
+            let in_rack = |own| voters.iter().filter(|other| rack(other) == own).count();
+            voters.iter().all(|node| in_rack(rack(node)) <= spare(voters))
+        };
+        let racks = match region.nodes.iter().any(|node| rack(&node.id).is_some()) {
+            true if groups().all(survives_rack) => ", and of any rack",
+            true => ", but not of every rack",
+            false => "",
+        };
+        lines.push(format!("region {} survives the loss of {nodes}{racks}", region.name));
+    }
+    let voters = topology.layout.control.as_slice();
+    let in_region = |id| voters.iter().filter(|node| topology.region_of(**node) == Some(id)).count();
+    let regions = match topology.cluster.regions.len() > 1 {
+        true if topology.cluster.regions.iter().all(|region| in_region(region.id) <= spare(voters)) => ", and of any region",
+        true => ", but not of every region",
+        false => "",
+    };
+    lines.push(format!("the control plane survives the loss of {}{regions}", in_words(spare(voters))));
+    lines
+}

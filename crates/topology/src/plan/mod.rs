@@ -1,0 +1,104 @@
+//! Plans: the next topology for a change, in words too. Nothing here does input or output.
+
+mod check;
+mod wait;
+
+pub(crate) use check::review;
+pub(crate) use wait::{group_waits, partition_waits, region_waits};
+
+use crate::survey::Survey;
+use machine::control::Control;
+use machine::control::topology::Update;
+use model::Topology;
+use model::topology::{Finished, Running};
+
+/// The number of ended changes that the topology keeps. The audit log has all.
+const FINISHED_MAX: usize = 20;
+
+/// The reason why a change is impossible, for people.
+pub(crate) type Refusal = String;
+
+/// The inputs of a plan or a step.
+#[derive(Clone, Copy)]
+pub(crate) struct Facts<'a> {
+    pub control: &'a Control,
+    /// The topology of `control`, unless the plan is for one that is not committed yet.
+    pub topology: &'a Topology,
+    pub survey: &'a Survey,
+    pub now_ms: u64,
+}
+
+pub(crate) struct Plan {
+    /// The change in words, such as `remove node eu-2`. It names everything that a second person has to approve.
+    pub title: String,
+    /// The topology with which the change begins; `running` is set when it does.
+    pub update: Update,
+    /// The steps besides the moves of replicas and partitions, which [`review`] adds.
+    pub steps: Vec<String>,
+    pub warnings: Vec<String>,
+    /// The bytes to be copied.
+    pub bytes: u64,
+    pub tolerance: Vec<String>,
+}
+
+impl Plan {
+    pub fn new(title: String, next: Topology) -> Self {
+        Self { title, update: next.into(), steps: Vec::new(), warnings: Vec::new(), bytes: 0, tolerance: Vec::new() }
+    }
+}
+
+/// The next thing to do for the running change.
+pub(crate) enum Step {
+    /// Nothing, for these reasons. They change whenever there is progress.
+    Wait(Vec<String>),
+    /// Commits a topology in which the change goes on. The text is for the audit log.
+    Advance(Box<Update>, String),
+    /// Commits a topology, and ends the change with it.
+    Finish(Box<Update>),
+}
+
+impl Step {
+    /// Waits if there are reasons to, and otherwise takes the step.
+    pub fn unless(waiting: Vec<String>, step: impl FnOnce() -> Self) -> Self {
+        if waiting.is_empty() { step() } else { Self::Wait(waiting) }
+    }
+
+    /// Goes on to the next stage with this topology.
+    pub fn next_stage(update: impl Into<Update>, text: impl Into<String>) -> Self {
+        let mut update: Update = update.into();
+        if let Some(running) = &mut update.topology.running {
+            running.stage += 1;
+        }
+        Self::Advance(Box::new(update), text.into())
+    }
+
+    pub fn finish(update: impl Into<Update>) -> Self {
+        Self::Finish(Box::new(update.into()))
+    }
+}
+
+/// Ends the running change of a topology that is about to be committed.
+pub(crate) fn end(next: &mut Topology, ended_ms: u64, is_cancelled: bool) {
+    let Some(Running { id, title, by, began_ms, .. }) = next.running.take() else { return };
+    next.finished.push(Finished { id, title, by, began_ms, ended_ms, is_cancelled });
+    next.finished.drain(..next.finished.len().saturating_sub(FINISHED_MAX));
+}
+
+/// Notes the groups that partitions are leaving, so that regions go on pulling from them.
+pub(crate) fn unsettle(before: &Topology, next: &mut Topology) {
+    for partition in (0..before.cluster.partitions).map(model::PartitionId::new) {
+        let from = before.group_of(partition);
+        if from != next.group_of(partition) {
+            next.unsettled.entry(partition).or_default().insert(from);
+        }
+    }
+}
+
+/// Returns a size for people.
+pub(crate) fn size(bytes: u64) -> String {
+    match bytes {
+        0..1_000_000 => format!("{} kB", bytes.div_ceil(1_000)),
+        1_000_000..1_000_000_000 => format!("{:.1} MB", bytes as f64 / 1e6),
+        _ => format!("{:.1} GB", bytes as f64 / 1e9),
+    }
+}

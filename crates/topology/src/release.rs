@@ -1,0 +1,80 @@
+//! Deletes this node's replicas of groups that have moved away.
+//!
+//! Neither time nor the topology is a reason: the group's leader must confirm that its committed members are the wanted
+//! ones, without this node. It is asked again after the replica is closed, so that no leader promotes it in between. The
+//! `Defect` branch is a bug that tests plant.
+
+use machine::draft::AuditDraft;
+use model::{Defect, GroupId, TenantId};
+use replica::call::{Call, Calls};
+use replica::{DataGroup, Node};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use transport::Peer;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Asks a group's leader whether the group does without the sender.
+#[derive(Serialize, Deserialize)]
+struct Excludes(GroupId);
+
+impl Call for Excludes {
+    const NAME: &'static str = "topology.excludes";
+    type Response = bool;
+}
+
+pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, |node, peer: Peer, Excludes(id)| async move {
+        let group = &node.data.get(&id).filter(|data| data.group.is_leader())?.group;
+        // This proves that no other leader had replaced this one when the request arrived.
+        group.read_index().await?;
+        let (members, topology) = (group.members(), node.topology());
+        let has_all = topology.voters(node.region.id, id).iter().all(|voter| members.voters.contains(voter));
+        Some(group.is_leader() && members.is_settled && has_all && !members.contains(peer.node))
+    });
+}
+
+fn is_unwanted(node: &Node, data: &DataGroup) -> bool {
+    let (topology, id) = (node.topology(), data.group.id());
+    let is_member = topology.members.contains_key(&node.local.id);
+    is_member && data.group.status().last_log.is_some() && !topology.wanted_members(node.region.id, id).contains(&node.local.id)
+}
+
+/// Runs until the node stops.
+pub(crate) async fn run(node: &Node) {
+    let mut changes = node.known.changes();
+    // A leader with an outdated topology may add this node after the last change.
+    let idle = 20 * POLL_INTERVAL;
+    loop {
+        let mut is_left = false;
+        for data in node.data.values() {
+            is_left |= is_unwanted(node, data) && !release(node, data).await;
+        }
+        let pause = if is_left { POLL_INTERVAL } else { node.world.until_beat(idle) };
+        let _ = tokio::time::timeout(pause, changes.changed()).await;
+    }
+}
+
+/// Returns whether the replica was deleted.
+async fn release(node: &Node, data: &DataGroup) -> bool {
+    let (group, id) = (&data.group, data.group.id());
+    let is_excluded = || async move {
+        data.machine.has(Defect::DeletedEarly) || node.call_other_holder(id, &Excludes(id)).await == Ok(true)
+    };
+    if !is_excluded().await || node.confirmed_now().await.is_none() || !is_unwanted(node, data) {
+        return false;
+    }
+    let resource = format!("nodes/{}/groups/{}", node.local.name, id.get());
+    let draft = AuditDraft { user: None, ..replica::audit_log::record::draft(node, audit::Action::ReplicaDelete, resource) };
+    group.set_closed(true);
+    if !is_excluded().await || node.record(TenantId::PLATFORM, draft).await.is_err() {
+        group.set_closed(false);
+        return false;
+    }
+    match group.delete_replica().await {
+        Ok(()) => tracing::info!(group = id.name(), "the group has moved away, and its replica here is deleted"),
+        Err(error) => tracing::error!(%error, "a replica could not be deleted"),
+    }
+    true
+}

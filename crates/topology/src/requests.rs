@@ -1,0 +1,167 @@
+//! The requests of operators: plans, changes, cancellations, and records of destroyed disks.
+
+use crate::coordinator::{self, resource};
+use crate::manager::{Manager, RESOURCE, outdated};
+use crate::plan::Facts;
+use crate::survey::Survey;
+use api::types::{NewDestruction, NewTopologyChange, TopologyChange, TopologyPlan, TopologyView, Who};
+use api::{ApiResult, Problem};
+use identity::Action;
+use machine::control::Control;
+use machine::control::topology::Update;
+use model::topology::{Change, KeyDestruction};
+use model::{GroupId, TenantId};
+use replica::audit_log::record::described;
+use serde_json::json;
+use std::sync::Arc;
+
+const EVIDENCE_BYTES_MAX: usize = 500;
+
+/// Translates the names in a change.
+fn resolve(control: &Control, change: &TopologyChange) -> ApiResult<Change> {
+    let cluster = &control.topology.cluster;
+    let unknown = |what: &'static str, known: Vec<&str>| Problem::invalid(what, format!("it is not one of {}", known.join(", ")));
+    let node = |name: &String| {
+        let found = cluster.node_named(name).map(|(_, node)| node.id);
+        found.ok_or_else(|| unknown("node", cluster.nodes().map(|(_, node)| node.name.as_str()).collect()))
+    };
+    let region = |name: &String| {
+        let found = cluster.region_named(name).map(|region| region.id);
+        found.ok_or_else(|| unknown("region", cluster.regions.iter().map(|region| region.name.as_str()).collect()))
+    };
+    let tenant = |name: &String| control.tenant(name).map(|tenant| tenant.id).ok_or(Problem::not_found("tenant"));
+    Ok(match change {
+        TopologyChange::Drain { node: name } => Change::Drain(node(name)?),
+        TopologyChange::Undrain { node: name } => Change::Undrain(node(name)?),
+        TopologyChange::RemoveNode { node: name, dead, fewer_copies } => {
+            Change::RemoveNode { node: node(name)?, is_dead: *dead, allows_fewer_copies: *fewer_copies }
+        }
+        TopologyChange::SetRack { node: name, rack } => {
+            let checked = rack.as_deref().map(model::schema::check_name).transpose();
+            checked.map_err(|error| Problem::invalid("rack", error.to_string()))?;
+            Change::SetRack(node(name)?, rack.clone())
+        }
+        TopologyChange::Rebalance {} => Change::Rebalance,
+        TopologyChange::MovePartition { tenant: name, group } => {
+            Change::MovePartition(cluster.partition(tenant(name)?), GroupId::new(*group))
+        }
+        TopologyChange::MoveTenant { tenant: name, regions } => {
+            Change::MoveTenant(tenant(name)?, regions.iter().map(region).collect::<ApiResult<_>>()?)
+        }
+        TopologyChange::FenceRegion { region: name } => Change::FenceRegion(region(name)?),
+        TopologyChange::UnfenceRegion { region: name } => Change::UnfenceRegion(region(name)?),
+        TopologyChange::ForgetRegion { region: name, accept_loss } => {
+            Change::ForgetRegion { region: region(name)?, accepts_loss: *accept_loss }
+        }
+        TopologyChange::RemoveRegion { region: name } => Change::RemoveRegion(region(name)?),
+    })
+}
+
+impl Manager {
+    /// Returns the present control plane, for a change that may begin now.
+    async fn idle_control(&self) -> ApiResult<Arc<Control>> {
+        self.require_edition()?;
+        if self.node.confirmed_now().await.is_none() {
+            return Err(replica::problems::failed_in_control(replica::raft::batch::ProposeFailed::NoLeader));
+        }
+        let control = self.node.control();
+        match &control.topology.running {
+            Some(running) => Err(Problem::conflict(format!(
+                "change {} ({}) is running: wait for it, or cancel it",
+                running.id, running.title
+            ))),
+            None => Ok(control),
+        }
+    }
+
+    /// Returns what a change would do now.
+    pub async fn plan(&self, who: &Who, change: &TopologyChange) -> ApiResult<TopologyPlan> {
+        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.viewed(who, "topology/plans").await?;
+        let control = self.idle_control().await?;
+        let (change, survey) = (resolve(&control, change)?, Survey::take(&self.node, &control.topology, true).await);
+        let now_ms = self.node.world.clock.wall_ms();
+        let facts = Facts { control: &control, topology: &control.topology, survey: &survey, now_ms };
+        Ok(crate::view::plan(facts.topology, coordinator::plan(facts, &change).map_err(Problem::conflict)?))
+    }
+
+    /// Begins a change.
+    pub async fn begin(&self, who: &Who, request: &NewTopologyChange) -> ApiResult<TopologyView> {
+        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        let begun = self.begin_permitted(who, request).await;
+        self.node.audit_refusal(who, audit::Action::TopologyChange, RESOURCE.into(), begun).await?;
+        Ok(self.view().await)
+    }
+
+    async fn begin_permitted(&self, who: &Who, request: &NewTopologyChange) -> ApiResult<()> {
+        let mut control = self.idle_control().await?;
+        let (change, now_ms) = (resolve(&control, &request.change)?, self.node.world.clock.wall_ms());
+        if control.topology.epoch != request.epoch {
+            return Err(outdated());
+        }
+        let survey = Survey::take(&self.node, &control.topology, true).await;
+        if !control.topology.is_adopted() {
+            // An impossible change does not adopt the cluster.
+            let facts = Facts { control: &control, topology: &control.topology, survey: &survey, now_ms };
+            coordinator::plan(facts, &change).map_err(Problem::conflict)?;
+            self.adopt(who).await?;
+            control = self.idle_control().await?;
+        }
+        let facts = Facts { control: &control, topology: &control.topology, survey: &survey, now_ms };
+        let plan = coordinator::plan(facts, &change).map_err(Problem::conflict)?;
+        let (draft, values) = (self.node.draft(who, audit::Action::TopologyChange), json!({"change": plan.title, "steps": plan.steps}));
+        let (effects, by) = (vec![plan.title.clone()], who.session.account().login.as_str().to_owned());
+        let update = Update { effects, ..coordinator::begin(facts, change, plan, by) };
+        let draft = described(draft, resource(update.topology.epoch), &values);
+        self.commit(update, draft).await
+    }
+
+    /// Cancels the running change, if it has this number.
+    pub async fn cancel(&self, who: &Who, id: u64) -> ApiResult<TopologyView> {
+        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        let survey = Survey::take(&self.node, &self.node.topology(), false).await;
+        let (control, now_ms) = (self.node.control(), self.node.world.clock.wall_ms());
+        let facts = Facts { control: &control, topology: &control.topology, survey: &survey, now_ms };
+        let running = facts.topology.running.as_ref().filter(|running| running.id == id);
+        let running = running.ok_or_else(|| Problem::conflict(format!("change {id} is not running")))?;
+        let update = coordinator::cancel(facts, running).map_err(Problem::conflict)?;
+        let draft = described(self.node.draft(who, audit::Action::TopologyCancel), resource(id), &json!(running.title));
+        self.commit(update, draft).await?;
+        Ok(self.view().await)
+    }
+
+    /// Records a person's statement that the disk of a removed node is destroyed.
+    pub async fn attest(&self, who: &Who, request: &NewDestruction) -> ApiResult<TopologyView> {
+        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        let evidence = request.evidence.trim();
+        if evidence.is_empty() || evidence.len() > EVIDENCE_BYTES_MAX || evidence.chars().any(char::is_control) {
+            return Err(Problem::invalid("evidence", format!("one line of 1 to {EVIDENCE_BYTES_MAX} bytes")));
+        }
+        let (by, at_ms) = (who.session.account().login.as_str(), self.node.world.clock.wall_ms());
+        let draft = self.node.draft(who, audit::Action::NodeDestroy);
+        let draft = described(draft, format!("nodes/{}", request.node), &json!(evidence));
+        let record = |next: &mut model::Topology| {
+            let former = next.former_nodes.values_mut().find(|former| former.name == request.node);
+            let former = former.ok_or(Problem::not_found("removed node"))?;
+            if former.destruction.as_ref().is_some_and(KeyDestruction::is_effective) {
+                return Err(Problem::conflict("the destruction of this node's key or disk is on record already"));
+            }
+            former.destruction = Some(KeyDestruction::Attested { at_ms, by: by.into(), evidence: evidence.into() });
+            Ok(())
+        };
+        self.update(Vec::new(), draft, record).await?;
+        Ok(self.view().await)
+    }
+
+    pub async fn adopt_on_request(&self, who: &Who) -> ApiResult<TopologyView> {
+        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        self.adopt(who).await?;
+        Ok(self.view().await)
+    }
+
+    pub async fn show(&self, who: &Who) -> ApiResult<TopologyView> {
+        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.viewed(who, RESOURCE).await?;
+        Ok(self.view().await)
+    }
+}

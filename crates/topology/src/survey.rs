@@ -1,0 +1,143 @@
+//! Asks all nodes what they really have. Plans and progress go by this, never by the layout alone.
+
+use futures::future::join_all;
+use model::{GroupId, NodeId, PartitionId, RegionId, Topology};
+use replica::Node;
+use replica::call::{Call, Calls};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use transport::Peer;
+
+/// Asks a node for its [`Report`], with the sizes of partitions if the flag is set.
+#[derive(Serialize, Deserialize)]
+struct Look(bool);
+
+impl Call for Look {
+    const NAME: &'static str = "topology.look";
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Report;
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Report {
+    pub epoch: u64,
+    /// The digest of the description that it was started with.
+    pub description: [u8; 32],
+    pub free_bytes: Option<u64>,
+    pub has_leases: bool,
+    /// The groups of which it has any state.
+    pub replicas: BTreeMap<GroupId, Replica>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Replica {
+    pub is_held: bool,
+    pub size_bytes: u64,
+    /// The estimated size of the records of each partition that has tenants, if that was asked for.
+    pub partition_bytes: BTreeMap<PartitionId, u64>,
+    /// Set if the node leads the group with a majority.
+    pub led: Option<Led>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Led {
+    pub voters: BTreeSet<NodeId>,
+    pub learners: BTreeSet<NodeId>,
+    pub is_settled: bool,
+    /// The unsettled partitions that the group serves.
+    pub owned: BTreeSet<PartitionId>,
+    /// The partitions that are on their way in or out.
+    pub moving: BTreeSet<PartitionId>,
+}
+
+/// The reports of the nodes that have responded.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Survey(pub BTreeMap<NodeId, Report>);
+
+impl Survey {
+    pub async fn take(node: &Node, topology: &Topology, with_sizes: bool) -> Self {
+        let ask = |id: NodeId| async move { Some((id, node.call(id, &Look(with_sizes)).await.ok()?)) };
+        let asked: Vec<_> = topology.members.keys().copied().map(ask).collect();
+        Self(join_all(asked).await.into_iter().flatten().collect())
+    }
+
+    pub fn is_reachable(&self, node: NodeId) -> bool {
+        self.0.contains_key(&node)
+    }
+
+    /// Returns the replicas of a group. The region does not matter for control.
+    pub fn replicas(&self, topology: &Topology, region: RegionId, group: GroupId) -> Vec<(NodeId, &Replica)> {
+        let is_of_region = |id: NodeId| group == GroupId::CONTROL || topology.region_of(id) == Some(region);
+        let reports = self.0.iter().filter(|(id, _)| is_of_region(**id));
+        reports.filter_map(|(id, report)| Some((*id, report.replicas.get(&group)?))).collect()
+    }
+
+    pub fn leader(&self, topology: &Topology, region: RegionId, group: GroupId) -> Option<(NodeId, &Led)> {
+        self.replicas(topology, region, group).into_iter().find_map(|(id, replica)| Some((id, replica.led.as_ref()?)))
+    }
+
+    pub fn group_bytes(&self, topology: &Topology, region: RegionId, group: GroupId) -> u64 {
+        self.replicas(topology, region, group).iter().map(|(_, replica)| replica.size_bytes).max().unwrap_or(0)
+    }
+
+    /// Returns the size of each partition that has tenants in a region.
+    pub fn partition_bytes(&self, topology: &Topology, region: RegionId) -> BTreeMap<PartitionId, u64> {
+        let mut sizes = BTreeMap::<PartitionId, u64>::new();
+        let reports = self.0.iter().filter(|(id, _)| topology.region_of(**id) == Some(region));
+        let replicas = reports.flat_map(|(_, report)| report.replicas.values());
+        for (partition, size_bytes) in replicas.flat_map(|replica| &replica.partition_bytes) {
+            let known = sizes.entry(*partition).or_default();
+            *known = (*known).max(*size_bytes);
+        }
+        sizes
+    }
+}
+
+pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, |node, _: Peer, Look(with_sizes)| async move { Some(report(&node, with_sizes)) });
+}
+
+fn report(node: &Node, with_sizes: bool) -> Report {
+    let (topology, control) = (node.topology(), node.control());
+    let mut replicas = BTreeMap::new();
+    for data in node.data.values().filter(|data| data.group.applied().is_some()) {
+        let mut partition_bytes = BTreeMap::<PartitionId, u64>::new();
+        for tenant in control.tenants.values().filter(|tenant| with_sizes && tenant.allows(node.region.id)) {
+            let partition = node.partition_of(tenant.id);
+            if data.machine.owns(partition) {
+                *partition_bytes.entry(partition).or_default() += data.machine.tenant_bytes(tenant.id);
+            }
+        }
+        let owned = topology.unsettled.keys().copied().filter(|partition| data.machine.owns(*partition)).collect();
+        let led = led(&data.group).map(|led| Led { owned, moving: data.machine.moving(), ..led });
+        let (is_held, size_bytes) = (node.holds(data.group.id()), data.machine.read_space().size_bytes());
+        replicas.insert(data.group.id(), Replica { is_held, size_bytes, partition_bytes, led });
+    }
+    let (is_held, led) = (node.control.group.is_member(), led(&node.control.group));
+    replicas.insert(GroupId::CONTROL, Replica { is_held, led, ..Replica::default() });
+    // The gauge is 0 where nothing measures the disk.
+    let free_bytes = node.metrics.disk_bytes.with_label_values(&["free"]).get() as u64;
+    let leases = node.home().machine.leases().unwrap_or_default();
+    Report {
+        epoch: topology.epoch,
+        description: description(&topology),
+        free_bytes: (free_bytes > 0).then_some(free_bytes),
+        has_leases: leases.values().any(|lease| lease.holder == node.local.id),
+        replicas,
+    }
+}
+
+fn led(group: &consensus::Group) -> Option<Led> {
+    let consensus::Members { voters, learners, is_settled, .. } = group.members();
+    (group.is_leader() && group.is_led()).then(|| Led { voters, learners, is_settled, ..Led::default() })
+}
+
+/// Returns the digest of the founding description. Incarnations are left out: each node knows only its region's.
+pub(crate) fn description(topology: &Topology) -> [u8; 32] {
+    let mut cluster = topology.founding.clone();
+    cluster.regions.iter_mut().for_each(|region| region.incarnation = 0);
+    blake3::hash(cluster.to_toml().as_bytes()).into()
+}

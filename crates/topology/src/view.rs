@@ -1,0 +1,126 @@
+//! The topology as operators and clients see it.
+
+use crate::coordinator::Waiting;
+use crate::manager::{Manager, Progress};
+use crate::plan::Plan;
+use crate::survey::{Replica, Survey};
+use api::types::{
+    InvitationView, ListedNode, NodeList, RemovedNode, TopologyChangeView, TopologyNode, TopologyPlan, TopologyRegion,
+    TopologyView, Who,
+};
+use model::cluster::{Node as NodeConfig, Region};
+use model::topology::{Finished, FormerNode, JoinToken, KeyDestruction, NodeState, RegionState, Running};
+use model::{GroupId, TenantId, Topology};
+
+pub(crate) fn plan(topology: &Topology, plan: Plan) -> TopologyPlan {
+    let Plan { title, steps, mut warnings, bytes, tolerance, .. } = plan;
+    warnings.extend((!topology.is_adopted()).then(|| crate::adopt::WARNING.to_owned()));
+    TopologyPlan { epoch: topology.epoch, title, steps, bytes, tolerance, warnings }
+}
+
+impl Manager {
+    pub(crate) async fn view(&self) -> TopologyView {
+        let (node, topology) = (&self.node, self.node.topology());
+        let progress = async {
+            let leader = node.control.group.leader().filter(|_| node.control.group.is_led())?;
+            node.call(leader, &Waiting).await.ok()
+        };
+        let (survey, progress) = futures::join!(Survey::take(node, &topology, true), progress);
+        let unled = || Progress { waiting: vec!["the control group has no leader with a majority".into()], is_stalled: false };
+        let Progress { waiting, is_stalled } = progress.or_else(|| topology.running.as_ref().map(|_| unled())).unwrap_or_default();
+        let now_ms = node.world.clock.wall_ms();
+        let open = topology.tokens.values().filter(|token| token.used_by.is_none() && token.expires_ms > now_ms);
+        TopologyView {
+            epoch: topology.epoch,
+            regions: topology.cluster.regions.iter().map(|one| region(&topology, &survey, one)).collect(),
+            running: topology.running.clone().map(running),
+            waiting,
+            stalled: is_stalled,
+            finished: topology.finished.iter().rev().cloned().map(finished).collect(),
+            invitations: open.cloned().map(invitation).collect(),
+            removed_nodes: topology.former_nodes.values().cloned().map(removed).collect(),
+        }
+    }
+
+    /// Lists the nodes that serve a session's tenant. It has nothing that a connection to them would not show.
+    pub fn nodes_for(&self, who: &Who) -> NodeList {
+        let (control, tenant) = (self.node.control(), who.session.tenant());
+        // The epoch has to be that of the tenant's regions.
+        let topology = &control.topology;
+        let has_tenant = |region: &Region| {
+            tenant == TenantId::PLATFORM || control.tenants.get(&tenant).is_some_and(|tenant| tenant.allows(region.id))
+        };
+        let serves = |(region, node): &(&Region, &NodeConfig)| {
+            topology.is_serving(region.id) && has_tenant(region) && topology.state_of(node.id) == Some(NodeState::Active)
+        };
+        let mut nodes: Vec<_> = topology.cluster.nodes().filter(serves).collect();
+        nodes.sort_by_key(|(region, _)| region.id != self.node.region.id);
+        let listed = |(region, node): (&Region, &NodeConfig)| ListedNode {
+            name: node.name.clone(),
+            region: region.name.clone(),
+            url: format!("https://{}", node.api),
+        };
+        let authorities = crate::trust::authorities(topology);
+        NodeList { epoch: topology.epoch, nodes: nodes.into_iter().map(listed).collect(), authorities }
+    }
+}
+
+fn region(topology: &Topology, survey: &Survey, region: &Region) -> TopologyRegion {
+    let state = match topology.regions.get(&region.id) {
+        None => "serving",
+        Some(RegionState::Joining { .. }) => "joining",
+        Some(RegionState::Fenced { .. }) => "fenced",
+        Some(RegionState::Leaving) => "leaving",
+    };
+    let nodes = region.nodes.iter().map(|one| node(topology, survey, region, one)).collect();
+    TopologyRegion { name: region.name.clone(), state: state.into(), nodes }
+}
+
+fn node(topology: &Topology, survey: &Survey, region: &Region, node: &NodeConfig) -> TopologyNode {
+    let (member, report) = (topology.members.get(&node.id).cloned().unwrap_or_default(), survey.0.get(&node.id));
+    let replicas = || report.into_iter().flat_map(|report| &report.replicas).filter(|(id, _)| **id != GroupId::CONTROL);
+    let having = |has: fn(&Replica) -> bool| replicas().filter(|(_, one)| has(one)).map(|(id, _)| id.get()).collect();
+    let state = match member.state {
+        NodeState::Joining => "joining",
+        NodeState::Active => "active",
+        NodeState::Draining => "draining",
+        NodeState::Leaving => "leaving",
+    };
+    let votes = |group: &u16| topology.voters(region.id, GroupId::new(*group)).contains(&node.id);
+    TopologyNode {
+        name: node.name.clone(),
+        state: state.into(),
+        rack: member.rack,
+        link: node.link.to_string(),
+        api: node.api.to_string(),
+        reachable: report.is_some(),
+        votes_in_control: topology.layout.control.contains(&node.id),
+        groups: (0..topology.cluster.groups).filter(votes).collect(),
+        holds: having(|replica| replica.is_held),
+        leads: having(|replica| replica.led.is_some()),
+        record_bytes: report.map(|_| replicas().flat_map(|(_, replica)| replica.partition_bytes.values()).sum()),
+    }
+}
+
+fn running(Running { id, title, by, began_ms, .. }: Running) -> TopologyChangeView {
+    TopologyChangeView { id, title, by, began_ms, ended_ms: None, cancelled: false }
+}
+
+fn finished(Finished { id, title, by, began_ms, ended_ms, is_cancelled }: Finished) -> TopologyChangeView {
+    TopologyChangeView { id, title, by, began_ms, ended_ms: Some(ended_ms), cancelled: is_cancelled }
+}
+
+fn invitation(JoinToken { name, region, expires_ms, .. }: JoinToken) -> InvitationView {
+    InvitationView { name, region, expires_ms, token: None, plan: None }
+}
+
+fn removed(FormerNode { name, region, removed_ms, destruction }: FormerNode) -> RemovedNode {
+    let node = RemovedNode { name, region, removed_ms, destroyed_ms: None, keys: Vec::new(), attested_by: None, evidence: None };
+    match destruction.filter(KeyDestruction::is_effective) {
+        None => node,
+        Some(KeyDestruction::Reported { at_ms, keys }) => RemovedNode { destroyed_ms: Some(at_ms), keys, ..node },
+        Some(KeyDestruction::Attested { at_ms, by, evidence }) => {
+            RemovedNode { destroyed_ms: Some(at_ms), attested_by: Some(by), evidence: Some(evidence), ..node }
+        }
+    }
+}
