@@ -44,6 +44,11 @@ pub trait Gateway: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Returns the name of the tenant of a caller's session, if that is valid. Uses no quota.
+    async fn own_tenant(&self, _caller: &Caller) -> Option<String> {
+        None
+    }
+
     /// Sends a request to a node that has the tenant.
     async fn relay(&self, _tenant: &str, _request: &RelayedRequest) -> Result<RelayedResponse, RelayFailed> {
         Err(RelayFailed::NothingDone)

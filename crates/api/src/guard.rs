@@ -93,10 +93,10 @@ impl Service<Request> for Guarded {
         let early = guard.origins.preflight(request.method(), request.headers());
         let early = early.or_else(|| attach_caller(&guard, &mut request, &info).err().map(Problem::into_response));
         let early = early.or_else(|| (epoch > 0).then(|| refusal_while_closing(&guard, &request)).flatten());
-        if let Some(tenant) = (epoch > 0 && early.is_none()).then(|| relay::tenant_of(request.uri().path())).flatten() {
+        if epoch > 0 && early.is_none() && relay::is_routed(request.uri().path()) {
             let route = self.route.clone();
             return Box::pin(async move {
-                let work = async { Ok(relay::serve(&*guard.gateway, &tenant, route, request).await) };
+                let work = async { Ok(relay::serve(&*guard.gateway, route, request).await) };
                 let response = run_handler(work, id).await;
                 Ok(complete(&guard, info, response).await)
             });

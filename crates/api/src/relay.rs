@@ -78,18 +78,29 @@ pub(crate) struct Relayed(pub(crate) u128);
 #[derive(Clone, Copy)]
 struct NotHere;
 
+/// Returns whether a path is served on a node that has its tenant: the one that it names, or else the session's.
+pub(crate) fn is_routed(path: &str) -> bool {
+    path.starts_with("/v1/tenants/") || path.starts_with("/v1/subject-requests/")
+}
+
 /// Returns the tenant that a path names. Names contain nothing that needs escaping, but a client may escape anyway.
-pub(crate) fn tenant_of(path: &str) -> Option<String> {
+fn tenant_of(path: &str) -> Option<String> {
     let name = path.strip_prefix("/v1/tenants/")?.split('/').next()?;
     form_urlencoded::parse(name.as_bytes()).next().map(|(name, _)| name.into_owned())
 }
 
-/// Serves a request of a tenant.
-pub(crate) async fn serve(gateway: &dyn Gateway, tenant: &str, mut route: Route, request: Request) -> Response {
+/// Serves a request whose path [`is_routed`].
+pub(crate) async fn serve(gateway: &dyn Gateway, mut route: Route, request: Request) -> Response {
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     let Some(caller) = request.extensions().get::<Arrival>().map(|arrival| arrival.caller.clone()) else {
         return call(&mut route, request).await;
     };
+    let mut tenant = tenant_of(request.uri().path());
+    if tenant.is_none() {
+        tenant = gateway.own_tenant(&caller).await;
+    }
+    // Without a tenant the route refuses the request.
+    let Some(tenant) = tenant.as_deref() else { return call(&mut route, request).await };
     if !is_read {
         if matches!(gateway.place(tenant), Place::Here { may_move: false, .. }) {
             return call(&mut route, request).await;
@@ -184,7 +195,9 @@ impl RelayedRequest {
 
     /// Serves the request with this node's router. Returns `None` if nothing was done, because the tenant is not here.
     pub async fn serve(self, mut router: Router) -> Option<RelayedResponse> {
-        tenant_of(&self.target)?;
+        if !is_routed(&self.target) {
+            return None;
+        }
         let mut request =
             Request::builder().method(self.method.as_str()).uri(self.target).body(Body::from(self.body)).ok()?;
         *request.headers_mut() = header_map(self.headers);

@@ -1,10 +1,11 @@
-//! Readiness of this node, and the replication lag of its region's changes.
+//! Readiness of this node, the regions that serve, and the replication lag of this region's changes.
 
 use crate::node::Node;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::Health;
-use model::topology::NodeState;
+use model::RegionId;
+use model::topology::{NodeState, RegionState};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -40,14 +41,36 @@ impl Node {
         }
     }
 
-    /// Returns, for each other region, the age of the oldest change of this region that it has not made durable.
-    pub fn exposure_ms(&self, data: &crate::node::DataGroup) -> Vec<(model::RegionId, u64)> {
+    /// Returns the regions that neither join, leave nor are fenced, in their order.
+    pub fn serving_regions(&self) -> Vec<RegionId> {
+        self.known.with(|topology| {
+            topology.cluster.regions.iter().map(|region| region.id).filter(|id| topology.is_serving(*id)).collect()
+        })
+    }
+
+    /// Returns the regions whose unfinished work this one does: itself, and those that are gone if it is the first that
+    /// serves.
+    pub fn represented_regions(&self) -> Vec<RegionId> {
+        let mut regions = vec![self.region.id];
+        if self.serving_regions().first() == Some(&self.region.id) {
+            regions.extend(self.topology().former_regions.keys());
+        }
+        regions
+    }
+
+    /// Returns, for each other region that has joined, the age of the oldest change of this region that it has not made
+    /// durable. It is empty for a group that this node does not hold.
+    pub fn exposure_ms(&self, data: &crate::node::DataGroup) -> Vec<(RegionId, u64)> {
+        if !self.holds(data.group.id()) {
+            return Vec::new();
+        }
         let (origin, now_ms) = (self.region.origin(), self.world.clock.wall_ms());
         // By partition: the changes that this region has (`vectors`), and those that each other one has acknowledged.
         let (vectors, progress) = (data.machine.vectors(), data.machine.progress());
-        let age_of = |region: model::RegionId| {
+        let age_of = |region: RegionId| {
             let acked = progress.get(&region);
-            let oldest = vectors.iter().filter_map(|(partition, vector)| {
+            let owned = vectors.iter().filter(|(partition, _)| data.machine.owns(**partition));
+            let oldest = owned.filter_map(|(partition, vector)| {
                 let durable = acked.and_then(|acked| acked.get(partition)).map_or(0, |acked| acked.get(origin));
                 let missing = (vector.get(origin) > durable)
                     .then(|| data.machine.changes_after(*partition, origin, durable, 1).ok()?.pop())
@@ -56,8 +79,11 @@ impl Node {
             });
             oldest.max().unwrap_or(0)
         };
-        let cluster = self.cluster();
-        let others = cluster.regions.iter().map(|region| region.id).filter(|region| *region != self.region.id);
-        others.map(|region| (region, age_of(region))).collect()
+        let topology = self.topology();
+        let is_joining = |region: &RegionId| matches!(topology.regions.get(region), Some(RegionState::Joining { .. }));
+        let all = topology.cluster.regions.iter().map(|region| region.id);
+        all.filter(|region| *region != self.region.id && !is_joining(region))
+            .map(|region| (region, age_of(region)))
+            .collect()
     }
 }

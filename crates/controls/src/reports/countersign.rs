@@ -13,6 +13,8 @@ use model::cluster::Region;
 use model::codec::decode;
 use model::duration::{HOUR_MS, MINUTE_MS};
 use replica::Node;
+use replica::audit_log::holder::Freshness;
+use replica::problems::starting;
 use std::sync::Arc;
 use std::time::Duration;
 use transport::Service;
@@ -52,11 +54,11 @@ pub async fn run(node: Arc<Node>) {
 
 /// Has each log countersigned that has entries of an age without it. Returns the finding; `None` if there is no other
 /// region, or one is unavailable and nothing is overdue yet.
-pub async fn round(node: &Node, delay_ms: u64) -> Option<Result<String, String>> {
+pub async fn round(node: &Arc<Node>, delay_ms: u64) -> Option<Result<String, String>> {
     let (mut current, mut faults, mut is_open) = (Vec::new(), Vec::new(), false);
     for witness in witnesses(node) {
-        match bring_up_to_date(node, witness, delay_ms).await {
-            Ok(true) => current.push(witness.name.as_str()),
+        match bring_up_to_date(node, &witness, delay_ms).await {
+            Ok(true) => current.push(witness.name.clone()),
             Ok(false) => is_open = true,
             Err(fault) => faults.push(fault),
         }
@@ -67,12 +69,15 @@ pub async fn round(node: &Node, delay_ms: u64) -> Option<Result<String, String>>
     (!is_open && !current.is_empty()).then(|| Ok(format!("its audit logs are countersigned by {}", current.join(", "))))
 }
 
-pub(super) fn witnesses(node: &Node) -> Vec<&Region> {
-    node.cluster().regions.iter().filter(|region| region.id != node.region.id).collect()
+/// Returns the other regions that serve.
+pub(super) fn witnesses(node: &Node) -> Vec<Region> {
+    let topology = node.topology();
+    let is_witness = |region: &&Region| region.id != node.region.id && topology.is_serving(region.id);
+    topology.cluster.regions.iter().filter(is_witness).cloned().collect()
 }
 
 /// Returns whether a witness has countersigned all that is due, or else the fault if it refuses or is overdue.
-async fn bring_up_to_date(node: &Node, witness: &Region, delay_ms: u64) -> Result<bool, String> {
+async fn bring_up_to_date(node: &Arc<Node>, witness: &Region, delay_ms: u64) -> Result<bool, String> {
     let (now_ms, name) = (node.world.clock.wall_ms(), &witness.name);
     let groups: Vec<GroupId> = node.data.keys().copied().chain([GroupId::CONTROL]).collect();
     let mut is_available = true;
@@ -80,7 +85,7 @@ async fn bring_up_to_date(node: &Node, witness: &Region, delay_ms: u64) -> Resul
         let age_ms = match last_signed(node, group, witness) {
             // A log that was never countersigned is due at once, and has no evidence until then.
             None => delay_ms,
-            Some(last) => match waiting_since(&LogReader::open(node, group), &last) {
+            Some(last) => match waiting_since(node, group, &last).await {
                 Ok(Some(since_ms)) => now_ms.saturating_sub(since_ms),
                 Ok(None) => continue,
                 Err(_) => return Err("an audit log cannot be read".into()),
@@ -102,13 +107,14 @@ async fn bring_up_to_date(node: &Node, witness: &Region, delay_ms: u64) -> Resul
 
 /// Returns the checkpoint that a witness has signed last in the present history, as far as this node knows.
 fn last_signed(node: &Node, group: GroupId, witness: &Region) -> Option<Countersigned> {
-    let found = node.json_record::<Countersigned>(COUNTERSIGNATURES, &row(&node.region, group, witness));
-    found.ok().flatten().map(|(_, last)| last).filter(|last| last.history == history(node, &node.region))
+    let found = node.json_record::<Countersigned>(COUNTERSIGNATURES, &row(&node.region.name, group, &witness.name));
+    found.ok().flatten().map(|(_, last)| last).filter(|last| Some(last.history) == history(node, node.region.id))
 }
 
 /// Returns the time of the oldest entry that needs a countersignature; 0 if the log differs from what was signed.
-fn waiting_since(log: &LogReader, last: &Countersigned) -> ApiResult<Option<u64>> {
-    if last.is_disputed || !log.begins_with(last.size, &last.root) {
+async fn waiting_since(node: &Arc<Node>, group: GroupId, last: &Countersigned) -> ApiResult<Option<u64>> {
+    let log = LogReader::open(node, group, Freshness::Applied).await?;
+    if last.is_disputed || !log.begins_with(last.size, &last.root).await? {
         return Ok(Some(0));
     }
     let (limit, own) = (last.size.max(log.first) + SEARCHED_MAX, format!("observations/{OBSERVED}/"));
@@ -118,18 +124,16 @@ fn waiting_since(log: &LogReader, last: &Countersigned) -> ApiResult<Option<u64>
             || entry.action == Action::ControlObserve && entry.resource.is_some_and(|name| name.starts_with(&own));
         (!is_own || index == limit).then_some(entry.time_ms)
     })
+    .await
 }
 
 /// Opens a log with all entries that its group has committed by now.
-pub(super) async fn open_current(node: &Node, group: GroupId) -> Option<LogReader> {
-    let raft = node.data.get(&group).map_or(&node.control.group, |data| &data.group);
-    let applied = async { raft.wait_applied(raft.read_index().await?).await.ok() };
-    tokio::time::timeout(RESPONSE_WAIT, applied).await.ok().flatten()?;
-    Some(LogReader::open(node, group))
+pub(super) async fn open_current(node: &Arc<Node>, group: GroupId) -> Option<LogReader> {
+    LogReader::open(node, group, Freshness::Committed).await.ok()
 }
 
 /// Has a witness countersign a log's present checkpoint. Returns the log at that size, and the note.
-pub(super) async fn obtain(node: &Node, group: GroupId, witness: &Region) -> Result<(LogReader, String), Failure> {
+pub(super) async fn obtain(node: &Arc<Node>, group: GroupId, witness: &Region) -> Result<(LogReader, String), Failure> {
     // A node that has not heard of its region's restore yet would present the restored log as a fork.
     node.confirmed_now().await.ok_or(Failure::Unavailable)?;
     let mut earlier = last_signed(node, group, witness).map_or(0, |last| last.size);
@@ -137,7 +141,7 @@ pub(super) async fn obtain(node: &Node, group: GroupId, witness: &Region) -> Res
         for _ in 0..ATTEMPTS_MAX {
             // Opened after `earlier` is known, so that a replica that lags is not taken for a rollback.
             let log = open_current(node, group).await.ok_or(Failure::Unavailable)?;
-            let request = request(node, group, &log, earlier).map_err(|_| Failure::Unavailable)?.to_bytes();
+            let request = request(node, group, &log, earlier).await.map_err(|_| Failure::Unavailable)?.to_bytes();
             let response = node.world.link.call(member.id, Service::Status, request.into(), RESPONSE_WAIT).await;
             match response.ok().and_then(|response| decode::<Response>(&response).ok()) {
                 Some(Response::Signed(note)) => return Ok((log, note)),
@@ -150,14 +154,15 @@ pub(super) async fn obtain(node: &Node, group: GroupId, witness: &Region) -> Res
     Err(Failure::Unavailable)
 }
 
-fn request(node: &Node, group: GroupId, log: &LogReader, earlier: u64) -> ApiResult<Request> {
+async fn request(node: &Node, group: GroupId, log: &LogReader, earlier: u64) -> ApiResult<Request> {
+    // A log that has shrunk has no proof. It is presented all the same, so that the witness raises the alert.
+    let proof = if earlier <= log.size { log.consistency(earlier).await? } else { Vec::new() };
     Ok(Request {
         group,
-        history: history(node, &node.region),
+        history: history(node, node.region.id).ok_or_else(starting)?,
         key: own_key(node)?.to_string(),
         checkpoint: log.signed(&node.audit_key)?,
         earlier,
-        // A log that has shrunk has no proof. It is presented all the same, so that the witness raises the alert.
-        proof: if earlier <= log.size { log.consistency(earlier)? } else { Vec::new() },
+        proof,
     })
 }

@@ -16,6 +16,7 @@ use machine::draft::AuditDraft;
 use model::register::Entry;
 use model::{GroupId, Tenant, TenantId, UserId};
 use replica::Node;
+use replica::audit_log::holder::Freshness;
 use replica::problems::{RETRY_AFTER, internal};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -72,12 +73,12 @@ fn entry(control: &Control, entry: &Entry) -> Value {
 }
 
 /// Writes the hash of the content to the audit log, and returns the bundle.
-pub(super) async fn seal(node: &Node, who: &Who, tenant: Option<&Tenant>, content: String) -> ApiResult<Vec<u8>> {
+pub(super) async fn seal(node: &Arc<Node>, who: &Who, tenant: Option<&Tenant>, content: String) -> ApiResult<Vec<u8>> {
     require_upgraded(node)?;
     let content = RawValue::from_string(content).map_err(|error| internal("the content is not JSON", &error))?;
     let (own, hash) = (who.session.tenant(), commitment(&content));
     let group = node.group_of(own);
-    let size_before = LogReader::open(node, group).size;
+    let size_before = LogReader::open(node, group, Freshness::Applied).await?.size;
     let mut draft = AuditDraft {
         resource: Some("controls/exports/evidence".into()),
         fields: vec![hash.clone()],
@@ -96,24 +97,26 @@ pub(super) async fn seal(node: &Node, who: &Who, tenant: Option<&Tenant>, conten
         (entry.action == audit::Action::AuditEvidence && entry.request_id == request_id)
             .then(|| (index, text.to_owned()))
     });
-    let (index, leaf) = found?.ok_or_else(lags)?;
+    let (index, leaf) = found.await?.ok_or_else(lags)?;
     let mut proofs = countersigned(node, group, index).await?;
     if proofs.is_empty() {
-        proofs.push(Proof { checkpoint: log.signed(&node.audit_key)?, hashes: log.inclusion(index)? });
+        let hashes = log.inclusion(index).await?;
+        proofs.push(Proof { checkpoint: log.signed(&node.audit_key)?, hashes });
     }
     Ok(Bundle { format: FORMAT.into(), content, leaf, index, proofs }.encode())
 }
 
 /// Returns a proof of an entry for each witness that signs in time.
-async fn countersigned(node: &Node, group: GroupId, index: u64) -> ApiResult<Vec<Proof>> {
+async fn countersigned(node: &Arc<Node>, group: GroupId, index: u64) -> ApiResult<Vec<Proof>> {
+    let witnesses = witnesses(node);
     let mut requests = Vec::new();
-    for witness in witnesses(node) {
+    for witness in &witnesses {
         requests.push(tokio::time::timeout(WITNESS_WAIT, obtain(node, group, witness)));
     }
     let mut proofs = Vec::new();
     for response in futures::future::join_all(requests).await {
         if let Ok(Ok((log, checkpoint))) = response {
-            proofs.push(Proof { checkpoint, hashes: log.inclusion(index)? });
+            proofs.push(Proof { checkpoint, hashes: log.inclusion(index).await? });
         }
     }
     Ok(proofs)

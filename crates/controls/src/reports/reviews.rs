@@ -6,12 +6,12 @@
 use crate::registers::kinds::ENTRY_REVIEW;
 use api::ApiResult;
 use audit::AuditEvent;
-use iam::audit::reader::LogReader;
+use iam::audit::reader::{LogReader, at_once};
 use identity::access::REVIEW_MS;
 use machine::control::Control;
 use model::duration::{DAY_MS, MINUTE_MS};
 use model::register::{EVIDENCE_KEPT, Entry};
-use model::{GroupId, Tenant, TenantId};
+use model::{Tenant, TenantId};
 use replica::Node;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -44,19 +44,19 @@ pub(super) fn missed(node: &Node, tenant: Option<&Tenant>, period_ms: &Range<u64
     let (control, wall_ms) = (node.control(), node.world.clock.wall_ms());
     // A period that ends with the request includes the reviews that are overdue now.
     let now_ms = if wall_ms < period_ms.end + MINUTE_MS { period_ms.end - 1 } else { wall_ms };
-    let (log, mut reminders) = (LogReader::open(node, GroupId::CONTROL), Reminders::default());
+    let (log, mut reminders) = (LogReader::control(node), Reminders::default());
     let action = format!("\"action\":\"{}\"", audit::Action::AccessOverdue);
     // Reminders just outside the period tell whether a review was overdue at its edges.
-    let from = log.index_at(period_ms.start.saturating_sub(REMINDERS_APART_MS))?;
-    let until = log.index_at(period_ms.end.saturating_add(REMINDERS_APART_MS))?;
-    log.find_map(from..until, |_, leaf| {
+    let from = at_once(log.index_at(period_ms.start.saturating_sub(REMINDERS_APART_MS)))?;
+    let until = at_once(log.index_at(period_ms.end.saturating_add(REMINDERS_APART_MS)))?;
+    at_once(log.find_map(from..until, |_, leaf| {
         if std::str::from_utf8(leaf).is_ok_and(|leaf| leaf.contains(&action))
             && let Ok(entry) = AuditEvent::decode(leaf)
         {
             reminders.add((entry.tenant, entry.resource, entry.reason), entry.time_ms, false);
         }
         None::<()>
-    })?;
+    }))?;
     for draft in iam::access::reminders::due(&control, node.local.id, now_ms) {
         if draft.action == audit::Action::AccessOverdue {
             reminders.add((draft.tenant, draft.resource, draft.refused), now_ms, true);
@@ -96,8 +96,10 @@ fn subject(node: &Node, control: &Control, reader: Option<&Tenant>, review: &Mis
     }
     Some(match review.subject.split('/').collect::<Vec<_>>()[..] {
         ["logs", kind, region] => {
-            let named = node.cluster().regions.iter().find(|one| one.id.to_string() == region);
-            format!("log {kind} of region {}", named.map_or(region, |one| one.name.as_str()))
+            let topology = node.topology();
+            let present = topology.cluster.regions.iter().map(|one| one.id);
+            let id = present.chain(topology.former_regions.keys().copied()).find(|id| id.to_string() == region);
+            format!("log {kind} of region {}", id.map_or_else(|| region.to_owned(), |id| topology.region_name(id)))
         }
         // The name of a service account may say which customer it works for.
         _ if is_foreign => "access of an account of the platform".to_owned(),

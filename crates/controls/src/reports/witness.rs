@@ -69,14 +69,15 @@ impl Request {
     }
 }
 
-pub(super) fn history(node: &Node, region: &Region) -> History {
-    let control = node.control();
-    (control.timeline.id(), control.incarnation(region))
+/// Returns the present history of a region, or `None` if it is not in the cluster.
+pub(super) fn history(node: &Node, region: RegionId) -> Option<History> {
+    let (control, cluster) = (node.control(), node.cluster());
+    Some((control.timeline.id(), control.incarnation(cluster.region(region)?)))
 }
 
-/// Returns the key of a [`Countersigned`].
-pub(super) fn row(region: &Region, group: GroupId, witness: &Region) -> String {
-    format!("{}-{}/{}", region.name, group.get(), witness.name)
+/// Returns the key of a [`Countersigned`], from the names of both regions.
+pub(super) fn row(region: &str, group: GroupId, witness: &str) -> String {
+    format!("{region}-{}/{witness}", group.get())
 }
 
 /// Returns the public audit key of this node's region.
@@ -93,9 +94,10 @@ pub fn is_request(request: &[u8]) -> bool {
 /// Responds to the request of another region. Returns `None` if it is malformed, or cannot be decided at present.
 pub async fn answer(node: &Node, from: RegionId, request: &[u8]) -> Option<Vec<u8>> {
     let (_, request): (String, Request) = decode(request).ok()?;
-    let region = node.cluster().region(from).filter(|region| region.id != node.region.id)?;
+    let cluster = node.cluster();
+    let region = cluster.region(from).filter(|region| region.id != node.region.id)?;
     let is_log = request.group == GroupId::CONTROL || node.data.contains_key(&request.group);
-    if !is_log || node.control().edition < since::REGISTERS || request.history != history(node, region) {
+    if !is_log || node.control().edition < since::REGISTERS || Some(request.history) != history(node, from) {
         return None;
     }
     let key: CosignerKey = request.key.parse().ok()?;
@@ -108,7 +110,7 @@ pub async fn answer(node: &Node, from: RegionId, request: &[u8]) -> Option<Vec<u
 }
 
 async fn decide(node: &Node, region: &Region, request: &Request, checkpoint: &Checkpoint) -> ApiResult<Response> {
-    let key = row(region, request.group, &node.region);
+    let key = row(&region.name, request.group, &node.region.name);
     let (version, last) = node.json_record::<Countersigned>(COUNTERSIGNATURES, &key)?.unzip();
     // With this precondition, two nodes of the region cannot sign two continuations of one checkpoint.
     let unchanged = version.map_or(Condition::BeAbsent, |version| Condition::BeAt(vec![version]));

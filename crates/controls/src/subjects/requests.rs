@@ -6,6 +6,7 @@ use crate::permission;
 use api::ApiResult;
 use api::extract::check_key;
 use api::problem::Problem;
+use api::relay::Place;
 use api::types::{
     Level, NewErasure, NewSubjectRequest, ReadOptions, RecordAt, RecordView, SubjectAct, SubjectRequest,
     SubjectRequestList, SubjectStep, Who,
@@ -17,6 +18,8 @@ use model::register::{Content, Entry, Evidence, RegisterChange, kind};
 use model::{TableId, Tenant};
 use replica::audit_log::record::described;
 use replica::platform::word;
+use replica::problems::failed;
+use replica::raft::batch::ProposeFailed;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -153,6 +156,7 @@ impl Subjects {
         tenant: &Tenant,
         request: &Entry,
     ) -> ApiResult<BTreeMap<String, Vec<RecordView>>> {
+        let before = self.place(tenant)?;
         let options = ReadOptions { level: Level::Linearizable, is_for_subject: true, ..ReadOptions::default() };
         let mut exported: BTreeMap<String, Vec<RecordView>> = BTreeMap::new();
         for (table, keys) in named(&self.node.control(), tenant, keys(request)) {
@@ -168,7 +172,16 @@ impl Subjects {
                 }
             }
         }
-        Ok(exported)
+        // Records that have moved away meanwhile would look as if they did not exist.
+        if self.place(tenant)? == before { Ok(exported) } else { Err(failed(ProposeFailed::Moved)) }
+    }
+
+    /// Returns the version of a tenant's place on this node. After the error, the request is relayed to another one.
+    fn place(&self, tenant: &Tenant) -> ApiResult<(u16, u64, u64)> {
+        match self.node.place(tenant.id) {
+            Place::Here { version, .. } => Ok(version),
+            Place::Elsewhere => Err(failed(ProposeFailed::Moved)),
+        }
     }
 
     fn step(&self, who: &Who, step: SubjectStep, text: &str) -> Evidence {

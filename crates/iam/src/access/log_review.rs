@@ -4,6 +4,7 @@
 use super::Workflow;
 use super::log_scan::Report;
 use super::log_summary::Selection;
+use crate::audit::blocking;
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{LogKind as KindView, LogReview, SignLogReview, Who};
@@ -12,6 +13,7 @@ use identity::access::LogKind;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::TenantId;
+use replica::audit_log::holder::unreadable;
 use replica::problems::{failed_in_control, internal};
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,21 +84,19 @@ impl Workflow {
     async fn read_period(&self, selection: Selection) -> ApiResult<Report> {
         let (scan, world) = (self.scans.of(selection), &self.node.world);
         let deadline = world.clock.monotonic() + READ_TIME_MAX;
-        let mut readers = Some(self.auditor.audit_readers());
+        let mut readers = Some(self.auditor.audit_readers(None).await?);
         loop {
             let permit = Arc::clone(&self.auditor.pages).acquire_owned().await;
             let permit = permit.map_err(|error| internal("nothing closes it", &error))?;
             let (scan, readers) = (Arc::clone(&scan), readers.take());
-            let step = move || {
-                let (_permit, mut scan) = (permit, scan.lock());
+            let step = async move {
+                let (_permit, mut scan) = (permit, scan.lock().await);
                 if let Some(readers) = readers {
-                    scan.seek(readers)?;
+                    scan.seek(readers).await?;
                 }
-                scan.step()
+                scan.step().await
             };
-            let joined = world.background.spawn_blocking(step).await;
-            let read = joined.map_err(|error| internal("the audit log could not be read", &error))?;
-            let report = read.map_err(|error| internal("the audit log cannot be read", &error))?;
+            let report = blocking::run_on(&world.background, step).await?.map_err(unreadable)?;
             if report.read_percent.is_none() || world.clock.monotonic() >= deadline {
                 return Ok(report);
             }

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use tokio::sync::Mutex as AsyncMutex;
 
 /// The number of entries that one step reads.
 const STEP_ENTRIES: u64 = 65_536;
@@ -26,7 +27,7 @@ const TENANT_SCANS_MAX: usize = 4;
 
 /// The recent scans of a node, the most recently used last.
 #[derive(Default)]
-pub(super) struct Scans(Mutex<Vec<(Selection, Arc<Mutex<Scan>>)>>);
+pub(super) struct Scans(Mutex<Vec<(Selection, Arc<AsyncMutex<Scan>>)>>);
 
 pub(super) struct Scan {
     summary: Summary,
@@ -48,11 +49,11 @@ pub(super) struct Report {
 
 impl Scans {
     /// Returns the scan of a selection, which is new if the node does not have it.
-    pub fn of(&self, selection: Selection) -> Arc<Mutex<Scan>> {
+    pub fn of(&self, selection: Selection) -> Arc<AsyncMutex<Scan>> {
         let mut scans = self.0.lock();
         let scan = match scans.iter().position(|(known, _)| *known == selection) {
             Some(index) => scans.remove(index).1,
-            None => Arc::new(Mutex::new(Scan::new(selection.clone()))),
+            None => Arc::new(AsyncMutex::new(Scan::new(selection.clone()))),
         };
         let own: Vec<usize> = (0..scans.len()).filter(|index| scans[*index].0.tenant == selection.tenant).collect();
         if own.len() >= TENANT_SCANS_MAX {
@@ -71,15 +72,16 @@ impl Scan {
     }
 
     /// Finds the entries of the period that are still to be read, in the logs as they are now.
-    pub fn seek(&mut self, readers: Vec<LogReader>) -> io::Result<()> {
+    pub async fn seek(&mut self, readers: Vec<LogReader>) -> io::Result<()> {
         let period = self.summary.period();
         let mut logs = Vec::with_capacity(readers.len());
         for reader in readers {
-            let start = match self.logs.iter().find(|(known, _)| known.name == reader.name) {
-                Some((_, unread)) => unread.start.max(reader.first),
-                None => start_of(&reader, period.start)?,
+            let next = self.logs.iter().find(|(known, _)| known.name == reader.name).map(|(_, unread)| unread.start);
+            let start = match next {
+                Some(next) => next.max(reader.first),
+                None => start_of(&reader, period.start).await?,
             };
-            let end = end_of(&reader, start, period.end)?;
+            let end = end_of(&reader, start, period.end).await?;
             logs.push((reader, start..end));
         }
         self.logs = logs;
@@ -87,12 +89,12 @@ impl Scan {
     }
 
     /// Reads the next [`STEP_ENTRIES`] entries at most.
-    pub fn step(&mut self) -> io::Result<Report> {
+    pub async fn step(&mut self) -> io::Result<Report> {
         let (until_ms, read_max) = (self.summary.period().end, self.read + STEP_ENTRIES);
         for (reader, unread) in &mut self.logs {
             while unread.start < unread.end && self.read < read_max {
                 let count = (unread.end - unread.start).min(CHUNK_ENTRIES).min(read_max - self.read);
-                let leaves = reader.leaves(unread.start, count as usize)?;
+                let leaves = reader.leaves(unread.start, count as usize).await?;
                 if leaves.is_empty() {
                     return Err(io::Error::other(format!("entry {} of {} is missing", unread.start, reader.name)));
                 }
@@ -107,7 +109,7 @@ impl Scan {
         let shortened_ms = self.summary.period().end;
         if shortened_ms < until_ms {
             for (reader, unread) in &mut self.logs {
-                unread.end = end_of(reader, unread.start, shortened_ms)?;
+                unread.end = end_of(reader, unread.start, shortened_ms).await?;
             }
         }
         Ok(self.report())
@@ -122,38 +124,37 @@ impl Scan {
     }
 }
 
-/// Returns the index at which a scan of the entries from a time on begins.
-fn start_of(reader: &LogReader, from_ms: u64) -> io::Result<u64> {
-    let from_ms = from_ms.saturating_sub(OUT_OF_ORDER_MS);
-    partition_point(reader.first..reader.size, |index| {
-        let earlier = SAMPLES.into_iter().filter_map(|distance| index.checked_sub(distance));
-        all_times(reader, earlier, |time_ms| time_ms < from_ms)
-    })
-}
-
-/// Returns the index at which a scan of the entries before a time ends: `start`, or a later one.
-fn end_of(reader: &LogReader, start: u64, until_ms: u64) -> io::Result<u64> {
-    let until_ms = until_ms.saturating_add(OUT_OF_ORDER_MS);
-    partition_point(start..reader.size, |index| {
-        let later = SAMPLES.into_iter().map(|distance| index + distance);
-        Ok(!all_times(reader, later, |time_ms| time_ms >= until_ms)?)
-    })
-}
-
-/// Returns the first index for which `is_before` is false, by binary search.
-fn partition_point(indexes: Range<u64>, is_before: impl Fn(u64) -> io::Result<bool>) -> io::Result<u64> {
-    let (mut low, mut high) = (indexes.start, indexes.end);
+/// Returns the index at which a scan of the entries from a time on begins, by binary search.
+async fn start_of(reader: &LogReader, from_ms: u64) -> io::Result<u64> {
+    let (from_ms, mut low, mut high) = (from_ms.saturating_sub(OUT_OF_ORDER_MS), reader.first, reader.size);
     while low < high {
         let middle = low + (high - low) / 2;
-        if is_before(middle)? { low = middle + 1 } else { high = middle }
+        let earlier = SAMPLES.map(|distance| middle.checked_sub(distance));
+        if all_times(reader, earlier, |time_ms| time_ms < from_ms).await? { low = middle + 1 } else { high = middle }
+    }
+    Ok(low)
+}
+
+/// Returns the index at which a scan of the entries before a time ends, by binary search: `start`, or a later one.
+async fn end_of(reader: &LogReader, start: u64, until_ms: u64) -> io::Result<u64> {
+    let (until_ms, mut low, mut high) = (until_ms.saturating_add(OUT_OF_ORDER_MS), start, reader.size);
+    while low < high {
+        let middle = low + (high - low) / 2;
+        let later = SAMPLES.map(|distance| middle.checked_add(distance));
+        if all_times(reader, later, |time_ms| time_ms >= until_ms).await? { high = middle } else { low = middle + 1 }
     }
     Ok(low)
 }
 
 /// Returns whether the times of these entries all meet a condition. Ignores indexes outside the log.
-fn all_times(reader: &LogReader, indexes: impl Iterator<Item = u64>, holds: impl Fn(u64) -> bool) -> io::Result<bool> {
-    for index in indexes.filter(|index| (reader.first..reader.size).contains(index)) {
-        if !reader.time_ms(index)?.is_some_and(&holds) {
+async fn all_times(
+    reader: &LogReader,
+    indexes: [Option<u64>; SAMPLES.len()],
+    holds: impl Fn(u64) -> bool,
+) -> io::Result<bool> {
+    for index in indexes {
+        let Some(index) = index.filter(|index| (reader.first..reader.size).contains(index)) else { continue };
+        if !reader.time_ms(index).await?.is_some_and(&holds) {
             return Ok(false);
         }
     }
@@ -163,6 +164,7 @@ fn all_times(reader: &LogReader, indexes: impl Iterator<Item = u64>, holds: impl
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::audit::reader::{Source, at_once};
     use identity::access::LogKind;
     use std::ops::Bound;
     use std::sync::atomic::{AtomicU64, Ordering};
@@ -242,8 +244,8 @@ mod tests {
     }
 
     fn readers(log: &Arc<Generated>, size: u64) -> Vec<LogReader> {
-        let space: Arc<dyn StateStore> = log.clone();
-        vec![LogReader { name: "eu-0".into(), origin: String::new(), space, first: 0, size, root: [0; 32] }]
+        let source = Source::Own(log.clone());
+        vec![LogReader { name: "eu-0".into(), origin: String::new(), source, first: 0, size, root: [0; 32] }]
     }
 
     /// Selects a tenant's entries by their indexes.
@@ -253,8 +255,8 @@ mod tests {
     }
 
     fn finish(scan: &mut Scan, log: &Arc<Generated>, size: u64) -> Report {
-        scan.seek(readers(log, size)).unwrap();
-        std::iter::repeat_with(|| scan.step().unwrap()).find(|report| report.read_percent.is_none()).unwrap()
+        at_once(scan.seek(readers(log, size))).unwrap();
+        std::iter::repeat_with(|| at_once(scan.step()).unwrap()).find(|report| report.read_percent.is_none()).unwrap()
     }
 
     fn total(report: &Report) -> u64 {
@@ -276,13 +278,13 @@ mod tests {
     fn a_later_request_continues_a_scan_and_signing_reads_no_entry_again() {
         let (log, scans) = (Generated::new(|index| (index * EVERY_MS, index % 3)), Scans::default());
         let scan = || scans.of(selection("acme", 50_000_000..50_070_000));
-        scan().lock().seek(readers(&log, SIZE)).unwrap();
-        let report = scan().lock().step().unwrap();
+        at_once(scan().blocking_lock().seek(readers(&log, SIZE))).unwrap();
+        let report = at_once(scan().blocking_lock().step()).unwrap();
         assert_eq!(report.read_percent, Some(STEP_ENTRIES * 100 / (70_000 + 2 * MARGIN)));
-        let report = finish(&mut scan().lock(), &log, SIZE);
+        let report = finish(&mut scan().blocking_lock(), &log, SIZE);
         assert_eq!(total(&report), 70_000);
         assert!(log.take_reads() < 70_000 + 2 * MARGIN + 1_000);
-        let again = finish(&mut scan().lock(), &log, SIZE);
+        let again = finish(&mut scan().blocking_lock(), &log, SIZE);
         assert_eq!(again.items, report.items);
         assert!(log.take_reads() < 250, "only the end of the period is searched for");
     }

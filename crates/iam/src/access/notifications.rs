@@ -40,7 +40,8 @@ pub async fn run(node: Arc<Node>, sinks: Vec<Arc<dyn Sink>>) {
 
 async fn store(node: &Node, sinks: &[Arc<dyn Sink>]) -> ApiResult<()> {
     let (control, now_ms) = (node.control(), node.now_ms());
-    let region_index = node.cluster().regions.iter().position(|region| region.id == node.region.id).unwrap_or(0) as u64;
+    let serving = node.serving_regions();
+    let region_index = serving.iter().position(|region| *region == node.region.id).unwrap_or(serving.len()) as u64;
     let all: Vec<Notification> = {
         let of_proposals = control.proposals.values().flat_map(|proposal| to_approve(&control, proposal, now_ms));
         control.access.accesses.values().flat_map(|access| due(&control, access, now_ms)).chain(of_proposals).collect()

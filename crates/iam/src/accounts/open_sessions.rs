@@ -12,7 +12,7 @@ use machine::control::{Control, platform};
 use machine::draft::AuditDraft;
 use machine::forget::{Expired, PurgeCommand};
 use model::limit::TRANSACTION_OPERATIONS_MAX;
-use model::{Hlc, SessionId, TenantId, UserId};
+use model::{Hlc, RegionId, SessionId, TenantId, UserId};
 use replica::Node;
 use replica::platform::decode_record;
 use replica::problems::failed;
@@ -79,27 +79,36 @@ pub(super) async fn begin(node: &Node, account: &Account, issued: &Issued, draft
     node.keep_json(platform::SESSIONS, key, Condition::Nothing, &open, draft).await
 }
 
-/// Records the ends of this region's sessions until the node stops. Acts only while this node leads the home group.
+/// Records the ends of this region's sessions until the node stops, and the first region those of regions that are
+/// gone. Acts only while this node leads the home group.
 pub async fn run(node: Arc<Node>) {
-    let mut after: Option<String> = None;
+    // The regions that the present pass has yet to finish, and the position in the last of them.
+    let (mut regions, mut after): (Vec<RegionId>, Option<String>) = (Vec::new(), None);
     loop {
-        tokio::time::sleep(if after.is_some() { PAGE_INTERVAL } else { PASS_INTERVAL }).await;
+        tokio::time::sleep(if regions.is_empty() { PASS_INTERVAL } else { PAGE_INTERVAL }).await;
         if !node.home().group.is_leader() || node.control().edition < since::STRICT_MODE {
-            after = None;
+            (regions, after) = (Vec::new(), None);
             continue;
         }
-        after = sweep(&node, after).await.unwrap_or_else(|error| {
+        if regions.is_empty() {
+            regions = node.represented_regions();
+        }
+        let Some(region) = regions.pop() else { continue };
+        after = sweep(&node, region, after).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "the end of a session could not be recorded; retrying");
             None
         });
+        if after.is_some() {
+            regions.push(region);
+        }
     }
 }
 
 /// Closes the ended sessions of the page after a key. Returns the key after which the next page begins, if any.
-async fn sweep(node: &Node, after: Option<String>) -> ApiResult<Option<String>> {
+async fn sweep(node: &Node, region: RegionId, after: Option<String>) -> ApiResult<Option<String>> {
     // Before the first round of clock requests, this node has only its own clock, which may be wrong.
     node.clocks.asked().await;
-    let region = node.region.id.get();
+    let region = region.get();
     // `0` is the character after `/`.
     let (from, to) = (format!("{region}/"), Some(format!("{region}0")));
     let page =

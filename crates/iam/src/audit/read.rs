@@ -1,16 +1,19 @@
 //! Requests for the audit log: entries, tiles and checkpoints.
 
-use super::Auditor;
-use super::reader::LogReader;
+use super::reader::{LogReader, log_name};
+use super::{Auditor, blocking};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{AuditEntry, AuditFilter, AuditList, AuditLogView, AuditLogs, AuditProof, LogFile, Who};
 use audit::{AuditEvent, Hash, tile};
 use bytes::Bytes;
+use futures::future::join_all;
 use identity::Action;
 use machine::page::PAGE_BYTES;
 use model::{GroupId, TenantId};
+use replica::audit_log::holder::{Freshness, unreadable};
 use replica::audit_log::reads;
+use replica::audit_log::scan::{Part, Scan};
 use replica::problems::internal;
 use replica::release::Gate;
 use replica::release::entries::{EntryRights, Sight, reads_all_tables, release, release_leaves};
@@ -38,19 +41,19 @@ impl Auditor {
         }
         let filter = AuditFilter { tenant: own.or_else(|| filter.tenant.clone()), ..filter.clone() };
         reads::settle(&self.node, READS_WAIT).await;
-        let mut readers = self.audit_readers();
-        readers.retain(|reader| filter.log.as_ref().is_none_or(|log| *log == reader.name));
+        let readers = self.audit_readers(filter.log.as_deref()).await?;
         let (rights, named) = (self.entry_rights(who).await?, filter.tenant.clone());
         // A page without matches reads thousands of entries. Therefore limit the number of such reads, and run them on
         // blocking threads.
         let permit = Arc::clone(&self.pages).acquire_owned().await;
         let permit = permit.map_err(|error| internal("nothing closes it", &error))?;
-        let read = move || {
-            let list = list(&readers, &filter, &|event: &AuditEvent| rights.sight(event));
+        let read = async move {
+            let sight = move |event: &AuditEvent| rights.sight(event);
+            let list = list(&readers, &filter, &sight).await;
             drop(permit);
             list
         };
-        let page = aside(read).await??;
+        let page = blocking::run(read).await??;
         release(&gate, &page.entries, named).await?;
         Ok(page)
     }
@@ -58,6 +61,7 @@ impl Auditor {
     /// Lists the audit logs of this region with their sizes and root hashes.
     pub async fn audit_logs(&self, who: &Who) -> ApiResult<AuditLogs> {
         self.may_audit_platform(who, "audit/logs").await?;
+        let readers = self.audit_readers(None).await?;
         let view = |reader: LogReader| {
             let signer = reader.signer(&self.node.audit_key)?;
             Ok(AuditLogView {
@@ -69,15 +73,13 @@ impl Auditor {
                 verifier: signer.key().to_string(),
             })
         };
-        Ok(AuditLogs { logs: self.audit_readers().into_iter().map(view).collect::<ApiResult<_>>()? })
+        Ok(AuditLogs { logs: readers.into_iter().map(view).collect::<ApiResult<_>>()? })
     }
 
     /// Returns a file of a log: its checkpoint, a hash tile or an entry tile (C2SP tlog-tiles).
     pub async fn audit_log_file(&self, who: &Who, log: &str, file: LogFile) -> ApiResult<Bytes> {
         self.may_audit_platform(who, "audit/files").await?;
-        let readers = self.audit_readers();
-        let reader = readers.iter().find(|reader| reader.name == log).ok_or(Problem::not_found("log"))?;
-        let failed = |error: io::Error| internal("the audit log cannot be read", &error);
+        let reader = self.audit_readers(Some(log)).await?.pop().ok_or(Problem::not_found("log"))?;
         match file {
             LogFile::Checkpoint => Ok(reader.signed(&self.node.audit_key)?.into()),
             LogFile::Tile(tile) => {
@@ -93,10 +95,11 @@ impl Auditor {
                 }
                 match tile.kind() {
                     tile::Kind::Hashes { level } => {
-                        Ok(tile::encode_hashes(&reader.hashes(level, first, width).map_err(failed)?).into())
+                        let hashes = reader.hashes(level, first, width).await.map_err(unreadable)?;
+                        Ok(tile::encode_hashes(&hashes).into())
                     }
                     tile::Kind::Entries => {
-                        let leaves = reader.leaves(first, width).map_err(failed)?;
+                        let leaves = reader.leaves(first, width).await.map_err(unreadable)?;
                         release_leaves(&self.node, who, &leaves).await?;
                         let encoded = tile::encode_entries(&leaves);
                         encoded.map(Bytes::from).map_err(|error| internal("an entry is too long", &error))
@@ -111,9 +114,9 @@ impl Auditor {
         let (gate, what) = (Gate::open(&self.node, who), format!("audit/logs/{log}/proofs/{index}"));
         self.may_audit(who, &what).await?;
         let rights = self.entry_rights(who).await?;
-        let has_entry = |reader: &LogReader| reader.name == log && (reader.first..reader.size).contains(&index);
-        let reader = self.audit_readers().into_iter().find(has_entry).ok_or(Problem::not_found("entry"))?;
-        let (event, leaf) = ReverseCursor::new(&reader, index + 1)?.next.ok_or(Problem::not_found("entry"))?;
+        let reader = self.audit_readers(Some(log)).await?.pop();
+        let reader = reader.filter(|log| (log.first..log.size).contains(&index)).ok_or(Problem::not_found("entry"))?;
+        let (event, leaf) = ReverseCursor::new(&reader, index + 1).await?.next.ok_or(Problem::not_found("entry"))?;
         if !rights.sight(&event).ok_or(Problem::not_found("entry"))?.has_leaf(&event) {
             let detail = "a proof has the whole entry, and this one names fields that the session may not see: ask an \
                           auditor without a limit on fields";
@@ -121,7 +124,7 @@ impl Auditor {
         }
         self.node.viewed_tenants(who, &what, BTreeSet::from_iter(event.tenant)).await?;
         gate.confirm().await?;
-        let path = reader.inclusion(index)?;
+        let path = reader.inclusion(index).await?;
         let signer = reader.signer(&self.node.audit_key)?;
         Ok(AuditProof {
             leaf: String::from_utf8_lossy(&leaf).into_owned(),
@@ -132,16 +135,22 @@ impl Auditor {
         })
     }
 
-    /// Returns readers for all logs on this node: one for each data group, and the control plane's.
-    pub(crate) fn audit_readers(&self) -> Vec<LogReader> {
-        let groups = self.node.data.keys().copied().chain([GroupId::CONTROL]);
-        groups.map(|group| LogReader::open(&self.node, group)).collect()
+    /// Opens the log with a name, or else all logs of this region: that of each data group, and the control plane's.
+    /// Entries stay where they were written when a tenant moves, so any log may have some of a tenant.
+    pub(crate) async fn audit_readers(&self, name: Option<&str>) -> ApiResult<Vec<LogReader>> {
+        let mut opening = Vec::new();
+        for group in self.node.data.keys().copied().chain([GroupId::CONTROL]) {
+            if name.is_none_or(|name| name == log_name(&self.node, group)) {
+                opening.push(LogReader::open(&self.node, group, Freshness::Applied));
+            }
+        }
+        join_all(opening).await.into_iter().collect()
     }
 
     async fn entry_rights(&self, who: &Who) -> ApiResult<EntryRights> {
         let mut rights = EntryRights::of(&self.node, &who.session);
         if rights.limits_fields() {
-            let control = self.audit_readers().pop().expect("the last log is the control plane's");
+            let control = LogReader::control(&self.node);
             let permit = Arc::clone(&self.pages).acquire_owned().await;
             let permit = permit.map_err(|error| internal("nothing closes it", &error))?;
             let renames = Arc::clone(&self.renames);
@@ -198,29 +207,49 @@ struct ReverseCursor<'a> {
     next: Option<(AuditEvent, Vec<u8>)>,
     /// The entries before it that were read already, newest last.
     leaves: Vec<Vec<u8>>,
+    /// The old and new values that another node has sent ahead, newest last. They are complete from `details_from` on.
+    details: Vec<(u64, Vec<u8>)>,
+    details_from: u64,
 }
 
 impl<'a> ReverseCursor<'a> {
-    fn new(reader: &'a LogReader, end: u64) -> ApiResult<Self> {
-        let mut log = Self { reader, end, next: None, leaves: Vec::new() };
-        log.next = log.read(end)?;
+    async fn new(reader: &'a LogReader, end: u64) -> ApiResult<Self> {
+        let mut log = Self { reader, end, next: None, leaves: Vec::new(), details: Vec::new(), details_from: u64::MAX };
+        log.next = log.read(end).await?;
         Ok(log)
     }
 
     /// Returns the next entry. Its index is then `end`.
-    fn take(&mut self) -> ApiResult<Option<(AuditEvent, Vec<u8>)>> {
+    async fn take(&mut self) -> ApiResult<Option<(AuditEvent, Vec<u8>)>> {
         let end = self.end.saturating_sub(1);
-        let before = self.read(end)?;
+        let before = self.read(end).await?;
         self.end = end;
         Ok(std::mem::replace(&mut self.next, before))
     }
 
+    /// Returns the old and new values of the entry that was taken last.
+    async fn detail(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let index = self.end;
+        if !self.reader.is_remote() {
+            return self.reader.detail(index).await;
+        }
+        // A request for each entry would take too long.
+        if index < self.details_from {
+            let first = (index + 1).saturating_sub(CHUNK);
+            let scan = Scan::backwards(Part::Details, first..index + 1, CHUNK as usize);
+            let scanned = self.reader.scan(scan, index + 1).await?;
+            self.details_from = scanned.rows.last().filter(|_| scanned.is_full).map_or(first, |(oldest, _)| *oldest);
+            self.details = scanned.rows.into_iter().rev().collect();
+        }
+        self.details.retain(|(of, _)| *of <= index);
+        Ok(self.details.pop_if(|(of, _)| *of == index).map(|(_, detail)| detail))
+    }
+
     /// Reads the entry before an index.
-    fn read(&mut self, end: u64) -> ApiResult<Option<(AuditEvent, Vec<u8>)>> {
+    async fn read(&mut self, end: u64) -> ApiResult<Option<(AuditEvent, Vec<u8>)>> {
         if self.leaves.is_empty() && end > self.reader.first {
             let first = end.saturating_sub(CHUNK).max(self.reader.first);
-            let leaves = self.reader.leaves(first, (end - first) as usize);
-            self.leaves = leaves.map_err(|error| internal("the audit log cannot be read", &error))?;
+            self.leaves = self.reader.leaves_in(first..end).await.map_err(unreadable)?;
         }
         let Some(leaf) = self.leaves.pop() else { return Ok(None) };
         let event = AuditEvent::decode(&leaf).map_err(|error| internal("a leaf cannot be read", &error))?;
@@ -230,10 +259,10 @@ impl<'a> ReverseCursor<'a> {
 
 /// Merges the logs, newest first, into a page of entries that match a filter. The page ends at the requested number,
 /// after the entry that reaches the size limit, or at [`SCANNED_MAX`].
-fn list(
+async fn list(
     readers: &[LogReader],
     filter: &AuditFilter,
-    sight: &impl Fn(&AuditEvent) -> Option<Sight>,
+    sight: &(dyn Fn(&AuditEvent) -> Option<Sight> + Sync),
 ) -> ApiResult<AuditList> {
     // The position in each log, which decreases from page to page. The page token contains these positions.
     let mut ends: BTreeMap<String, u64> = match &filter.page.after {
@@ -243,17 +272,16 @@ fn list(
     let mut logs = Vec::with_capacity(readers.len());
     for reader in readers {
         let end = ends.get(&reader.name).copied().unwrap_or(reader.size);
-        logs.push(ReverseCursor::new(reader, end)?);
+        logs.push(ReverseCursor::new(reader, end).await?);
     }
     let (mut entries, mut scanned, mut size_bytes) = (Vec::new(), 0, 0);
     let more = loop {
-        let newest = logs.iter_mut().filter_map(|log| Some((log.next.as_ref()?.0.time_ms, log)));
-        let Some((_, log)) = newest.max_by_key(|(time_ms, _)| *time_ms) else { break false };
+        let Some(log) = newest(&mut logs) else { break false };
         if entries.len() >= filter.page.limit || size_bytes >= PAGE_BYTES || scanned >= SCANNED_MAX {
             break true;
         }
-        let Some((event, leaf)) = log.take()? else { continue };
-        let (entry, entry_bytes) = entry(log.reader, log.end, (&event, &leaf), filter, sight)?;
+        let Some((event, leaf)) = log.take().await? else { continue };
+        let (entry, entry_bytes) = entry(log, &event, &leaf, filter, sight).await?;
         scanned += 1 + entry_bytes / BYTES_PER_SCAN;
         if let Some(entry) = entry {
             entries.push(entry);
@@ -267,14 +295,14 @@ fn list(
     Ok(AuditList { entries, next })
 }
 
-/// Returns an entry unless it is filtered or hidden, and its stored size in bytes if its values were read.
-fn entry(
-    reader: &LogReader,
-    index: u64,
-    (event, leaf): (&AuditEvent, &[u8]),
-    filter: &AuditFilter,
-    sight: &impl Fn(&AuditEvent) -> Option<Sight>,
-) -> ApiResult<(Option<AuditEntry>, usize)> {
+/// Returns the log whose next entry is the newest.
+fn newest<'a, 'r>(logs: &'a mut [ReverseCursor<'r>]) -> Option<&'a mut ReverseCursor<'r>> {
+    let timed = logs.iter_mut().filter_map(|log| Some((log.next.as_ref()?.0.time_ms, log)));
+    timed.max_by_key(|(time_ms, _)| *time_ms).map(|(_, log)| log)
+}
+
+/// Returns `None` if a filter rejects an entry, and else the key that its values must list, if any.
+fn select<'f>(event: &AuditEvent, filter: &'f AuditFilter) -> Option<Option<&'f str>> {
     let is = |wanted: &Option<String>, value: Option<&str>| wanted.as_ref().is_none_or(|wanted| value == Some(wanted));
     let resource = event.resource.as_deref().unwrap_or_default();
     // A resource is a path of kinds and names, such as `tenants/T/tables/N/records/KEY`. The key may contain slashes.
@@ -295,16 +323,28 @@ fn entry(
         && (listed.is_some() || inside(&filter.key, "records"))
         && filter.from_ms.is_none_or(|from| event.time_ms >= from)
         && filter.to_ms.is_none_or(|to| event.time_ms < to);
-    let Some(sight) = matches.then(|| sight(event)).flatten() else { return Ok((None, 0)) };
-    let detail = if sight.has_values() { reader.detail(index) } else { Ok(None) };
-    let detail = detail.map_err(|error| internal("an audit detail cannot be read", &error))?;
+    matches.then_some(listed)
+}
+
+/// Returns the entry that was taken last unless it is filtered or hidden, and its stored size in bytes if its values
+/// were read.
+async fn entry(
+    log: &mut ReverseCursor<'_>,
+    event: &AuditEvent,
+    leaf: &[u8],
+    filter: &AuditFilter,
+    sight: &(dyn Fn(&AuditEvent) -> Option<Sight> + Sync),
+) -> ApiResult<(Option<AuditEntry>, usize)> {
+    let Some(listed) = select(event, filter) else { return Ok((None, 0)) };
+    let Some(sight) = sight(event) else { return Ok((None, 0)) };
+    let detail = if sight.has_values() { log.detail().await.map_err(unreadable)? } else { None };
     let size_bytes = leaf.len() + detail.as_ref().map_or(0, Vec::len);
     let detail = detail.and_then(|bytes| sight.mask_detail(serde_json::from_slice(&bytes).ok()?));
     if listed.is_some_and(|key| !detail.as_ref().is_some_and(|detail| lists(detail, key))) {
         return Ok((None, size_bytes));
     }
     let json = serde_json::from_slice(leaf).map_err(|error| internal("a leaf is not JSON", &error))?;
-    let entry = AuditEntry { log: reader.name.clone(), index, event: sight.mask_event(json), detail };
+    let entry = AuditEntry { log: log.reader.name.clone(), index: log.end, event: sight.mask_event(json), detail };
     Ok((Some(entry), size_bytes))
 }
 
@@ -317,6 +357,7 @@ fn lists(detail: &serde_json::Value, key: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::audit::reader::{Source, at_once};
     use api::types::Page;
     use audit::{Action, Outcome};
     use machine::keys;
@@ -334,7 +375,7 @@ mod tests {
         }
         space.write(batch).unwrap();
         let (name, origin, size) = (name.into(), String::new(), times_ms.len() as u64);
-        LogReader { name, origin, first: 0, space, size, root: [0; 32] }
+        LogReader { name, origin, first: 0, source: Source::Own(space), size, root: [0; 32] }
     }
 
     /// Returns the entries of all pages.
@@ -342,7 +383,8 @@ mod tests {
         let mut filter = AuditFilter { page: Page { after: None, limit }, ..AuditFilter::default() };
         let mut pages = Vec::new();
         loop {
-            let AuditList { entries, next } = list(logs, &filter, &|_: &AuditEvent| Some(Sight::WHOLE)).unwrap();
+            let AuditList { entries, next } =
+                at_once(list(logs, &filter, &|_: &AuditEvent| Some(Sight::WHOLE))).unwrap();
             pages.push(entries);
             filter.page.after = next;
             if filter.page.after.is_none() {
@@ -356,6 +398,16 @@ mod tests {
         let pages = pages(&[log("eu-0", &[7; 5], PAGE_BYTES / 2)], 500);
         let indices = pages.iter().map(|page| page.iter().map(|entry| entry.index).collect::<Vec<_>>());
         assert_eq!(indices.collect::<Vec<_>>(), [vec![4, 3], vec![2, 1], vec![0]]);
+    }
+
+    #[test]
+    fn a_scan_that_ends_at_its_size_limit_says_so() {
+        let log = log("eu-0", &[7; 5], PAGE_BYTES);
+        let scanned = |indexes| {
+            let scanned = at_once(log.scan(Scan::backwards(Part::Details, indexes, 64), 5)).unwrap();
+            (scanned.rows.iter().map(|(index, _)| *index).collect::<Vec<_>>(), scanned.is_full)
+        };
+        assert_eq!([scanned(0..5), scanned(4..9)], [(vec![4, 3], true), (vec![4], false)]);
     }
 
     #[test]

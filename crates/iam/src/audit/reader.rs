@@ -1,17 +1,19 @@
-//! Reads the entries, hashes and checkpoints of one audit log.
+//! Reads the entries, hashes and checkpoints of one audit log, whether or not this node holds its group.
 
 use api::ApiResult;
 use audit::checkpoint::NoteSigner;
 use audit::proof::{self, Span};
 use audit::{AuditEvent, Checkpoint, Hash};
+use futures::FutureExt as _;
 use keyring::SigningKey;
-use machine::keys;
 use machine::log_writer::first_entry;
 use model::GroupId;
 use replica::Node;
+use replica::audit_log::holder::{Freshness, GroupLog, Head, catch_up, unreached, unreadable};
+use replica::audit_log::scan::{Part, Scan, Scanned};
 use replica::problems::internal;
 use std::io;
-use std::ops::{Bound, Range};
+use std::ops::Range;
 use std::sync::Arc;
 use storage::StateStore;
 
@@ -22,11 +24,24 @@ const BATCH_ENTRIES: u64 = 512;
 pub struct LogReader {
     pub(crate) name: String,
     pub(crate) origin: String,
-    pub(crate) space: Arc<dyn StateStore>,
+    pub(crate) source: Source,
     /// The index of the first entry that is not purged.
     pub first: u64,
     pub size: u64,
     pub(crate) root: [u8; 32],
+}
+
+pub(crate) enum Source {
+    /// A state that this node always has.
+    Own(Arc<dyn StateStore>),
+    Group(GroupLog),
+}
+
+/// The stored hashes that a proof needs. A first run of the proof lists them, and a second one gets them.
+#[derive(Default)]
+struct Spans {
+    wanted: Vec<Span>,
+    found: std::vec::IntoIter<Vec<Hash>>,
 }
 
 /// Returns the name under which a region signs the checkpoints of a group's log.
@@ -35,42 +50,74 @@ pub fn origin(cluster: &str, region: &str, group: GroupId) -> String {
     format!("holdfast/{cluster}/{owner}/{}", group.get())
 }
 
+/// Returns the name of a group's log in the API.
+pub(crate) fn log_name(node: &Node, group: GroupId) -> String {
+    let owner = if group == GroupId::CONTROL { "control" } else { node.region.name.as_str() };
+    format!("{owner}-{}", group.get())
+}
+
+/// Finishes a read of [`LogReader::control`] outside of a task.
+pub fn at_once<T>(read: impl Future<Output = T>) -> T {
+    read.now_or_never().expect("every node has the control plane's log, so a read of it never waits")
+}
+
 impl LogReader {
-    /// Opens the log of one of the node's data groups, or that of the control group.
-    pub fn open(node: &Node, group: GroupId) -> Self {
-        let (owner, (size, root), space) = if group == GroupId::CONTROL {
-            ("control", node.control.machine.audit_head(), node.control.machine.read_space())
-        } else {
-            let machine = &node.data[&group].machine;
-            (node.region.name.as_str(), machine.audit_head(), machine.read_space())
-        };
-        let (name, origin) = (format!("{owner}-{}", group.get()), origin(&node.cluster().name, owner, group));
-        Self { name, origin, first: first_entry(&*space).unwrap_or(0), space, size, root }
+    /// Opens the log of a data group of this region, or that of the control group.
+    pub async fn open(node: &Arc<Node>, group: GroupId, freshness: Freshness) -> ApiResult<Self> {
+        if group != GroupId::CONTROL {
+            let log = GroupLog::open(node, group, freshness).await.map_err(unreadable)?;
+            return Ok(Self::new(node, group, log.head, Source::Group(log)));
+        }
+        if freshness == Freshness::Committed && !catch_up(&node.control.group).await {
+            return Err(unreadable(unreached(group)));
+        }
+        Ok(Self::control(node))
+    }
+    /// Opens the log of the control group.
+    pub fn control(node: &Node) -> Self {
+        let ((size, root), space) = (node.control.machine.audit_head(), node.control.machine.read_space());
+        let head = Head { first: first_entry(&*space).unwrap_or(0), size, root };
+        Self::new(node, GroupId::CONTROL, head, Source::Own(space))
+    }
+    fn new(node: &Node, group: GroupId, Head { first, size, root }: Head, source: Source) -> Self {
+        let origin = origin(&node.cluster().name, &node.region.name, group);
+        Self { name: log_name(node, group), origin, source, first, size, root }
     }
     /// Returns the hashes that prove that an entry is in the log.
-    pub fn inclusion(&self, index: u64) -> ApiResult<Vec<Hash>> {
-        let path = proof::inclusion(index, self.size, |span| self.span(span));
-        path.map_err(|error| internal("a proof cannot be made", &error))
+    pub async fn inclusion(&self, index: u64) -> ApiResult<Vec<Hash>> {
+        let mut spans = Spans::default();
+        let _ = proof::inclusion(index, self.size, |span| spans.want(span));
+        spans.read(self).await.map_err(unreadable)?;
+        proof::inclusion(index, self.size, |_| spans.take()).map_err(|error| internal("a proof cannot be made", &error))
     }
     /// Returns the hashes that prove that the log continues its first `earlier` entries.
-    pub fn consistency(&self, earlier: u64) -> ApiResult<Vec<Hash>> {
-        let path = proof::consistency(earlier, self.size, |span| self.span(span));
+    pub async fn consistency(&self, earlier: u64) -> ApiResult<Vec<Hash>> {
+        let mut spans = Spans::default();
+        let _ = proof::consistency(earlier, self.size, |span| spans.want(span));
+        spans.read(self).await.map_err(unreadable)?;
+        let path = proof::consistency(earlier, self.size, |_| spans.take());
         path.map_err(|error| internal("a proof cannot be made", &error))
     }
     /// Returns whether the first `size` entries have this root, according to the stored hashes.
-    pub fn begins_with(&self, size: u64, root: &Hash) -> bool {
-        size <= self.size && proof::root(size, |span| self.span(span)).is_ok_and(|found| found == *root)
+    pub async fn begins_with(&self, size: u64, root: &Hash) -> ApiResult<bool> {
+        Ok(size <= self.size && self.stored_root(size).await.map_err(unreadable)?.is_ok_and(|found| found == *root))
+    }
+    /// Returns the root of the first `size` entries according to the stored hashes, or the fault of those.
+    pub(super) async fn stored_root(&self, size: u64) -> io::Result<Result<Hash, String>> {
+        let mut spans = Spans::default();
+        let _ = proof::root(size, |span| spans.want(span));
+        spans.read(self).await?;
+        Ok(proof::root(size, |_| spans.take()).map_err(|error| format!("{error:?}")))
     }
     /// Passes the entries of a range to `visit` with their indexes, until it returns a value.
-    pub fn find_map<T>(
+    pub async fn find_map<T>(
         &self,
         indexes: Range<u64>,
         mut visit: impl FnMut(u64, &[u8]) -> Option<T>,
     ) -> ApiResult<Option<T>> {
         let end = indexes.end.min(self.size);
         for first in (indexes.start.max(self.first)..end).step_by(BATCH_ENTRIES as usize) {
-            let leaves = self.leaves(first, BATCH_ENTRIES.min(end - first) as usize);
-            let leaves = leaves.map_err(|error| internal("the audit log cannot be read", &error))?;
+            let leaves = self.leaves(first, BATCH_ENTRIES.min(end - first) as usize).await.map_err(unreadable)?;
             if let Some(found) = (first..).zip(&leaves).find_map(|(index, leaf)| visit(index, leaf)) {
                 return Ok(Some(found));
             }
@@ -78,12 +125,11 @@ impl LogReader {
         Ok(None)
     }
     /// Returns the index of the first entry from a time on, in Unix milliseconds.
-    pub fn index_at(&self, time_ms: u64) -> ApiResult<u64> {
+    pub async fn index_at(&self, time_ms: u64) -> ApiResult<u64> {
         let (mut low, mut high) = (self.first, self.size);
         while low < high {
             let middle = low + (high - low) / 2;
-            let found = self.time_ms(middle).map_err(|error| internal("the audit log cannot be read", &error))?;
-            if found.is_some_and(|found_ms| found_ms < time_ms) {
+            if self.time_ms(middle).await.map_err(unreadable)?.is_some_and(|found_ms| found_ms < time_ms) {
                 low = middle + 1;
             } else {
                 high = middle;
@@ -99,34 +145,78 @@ impl LogReader {
         NoteSigner::new(self.origin.as_str(), key.clone())
             .map_err(|error| internal("the audit log's name cannot be signed for", &error))
     }
-    fn span(&self, span: Span) -> io::Result<Vec<Hash>> {
-        self.hashes(span.level, span.first, span.count.into())
-    }
-    pub(super) fn rows(&self, keyspace: storage::Keyspace, from: &[u8], limit: usize) -> io::Result<Vec<Vec<u8>>> {
-        let rows = self.space.scan(keyspace, Bound::Included(from), Bound::Unbounded, false, limit)?;
-        Ok(rows.into_iter().map(|(_, value)| value).collect())
-    }
-    /// Returns entries. The first one must still be there.
-    pub(crate) fn leaves(&self, first: u64, count: usize) -> io::Result<Vec<Vec<u8>>> {
-        let left = usize::try_from(self.size.saturating_sub(first)).unwrap_or(usize::MAX);
-        self.rows(keys::AUDIT_LEAF, &keys::number(first), count.min(left))
-    }
-    /// Returns the time of an entry, or `None` if it is missing or damaged.
-    pub(crate) fn time_ms(&self, index: u64) -> io::Result<Option<u64>> {
-        let leaf = self.space.get(keys::AUDIT_LEAF, &keys::number(index))?;
-        Ok(leaf.and_then(|leaf| AuditEvent::decode(&leaf).ok()).map(|event| event.time_ms))
-    }
-    pub(super) fn hashes(&self, level: u8, first: u64, count: usize) -> io::Result<Vec<Hash>> {
-        let from = audit::Node { level, index: first }.to_key();
-        let rows = self.rows(keys::AUDIT_NODE, &from, count)?;
-        Ok(rows.iter().filter_map(|row| Hash::from_slice(row)).collect())
-    }
     pub(super) fn checkpoint(&self, signer: &NoteSigner) -> ApiResult<String> {
         let checkpoint = Checkpoint::new(&self.origin, self.size, Hash::from_bytes(self.root));
         let note = checkpoint.beginning_with(self.first).sign(signer);
         Ok(note.map_err(|error| internal("a checkpoint cannot be signed", &error))?.to_string())
     }
-    pub(super) fn detail(&self, index: u64) -> io::Result<Option<Vec<u8>>> {
-        self.space.get(keys::AUDIT_DETAIL, &keys::number(index))
+    /// Returns whether each read is a request to another node.
+    pub(super) const fn is_remote(&self) -> bool {
+        matches!(&self.source, Source::Group(log) if !log.is_local())
+    }
+    /// Returns entries. The first one must still be there.
+    pub(crate) async fn leaves(&self, first: u64, count: usize) -> io::Result<Vec<Vec<u8>>> {
+        let left = usize::try_from(self.size.saturating_sub(first)).unwrap_or(usize::MAX);
+        self.values(Scan::forwards(Part::Leaves, first..u64::MAX, count.min(left)), self.size).await
+    }
+    /// Like [`LogReader::leaves`], for indexes that may be from a replica which was further than this one.
+    pub(super) async fn leaves_in(&self, indexes: Range<u64>) -> io::Result<Vec<Vec<u8>>> {
+        let (count, size_min) = (indexes.end.saturating_sub(indexes.start) as usize, indexes.end);
+        self.values(Scan::forwards(Part::Leaves, indexes, count), size_min).await
+    }
+    /// Returns the time of an entry, or `None` if it is missing or damaged.
+    pub(crate) async fn time_ms(&self, index: u64) -> io::Result<Option<u64>> {
+        let leaf = self.row(Part::Leaves, index).await?;
+        Ok(leaf.and_then(|leaf| AuditEvent::decode(&leaf).ok()).map(|event| event.time_ms))
+    }
+    pub(super) async fn hashes(&self, level: u8, first: u64, count: usize) -> io::Result<Vec<Hash>> {
+        let rows = self.values(Scan::forwards(Part::Hashes(level), first..u64::MAX, count), self.size).await?;
+        Ok(rows.iter().filter_map(|row| Hash::from_slice(row)).collect())
+    }
+    pub(super) async fn detail(&self, index: u64) -> io::Result<Option<Vec<u8>>> {
+        self.row(Part::Details, index).await
+    }
+    /// Reads rows up to the size limit of one scan. Another replica serves it only if it has `size_min` entries.
+    pub(super) async fn scan(&self, scan: Scan, size_min: u64) -> io::Result<Scanned> {
+        match &self.source {
+            Source::Own(space) => scan.read(&**space),
+            Source::Group(log) => log.scan(scan, size_min).await,
+        }
+    }
+    async fn row(&self, part: Part, index: u64) -> io::Result<Option<Vec<u8>>> {
+        let mut scanned = self.scan(Scan::forwards(part, index..index + 1, 1), index + 1).await?;
+        Ok(scanned.rows.pop().map(|(_, value)| value))
+    }
+    /// Reads all values of a forward scan, whatever their size.
+    async fn values(&self, mut scan: Scan, size_min: u64) -> io::Result<Vec<Vec<u8>>> {
+        let mut values = Vec::new();
+        while scan.limit > 0 {
+            let Scanned { rows, is_full } = self.scan(scan.clone(), size_min).await?;
+            scan.indexes.start = rows.last().map_or(u64::MAX, |(index, _)| index + 1);
+            scan.limit = if is_full { scan.limit.saturating_sub(rows.len()) } else { 0 };
+            values.extend(rows.into_iter().map(|(_, value)| value));
+        }
+        Ok(values)
+    }
+}
+
+impl Spans {
+    /// Notes a span, and returns stand-ins for its hashes. The spans of a proof depend only on its sizes.
+    fn want(&mut self, span: Span) -> io::Result<Vec<Hash>> {
+        self.wanted.push(span);
+        Ok(vec![Hash::from_bytes([0; 32]); span.count.into()])
+    }
+
+    async fn read(&mut self, log: &LogReader) -> io::Result<()> {
+        let mut found = Vec::with_capacity(self.wanted.len());
+        for span in std::mem::take(&mut self.wanted) {
+            found.push(log.hashes(span.level, span.first, span.count.into()).await?);
+        }
+        self.found = found.into_iter();
+        Ok(())
+    }
+
+    fn take(&mut self) -> io::Result<Vec<Hash>> {
+        self.found.next().ok_or_else(|| io::Error::other("the span was not read"))
     }
 }

@@ -1,6 +1,6 @@
 //! The names that fields have given up, read from the control plane's audit log: its state has only the present ones.
 
-use super::reader::LogReader;
+use super::reader::{LogReader, at_once};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use audit::{AuditEvent, Detail, Outcome};
@@ -36,7 +36,7 @@ impl Renames {
 
     fn read(&mut self, log: &LogReader) -> io::Result<()> {
         if self.next < log.first {
-            self.former.known_from_ms = log.time_ms(log.first)?.unwrap_or(u64::MAX);
+            self.former.known_from_ms = at_once(log.time_ms(log.first))?.unwrap_or(u64::MAX);
             self.next = log.first;
         }
         let update = Finder::new(r#""action":"table.update""#);
@@ -44,10 +44,10 @@ impl Renames {
             if self.next >= log.size {
                 break;
             }
-            for leaf in log.leaves(self.next, CHUNK_ENTRIES)? {
+            for leaf in at_once(log.leaves(self.next, CHUNK_ENTRIES))? {
                 let event = update.find(&leaf).and_then(|_| AuditEvent::decode(&leaf).ok());
                 if let Some(AuditEvent { resource: Some(table), outcome: Outcome::Success, .. }) = event {
-                    let changes = log.detail(self.next)?.and_then(|bytes| Detail::decode(&bytes).ok()?.new);
+                    let changes = at_once(log.detail(self.next))?.and_then(|bytes| Detail::decode(&bytes).ok()?.new);
                     self.add(table, changes);
                 }
                 self.next += 1;

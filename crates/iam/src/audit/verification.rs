@@ -1,8 +1,8 @@
 //! Requests to verify the audit logs. They wait for a run of the verifier, or start one.
 
-use super::Auditor;
 use super::reader::LogReader;
 use super::verify::{IDLE_TIMEOUT, Progress, Run, is_over, problem, view};
+use super::{Auditor, blocking};
 use api::ApiResult;
 use api::types::{AuditVerification, Who};
 use machine::draft::AuditDraft;
@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 /// The default and maximum waiting time of a request. Must be shorter than the time limit of requests.
@@ -26,7 +27,10 @@ impl Auditor {
 
     /// Verifies every log of this region. Returns the results, or the progress if the run has not ended yet.
     async fn verification(&self, who: &Who, wait: Option<Duration>) -> ApiResult<AuditVerification> {
-        let run = self.current_run();
+        let run = match self.current_run() {
+            Some(run) => run,
+            None => self.start_run(self.audit_readers(None).await?),
+        };
         let mut progress = run.progress.subscribe();
         let ended = progress.wait_for(|logs| is_over(logs));
         let _ = tokio::time::timeout(wait.unwrap_or(WAIT_MAX).min(WAIT_MAX), ended).await;
@@ -44,18 +48,18 @@ impl Auditor {
         Ok(AuditVerification { verified, complete, logs: logs.iter().map(view).collect() })
     }
 
-    /// Returns the current run, or a finished one whose result nobody has seen yet, or starts a new one.
-    fn current_run(&self) -> Arc<Run> {
+    /// Returns the current run, or a finished one whose result nobody has seen yet.
+    fn current_run(&self) -> Option<Arc<Run>> {
+        renewed(self.verifier.0.lock().as_ref(), self.node.world.clock.monotonic())
+    }
+
+    /// Starts a run, unless another request has just done so.
+    fn start_run(&self, readers: Vec<LogReader>) -> Arc<Run> {
         let now = self.node.world.clock.monotonic();
         let mut last = self.verifier.0.lock();
-        if let Some(run) = &*last {
-            let mut requested_at = run.requested_at.lock();
-            if !run.is_reported.load(Ordering::Acquire) && now.saturating_sub(*requested_at) < IDLE_TIMEOUT {
-                *requested_at = now;
-                return Arc::clone(run);
-            }
+        if let Some(run) = renewed(last.as_ref(), now) {
+            return run;
         }
-        let readers = self.audit_readers();
         let log = |log: &LogReader| Progress { name: log.name.clone(), read: 0, size: log.size, end: None };
         let progress = watch::Sender::new(readers.iter().map(log).collect());
         let run = Arc::new(Run { progress, requested_at: Mutex::new(now), is_reported: AtomicBool::new(false) });
@@ -63,7 +67,20 @@ impl Auditor {
         let (clock, stopping) = (Arc::clone(&self.node.world.clock), Arc::clone(&self.node.stopping));
         let worker = Arc::clone(&run);
         // The run stops by itself when nobody requests the result any more or the node stops.
-        tokio::task::spawn_blocking(move || worker.run(&readers, &*clock, &stopping));
+        let work = async move { worker.run(&readers, &*clock, &stopping).await };
+        let runtime = Handle::current();
+        tokio::spawn(async move { blocking::run_on(&runtime, work).await });
         run
     }
+}
+
+/// Returns the last run if its result is still wanted, and notes the request.
+fn renewed(last: Option<&Arc<Run>>, now: Duration) -> Option<Arc<Run>> {
+    let run = last?;
+    let mut requested_at = run.requested_at.lock();
+    if run.is_reported.load(Ordering::Acquire) || now.saturating_sub(*requested_at) >= IDLE_TIMEOUT {
+        return None;
+    }
+    *requested_at = now;
+    Some(Arc::clone(run))
 }

@@ -1,6 +1,6 @@
 //! Verification of the region's audit logs: recomputes their hashes from the entries, whatever their length.
 //!
-//! A single run reads all logs in steps, on a thread of its own. A request waits for its end within the time limit of
+//! A single run reads all logs in steps, on blocking threads. A request waits for its end within the time limit of
 //! requests, and must be repeated if the run takes longer. A `Frontier` is the right edge of the Merkle tree over the
 //! entries read so far: it gives their number and their root hash.
 
@@ -8,21 +8,21 @@ use super::reader::LogReader;
 use api::types::LogVerification;
 use audit::event::DetailDigest;
 use audit::merkle::leaf_hash;
-use audit::proof::Span;
 use audit::{AuditEvent, Frontier};
-use machine::keys;
-use machine::view::View;
 use model::time::Clock;
 use parking_lot::Mutex;
+use replica::audit_log::holder::is_unreached;
+use replica::audit_log::scan::{Part, Scan, Scanned};
 use std::collections::BTreeMap;
 use std::io;
-use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
 const BATCH_ENTRIES: usize = 512;
+/// The pause before a log of another node is read again that could not be reached.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The time without requests after which a run stops and its result is discarded.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -53,22 +53,20 @@ pub(super) fn is_over(logs: &[Progress]) -> bool {
 }
 
 impl Run {
-    pub(super) fn run(&self, logs: &[LogReader], clock: &dyn Clock, stopping: &AtomicBool) {
-        let is_wanted = || {
-            let last_request = *self.requested_at.lock();
-            !stopping.load(Ordering::Acquire) && clock.monotonic().saturating_sub(last_request) < IDLE_TIMEOUT
-        };
+    pub(super) async fn run(&self, logs: &[LogReader], clock: &dyn Clock, stopping: &AtomicBool) {
         for (index, log) in logs.iter().enumerate() {
             let mut frontier = Frontier::new();
             let end = loop {
-                if !is_wanted() {
+                let last_request = *self.requested_at.lock();
+                if stopping.load(Ordering::Acquire) || clock.monotonic().saturating_sub(last_request) >= IDLE_TIMEOUT {
                     return;
                 }
-                match step(log, &mut frontier) {
-                    Ok(()) if frontier.size() < log.size => {
-                        self.progress.send_modify(|logs| logs[index].read = frontier.size());
-                    }
-                    end => break end.and_then(|()| compare(log, &frontier)),
+                match advance(log, &mut frontier).await {
+                    Ok(true) => break Ok(()),
+                    Ok(false) => self.progress.send_modify(|logs| logs[index].read = frontier.size()),
+                    // A log that cannot be reached is not at fault, so the run stays incomplete.
+                    Err(error) if is_unreached(&error) => tokio::time::sleep(RETRY_PAUSE).await,
+                    Err(error) => break Err(error.to_string()),
                 }
             };
             if let Err(why) = &end {
@@ -79,57 +77,68 @@ impl Run {
     }
 }
 
+/// Takes one step, and returns whether the whole log is verified. The error is the log's fault, or a failed read.
+async fn advance(log: &LogReader, frontier: &mut Frontier) -> io::Result<bool> {
+    if frontier.size() >= log.size {
+        compare(log, frontier).await?;
+        return Ok(true);
+    }
+    step(log, frontier).await?;
+    Ok(false)
+}
+
 /// Reads the next entries. Checks that each is valid and that its stored old and new values match its digest.
-fn step(log: &LogReader, frontier: &mut Frontier) -> Result<(), String> {
+async fn step(log: &LogReader, frontier: &mut Frontier) -> io::Result<()> {
     let first = frontier.size();
     if first < log.first {
         // These entries are purged, so only their stored hashes can be checked against the root.
         let count = BATCH_ENTRIES.min(usize::try_from(log.first - first).unwrap_or(BATCH_ENTRIES));
-        let hashes = log.hashes(0, first, count).map_err(|error| error.to_string())?;
+        let hashes = log.hashes(0, first, count).await?;
         if hashes.len() < count {
-            return Err(format!("the hash of entry {} is missing", first + hashes.len() as u64));
+            return Err(io::Error::other(format!("the hash of entry {} is missing", first + hashes.len() as u64)));
         }
         for hash in hashes {
             frontier.append(hash, |_, _| {});
         }
         return Ok(());
     }
-    let leaves = log.leaves(first, BATCH_ENTRIES).map_err(|error| error.to_string())?;
-    if leaves.is_empty() && first < log.size {
-        return Err(format!("entry {first} is missing"));
+    let leaves = log.leaves(first, BATCH_ENTRIES).await?;
+    if leaves.is_empty() {
+        return Err(io::Error::other(format!("entry {first} is missing")));
     }
-    let details = details(log, first, leaves.len() as u64)?;
+    let details = details(log, first, first + leaves.len() as u64).await?;
     for (index, leaf) in (first..).zip(leaves) {
-        let event = AuditEvent::decode(&leaf).map_err(|error| format!("entry {index}: {error}"))?;
-        let digest = details.get(&keys::number(index)[..]);
+        let event = AuditEvent::decode(&leaf).map_err(|error| io::Error::other(format!("entry {index}: {error}")))?;
+        let digest = details.get(&index);
         if digest.is_some() && digest != event.detail_digest.as_ref() {
-            return Err(format!("entry {index}: old and new values do not fit the digest"));
+            return Err(io::Error::other(format!("entry {index}: old and new values do not fit the digest")));
         }
         frontier.append(leaf_hash(&leaf), |_, _| {});
     }
     Ok(())
 }
 
-/// Returns the digests of the stored old and new values of entries, by key. Reads the values one at a time, because
+/// Returns the digests of the stored old and new values of entries, by index. Reads the values a few at a time, because
 /// they are large.
-fn details(log: &LogReader, first: u64, count: u64) -> Result<BTreeMap<Vec<u8>, DetailDigest>, String> {
-    let (from, to) = (keys::number(first), keys::number(first + count));
-    let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
-    let view = View::new(Arc::clone(&log.space));
-    let rows = view.rows(keys::AUDIT_DETAIL, from, to, BATCH_ENTRIES);
-    let digest = |row: io::Result<_>| row.map(|(key, detail): (_, Vec<u8>)| (key, DetailDigest::of(&detail)));
-    rows.map(digest).collect::<io::Result<_>>().map_err(|error| error.to_string())
+async fn details(log: &LogReader, mut first: u64, end: u64) -> io::Result<BTreeMap<u64, DetailDigest>> {
+    let mut digests = BTreeMap::new();
+    while first < end {
+        let Scanned { rows, is_full } = log.scan(Scan::forwards(Part::Details, first..end, BATCH_ENTRIES), end).await?;
+        first = rows.last().filter(|_| is_full).map_or(end, |(index, _)| index + 1);
+        digests.extend(rows.iter().map(|(index, detail)| (*index, DetailDigest::of(detail))));
+    }
+    Ok(digests)
 }
 
 /// Compares the stored hashes, and the root that the audit log writer uses, with the recomputed ones.
-fn compare(log: &LogReader, frontier: &Frontier) -> Result<(), String> {
-    let read =
-        |span: Span| log.hashes(span.level, span.first, usize::from(span.count)).map_err(|error| error.to_string());
-    let stored = audit::proof::root(log.size, read).map_err(|error| format!("{error:?}"))?;
-    if stored != frontier.root() {
-        return Err("the stored hashes do not fit the entries".into());
+async fn compare(log: &LogReader, frontier: &Frontier) -> io::Result<()> {
+    if log.stored_root(log.size).await?.map_err(io::Error::other)? != frontier.root() {
+        return Err(io::Error::other("the stored hashes do not fit the entries"));
     }
-    if *frontier.root().as_bytes() == log.root { Ok(()) } else { Err("the root does not fit the entries".into()) }
+    if *frontier.root().as_bytes() != log.root {
+        return Err(io::Error::other("the root does not fit the entries"));
+    }
+    Ok(())
 }
 
 /// Returns the fault of a log, or how much is still to be read.

@@ -3,6 +3,8 @@
 use super::Overview;
 use api::ApiResult;
 use api::types::{Endpoints, Health, RegionEndpoints};
+use model::cluster::{Node as NodeConfig, Region};
+use model::topology::NodeState;
 use store::replication::links::link_state;
 
 impl Overview {
@@ -16,16 +18,18 @@ impl Overview {
         self.node.readiness()
     }
 
-    /// Returns the API addresses of all regions. They are public, so that clients can fail over.
+    /// Returns the API addresses of all nodes that serve. They are public, so that clients can fail over.
     pub async fn endpoints(&self) -> ApiResult<Endpoints> {
-        let region = |region: &model::cluster::Region| RegionEndpoints {
+        let topology = self.node.topology();
+        let is_active = |node: &&NodeConfig| topology.state_of(node.id) == Some(NodeState::Active);
+        let region = |region: &Region| RegionEndpoints {
             name: region.name.clone(),
-            api: region.nodes.iter().map(|node| format!("https://{}", node.api)).collect(),
+            api: region.nodes.iter().filter(is_active).map(|node| format!("https://{}", node.api)).collect(),
         };
         Ok(Endpoints {
             cluster: self.node.cluster().name.clone(),
             region: self.node.region.name.clone(),
-            regions: self.node.cluster().regions.iter().map(region).collect(),
+            regions: topology.cluster.regions.iter().filter(|one| topology.is_serving(one.id)).map(region).collect(),
         })
     }
 
@@ -34,6 +38,13 @@ impl Overview {
         let metrics = &self.node.metrics;
         for (id, data) in &self.node.data {
             let name = id.get().to_string();
+            if !self.node.holds(*id) {
+                // Gauges that were never set cannot be removed, which is no error.
+                for gauges in [&metrics.applied_index, &metrics.leading, &metrics.audit_leaves] {
+                    let _ = gauges.remove_label_values(&[&name]);
+                }
+                continue;
+            }
             metrics.applied_index.with_label_values(&[&name]).set(data.group.applied().unwrap_or(0).cast_signed());
             metrics.leading.with_label_values(&[&name]).set(i64::from(data.group.is_leader()));
             metrics.audit_leaves.with_label_values(&[&name]).set(data.machine.audit_head().0.cast_signed());
@@ -43,6 +54,8 @@ impl Overview {
             let is_led = group.is_leader() && group.is_led();
             metrics.led.with_label_values(&[&group.id().name()]).set(i64::from(is_led));
         }
+        // Groups and regions may have gone.
+        metrics.exposure_seconds.reset();
         for (id, data) in &self.node.data {
             for (region, age_ms) in self.node.exposure_ms(data) {
                 let labels = [id.get().to_string(), self.node.region_name(region)];

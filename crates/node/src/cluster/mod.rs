@@ -1,6 +1,7 @@
 //! The status and the metrics of the whole cluster, which any node can report. Start at `status.rs`.
 
 mod availability;
+pub(crate) mod groups;
 pub mod history;
 pub(crate) mod reading;
 mod region_links;

@@ -22,7 +22,8 @@ pub enum Probe {
 
 /// Asks every other node for its health.
 pub async fn probe_all(node: &Node) -> BTreeMap<NodeId, Probe> {
-    let others = node.cluster().nodes().map(|(_, other)| other.id).filter(|id| *id != node.local.id);
+    let cluster = node.cluster();
+    let others = cluster.nodes().map(|(_, other)| other.id).filter(|id| *id != node.local.id);
     let calls = others.map(async |id| {
         let response = node.world.link.call(id, Service::Status, health_request(), RESPONSE_TIMEOUT).await;
         let probe = match response {

@@ -29,7 +29,8 @@ pub(crate) fn answer(topic: &Overview, request: &[u8]) -> Option<Bytes> {
 pub(crate) async fn read_all(topic: &Overview) -> BTreeMap<NodeId, Reading> {
     let node = &*topic.node;
     let own = (node.local.id, own(topic));
-    let others = node.cluster().nodes().map(|(_, other)| other.id).filter(|id| *id != node.local.id);
+    let cluster = node.cluster();
+    let others = cluster.nodes().map(|(_, other)| other.id).filter(|id| *id != node.local.id);
     let calls = others.map(async |id| {
         let response =
             node.world.link.call(id, Service::Status, encode(&REQUEST).into(), RESPONSE_TIMEOUT).await.ok()?;

@@ -1,6 +1,7 @@
 //! The status of the whole cluster, and the convergence hashes. Only leaders know some facts, so all nodes are queried.
 
 use super::Overview;
+use super::groups::{self, GroupReport};
 use super::report::{Probe, probe_all};
 use super::sampler::read_all;
 use crate::health::Report;
@@ -15,7 +16,8 @@ use futures::future::join_all;
 use identity::Action;
 use machine::command::Lease;
 use model::cluster::Region;
-use model::{GroupId, NodeId, PartitionId, RegionId, TenantId};
+use model::topology::NodeState;
+use model::{GroupId, NodeId, PartitionId, RegionId, TenantId, Topology};
 use replica::problems::internal;
 use replication::inbox::State;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,10 +50,8 @@ impl Overview {
         let elsewhere = control.tenants.values().filter(|tenant| !tenant.allows(self.node.region.id));
         let partial: BTreeSet<PartitionId> = elsewhere.map(|tenant| self.node.partition_of(tenant.id)).collect();
         let mut partitions = Vec::new();
-        for data in self.node.data.values() {
-            for (partition, vector, hash) in
-                data.machine.digests().map_err(|error| internal("the hashes cannot be read", &error))?
-            {
+        for group in self.node.data.keys() {
+            for (partition, vector, hash) in groups::digests(&self.node, *group).await? {
                 partitions.push(PartitionHash {
                     partition: partition.get(),
                     hash: hex::encode(hash),
@@ -69,8 +69,9 @@ impl Overview {
     pub(crate) async fn whole_status(&self) -> ApiResult<ClusterStatus> {
         let (mut peers, readings) = futures::future::join(probe_all(&self.node), read_all(self)).await;
         peers.insert(self.node.local.id, Probe::Reported(Report::own(&self.node, &self.links)));
-        let mut raft: Vec<consensus::GroupStatus> =
-            self.node.data.values().map(|data| data.group.status()).chain([self.node.control.group.status()]).collect();
+        let reports = groups::reports(&self.node).await;
+        let mut raft: Vec<consensus::GroupStatus> = reports.values().flatten().map(|one| one.status.clone()).collect();
+        raft.push(self.node.control.group.status());
         // A follower does not know whether its leader reaches a majority. Use the leader's own report.
         for status in &mut raft {
             if let Some(Probe::Reported(report)) = status.leader.and_then(|leader| peers.get(&leader)) {
@@ -79,6 +80,8 @@ impl Overview {
         }
         let links = self.links_of(&peers);
         let mut stuck: Vec<Stuck> = raft.iter().filter_map(|status| self.stuck_group(status)).collect();
+        stuck.extend(reports.iter().filter(|(_, report)| report.is_none()).map(|(group, _)| unreached(*group)));
+        stuck.extend(self.stuck_change().await);
         stuck.extend(self.stuck_nodes(&peers));
         stuck.extend(self.stuck_members(&peers));
         stuck.extend(self.stuck_exposures()?.into_iter().chain(self.stuck_pipeline()));
@@ -92,23 +95,18 @@ impl Overview {
                 .filter_map(|(key, link)| self.stuck_link(*key, link)),
         );
         stuck.extend(self.node.clocks.fault().map(|why| Stuck { what: "clock".into(), why, since_ms: None }));
-        let exposed = self.exposed();
+        let (exposed, cluster) = (exposed(&reports), self.node.cluster());
         stuck.extend(exposed.iter().filter(|(_, ms)| **ms > EXPOSED_MS_MAX).map(|((group, to), ms)| Stuck {
             what: format!("group {} in {}", group.name(), self.node.region_name(*to)),
             why: format!("it lacks writes made here {} s ago", ms / 1_000),
             since_ms: Some(self.node.world.clock.wall_ms().saturating_sub(*ms)),
         }));
         Ok(ClusterStatus {
-            cluster: self.node.cluster().name.clone(),
+            cluster: cluster.name.clone(),
             region: self.node.region.name.clone(),
             node: self.node.local.name.clone(),
             version: env!("CARGO_PKG_VERSION").into(),
-            nodes: self
-                .node
-                .cluster()
-                .nodes()
-                .map(|(region, node)| node_view(region, node, peers.get(&node.id)))
-                .collect(),
+            nodes: cluster.nodes().map(|(region, node)| node_view(region, node, peers.get(&node.id))).collect(),
             groups: raft.iter().map(|status| self.group_view(status)).collect(),
             duties: self.tasks()?,
             links: links
@@ -123,6 +121,7 @@ impl Overview {
                 })
                 .collect(),
             region_links: self.region_links(&peers, &readings),
+            change: self.node.topology().running.as_ref().map(|running| running.title.clone()),
             stuck,
         })
     }
@@ -143,36 +142,29 @@ impl Overview {
             group: status.group.name(),
             // Without a current leader, do not name the previous one.
             leader: status.leader.filter(|_| status.is_led).map(|leader| self.node.node_name(leader)),
-            role: role_name(status.role).into(),
+            role: if status.node == self.node.local.id { role_name(status.role) } else { "none" }.into(),
             term: status.term,
             committed: status.committed.unwrap_or(0),
             applied: status.applied.unwrap_or(0),
             voters: status.voters.iter().map(|voter| self.node.node_name(*voter)).collect(),
+            learners: status.learners.iter().map(|learner| self.node.node_name(*learner)).collect(),
         }
     }
 
     /// Returns the links from other regions, as reported by the leaders of this region's groups.
     fn links_of(&self, peers: &BTreeMap<NodeId, Probe>) -> BTreeMap<(GroupId, RegionId), LinkView> {
-        let local = self.node.region_nodes().iter().filter_map(|node| match peers.get(&node.id) {
+        let members = self.node.region_nodes();
+        let local = members.iter().filter_map(|node| match peers.get(&node.id) {
             Some(Probe::Reported(report)) => Some(&report.links),
             _ => None,
         });
         local.flatten().map(|(group, region, link)| ((*group, *region), *link)).collect()
     }
 
-    /// Returns the age of the oldest change of this region that others have not made durable, by group and region.
-    fn exposed(&self) -> BTreeMap<(GroupId, RegionId), u64> {
-        let of = |(group, data): (&GroupId, &replica::DataGroup)| {
-            let group = *group;
-            self.node.exposure_ms(data).into_iter().map(move |(region, ms)| ((group, region), ms))
-        };
-        self.node.data.iter().flat_map(of).collect()
-    }
-
     fn silent_regions(&self, peers: &BTreeMap<NodeId, Probe>) -> Vec<RegionId> {
         let is_silent = |id: &NodeId| matches!(peers.get(id), Some(Probe::Silent));
-        let regions =
-            self.node.cluster().regions.iter().filter(|region| region.nodes.iter().all(|node| is_silent(&node.id)));
+        let cluster = self.node.cluster();
+        let regions = cluster.regions.iter().filter(|region| region.nodes.iter().all(|node| is_silent(&node.id)));
         regions.map(|region| region.id).collect()
     }
 
@@ -180,7 +172,9 @@ impl Overview {
         let what = format!("group {}", status.group.name());
         let stuck = |why: String| Some(Stuck { what: what.clone(), why, since_ms: None });
         if let Some(fault) = &status.fault {
-            return stuck(format!("stopped on this node: {fault}"));
+            let is_here = status.node == self.node.local.id;
+            let place = if is_here { "this node".to_owned() } else { self.node.node_name(status.node) };
+            return stuck(format!("stopped on {place}: {fault}"));
         }
         if status.voters.is_empty() {
             return stuck("not initialised: not all nodes of the new cluster have been started".into());
@@ -191,6 +185,14 @@ impl Overview {
         let (applied, committed) = (status.applied.unwrap_or(0), status.committed.unwrap_or(0));
         (applied + BEHIND_MAX < committed)
             .then(|| stuck(format!("{} entries are committed and not applied here yet", committed - applied)))?
+    }
+
+    /// Reports a change of the topology that has stalled.
+    async fn stuck_change(&self) -> Option<Stuck> {
+        let running = self.node.topology().running.clone()?;
+        let waiting = topology::stalled(&self.node).await?;
+        let why = format!("has stalled: {}", waiting.join("; "));
+        Some(Stuck { what: format!("change {} ({})", running.id, running.title), why, since_ms: None })
     }
 
     /// Reports the files that this node's pipeline has refused.
@@ -212,7 +214,7 @@ impl Overview {
         Ok(self.node.exposures()?.into_iter().map(stuck).collect())
     }
 
-    /// Reports nodes that do not respond or take no requests.
+    /// Reports nodes that do not respond or take no requests, unless that is intended.
     fn stuck_nodes(&self, peers: &BTreeMap<NodeId, Probe>) -> Vec<Stuck> {
         let silent = self.silent_regions(peers);
         let mut stuck: Vec<Stuck> = silent
@@ -223,14 +225,18 @@ impl Overview {
                 since_ms: None,
             })
             .collect();
-        let others = self.node.cluster().nodes().filter(|(region, _)| !silent.contains(&region.id));
-        stuck.extend(others.filter_map(|(_, node)| {
+        let topology = self.node.topology();
+        let others = topology.cluster.nodes().filter(|(region, _)| !silent.contains(&region.id));
+        stuck.extend(others.filter_map(|(region, node)| {
             let what = format!("node {}", node.name);
+            let is_active = topology.state_of(node.id) == Some(NodeState::Active);
             match peers.get(&node.id) {
-                Some(Probe::Silent) => {
+                Some(Probe::Silent) if is_active || is_voter(&topology, node.id) => {
                     Some(Stuck { what, why: "does not respond".into(), since_ms: self.silent_since_ms(peers, node.id) })
                 }
-                Some(Probe::Reported(Report { not_ready: Some(why), .. })) => {
+                Some(Probe::Reported(Report { not_ready: Some(why), .. }))
+                    if is_active && topology.is_serving(region.id) =>
+                {
                     Some(Stuck { what, why: format!("accepts no requests: {why}"), since_ms: None })
                 }
                 _ => None,
@@ -251,7 +257,7 @@ impl Overview {
 
     /// Reports members that respond but lack many log entries, according to the leaders of their groups.
     fn stuck_members(&self, peers: &BTreeMap<NodeId, Probe>) -> Vec<Stuck> {
-        let mut stuck = Vec::new();
+        let (topology, mut stuck) = (self.node.topology(), Vec::new());
         for (leader, probe) in peers {
             let Probe::Reported(report) = probe else { continue };
             for status in &report.leads {
@@ -259,10 +265,12 @@ impl Overview {
                 for (id, matched) in &status.matched {
                     // A new leader does not know the progress of its followers yet.
                     let Some(matched) = matched.filter(|matched| matched + BEHIND_MAX < last) else { continue };
-                    if matches!(peers.get(id), Some(Probe::Silent)) {
+                    // A change reports the replicas that it is filling.
+                    let is_filled = topology.running.is_some() && status.learners.contains(id);
+                    if is_filled || matches!(peers.get(id), Some(Probe::Silent)) {
                         continue;
                     }
-                    let region = self.node.cluster().node(*leader).map_or("", |(region, _)| region.name.as_str());
+                    let region = topology.cluster.node(*leader).map_or("", |(region, _)| region.name.as_str());
                     stuck.push(Stuck {
                         what: format!("node {}", self.node.node_name(*id)),
                         why: format!("lacks {} entries of group {} in {region}", last - matched, status.group.name()),
@@ -301,8 +309,27 @@ impl Overview {
             let since_ms = (status.number > 0).then_some(status.moment_ms);
             Some(Stuck { what: format!("backups of region {}", region.name), why: status.failed?.1, since_ms })
         };
-        join_all(self.node.cluster().regions.iter().map(&stuck)).await.into_iter().flatten().collect()
+        let cluster = self.node.cluster();
+        join_all(cluster.regions.iter().map(&stuck)).await.into_iter().flatten().collect()
     }
+}
+
+/// Returns the age of the oldest change of this region that others have not made durable, by group and region.
+fn exposed(reports: &BTreeMap<GroupId, Option<GroupReport>>) -> BTreeMap<(GroupId, RegionId), u64> {
+    let mut exposed = BTreeMap::new();
+    for report in reports.values().flatten() {
+        exposed.extend(report.exposed_ms.iter().map(|(region, ms)| ((report.status.group, *region), *ms)));
+    }
+    exposed
+}
+
+fn unreached(group: GroupId) -> Stuck {
+    Stuck { what: format!("group {}", group.name()), why: "no node that holds it responds".into(), since_ms: None }
+}
+
+/// Returns whether a node is to vote in any group.
+fn is_voter(topology: &Topology, node: NodeId) -> bool {
+    topology.layout.control.contains(&node) || topology.layout.replicas.values().any(|voters| voters.contains(&node))
 }
 
 fn node_view(region: &model::cluster::Region, node: &model::cluster::Node, probe: Option<&Probe>) -> NodeStatus {

@@ -2,6 +2,7 @@
 //!
 //! A checkpoint of group 0 can therefore prove later what every audit log of the region contained.
 
+use super::holder::Freshness;
 use crate::node::Node;
 use machine::command::Command;
 use machine::draft::AuditDraft;
@@ -23,9 +24,11 @@ pub async fn run(node: Arc<Node>) {
         if !node.data[&group_zero].group.is_leader() {
             continue;
         }
-        for (group, data) in node.data.iter().filter(|(group, _)| **group != group_zero) {
-            let (size, root) = data.machine.audit_head();
-            if anchored.get(group) == Some(&size) {
+        for number in 1..node.shape.groups {
+            let group = GroupId::new(number);
+            let Some((size, root)) = head(&node, group).await else { continue };
+            // The replica may be behind the one that was anchored last.
+            if anchored.get(&group).is_some_and(|last| size <= *last) {
                 continue;
             }
             let values = serde_json::json!({"size": size, "root": hex::encode(root)}).to_string();
@@ -36,8 +39,16 @@ pub async fn run(node: Arc<Node>) {
                 ..AuditDraft::new(audit::Action::AuditAnchor)
             };
             if node.propose(group_zero, &Command::Audit(draft)).await.is_ok() {
-                anchored.insert(*group, size);
+                anchored.insert(group, size);
             }
         }
     }
+}
+
+/// Returns the size and the root of a log, or `None` if no replica of it can be reached.
+async fn head(node: &Node, group: GroupId) -> Option<(u64, [u8; 32])> {
+    if let Some(head) = node.read_held(group, |data| data.machine.audit_head()) {
+        return Some(head);
+    }
+    node.ask_head(group, Freshness::Applied).await.ok().map(|head| (head.size, head.root))
 }

@@ -108,14 +108,18 @@ pub async fn run(node: Arc<Node>, group: GroupId) {
     }
 }
 
-/// Waits, at most for `wait`, until this node's copy of the audit log has all reads that it has served.
+/// Waits, at most for `wait`, until the audit logs have all reads that this node has served, also in its own replicas.
 pub async fn settle(node: &Node, wait: Duration) {
-    let applied = |data| async move {
-        let DataGroup { reads, group, .. }: &DataGroup = data;
-        reads.flushed().await;
-        // A follower applies an entry some time after the leader has answered.
-        let committed = reads.unwritten.lock().committed?;
-        group.wait_applied(committed).await.ok()
-    };
-    let _ = tokio::time::timeout(wait, join_all(node.held().map(applied))).await;
+    let settled: Vec<_> = node.data.values().map(|data| settle_group(node, data)).collect();
+    let _ = tokio::time::timeout(wait, join_all(settled)).await;
+}
+
+/// Like [`settle`], for one group and without a time limit.
+pub(super) async fn settle_group(node: &Node, data: &DataGroup) {
+    data.reads.flushed().await;
+    // A follower applies an entry some time after the leader has answered.
+    let committed = data.reads.unwritten.lock().committed;
+    if let Some(committed) = committed.filter(|_| node.holds(data.group.id())) {
+        let _ = data.group.wait_applied(committed).await;
+    }
 }

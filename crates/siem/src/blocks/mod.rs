@@ -42,7 +42,8 @@ impl Blocks {
 
     /// Returns whether an address, in its canonical form, must never be blocked.
     fn is_spared(&self, address: IpAddr) -> bool {
-        let mut hosts = self.node.cluster().nodes().flat_map(|(_, node)| [&node.link, &node.api, &node.metrics]);
+        let cluster = self.node.cluster();
+        let mut hosts = cluster.nodes().flat_map(|(_, node)| [&node.link, &node.api, &node.metrics]);
         address.is_loopback()
             || address.is_unspecified()
             || address.is_multicast()

@@ -37,6 +37,18 @@ impl Gauges {
         gauge.set(behind_ms as f64 / 1000.0);
     }
 
+    /// Removes the lag gauges of streams that are not read any more.
+    pub(crate) fn keep(&mut self, streams: &[String]) {
+        let (lags, shard) = (&self.node.metrics.detection_lag_seconds, self.shard.as_str());
+        self.streams.retain(|stream| {
+            let is_read = streams.contains(stream);
+            if !is_read {
+                let _ = lags.remove_label_values(&[shard, stream.as_str()]);
+            }
+            is_read
+        });
+    }
+
     pub fn update(&mut self, current: Counts, late_waiting: usize, phase: &str) {
         for ((name, current), (_, before)) in counters(current).into_iter().zip(counters(self.previous)) {
             let counter = self.node.metrics.detection.with_label_values(&[self.shard.as_str(), name]);

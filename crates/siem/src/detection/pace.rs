@@ -90,14 +90,14 @@ impl State {
     }
 }
 
+/// Measures the logs that this node holds. A tenant's requests are served by a node that holds the tenant's log.
 fn backlog(node: &Node) -> io::Result<Backlog> {
     let mut backlog = Backlog::default();
     for stream in streams::names(node).into_iter().filter(|stream| streams::is_audit(stream)) {
         let next = next_of_all(node, &stream)?;
         backlog.position = backlog.position.wrapping_add(next);
         if next > 0 && streams::head(node, &stream).saturating_sub(next) > UNREAD_FREE {
-            let turn = streams::try_turn(node, None, &stream, next)?;
-            let oldest_ms = turn.events.iter().find_map(|(_, event)| Some(event.as_ref()?.raw.received_ms));
+            let oldest_ms = streams::try_turn(node, None, &stream, next)?.oldest_ms();
             let lag_ms = oldest_ms.map_or(0, |oldest_ms| node.world.clock.wall_ms().saturating_sub(oldest_ms));
             backlog.lag = backlog.lag.max(Duration::from_millis(lag_ms));
         }

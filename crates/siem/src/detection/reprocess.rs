@@ -34,7 +34,7 @@ const TURNS_BEFORE: usize = 64;
 /// The maximum time by which an event's clock may be ahead of its receipt. Events that were received earlier than that
 /// before a span do not belong to it.
 const AHEAD_MS: u64 = 60_000;
-/// The pause before a stream is read again after a disk error.
+/// The pause before a stream is read again after an error.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// The id of a rule, and the number of its late events that are not evaluated.
@@ -96,13 +96,20 @@ impl Reprocessor {
         refused
     }
 
-    /// Starts processing the next span, unless one is being processed.
-    pub(crate) fn start_next(&mut self, node: &Arc<Node>, addresses: Option<Arc<Addresses>>, rules: &Arc<RuleSet>) {
+    /// Starts processing the next span, unless one is being processed. `positions` are those of the shard.
+    pub(crate) fn start_next(
+        &mut self,
+        node: &Arc<Node>,
+        addresses: Option<Arc<Addresses>>,
+        rules: &Arc<RuleSet>,
+        positions: &BTreeMap<String, u64>,
+    ) {
         if self.running.is_some() {
             return;
         }
         let Some(span) = self.waiting.first_key_value().map(|(_, span)| span.clone()) else { return };
-        let task = tokio::spawn(reprocess(Arc::clone(node), addresses, Arc::clone(rules), span.clone()));
+        let work = reprocess(Arc::clone(node), addresses, Arc::clone(rules), span.clone(), positions.clone());
+        let task = tokio::spawn(work);
         self.running = Some(Running { span, task, result: None });
     }
 
@@ -149,14 +156,17 @@ async fn reprocess(
     addresses: Option<Arc<Addresses>>,
     rules: Arc<RuleSet>,
     span: ReprocessSpans,
+    positions: BTreeMap<String, u64>,
 ) -> Option<Vec<Effect>> {
     let mut worker = rules.program().worker();
     let options = Options::default();
     let (mut events, mut read) = (Vec::new(), 0);
     for stream in streams::detected(&node) {
         let (mut before, mut turns_before) = (u64::MAX, 0);
+        // A replica that is behind the shard would lack events of the span.
+        let known = positions.get(&stream).copied().unwrap_or(0);
         loop {
-            let turn = match streams::turn_back(&node, addresses.as_deref(), &stream, before) {
+            let turn = match streams::fetch(&node, addresses.as_deref(), &stream, (before, true), known).await {
                 Ok(turn) => turn,
                 Err(error) => {
                     tracing::error!(%error, stream, "a stream cannot be read; retrying");

@@ -3,7 +3,7 @@
 
 use super::status::Status;
 use super::{Detection, shard};
-use crate::ingest::streams::{self, Turn};
+use crate::ingest::streams;
 use crate::permission::{may_manage, may_see, may_see_alerts};
 use api::ApiResult;
 use api::types::{
@@ -12,6 +12,7 @@ use api::types::{
 };
 use detection::SemanticHash;
 use detection::report::{TenantRules, tenants};
+use replica::audit_log::holder::{Freshness, GroupLog, unreadable};
 use replica::problems::internal;
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ const LOSSES: [&str; 7] =
 impl Detection {
     pub async fn detection(&self, who: &Who) -> ApiResult<DetectionStatus> {
         may_see(&self.node, who, "detection").await?;
-        self.detection_status()
+        self.whole_status().await
     }
 
     /// Lists the rules that this node has loaded, by id. A tenant's own SOC sees those that apply to the tenant.
@@ -45,7 +46,25 @@ impl Detection {
         self.node.audit_refusal(who, audit::Action::RuleCharge, what, done).await
     }
 
-    /// Returns the status of all shards and streams of the region.
+    /// Returns the status of all shards and streams of the region. Fails if an audit log cannot be reached.
+    pub async fn whole_status(&self) -> ApiResult<DetectionStatus> {
+        let (mut status, mut heads) = (self.detection_status()?, Vec::new());
+        for stream in streams::detected(&self.node) {
+            let head = match streams::group_of(&stream) {
+                Some(group) => {
+                    GroupLog::open(&self.node, group, Freshness::Applied).await.map_err(unreadable)?.head.size
+                }
+                None => streams::head(&self.node, &stream),
+            };
+            heads.push((stream, head));
+        }
+        for shard in &mut status.shards {
+            shard.streams = self.stream_status(shard.shard, &heads).await?;
+        }
+        Ok(status)
+    }
+
+    /// Returns the status of all shards of the region, without their streams.
     pub fn detection_status(&self) -> ApiResult<DetectionStatus> {
         let loaded = self.rules.borrow().clone();
         let identity = loaded.rules.identity();
@@ -59,7 +78,7 @@ impl Detection {
                 node: lease.map(|lease| self.node.node_name(lease.holder)),
                 epoch: lease.map(|lease| lease.epoch),
                 report: self.shard_status(shard)?.map(|status| report(status, identity)),
-                streams: self.stream_status(shard)?,
+                streams: Vec::new(),
             })
         };
         Ok(DetectionStatus {
@@ -80,23 +99,22 @@ impl Detection {
         shard::status_of(&self.node, shard).map_err(|error| internal("the status of a shard cannot be read", &error))
     }
 
-    fn stream_status(&self, shard: u16) -> ApiResult<Vec<StreamStatus>> {
-        let read = |error| internal("the position of a shard cannot be read", &error);
-        let positions = shard::positions_of(&self.node, shard).map_err(read)?;
-        let now_ms = self.node.world.clock.wall_ms();
-        let view = |stream: String| {
-            let (next, head) = (positions.get(&stream).copied().unwrap_or(0), streams::head(&self.node, &stream));
-            let behind = head.saturating_sub(next);
+    async fn stream_status(&self, shard: u16, heads: &[(String, u64)]) -> ApiResult<Vec<StreamStatus>> {
+        let positions = shard::positions_of(&self.node, shard)
+            .map_err(|error| internal("the position of a shard cannot be read", &error))?;
+        let (now_ms, mut all) = (self.node.world.clock.wall_ms(), Vec::with_capacity(heads.len()));
+        for (stream, head) in heads {
+            let next = positions.get(stream).copied().unwrap_or(0);
+            let (behind, mut behind_ms) = (head.saturating_sub(next), None);
             // Read the stream only if there are unread events.
-            let waiting = if behind > 0 {
-                streams::try_turn(&self.node, None, &stream, next).map_err(read)?
-            } else {
-                Turn::default()
-            };
-            let since_ms = waiting.events.iter().find_map(|(_, event)| Some(event.as_ref()?.raw.received_ms));
-            Ok(StreamStatus { stream, next, head, behind, behind_ms: since_ms.map(|ms| now_ms.saturating_sub(ms)) })
-        };
-        streams::detected(&self.node).into_iter().map(view).collect()
+            if behind > 0 {
+                let waiting =
+                    streams::fetch(&self.node, None, stream, (next, false), next + 1).await.map_err(unreadable)?;
+                behind_ms = waiting.oldest_ms().map(|since_ms| now_ms.saturating_sub(since_ms));
+            }
+            all.push(StreamStatus { stream: stream.clone(), next, head: *head, behind, behind_ms });
+        }
+        Ok(all)
     }
 
     /// Returns the last reported status of each shard.

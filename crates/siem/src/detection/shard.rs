@@ -17,7 +17,8 @@ use super::rollout::part::Promotion;
 use super::segments::{LOOSE, SEGMENT, Segments};
 use super::status::{STATUS, Status, StatusPublisher};
 use crate::ingest::event_log::Taken;
-use crate::ingest::streams;
+use crate::ingest::follower::{Followed, Follower};
+use crate::ingest::streams::{self, Turn};
 use crate::rules::snapshot::RuleSnapshot;
 use async_trait::async_trait;
 use detection::SemanticHash;
@@ -120,9 +121,9 @@ impl LeasedTask for Shard {
 
 impl Shard {
     /// Returns the shard's part of a rule set.
-    fn own(&self, node: &Node, rules: &RuleSet) -> Arc<RuleSet> {
+    fn own(&self, rules: &RuleSet, has_match_records: bool) -> Arc<RuleSet> {
         let own = rules.shard(u32::from(self.number), u32::from(self.of));
-        Arc::new(if node.cluster().regions.len() > 1 { own.across_regions() } else { own })
+        Arc::new(if has_match_records { own.across_regions() } else { own })
     }
 }
 
@@ -140,6 +141,7 @@ struct Round {
 struct Runner {
     lease: LeaseHandle,
     addresses: Option<Arc<Addresses>>,
+    follower: Follower,
     detector: Detector,
     segments: Segments,
     cursor: Cursor,
@@ -150,6 +152,8 @@ struct Runner {
     examples: ExamplePublisher,
     /// The identity of the rules of all shards.
     known: SemanticHash,
+    /// Whether the rules are those for several regions.
+    has_match_records: bool,
     /// The time of receipt up to which everything has been read.
     read_ms: u64,
     reported_ms: u64,
@@ -159,14 +163,10 @@ struct Runner {
 }
 
 impl Runner {
-    /// Continues after the last report until the lease is lost. Each iteration reads events, advances the time once per
-    /// [`TICK`], stores a report if one is due, and applies changed rules.
-    async fn run(mut lease: LeaseHandle, shard: &Shard) -> Result<std::convert::Infallible, LeaseLost> {
-        let mut rules = shard.rules.clone();
-        // `all` are the rules that the node has loaded, and `own` is this shard's share of them.
-        let mut all = Arc::clone(&rules.borrow_and_update().rules);
-        let known = all.identity();
-        let mut own = shard.own(&lease.node, &all);
+    /// Restores the state of the last report. Also returns the shard's share of the rules.
+    async fn restore(mut lease: LeaseHandle, shard: &Shard, all: &RuleSet) -> Result<(Self, Arc<RuleSet>), LeaseLost> {
+        let has_match_records = streams::has_match_records(&lease.node);
+        let own = shard.own(all, has_match_records);
         let rollouts = Rollouts::new(Arc::clone(&own), shard.limits.clone());
         let (detector, segments, cursor) = restore(&mut lease, rollouts.active()).await?;
         let (late, unreadable) = Reprocessor::restore(&lease).await;
@@ -174,7 +174,8 @@ impl Runner {
             lease.degraded(format!("{unreadable} spans of late events cannot be read")).await;
         }
         let gauges = Gauges::new(Arc::clone(&lease.node), shard.number);
-        let mut runner = Self {
+        let runner = Self {
+            follower: Follower::new(Arc::clone(&lease.node)),
             lease,
             addresses: shard.addresses.clone(),
             detector,
@@ -185,15 +186,33 @@ impl Runner {
             gauges,
             publisher: StatusPublisher::default(),
             examples: ExamplePublisher::default(),
-            known,
+            known: all.identity(),
+            has_match_records,
             read_ms: 0,
             reported_ms: 0,
             reported_matches: 0,
             is_dirty: false,
         };
+        Ok((runner, own))
+    }
+
+    /// Continues after the last report until the lease is lost. Each iteration reads events, advances the time once per
+    /// [`TICK`], stores a report if one is due, and applies changed rules.
+    async fn run(lease: LeaseHandle, shard: &Shard) -> Result<std::convert::Infallible, LeaseLost> {
+        let mut rules = shard.rules.clone();
+        // `all` are the rules that the node has loaded, and `own` is this shard's share of them.
+        let mut all = Arc::clone(&rules.borrow_and_update().rules);
+        let (mut runner, mut own) = Self::restore(lease, shard, &all).await?;
         let mut ticked_ms = 0;
         let mut effects = Vec::new();
         loop {
+            // A second region has joined, or only one is left. During a trial, its match records would be missed.
+            if runner.has_match_records != streams::has_match_records(&runner.lease.node) {
+                runner.has_match_records = !runner.has_match_records;
+                own = shard.own(&all, runner.has_match_records);
+                runner.rollouts.replace(Arc::clone(&own), &mut runner.detector);
+                runner.publisher.invalidate();
+            }
             runner.name_numbers();
             let Round { count, has_more, gaps } = runner.read(&mut effects);
             // All shards read the same logs, so only one reports gaps.
@@ -222,14 +241,15 @@ impl Runner {
                 // A forecast arrives together with its rules, which may be known already.
                 if !Arc::ptr_eq(&snapshot.rules, &all) {
                     runner.known = snapshot.rules.identity();
-                    own = shard.own(&runner.lease.node, &snapshot.rules);
+                    own = shard.own(&snapshot.rules, runner.has_match_records);
                     all = snapshot.rules;
                 }
                 runner.rollouts.propose(now_ms, Arc::clone(&own), snapshot.forecast.as_deref());
                 runner.publisher.invalidate();
             }
             runner.change_rules(now_ms, &mut effects).await?;
-            runner.late.start_next(&runner.lease.node, runner.addresses.clone(), runner.rollouts.active());
+            let (addresses, active) = (runner.addresses.clone(), runner.rollouts.active());
+            runner.late.start_next(&runner.lease.node, addresses, active, &runner.cursor.next);
             if has_more {
                 tokio::task::yield_now().await;
                 continue;
@@ -237,7 +257,7 @@ impl Runner {
             if count == 0 {
                 runner.wait().await;
             }
-            tokio::time::sleep(GATHER).await;
+            runner.follower.gather(GATHER).await;
         }
     }
 
@@ -316,11 +336,10 @@ impl Runner {
 
     /// Waits until something is written in this region, or a span of late events was processed.
     async fn wait(&mut self) {
-        let node = Arc::clone(&self.lease.node);
         tokio::select! {
             biased;
             // Changes between reading and subscribing are found after one tick at the latest.
-            _ = tokio::time::timeout(TICK, node.changed()) => {}
+            _ = tokio::time::timeout(TICK, self.follower.changed()) => {}
             () = self.late.wait() => {}
         }
     }
@@ -329,26 +348,15 @@ impl Runner {
     fn read(&mut self, effects: &mut Vec<Effect>) -> Round {
         let now_ms = self.lease.node.world.clock.wall_ms();
         let (mut round, mut read_ms) = (Round::default(), now_ms);
-        for stream in streams::detected(&self.lease.node) {
-            let position = self.cursor.next.get(&stream).copied().unwrap_or(0);
-            // Entries that retention has purged are skipped, and are no gap.
-            let first = streams::first(&self.lease.node, &stream);
-            let from = first.as_ref().map_or(position, |first| position.max(*first));
-            let turn = match first
-                .and_then(|_| streams::try_turn(&self.lease.node, self.addresses.as_deref(), &stream, from))
-            {
-                Ok(turn) => turn,
-                Err(error) => {
-                    tracing::error!(%error, stream, "a stream cannot be read; retrying");
-                    read_ms = read_ms.min(self.read_ms);
-                    continue;
-                }
-            };
+        let names = streams::detected(&self.lease.node);
+        self.gauges.keep(&names);
+        for stream in names {
+            let Some((from, turn)) = self.next_batch(&stream, &mut read_ms) else { continue };
             // With a backlog, for example after an outage, the detector's time advances only to the last event read.
             let mut behind_ms = 0;
             if turn.is_full {
                 round.has_more = true;
-                let last = turn.events.iter().rev().find_map(|(_, event)| Some(event.as_ref()?.raw.received_ms));
+                let last = turn.newest_ms();
                 read_ms = read_ms.min(last.unwrap_or(0));
                 behind_ms = now_ms.saturating_sub(last.unwrap_or(now_ms));
             }
@@ -374,6 +382,31 @@ impl Runner {
         self.detector.settle(now_ms, effects);
         self.read_ms = self.read_ms.max(read_ms);
         round
+    }
+
+    /// Returns the next batch of a stream, and the position at which it should begin. Lowers `read_ms` to the time from
+    /// which the stream may have entries that are unknown here.
+    fn next_batch(&mut self, stream: &str, read_ms: &mut u64) -> Option<(u64, Turn)> {
+        let (node, addresses) = (&*self.lease.node, self.addresses.as_deref());
+        let position = self.cursor.next.get(stream).copied().unwrap_or(0);
+        if let Some(Followed { batch, read_ms: known_ms, overdue_ms }) = self.follower.take(addresses, stream, position)
+        {
+            *read_ms = known_ms.min(*read_ms);
+            if let Some(overdue_ms) = overdue_ms {
+                self.gauges.lag(stream, overdue_ms);
+            }
+            return batch;
+        }
+        // Entries that retention has purged are skipped, and are no gap.
+        let from = streams::first(node, stream).map(|first| position.max(first));
+        match from.and_then(|from| Ok((from, streams::try_turn(node, addresses, stream, from)?))) {
+            Ok(batch) => Some(batch),
+            Err(error) => {
+                tracing::error!(%error, stream, "a stream cannot be read; retrying");
+                *read_ms = self.read_ms.min(*read_ms);
+                None
+            }
+        }
     }
 
     /// Writes audit log entries about missing entries.

@@ -4,7 +4,8 @@
 //! task's state. It advances after the pipeline has stored the preceding entries durably, so that the next leaseholder
 //! continues there. Entries that were sent but not stored are sent again with the same ids; none is omitted.
 
-use super::streams;
+use super::follower::Follower;
+use super::streams::{self, Turn};
 use async_trait::async_trait;
 use detection::RawEvent;
 use futures::future::BoxFuture;
@@ -75,7 +76,7 @@ impl LeasedTask for AuditReader {
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
         let stored = lease.stored(POSITIONS).await.pop().and_then(|(_, row)| decode(&row).ok());
         let mut positions: BTreeMap<String, u64> = stored.unwrap_or_default();
-        let mut channel = self.channel.clone();
+        let (mut channel, follower) = (self.channel.clone(), Follower::new(Arc::clone(&lease.node)));
         loop {
             // The source was dropped, so that the pipeline will not run again. Wait until the node stops.
             if channel.wait_for(Option::is_some).await.is_err() {
@@ -83,10 +84,11 @@ impl LeasedTask for AuditReader {
             }
             let mut has_published = false;
             for log in streams::names(&lease.node).into_iter().filter(|stream| streams::is_audit(stream)) {
-                has_published |= self.publish(&lease, &channel, log, &mut positions).await;
+                let turn = follower.turn(self.addresses.as_deref(), &log, positions.get(&log).copied().unwrap_or(0));
+                has_published |= self.publish(turn, &channel, log, &mut positions).await;
             }
             if !has_published {
-                let _ = tokio::time::timeout(lease.node.world.until_beat(POLL_INTERVAL), lease.node.changed()).await;
+                let _ = tokio::time::timeout(lease.node.world.until_beat(POLL_INTERVAL), follower.changed()).await;
             } else if lease.report(vec![(POSITIONS.to_vec(), Some(encode(&positions)))], Vec::new()).await.is_err() {
                 return LeaseLost;
             }
@@ -96,15 +98,7 @@ impl LeasedTask for AuditReader {
 
 impl AuditReader {
     /// Sends the next entries of a log to the pipeline. Returns whether its position has advanced.
-    async fn publish(
-        &self,
-        lease: &LeaseHandle,
-        channel: &Channel,
-        log: String,
-        positions: &mut BTreeMap<String, u64>,
-    ) -> bool {
-        let turn =
-            streams::turn(&lease.node, self.addresses.as_deref(), &log, positions.get(&log).copied().unwrap_or(0));
+    async fn publish(&self, turn: Turn, channel: &Channel, log: String, positions: &mut BTreeMap<String, u64>) -> bool {
         let Some(last) = turn.last else { return false };
         let next = last + 1;
         let events: Vec<RawEvent> = turn.events.into_iter().filter_map(|(_, event)| Some(event?.raw)).collect();

@@ -6,6 +6,7 @@ mod audit_source;
 mod dead_letters;
 pub mod egress;
 pub mod event_log;
+pub(crate) mod follower;
 pub mod intake;
 mod loader;
 mod requests;

@@ -1,6 +1,9 @@
 //! The streams that detection reads: the audit logs of this region (`audit/…`), the events it received (`events/…`),
 //! and the match records of all regions (`tuples/…`). Every event has a position in its stream. Readers take one batch,
 //! a [`Turn`], from each stream in rotation.
+//!
+//! The audit log of a group that this node does not hold is read with `fetch`, or through a follower. The functions
+//! that do not wait fail for it.
 
 use super::event_log::Taken;
 use super::user_type;
@@ -9,10 +12,11 @@ use detection::{Position, RawEvent, SourceKind};
 use machine::control::platform::{self, ONLY};
 use machine::keys;
 use machine::log_writer::first_entry;
-use model::cluster::Region;
-use model::{GroupId, Origin, PartitionId, TenantId, Value};
+use model::{GroupId, Origin, PartitionId, RegionId, TenantId, Topology, Value};
 use pipeline::transform::enrich::Addresses;
 use replica::Node;
+use replica::audit_log::holder::unreached;
+use replica::audit_log::scan::{Part, Scan, Scanned};
 use replication::{Change, Content, FieldWrite, OpKind};
 use serde_json::Value as Json;
 use std::borrow::Cow;
@@ -40,6 +44,18 @@ pub struct Turn {
     pub is_full: bool,
 }
 
+impl Turn {
+    /// Returns the time of receipt of the first event.
+    pub(crate) fn oldest_ms(&self) -> Option<u64> {
+        self.events.iter().find_map(|(_, event)| Some(event.as_ref()?.raw.received_ms))
+    }
+
+    /// Returns the time of receipt of the last event.
+    pub(crate) fn newest_ms(&self) -> Option<u64> {
+        self.events.iter().rev().find_map(|(_, event)| Some(event.as_ref()?.raw.received_ms))
+    }
+}
+
 /// Returns the streams of this region: the audit logs of its groups and of the control plane, and the received events.
 pub fn names(node: &Node) -> Vec<String> {
     let region = &node.region.name;
@@ -52,29 +68,51 @@ pub fn is_audit(stream: &str) -> bool {
     stream.starts_with("audit/")
 }
 
+/// Returns whether this node has a stream itself.
+pub(crate) fn is_local(node: &Node, stream: &str) -> bool {
+    group_of(stream).is_none_or(|group| node.holds(group))
+}
+
 /// Returns all streams that detection reads: [`names`], and match records if this region correlates across regions.
+/// Those of former regions are among them, because some may be unread.
 pub fn detected(node: &Node) -> Vec<String> {
-    let regions = node.cluster().regions.iter().filter(|_| correlates_across_regions(node));
-    names(node).into_iter().chain(regions.flat_map(|region| match_streams(node, region))).collect()
+    let mut streams = names(node);
+    if correlates_across_regions(node) {
+        let (cluster, topology) = (node.cluster(), node.topology());
+        let present = cluster.regions.iter().map(|region| (&region.name, region.origin()));
+        let former = topology.former_regions.iter().map(|(id, region)| (&region.name, former_origin(&topology, *id)));
+        streams.extend(present.chain(former).flat_map(|(name, origin)| match_streams(node, name, origin)));
+    }
+    streams
 }
 
 /// Returns the streams of a region's match records: one for each incarnation, since each numbers its changes from 1. A
 /// region that starts over gets a new one. The configured one has the region's name; others add their number.
-fn match_streams(node: &Node, region: &Region) -> Vec<String> {
+fn match_streams(node: &Node, name: &str, configured: Origin) -> Vec<String> {
     let known = node.home().machine.vector(partition(node));
-    let later = known.iter().map(|(origin, _)| origin).filter(|origin| origin.region == region.id);
-    let later = later.filter(|origin| *origin != region.origin());
-    let later = later.map(|origin| format!("{MATCH_PREFIX}{}.{}", region.name, origin.incarnation));
-    [format!("{MATCH_PREFIX}{}", region.name)].into_iter().chain(later).collect()
+    let later = known.iter().map(|(origin, _)| origin).filter(|origin| origin.region == configured.region);
+    let later = later.filter(|origin| *origin != configured);
+    let later = later.map(|origin| format!("{MATCH_PREFIX}{name}.{}", origin.incarnation));
+    [format!("{MATCH_PREFIX}{name}")].into_iter().chain(later).collect()
 }
 
-/// Returns whether this region evaluates correlations across regions. The first region of a cluster with several does.
+/// Returns the origin that a former region was configured with.
+fn former_origin(topology: &Topology, region: RegionId) -> Origin {
+    Origin::new(region, topology.founding.region(region).map_or(0, |founded| founded.incarnation))
+}
+
+/// Returns whether the cluster has several regions, so that correlations across regions use match records.
+pub(crate) fn has_match_records(node: &Node) -> bool {
+    node.known.with(|topology| topology.cluster.regions.len() > 1)
+}
+
+/// Returns whether this region evaluates correlations across regions: the first that serves does. A region that takes
+/// over reads all match records that it still has, which rebuilds the windows. Repeated alerts are stored only once.
 fn correlates_across_regions(node: &Node) -> bool {
-    let regions = &node.cluster().regions;
-    regions.len() > 1 && regions.first().is_some_and(|first| first.id == node.region.id)
+    has_match_records(node) && node.serving_regions().first() == Some(&node.region.id)
 }
 
-/// Returns the next position to be written, as far as this node knows.
+/// Returns the next position to be written, as far as this node knows; 0 for a log that it does not hold.
 pub fn head(node: &Node, stream: &str) -> u64 {
     if let Some(origin) = origin_of(node, stream) {
         let vectors = node.home().machine.vectors();
@@ -86,7 +124,7 @@ pub fn head(node: &Node, stream: &str) -> u64 {
     if stream == CONTROL {
         return node.control.machine.audit_head().0;
     }
-    group_of(stream).and_then(|group| node.data.get(&group)).map_or(0, |data| data.machine.audit_head().0)
+    group_of(stream).and_then(|group| node.read_held(group, |data| data.machine.audit_head().0)).unwrap_or(0)
 }
 
 /// Reads one batch, from a position on. `addresses` adds the country to logins. The batch is empty after a disk error.
@@ -107,45 +145,68 @@ pub fn turn_back(node: &Node, addresses: Option<&Addresses>, stream: &str, befor
     read(node, addresses, stream, Bound::Excluded(before), true)
 }
 
+/// Reads one batch of any stream, also from another node: from a position on, or backwards from before it. The replica
+/// that is read has reached the position `known`.
+pub(crate) async fn fetch(
+    node: &Node,
+    addresses: Option<&Addresses>,
+    stream: &str,
+    (at, backwards): (u64, bool),
+    known: u64,
+) -> io::Result<Turn> {
+    // Until the adoption there is only this node's replica.
+    let Some(group) = group_of(stream).filter(|_| node.is_adopted()) else {
+        return if backwards { turn_back(node, addresses, stream, at) } else { try_turn(node, addresses, stream, at) };
+    };
+    let indexes = if backwards { 0..at } else { at..u64::MAX };
+    let scan = Scan { part: Part::Leaves, indexes, is_backwards: backwards, limit: TURN };
+    Ok(of_leaves(node, addresses, stream, node.scan_log(group, scan, known).await?))
+}
+
 /// Returns the first position that retention has left of an audit log, or 0 for other streams.
 pub fn first(node: &Node, stream: &str) -> io::Result<u64> {
-    match storage_of(node, stream) {
-        Some((space, keys::AUDIT_LEAF)) => first_entry(&*space),
-        _ => Ok(0),
-    }
+    if is_audit(stream) { with_state(node, stream, first_entry) } else { Ok(0) }
 }
 
 fn read(node: &Node, addresses: Option<&Addresses>, stream: &str, at: Bound<u64>, backwards: bool) -> io::Result<Turn> {
     if let Some(origin) = origin_of(node, stream) {
         return read_matches(node, (stream, origin), at, backwards);
     }
-    let Some((space, keyspace)) = storage_of(node, stream) else { return Ok(Turn::default()) };
-    let rows = rows(&*space, keyspace, at, backwards)?;
-    let is_full = rows.len() >= TURN;
-    let received_ms = node.world.clock.wall_ms();
-    let name: Arc<str> = stream.into();
-    let control = node.control();
-    let event = |(key, value): (Vec<u8>, Vec<u8>)| {
-        let sequence = key.try_into().map(u64::from_be_bytes).ok()?;
-        let position = Some(Position { stream: Arc::clone(&name), sequence });
-        let taken = if keyspace == keys::EVENT {
-            Taken::read(&value)
-                .inspect_err(|error| tracing::error!(%error, stream, sequence, "an event cannot be read"))
-                .ok()
-                .map(|taken| Taken { raw: RawEvent { position, ..taken.raw }, ..taken })
-        } else {
-            // An audit log entry is received when it happens, and names its own tenant.
-            let (happened_ms, bytes) = parse_audit_entry(addresses, user_type::marked(&control, value));
-            let received_ms = happened_ms.unwrap_or(received_ms);
-            let raw = RawEvent { source: SourceKind::Audit, received_ms, position, bytes };
-            Some(Taken { raw, tenant: None })
-        };
-        Some((sequence, taken))
-    };
-    let mut events = Vec::with_capacity(rows.len());
-    events.extend(rows.into_iter().filter_map(event));
-    let last = events.last().map(|(sequence, _)| *sequence);
-    Ok(Turn { events, last, last_ms: None, is_full })
+    if is_audit(stream) {
+        let leaves = with_state(node, stream, |space| rows(space, keys::AUDIT_LEAF, at, backwards))?;
+        return Ok(of_leaves(node, addresses, stream, leaves));
+    }
+    if !stream.starts_with("events/") {
+        return Ok(Turn::default());
+    }
+    let events = rows(&*node.home().machine.read_space(), keys::EVENT, at, backwards)?;
+    Ok(turn_of(stream, events, |position, value| {
+        let sequence = position.sequence;
+        Taken::read(&value)
+            .inspect_err(|error| tracing::error!(%error, stream, sequence, "an event cannot be read"))
+            .ok()
+            .map(|taken| Taken { raw: RawEvent { position: Some(position), ..taken.raw }, ..taken })
+    }))
+}
+
+/// Converts entries of an audit log to events.
+pub(super) fn of_leaves(node: &Node, addresses: Option<&Addresses>, stream: &str, leaves: Scanned) -> Turn {
+    let (now_ms, control) = (node.world.clock.wall_ms(), node.control());
+    turn_of(stream, leaves, |position, leaf| {
+        // An audit log entry is received when it happens, and names its own tenant.
+        let (happened_ms, bytes) = parse_audit_entry(addresses, user_type::marked(&control, leaf));
+        let received_ms = happened_ms.unwrap_or(now_ms);
+        let raw = RawEvent { source: SourceKind::Audit, received_ms, position: Some(position), bytes };
+        Some(Taken { raw, tenant: None })
+    })
+}
+
+fn turn_of(stream: &str, scanned: Scanned, event: impl Fn(Position, Vec<u8>) -> Option<Taken>) -> Turn {
+    let (Scanned { rows, is_full }, name) = (scanned, Arc::<str>::from(stream));
+    let last = rows.last().map(|(sequence, _)| *sequence);
+    let position = |sequence| Position { stream: Arc::clone(&name), sequence };
+    let events = rows.into_iter().map(|(sequence, value)| (sequence, event(position(sequence), value))).collect();
+    Turn { events, last, last_ms: None, is_full }
 }
 
 /// Reads match records. These are records of the platform, so those of a region are in its changes, in order.
@@ -172,8 +233,12 @@ pub(crate) fn origin_of(node: &Node, stream: &str) -> Option<Origin> {
     let name = stream.strip_prefix(MATCH_PREFIX)?;
     // The names of regions contain no dots.
     let (name, incarnation) = name.split_once('.').map_or((name, None), |(name, number)| (name, number.parse().ok()));
-    let region = node.cluster().region_named(name)?;
-    Some(Origin::new(region.id, incarnation.unwrap_or(region.incarnation)))
+    let (cluster, topology) = (node.cluster(), node.topology());
+    let configured = match cluster.region_named(name) {
+        Some(region) => region.origin(),
+        None => former_origin(&topology, *topology.former_regions.iter().find(|(_, one)| one.name == name)?.0),
+    };
+    Some(Origin::new(configured.region, incarnation.unwrap_or(configured.incarnation)))
 }
 
 fn partition(node: &Node) -> PartitionId {
@@ -223,28 +288,35 @@ fn leading_time(leaf: &[u8]) -> Option<u64> {
     str::from_utf8(digits).ok()?.parse().ok()
 }
 
-fn storage_of(node: &Node, stream: &str) -> Option<(Arc<dyn StateStore>, Keyspace)> {
-    if stream.starts_with("events/") {
-        return Some((node.home().machine.read_space(), keys::EVENT));
-    }
-    if stream == CONTROL {
-        return Some((node.control.machine.read_space(), keys::AUDIT_LEAF));
-    }
-    Some((node.data.get(&group_of(stream)?)?.machine.read_space(), keys::AUDIT_LEAF))
+/// Reads the state that has an audit log. The log of a group that this node does not hold is an error.
+fn with_state<T>(node: &Node, stream: &str, read: impl FnOnce(&dyn StateStore) -> io::Result<T>) -> io::Result<T> {
+    let Some(group) = group_of(stream) else { return read(&*node.control.machine.read_space()) };
+    node.read_held(group, |data| read(&*data.machine.read_space())).unwrap_or_else(|| Err(unreached(group)))
 }
 
-fn group_of(stream: &str) -> Option<GroupId> {
-    stream.rsplit_once('-').and_then(|(_, group)| group.parse().ok()).map(GroupId::new)
+/// Returns the data group whose audit log a stream is, or `None` for other streams.
+pub(crate) fn group_of(stream: &str) -> Option<GroupId> {
+    let (_, group) = stream.strip_prefix("audit/")?.rsplit_once('-')?;
+    group.parse().ok().map(GroupId::new)
 }
 
-fn rows(
-    space: &dyn StateStore,
-    keyspace: Keyspace,
-    at: Bound<u64>,
-    backwards: bool,
-) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+fn rows(space: &dyn StateStore, keyspace: Keyspace, at: Bound<u64>, backwards: bool) -> io::Result<Scanned> {
     let key = at.map(keys::number);
     let at = key.as_ref().map(<[u8; 8]>::as_slice);
     let (from, to) = if backwards { (Bound::Unbounded, at) } else { (at, Bound::Unbounded) };
-    space.scan(keyspace, from, to, backwards, TURN)
+    let rows = space.scan(keyspace, from, to, backwards, TURN)?;
+    let is_full = rows.len() >= TURN;
+    let numbered = |(key, value): (Vec<u8>, Vec<u8>)| Some((key.try_into().map(u64::from_be_bytes).ok()?, value));
+    Ok(Scanned { rows: rows.into_iter().filter_map(numbered).collect(), is_full })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_audit_logs_of_data_groups_can_be_on_other_nodes() {
+        let groups = ["audit/eu-1-2", "audit/control", "events/eu-1", "tuples/eu-1"].map(group_of);
+        assert_eq!(groups, [Some(GroupId::new(2)), None, None, None]);
+    }
 }

@@ -8,6 +8,7 @@ use super::worker::{ArchiveWorker, RETRY, blocking};
 use super::{Search, copy};
 use crate::config::ArchiveConfig;
 use crate::ingest::event_log::Taken;
+use crate::ingest::follower::Follower;
 use crate::ingest::streams;
 use crate::rules::snapshot::Forecasts;
 use crate::rules::source::RuleSource;
@@ -44,7 +45,7 @@ const STARTS_MAX: usize = 2;
 const FORECAST_MS: u64 = 24 * 3_600_000;
 
 /// Opens the node's archive. A new one is first filled from another node (`is_awaited`) if the region's logs lack old
-/// events, or may lack them because the region was restored or this node `has_lost` its disk.
+/// events, or may lack them: the region was restored, this node `has_lost` its disk, or it may have joined.
 pub fn open(
     node: &Node,
     config: &ArchiveConfig,
@@ -61,7 +62,7 @@ pub fn open(
     }
     Ok(ArchiveWorker {
         is_awaited: Arc::new(AtomicBool::new(
-            archive.is_new() && (has_lost || is_restored || copy::lacks(node, &archive)),
+            archive.is_new() && (has_lost || is_restored || node.is_adopted() || copy::lacks(node, &archive)),
         )),
         archive: Arc::new(archive),
         jobs: Jobs::default(),
@@ -91,6 +92,7 @@ pub async fn run(search: Arc<Search>) {
     }
     // The archive is stuck if it is full of events under legal hold. Nothing is read then, and that is audited once.
     let (mut maintained_ms, mut is_stuck, mut is_recorded) = (0, false, false);
+    let follower = Arc::new(Follower::new(Arc::clone(node)));
     for number in 0_usize.. {
         let now_ms = node.world.clock.wall_ms();
         if now_ms >= maintained_ms + MAINTAIN_EVERY_MS {
@@ -99,8 +101,12 @@ pub async fn run(search: Arc<Search>) {
             // If the audit log entry cannot be written, the next run tries again.
             is_recorded = is_stuck && (is_recorded || record_stuck(node, worker).await);
         }
-        let reader = Arc::clone(&search);
-        let read = move |archive: &Archive| if is_stuck { 0 } else { read_streams(&reader, archive, number, now_ms) };
+        if is_stuck {
+            follower.clear();
+        }
+        let (reader, logs) = (Arc::clone(&search), Arc::clone(&follower));
+        let read =
+            move |archive: &Archive| if is_stuck { 0 } else { read_streams(&reader, &logs, archive, number, now_ms) };
         match round(&worker.archive, now_ms, read).await {
             None => {
                 node.metrics.archive_errors.inc();
@@ -110,9 +116,9 @@ pub async fn run(search: Arc<Search>) {
             Some(count) if count >= streams::TURN => {}
             Some(count) => {
                 if count == 0 {
-                    let _ = tokio::time::timeout(TICK, node.changed()).await;
+                    let _ = tokio::time::timeout(TICK, follower.changed()).await;
                 }
-                tokio::time::sleep(GATHER).await;
+                follower.gather(GATHER).await;
             }
         }
     }
@@ -139,7 +145,7 @@ async fn round(
 }
 
 /// Reads one batch of every stream, or of as many as there is room for. Round `number` selects the first stream.
-fn read_streams(search: &Search, archive: &Archive, number: usize, now_ms: u64) -> usize {
+fn read_streams(search: &Search, follower: &Follower, archive: &Archive, number: usize, now_ms: u64) -> usize {
     let node = &*search.node;
     let mut names = streams::names(node);
     let first = number % names.len().max(1);
@@ -150,12 +156,13 @@ fn read_streams(search: &Search, archive: &Archive, number: usize, now_ms: u64) 
             break;
         }
         let next = archive.next(&stream);
-        let events = streams::turn(node, search.addresses.as_deref(), &stream, next).events;
+        let events = follower.turn(search.addresses.as_deref(), &stream, next).events;
         // The log has removed events that this archive never got.
         if let Some((_, first)) = events.first().filter(|(sequence, _)| *sequence > next)
             && let Err(error) = archive.note_gap(first.as_ref().map_or(now_ms, |first| first.raw.received_ms))
         {
             tracing::error!(%error, "events cannot be archived: they wait in the region's log");
+            follower.clear();
             break;
         }
         for (sequence, taken) in events {

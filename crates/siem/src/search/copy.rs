@@ -21,9 +21,10 @@ const NOTHING: &[u8] = b"nothing";
 const COPY_TIMEOUT: Duration = Duration::from_secs(600);
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Returns whether the region's logs have removed events that an archive has not got.
+/// Returns whether the region's logs have removed events that an archive has not got. Gaps in the logs of other
+/// nodes are found when those are read.
 pub(super) fn lacks(node: &Node, archive: &Archive) -> bool {
-    streams::names(node).iter().any(|stream| {
+    streams::names(node).iter().filter(|stream| streams::is_local(node, stream)).any(|stream| {
         let (next, head) = (archive.next(stream), streams::head(node, stream));
         let first = |turn: streams::Turn| turn.events.first().map_or(head, |(sequence, _)| *sequence);
         streams::try_turn(node, None, stream, next).is_ok_and(|turn| first(turn) > next)

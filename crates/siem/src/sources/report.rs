@@ -33,9 +33,10 @@ impl Sources {
     pub async fn report(&self, who: &Who) -> ApiResult<SourceReport> {
         let node = &*self.node;
         let tenant = may_see_alerts(node, who, "detection/sources").await?;
-        let readings = join_all(node.region_nodes().iter().map(|one| self.reading(one.id, tenant.as_deref()))).await;
+        let members = node.region_nodes();
+        let readings = join_all(members.iter().map(|one| self.reading(one.id, tenant.as_deref()))).await;
         let (mut all, mut unreached) = (Reading::default(), Vec::new());
-        for (member, reading) in node.region_nodes().iter().zip(readings) {
+        for (member, reading) in members.iter().zip(readings) {
             match reading {
                 Some(Reading { sources, samples }) => {
                     all.sources.extend(sources);

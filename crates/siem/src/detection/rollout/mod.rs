@@ -82,6 +82,12 @@ impl Rollouts {
         }
     }
 
+    /// Makes rules active without a trial, as a new leaseholder does.
+    pub fn replace(&mut self, rules: Arc<RuleSet>, detector: &mut Detector) {
+        *self = Self { needs_apply: true, ..Self::new(rules, self.limits.clone()) };
+        self.apply(detector);
+    }
+
     pub(crate) fn active(&self) -> &Arc<RuleSet> {
         &self.active
     }

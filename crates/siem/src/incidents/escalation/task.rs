@@ -286,9 +286,11 @@ fn opened_in(incident: &Incident) -> Option<RegionId> {
     incident.history.first().map(|entry| entry.change.region)
 }
 
-/// Returns the delay of this region's steps for an incident. The region that opened it has none.
+/// Returns the delay of this region's steps for an incident. The region that opened it has none, nor the one that
+/// has taken its place.
 fn wait_ms(node: &Node, opened_in: Option<RegionId>) -> u64 {
-    if opened_in.is_some_and(|region| region != node.region.id) { OTHER_REGION_DELAY_MS } else { 0 }
+    let is_other = |region: RegionId| region != node.region.id && !node.represented_regions().contains(&region);
+    if opened_in.is_some_and(is_other) { OTHER_REGION_DELAY_MS } else { 0 }
 }
 
 /// Stores a step: the escalation's state, its pages and their entries in the incident's history. Stores nothing and
@@ -349,7 +351,7 @@ fn count(node: &Node, step: &Step) {
 /// Stores notifications about tickets that two regions changed at the same time.
 async fn notify_tickets(cache: &Cache, lease: &mut LeaseHandle) -> Result<(), LeaseLost> {
     let node = Arc::clone(&lease.node);
-    if node.cluster().regions.len() == 1 {
+    if node.known.with(|topology| topology.cluster.regions.len() == 1 && topology.former_regions.is_empty()) {
         return Ok(());
     }
     let notifications = unsent_tickets(cache).await.unwrap_or_default();

@@ -1,0 +1,83 @@
+//! The state of this region's data groups: from this node's replicas, or else from a node that holds the group.
+
+use api::ApiResult;
+use api::problem::{Problem, Unavailable};
+use futures::future::join_all;
+use model::{GroupId, PartitionId, RegionId, VersionVector};
+use replica::call::{Call, Calls};
+use replica::problems::{RETRY_AFTER, internal};
+use replica::{DataGroup, Node};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use transport::Peer;
+
+/// The version vector and the hash of a partition.
+type Digest = (PartitionId, VersionVector, [u8; 32]);
+
+/// A group, as one of its replicas sees it.
+#[derive(Serialize, Deserialize)]
+pub(super) struct GroupReport {
+    pub status: consensus::GroupStatus,
+    /// The age of the oldest change that each other region has not made durable.
+    pub exposed_ms: Vec<(RegionId, u64)>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct ReadGroup(GroupId);
+
+impl Call for ReadGroup {
+    const NAME: &'static str = "group.status";
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    type Response = GroupReport;
+}
+
+#[derive(Serialize, Deserialize)]
+struct ReadDigests(GroupId);
+
+impl Call for ReadDigests {
+    const NAME: &'static str = "group.digests";
+    type Response = Vec<Digest>;
+}
+
+pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, |node, _: Peer, ReadGroup(group)| async move { own_report(&node, group) });
+    calls.on(node, |node, _: Peer, ReadDigests(group)| async move { node.read_held(group, own_digests)?.ok() });
+}
+
+/// Returns a report on each data group, or `None` if no node that holds it responds.
+pub(super) async fn reports(node: &Node) -> BTreeMap<GroupId, Option<GroupReport>> {
+    let asked: Vec<_> = node.data.keys().map(|group| report(node, *group)).collect();
+    let reports = join_all(asked).await;
+    node.data.keys().copied().zip(reports).collect()
+}
+
+/// Returns the digests of the partitions that a group has.
+pub(super) async fn digests(node: &Node, group: GroupId) -> ApiResult<Vec<Digest>> {
+    if let Some(own) = node.read_held(group, own_digests) {
+        return own.map_err(|error| internal("the hashes cannot be read", &error));
+    }
+    node.call_other_holder(group, &ReadDigests(group)).await.map_err(|_| {
+        let detail = format!("no node that holds group {} can be reached: retry", group.get());
+        Problem::unavailable(Unavailable::NoQuorum, detail, RETRY_AFTER)
+    })
+}
+
+async fn report(node: &Node, group: GroupId) -> Option<GroupReport> {
+    if let Some(own) = own_report(node, group) {
+        return Some(own);
+    }
+    node.call_other_holder(group, &ReadGroup(group)).await.ok()
+}
+
+fn own_report(node: &Node, group: GroupId) -> Option<GroupReport> {
+    node.read_held(group, |data| GroupReport { status: data.group.status(), exposed_ms: node.exposure_ms(data) })
+}
+
+fn own_digests(data: &DataGroup) -> io::Result<Vec<Digest>> {
+    let mut digests = data.machine.digests()?;
+    digests.retain(|(partition, ..)| data.machine.owns(*partition));
+    Ok(digests)
+}

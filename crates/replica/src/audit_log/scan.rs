@@ -1,0 +1,81 @@
+//! A range of the rows of an audit log, and how it is read from the state of a group.
+
+use machine::keys;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::ops::{Bound, Range};
+use storage::{Keyspace, StateStore};
+
+/// The size of values after which a scan ends. With one more row, its result still fits into a message.
+const SCAN_BYTES: usize = 2 * 1024 * 1024;
+
+/// A kind of rows. New variants go last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Part {
+    Leaves,
+    /// The old and new values. Only some entries have them.
+    Details,
+    /// The stored hashes of a tile level.
+    Hashes(u8),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Scan {
+    pub part: Part,
+    pub indexes: Range<u64>,
+    pub is_backwards: bool,
+    pub limit: usize,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Scanned {
+    /// The values with their indexes.
+    pub rows: Vec<(u64, Vec<u8>)>,
+    /// Whether the scan has ended at its limit or at the size limit, so that the range may have more.
+    pub is_full: bool,
+}
+
+impl Part {
+    const fn keyspace(self) -> Keyspace {
+        match self {
+            Self::Leaves => keys::AUDIT_LEAF,
+            Self::Details => keys::AUDIT_DETAIL,
+            Self::Hashes(_) => keys::AUDIT_NODE,
+        }
+    }
+
+    fn key(self, index: u64) -> Vec<u8> {
+        match self {
+            Self::Leaves | Self::Details => keys::number(index).to_vec(),
+            Self::Hashes(level) => audit::Node { level, index }.to_key().to_vec(),
+        }
+    }
+}
+
+impl Scan {
+    pub const fn forwards(part: Part, indexes: Range<u64>, limit: usize) -> Self {
+        Self { part, indexes, is_backwards: false, limit }
+    }
+
+    pub const fn backwards(part: Part, indexes: Range<u64>, limit: usize) -> Self {
+        Self { part, indexes, is_backwards: true, limit }
+    }
+
+    pub fn read(&self, space: &dyn StateStore) -> io::Result<Scanned> {
+        let (Range { start, end }, keyspace) = (self.indexes.clone(), self.part.keyspace());
+        if start >= end || self.limit == 0 {
+            return Ok(Scanned::default());
+        }
+        let (from, to) = (self.part.key(start), self.part.key(end));
+        if end - start == 1 {
+            let rows = space.get(keyspace, &from)?.map(|value| (start, value)).into_iter().collect();
+            return Ok(Scanned { rows, is_full: false });
+        }
+        let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
+        let rows = space.scan_within(keyspace, from, to, self.is_backwards, self.limit, SCAN_BYTES)?;
+        let size_bytes: usize = rows.iter().map(|(_, value)| value.len()).sum();
+        let is_full = rows.len() >= self.limit || size_bytes >= SCAN_BYTES;
+        let numbered = |(key, value): (Vec<u8>, Vec<u8>)| Some((u64::from_be_bytes(*key.last_chunk::<8>()?), value));
+        Ok(Scanned { rows: rows.into_iter().filter_map(numbered).collect(), is_full })
+    }
+}
