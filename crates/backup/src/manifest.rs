@@ -7,6 +7,7 @@ use crate::segment::Segment;
 use crate::signed::{self, Refused};
 use crate::store::Store;
 use keyring::{SigningKey, VerifyingKey};
+use model::{GroupId, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -51,6 +52,9 @@ pub struct Manifest {
     /// The archive of events, in a full backup. Later events are in the groups' parts.
     #[serde(default, skip_serializing_if = "is_default")]
     pub archive: Option<Segment>,
+    /// The group of each partition that is not in the group `partition mod groups`. It is the same in a whole chain.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub moved: BTreeMap<u16, u16>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -135,6 +139,11 @@ impl Manifest {
 
     pub fn is_full(&self) -> bool {
         self.number == self.full
+    }
+
+    /// Returns the group whose part has a partition.
+    pub fn group_of(&self, partition: PartitionId, groups: u16) -> GroupId {
+        self.moved.get(&partition.get()).map_or_else(|| partition.group(groups), |group| GroupId::new(*group))
     }
 
     pub fn size_bytes(&self) -> u64 {

@@ -6,7 +6,7 @@
 
 use super::{Progress, Source, invalid};
 use crate::manifest::State;
-use crate::schedule::write::{CONTROL, state_of};
+use crate::schedule::part::{CONTROL, state_of};
 use crate::{Chain, Manifest};
 use anyhow::Context as _;
 use audit::AuditEvent;
@@ -102,8 +102,12 @@ impl Source {
         histories.observe(last, &**space)?;
         let described =
             space.get(keys::META, keys::META_DESCRIPTION)?.context("the backup has no description of its cluster")?;
-        let cluster = Arc::new(Cluster::parse(&String::from_utf8(described)?)?);
-        Ok(Plane { control: Control::load(&**space, &cluster)?, cluster, history: histories.changes })
+        let described = Cluster::parse(&String::from_utf8(described)?)?;
+        let control = Control::load(&**space, &described)?;
+        // The description is of the end of a backup, and the topology of the moment itself.
+        let cluster =
+            Arc::new(if control.topology.is_adopted() { control.topology.cluster.clone() } else { described });
+        Ok(Plane { control, cluster, history: histories.changes })
     }
 
     /// Replays later backups until the control plane is past the moment, since a region that was cut off learns of

@@ -3,7 +3,7 @@
 use super::control::Plane;
 use super::{Progress, Source, invalid};
 use crate::Chain;
-use crate::schedule::write::{part_name, state_of};
+use crate::schedule::part::{part_name, state_of};
 use anyhow::Context as _;
 use machine::Defect;
 use machine::log_writer::AuditLogWriter;
@@ -103,7 +103,7 @@ impl Source {
             let history = plane.history.get(&index).filter(|_| !self.defect.has(Defect::VersionsNotRestored));
             for ((tenant, table), days) in history.into_iter().flatten() {
                 let is_here = plane.control.tenants.get(tenant).is_some_and(|owner| owner.allows(here.region));
-                if is_here && cluster.group(*tenant) == group {
+                if is_here && chain.last.group_of(cluster.partition(*tenant), cluster.groups) == group {
                     rebuild.keep_versions(*tenant, *table, *days)?;
                 }
             }

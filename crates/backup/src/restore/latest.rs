@@ -2,7 +2,7 @@
 
 use super::Source;
 use crate::Manifest;
-use crate::schedule::write::CONTROL;
+use crate::schedule::part::CONTROL;
 use crate::segment::{Segment, is_damage};
 use anyhow::Context as _;
 use machine::control::Control;

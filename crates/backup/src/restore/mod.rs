@@ -8,6 +8,7 @@ mod control;
 mod group;
 mod latest;
 pub mod region;
+pub mod residents;
 pub mod scratch;
 pub mod zone;
 

@@ -5,8 +5,9 @@
 
 use super::control::Plane;
 use super::latest::Latest;
+use super::residents::Residents;
 use super::{Progress, Source};
-use crate::schedule::write::{CONTROL, part_name};
+use crate::schedule::part::{CONTROL, part_name};
 use crate::{Chain, time};
 use anyhow::{Context as _, ensure};
 use archive::Archive;
@@ -19,7 +20,7 @@ use machine::keys::{self, KEYSPACES};
 use machine::{Defect, rebuild};
 use model::cluster::{Cluster, Environment};
 use model::entropy::Entropy;
-use model::{GroupId, NodeId, RegionId, TenantId};
+use model::{GroupId, NodeId, RegionId, TenantId, Topology};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
@@ -48,6 +49,7 @@ pub struct Restored {
     pub notes: Vec<String>,
     /// Whether the private key of the backups was on the node, instead of a handover.
     pub had_private_key: bool,
+    pub residents: Residents,
 }
 
 /// The storage that a region is restored into.
@@ -117,7 +119,8 @@ pub fn rebuild(
     let (number, moment_ms) = (chain.last.number, source.at_ms.unwrap_or(chain.last.moment_ms));
     let last_timeline = latest.manifest.timeline;
     let incarnation = incarnation + 1;
-    Ok(Restored { number, moment_ms, incarnation, full_ms, last_timeline, restore, notes, had_private_key: false })
+    let (residents, had_private_key) = (Residents::of(&plane.control, region), false);
+    Ok(Restored { number, moment_ms, incarnation, full_ms, last_timeline, restore, notes, had_private_key, residents })
 }
 
 /// Returns the id of a region, or an error if the two descriptions of the cluster distribute data differently.
@@ -151,8 +154,9 @@ fn fill_archive(source: &Source, chain: &Chain, archive: &Arc<Archive>, progress
 
 fn notes(chain: &Chain, plane: &Plane, latest: &Latest, cluster: &Cluster, here: RegionId) -> Vec<String> {
     let (control, mut notes) = (&plane.control, Vec::new());
-    let name =
-        |region: &RegionId| cluster.region(*region).map_or_else(|| region.to_string(), |region| region.name.clone());
+    let name = |region: &RegionId| {
+        cluster.region(*region).map_or_else(|| control.topology.region_name(*region), |region| region.name.clone())
+    };
     for tenant in control.tenants.values().filter(|tenant| tenant.id != TenantId::PLATFORM) {
         if !tenant.allows(here) && !latest.control.is_deleted(tenant.id) {
             let regions = tenant.allowed_regions.iter().map(name).collect::<Vec<_>>().join(" or ");
@@ -186,6 +190,25 @@ fn notes(chain: &Chain, plane: &Plane, latest: &Latest, cluster: &Cluster, here:
     if plane.cluster.environment == Environment::Production && cluster.environment != Environment::Production {
         notes.push("The backups are of production and this cluster is not: protect it like production.".into());
     }
+    if control.topology.is_adopted() || latest.control.topology.is_adopted() {
+        notes.extend(topology_notes(&control.topology, cluster));
+    }
+    notes
+}
+
+/// Returns what changes if an adopted cluster starts from these backups with a description.
+fn topology_notes(before: &Topology, cluster: &Cluster) -> Vec<String> {
+    let mut notes = vec![
+        "A cluster that starts from these backups has the nodes of cluster.toml, and accepts only certificates of the \
+         authority in their tls.authority. `holdfast backups describe` prints the nodes that it had."
+            .to_owned(),
+    ];
+    for region in before.cluster.regions.iter().filter(|region| cluster.region(region.id).is_none()) {
+        notes.push(format!("Region {} is not in cluster.toml: such a cluster forgets it for good.", region.name));
+    }
+    if let Some(running) = &before.running {
+        notes.push(format!("The change '{}' was running, and ends: begin it again if it is needed.", running.title));
+    }
     notes
 }
 
@@ -206,6 +229,10 @@ pub fn lead(engine: &dyn Engine, groups: u16, node: NodeId, starts: bool) -> io:
 impl Restored {
     /// Returns why the region's data does not belong to the cluster that has this control plane, if it does not.
     pub fn misfit(&self, control: &Control) -> Option<String> {
+        self.other_history(control).or_else(|| self.residents.misfit(control))
+    }
+
+    fn other_history(&self, control: &Control) -> Option<String> {
         let local = &self.restore;
         // Without a restore of the cluster since these backups, the data fits if it is of the cluster's timeline.
         let cluster = control.timeline.restores.last().filter(|cluster| cluster.id != local.from);

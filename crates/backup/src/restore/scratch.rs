@@ -4,7 +4,7 @@
 use super::region::{self, Restored, Target};
 use super::{Progress, Source};
 use crate::Chain;
-use crate::schedule::write::{CONTROL, part_name};
+use crate::schedule::part::{CONTROL, part_name};
 use anyhow::{Context as _, bail};
 use api::types::TableView;
 use archive::Archive;
@@ -60,6 +60,13 @@ pub fn rehearse(
     region::rebuild(source, chain, &target, progress)
 }
 
+/// Returns the description of the cluster at the moment. The control plane is restored below a folder for that.
+pub fn description(source: &Source, below: &Path) -> anyhow::Result<Cluster> {
+    let (chain, temporary) = (source.chain()?, Temporary::new(below)?);
+    let plane = source.control(&chain, &temporary.engine.space(CONTROL, &KEYSPACES)?, &|_| {})?;
+    Ok(Cluster::clone(&plane.cluster))
+}
+
 /// A restored tenant.
 pub struct Scratch {
     /// The tenant, with its tables as they were.
@@ -83,7 +90,7 @@ impl Scratch {
             let (region, others) = (&source.catalog.region, regions.join(" or "));
             bail!("region {region} may not hold the records of {}: use the backups of {others}", tenant.name);
         }
-        let group = plane.cluster.group(tenant.id);
+        let group = chain.last.group_of(plane.cluster.partition(tenant.id), plane.cluster.groups);
         let space = temporary.engine.space(&part_name(group), &KEYSPACES)?;
         let rebuild = source.data((&chain, &plane), group, space, progress)?;
         let moment_ms = source.at_ms.unwrap_or(chain.last.moment_ms);

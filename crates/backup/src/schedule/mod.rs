@@ -2,9 +2,12 @@
 
 pub mod audit_log;
 pub mod destination;
+mod holder;
+pub mod part;
 mod plan;
 mod recipient;
 mod rehearsals;
+mod remote;
 mod requests;
 pub mod routes;
 pub mod status;
@@ -13,7 +16,9 @@ mod upkeep;
 pub mod write;
 
 use destination::Destination;
+use holder::Holder;
 use replica::Node;
+use replica::call::Calls;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
@@ -21,6 +26,7 @@ use std::sync::{Arc, OnceLock};
 pub struct Scheduler {
     node: Arc<Node>,
     to: Option<Arc<Destination>>,
+    holder: Arc<Holder>,
     /// Set once the node knows whether it has an archive. Until then, a full backup would lack it.
     pub events: OnceLock<Option<Events>>,
 }
@@ -32,7 +38,13 @@ impl Scheduler {
     }
 
     pub fn new(node: Arc<Node>, to: Option<Arc<Destination>>) -> Self {
-        Self { node, to, events: Default::default() }
+        let holder = Arc::new(Holder::new(Arc::clone(&node), to.clone()));
+        Self { node, to, holder, events: Default::default() }
+    }
+
+    /// Registers the handlers by which this node writes parts of another node's backups.
+    pub fn register(&self, calls: &mut Calls) {
+        self.holder.register(calls);
     }
 }
 

@@ -5,12 +5,15 @@
 
 use super::audit_log::{RECORD_ATTEMPTS, record};
 use super::destination::Destination;
+use super::holder::is_current;
 use super::plan::{self, Plan};
+use super::remote::{Remote, without_leader};
 use super::status::{self, Requested, Status, TASK};
 use super::write::{self, BackupWriter, Delta};
 use super::{Scheduler, recipient, rehearsals, upkeep};
 use crate::{Catalog, Manifest, ManifestError};
 use async_trait::async_trait;
+use futures::future::try_join_all;
 use machine::compat::since;
 use model::codec::encode;
 use model::duration::DAY_MS;
@@ -23,9 +26,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The time that a group has to confirm that this node has all its entries.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time within which all groups should have done so, in milliseconds, and the number of attempts at that.
+/// The time within which all groups should have caught up, in milliseconds, and the number of attempts at that.
 const CATCH_UP_MS_MAX: u64 = 50;
 const CATCH_UP_ATTEMPTS: u32 = 3;
 /// The pause after a failed backup, and the time for which one may wait before it counts as failed.
@@ -117,7 +118,7 @@ impl BackupTask {
         let is_requested = Requested::of(node).at_ms > progress.failed_ms;
         if progress.failed_ms == 0 || is_requested || now_ms >= progress.failed_ms + RETRY_AFTER_MS {
             match self.back_up_if_due(node, progress, every_ms, now_ms).await {
-                // Another node has just made a backup, or this one lags. Retry for a while before counting a failure.
+                // Another node has just made a backup, a node lags, or data moves. That is a failure only if it lasts.
                 Err(error)
                     if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::AlreadyExists)
                         && now_ms < *progress.waiting_ms.get_or_insert(now_ms) + RETRY_AFTER_MS =>
@@ -173,7 +174,7 @@ impl BackupTask {
         let (is_due, is_full) = match &last {
             None => (true, true),
             Some(last) => {
-                let kind = Delta::since(node, last);
+                let kind = Delta::since(node, last).await;
                 // No new data, and no restore or new incarnation since: the last backup still covers everything.
                 if kind < Delta::Data && write::can_continue(node, last) {
                     progress.covered_ms = now_ms;
@@ -198,7 +199,8 @@ impl BackupTask {
         let ends: Vec<u64> = last.iter().flat_map(|last| [last.full, last.number]).collect();
         let is_intact = self.to.with(node, move |all| are_readable(&all, &ends)).await?;
         let (last, is_full) = (last.filter(|_| is_intact), is_full || !is_intact);
-        let now_ms = catch_up(node).await?;
+        let remote = Remote::all(node).await?;
+        let now_ms = catch_up(node, &remote).await?;
         // A clock that went back must not change the order.
         let moment_ms = now_ms.max(progress.status.moment_ms);
         let writer = BackupWriter {
@@ -209,20 +211,11 @@ impl BackupTask {
             last,
             is_full,
             moment_ms,
+            remote,
         };
         let manifest = self.back_up(node, writer).await?;
         (progress.covered_ms, progress.made_ms, progress.status) = (now_ms, now_ms, Status::after(&manifest));
-        if let ahead_ms @ 1.. = manifest.moment_ms - now_ms {
-            tracing::warn!(
-                ahead_ms,
-                "an earlier backup is dated in the future, so this one gets the same time: check the clocks"
-            );
-        }
-        let size = |what| node.metrics.backup_bytes.with_label_values(&[what]);
-        size("last").set(manifest.size_bytes() as f64);
-        if manifest.is_full() {
-            size("full").set(manifest.size_bytes() as f64);
-        }
+        observe(node, &manifest, now_ms);
         progress.last = Some((manifest.number, Some(manifest)));
         Ok(())
     }
@@ -238,18 +231,10 @@ impl BackupTask {
         Ok(())
     }
 
-    /// Writes the segments, the audit log entry, then the manifest. If rows that an increment needs have been purged
-    /// (`NotFound`), writes a full backup instead.
+    /// Writes the segments, the audit log entry, then the manifest.
     async fn back_up(&self, node: &Arc<Node>, writer: BackupWriter) -> io::Result<Manifest> {
         recipient::require(node, &self.to.config)?;
-        let write = move |all: Catalog| match writer.run(&*all.store) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !writer.is_full => {
-                tracing::warn!(%error, "a full backup is made instead of an increment");
-                BackupWriter { is_full: true, ..writer }.run(&*all.store)
-            }
-            written => written,
-        };
-        let manifest = self.to.with(node, write).await?;
+        let manifest = writer.run().await?;
         let (number, full, bytes) = (manifest.number, manifest.is_full(), manifest.size_bytes());
         recipient::count(node, &self.to.config, bytes);
         // The digest is in the audit log before the backup can be used, so that none exists unrecorded.
@@ -267,6 +252,21 @@ impl BackupTask {
         let manifest = self.to.with(node, move |all| manifest.store(&*all.store, &key).map(|()| manifest)).await?;
         tracing::info!(number, full, bytes, "the region was backed up");
         Ok(manifest)
+    }
+}
+
+/// Updates the metrics after a backup, and warns if its moment is after `now_ms`.
+fn observe(node: &Node, manifest: &Manifest, now_ms: u64) {
+    if let ahead_ms @ 1.. = manifest.moment_ms - now_ms {
+        tracing::warn!(
+            ahead_ms,
+            "an earlier backup is dated in the future, so this one gets the same time: check the clocks"
+        );
+    }
+    let size = |what| node.metrics.backup_bytes.with_label_values(&[what]);
+    size("last").set(manifest.size_bytes() as f64);
+    if manifest.is_full() {
+        size("full").set(manifest.size_bytes() as f64);
     }
 }
 
@@ -293,12 +293,8 @@ fn are_readable(all: &Catalog, numbers: &[u64]) -> io::Result<bool> {
     }
 }
 
-/// Waits until this node has applied all that the region had acknowledged at some time, and returns that time.
-async fn catch_up(node: &Node) -> io::Result<u64> {
-    let is_current = async |group: &consensus::Group| {
-        let applied = async { group.wait_applied(group.read_index().await?).await.ok() };
-        tokio::time::timeout(CATCH_UP_TIMEOUT, applied).await.is_ok_and(|applied| applied.is_some())
-    };
+/// Waits until the nodes that write have applied all that the region had acknowledged at some time. Returns that time.
+async fn catch_up(node: &Node, remote: &[Remote]) -> io::Result<u64> {
     // A region that is cut off is backed up with the control plane as it knows it.
     if node.control.group.is_led() {
         is_current(&node.control.group).await;
@@ -307,12 +303,15 @@ async fn catch_up(node: &Node) -> io::Result<u64> {
     // A full backup also contains writes that arrive during the wait, so a long wait is repeated with a later time.
     for _ in 0..CATCH_UP_ATTEMPTS {
         since_ms = node.world.clock.wall_ms();
-        for data in node.data.values().filter(|_| node.edition() >= since::READ_INDEX) {
-            if !is_current(&data.group).await {
-                let reason = format!("group {} has no leader with a majority", data.group.id().name());
-                return Err(io::Error::new(io::ErrorKind::WouldBlock, reason));
+        let mut others = Vec::new();
+        for (group, data) in &node.data {
+            if let Some(other) = remote.iter().find(|other| other.group == *group) {
+                others.push(other.catch_up(node));
+            } else if node.edition() >= since::READ_INDEX && !is_current(&data.group).await {
+                return Err(without_leader(*group));
             }
         }
+        try_join_all(others).await?;
         if node.world.clock.wall_ms() <= since_ms + CATCH_UP_MS_MAX {
             break;
         }

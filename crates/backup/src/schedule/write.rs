@@ -1,36 +1,32 @@
 //! Writes one backup: reads each group of the region as it is at one moment, and stores what is new, or everything.
 //!
-//! Each group is a part of the manifest, with an increment (`news`), its whole state, or both. A `Moment` is a group's
-//! log positions and hashes; the control plane's objects are its tenants, tables and accounts. Runs on a thread for
-//! blocking work.
+//! Each group is a `part` of the manifest, which this node writes, or a `remote` one that holds the group. All states
+//! are taken first, so that they are as close together as possible, and are written only if they fit together.
 
 use super::Events;
 use super::destination::Destination;
-use crate::manifest::{Manifest, Part, Partition, State, VERSION};
+use super::holder::{Look, Positions};
+use super::part::{CONTROL, Order, PartWriter, Segments, Source, delayed, moment_of, part_name};
+use super::remote::Remote;
+use crate::manifest::{Manifest, Part, State, VERSION};
 use crate::segment::Segment;
-use crate::{SegmentWriter, Store};
+use crate::{Catalog, Store};
+use archive::transfer::Export;
+use futures::future::{join, try_join_all};
 use machine::compat::since;
-use machine::control::erasure::Subject;
-use machine::control::undo;
-use machine::moment::{self, Moment};
-use machine::{keys, rebuild};
-use model::{GroupId, Origin, PartitionId, RegionId, VersionVector};
+use machine::keys;
+use model::{GroupId, PartitionId};
 use replica::Node;
-use std::collections::BTreeMap;
+use replica::placement::Shape;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use storage::Keyspace;
 use storage::batch::Update;
-use storage::{Keyspace, StateStore};
 
-pub const CONTROL: &str = "control";
 /// The keyspace of the rows that carry the chunks of the archive. Their keys are empty.
 const ARCHIVE: Keyspace = keys::EVENT;
-
-pub fn part_name(group: GroupId) -> String {
-    format!("data-{}", group.get())
-}
 
 /// The most urgent kind of change since the last backup, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,25 +39,45 @@ pub(super) enum Delta {
 }
 
 impl Delta {
-    /// Compares the numbers of changes, events and entries, without reading any.
-    pub fn since(node: &Node, last: &Manifest) -> Self {
-        let before = |name: &str| last.parts.get(name).map(|part| moment_of(&part.state)).unwrap_or_default();
-        let control = before(CONTROL).audit_size != node.control.machine.audit_head().0;
-        let data = node.data.iter().map(|(group, data)| {
-            let (before, vectors) = (before(&part_name(*group)), data.machine.vectors());
-            let known = before.partitions.iter().map(|(id, (vector, _))| (id, vector));
-            if !known.eq(vectors.iter()) || before.event_next != data.machine.event_next() {
-                Self::Data
-            } else if before.audit_size != data.machine.audit_head().0 {
-                Self::Audit
-            } else {
-                Self::Nothing
+    /// Compares the numbers of changes, events and entries, without reading any. A group for which no node responds may
+    /// have new data.
+    pub async fn since(node: &Node, last: &Manifest) -> Self {
+        if state_in(Some(last), GroupId::CONTROL).audit_size != node.control.machine.audit_head().0 {
+            return Self::Data;
+        }
+        let mut most = Self::Nothing;
+        for (group, data) in &node.data {
+            let now = match node.holds(*group) {
+                true => Some(Positions::of(data)),
+                false => node.call_other_holder(*group, &Look(*group)).await.ok(),
+            };
+            most = most.max(now.map_or(Self::Data, |now| Self::between(&state_in(Some(last), *group), &now)));
+            if most == Self::Data {
+                break;
             }
-        });
-        data.chain([if control { Self::Data } else { Self::Nothing }]).max().unwrap_or(Self::Nothing)
+        }
+        most
+    }
+
+    fn between(before: &State, now: &Positions) -> Self {
+        let before = moment_of(before);
+        let known = before.partitions.iter().map(|(id, (vector, _))| (id, vector));
+        if !known.eq(now.vectors.iter()) || before.event_next != now.event_next {
+            Self::Data
+        } else if before.audit_size != now.audit_size {
+            Self::Audit
+        } else {
+            Self::Nothing
+        }
     }
 }
 
+/// Returns the state of a group in the last backup.
+fn state_in(last: Option<&Manifest>, group: GroupId) -> State {
+    last.and_then(|last| last.parts.get(&part_name(group))).map(|part| part.state.clone()).unwrap_or_default()
+}
+
+#[derive(Clone)]
 pub(super) struct BackupWriter {
     pub(super) node: Arc<Node>,
     pub(super) to: Arc<Destination>,
@@ -71,19 +87,73 @@ pub(super) struct BackupWriter {
     pub(super) last: Option<Manifest>,
     pub(super) is_full: bool,
     pub(super) moment_ms: u64,
+    /// The groups that other nodes write.
+    pub(super) remote: Vec<Remote>,
+}
+
+/// The state of each group in this backup, with the partitions that it serves.
+type States = BTreeMap<GroupId, (State, BTreeSet<PartitionId>)>;
+
+/// The states that this node writes itself.
+struct Local {
+    sources: Vec<Source>,
+    archive: Option<Export>,
 }
 
 impl BackupWriter {
-    /// Writes the segments, and returns the manifest that is still to be stored.
-    ///
-    /// # Errors
-    /// Has the kind `NotFound` if rows since the last backup are not kept any more: then only a full one is possible.
-    pub fn run(&self, store: &dyn Store) -> io::Result<Manifest> {
+    /// Writes the segments, and returns the manifest that is still to be stored. If rows that an increment needs have
+    /// been purged, or a partition has moved, the backup is a full one.
+    pub async fn run(self) -> io::Result<Manifest> {
+        let first = Arc::new(self);
+        match Arc::clone(&first).attempt().await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !first.is_full => {
+                tracing::warn!(%error, "a full backup is made instead of an increment");
+                let remote = first.remote.iter().copied().map(Remote::again).collect();
+                Arc::new(Self { is_full: true, remote, ..Self::clone(&first) }).attempt().await
+            }
+            written => written,
+        }
+    }
+
+    async fn attempt(self: Arc<Self>) -> io::Result<Manifest> {
+        let (mut manifest, mut states, mut taking) = (self.manifest(), States::new(), Vec::new());
+        for remote in &self.remote {
+            taking.push(remote.take(&self.node, state_in(self.last.as_ref(), remote.group), self.is_full));
+        }
+        let taken = try_join_all(taking).await?;
+        states.extend(self.remote.iter().map(|remote| remote.group).zip(taken));
+        let (writer, has_archive) = (Arc::clone(&self), self.is_full && manifest.keep_days > 0);
+        let local = self.to.with(&self.node, move |_| writer.take(has_archive)).await?;
+        states.extend(local.sources.iter().map(|one| (one.group, (one.now.clone(), one.owned.clone()))));
+        self.check(&mut manifest, &states)?;
+        let order = Order { prefix: manifest.prefix(), is_full: self.is_full, continues: manifest.continues };
+        let mut writing = Vec::new();
+        for remote in &self.remote {
+            writing.push(self.write_remote(*remote, order.clone()));
+        }
+        let writer = Arc::clone(&self);
+        let write = move |all: Catalog| writer.write(&*all.store, &order, local);
+        // Waits for this node's own files even if another node fails, so that the next attempt does not overlap.
+        let (own, others) = join(self.to.with(&self.node, write), try_join_all(writing)).await;
+        let (mut written, archive) = own?;
+        written.extend(others?);
+        // The control plane keeps its state, without segments, unless it was written.
+        let unchanged = Part { state: state_in(self.last.as_ref(), GroupId::CONTROL), ..Part::default() };
+        manifest.parts.insert(CONTROL.into(), unchanged);
+        for (group, segments) in written {
+            manifest.continues &= segments.continues;
+            manifest.parts.insert(part_name(group), segments.into_part(states[&group].0.clone()));
+        }
+        Ok(Manifest { archive, ..manifest })
+    }
+
+    /// Returns the manifest without its parts.
+    fn manifest(&self) -> Manifest {
         let (node, last) = (&self.node, self.last.as_ref());
         let (number, moment_ms, control) = (self.number + 1, self.moment_ms, node.control());
         // Older feature versions refuse a manifest with members that they do not know.
         let is_complete = control.edition >= since::FULL_RESTORES;
-        let mut manifest = Manifest {
+        Manifest {
             version: VERSION,
             cluster: node.cluster().name.clone(),
             region: node.region.name.clone(),
@@ -99,137 +169,98 @@ impl BackupWriter {
             timeline: control.timeline.id(),
             keep_days: if is_complete { self.to.config.keep_days } else { 0 },
             archive: None,
-        };
-        // The archive comes first: the groups then have every event that it lacks.
-        let events = self.events.as_ref().filter(|_| self.is_full && is_complete);
+            moved: BTreeMap::new(),
+        }
+    }
+
+    /// Takes the states that this node holds, after the other nodes have taken theirs.
+    fn take(&self, has_archive: bool) -> io::Result<Local> {
+        let (node, last) = (&*self.node, self.last.as_ref());
+        // The archive comes first: the home group, which every node holds, then has every event that it lacks.
+        let events = self.events.as_ref().filter(|_| has_archive);
         if events.is_some_and(|events| events.is_awaited.load(Ordering::Acquire)) {
-            return Err(io::Error::new(io::ErrorKind::WouldBlock, "this node is still copying the archive of events"));
+            return Err(delayed("this node is still copying the archive of events"));
         }
-        let archive = events.map(|events| events.archive.export());
-        // All states are taken first, so that they are as close together as possible. The control plane comes last, so
-        // that it has every table whose records are there.
-        let mut sources = Vec::new();
-        for (group, data) in &node.data {
-            let (name, mut space) = (part_name(*group), data.machine.read_space());
-            let before = self.previous(&name).0;
-            let now = if self.is_full {
-                space = space.frozen()?;
-                Moment::of(&*space)?
-            } else {
-                data.machine.moment(&before)?
-            };
-            self.check_has_all(&manifest, &before, &now)?;
-            sources.push(Source { name, space, now, objects: String::new() });
+        let (archive, mut sources) = (events.map(|events| events.archive.export()), Vec::new());
+        for group in node.data.keys().filter(|group| self.remote.iter().all(|remote| remote.group != **group)) {
+            sources.push(Source::of_group(node, *group, state_in(last, *group), self.is_full)?);
         }
-        if let Some(unchanged) = self.control_if_unchanged() {
-            manifest.parts.insert(CONTROL.into(), unchanged);
-        } else {
-            let space = node.control.machine.read_space().frozen()?;
-            let (objects, now) = (hex::encode(rebuild::objects(&*space, |_| Ok(()))?), Moment::of(&*space)?);
-            self.check_has_all(&manifest, &self.previous(CONTROL).0, &now)?;
-            sources.push(Source { name: CONTROL.into(), now, space, objects });
+        // The control plane comes last, so that it has every table whose records are there.
+        let before = state_in(last, GroupId::CONTROL);
+        if self.is_full || before.audit_size != node.control.machine.audit_head().0 {
+            sources.push(Source::of_control(node, before)?);
         }
-        for source in sources {
-            let (part, continues) = self.write_part(store, &manifest, &source)?;
-            manifest.continues &= continues;
-            manifest.parts.insert(source.name, part);
-        }
-        if let Some(archive) = archive {
-            let mut out = self.create_segment(store, &manifest, "archive")?;
-            archive.send(|chunk| out.push((ARCHIVE, b"", Update::Put(chunk))))?;
-            manifest.archive = Some(out.finish()?);
-        }
-        Ok(manifest)
+        Ok(Local { sources, archive })
     }
 
-    /// Returns an error if this node lacks something that the last backup has, because another node made it.
-    fn check_has_all(&self, manifest: &Manifest, before: &Moment, now: &Moment) -> io::Result<()> {
-        if !manifest.continues || now.has_all_of(before) {
-            return Ok(());
-        }
-        Err(io::Error::new(io::ErrorKind::WouldBlock, "this node lacks entries that the last backup has"))
-    }
-
-    /// Returns the control plane's part of the last backup without segments, if nothing has changed since.
-    fn control_if_unchanged(&self) -> Option<Part> {
-        let last = self.last.as_ref().filter(|_| !self.is_full)?.parts.get(CONTROL)?;
-        let is_same = last.state.audit_size == self.node.control.machine.audit_head().0;
-        is_same.then(|| Part { state: last.state.clone(), ..Part::default() })
-    }
-
-    /// Returns the state of a part in the last backup, with the digest of the control plane's objects.
-    fn previous(&self, name: &str) -> (Moment, &str) {
-        let part = self.last.as_ref().and_then(|last| last.parts.get(name));
-        part.map(|part| (moment_of(&part.state), part.state.objects.as_str())).unwrap_or_default()
-    }
-
-    fn create_segment(&self, store: &dyn Store, manifest: &Manifest, name: &str) -> io::Result<SegmentWriter> {
-        // Two nodes may write a backup of the same number for a moment. Only one manifest is stored, and it names the
-        // files of its own node.
-        let mut tag = [0; 4];
-        self.node.world.entropy.fill(&mut tag);
-        let file = format!("{}-{name}-{}.age", manifest.prefix(), hex::encode(tag));
-        SegmentWriter::create(store, file, &*self.to.cipher)
-    }
-
-    /// Writes the segments of a part. Also returns whether it has everything since the last backup.
-    fn write_part(&self, store: &dyn Store, manifest: &Manifest, source: &Source) -> io::Result<(Part, bool)> {
-        let (mut news, mut continues) = (None, true);
-        if manifest.continues && self.previous(&source.name).0 != source.now {
-            match self.write_increment(store, manifest, source) {
-                Ok(segment) => news = Some(segment),
-                // A full backup does without the increment. Only moments since the previous backup are then lost.
-                Err(error) if self.is_full && error.kind() == io::ErrorKind::NotFound => continues = false,
-                Err(error) => return Err(error),
+    /// Fails unless the states fit each other and the last backup. Notes the places of partitions in the manifest.
+    fn check(&self, manifest: &mut Manifest, states: &States) -> io::Result<()> {
+        let last = self.last.as_ref();
+        if self.node.is_adopted() {
+            manifest.moved = moved(self.node.shape, states)?;
+            // Rows have come or gone without changes in the log, so no increment leads here.
+            let has_moved = last.is_some_and(|last| last.moved != manifest.moved)
+                || states.iter().any(|(group, (now, _))| now.joins != state_in(last, *group).joins);
+            if has_moved && !self.is_full {
+                return Err(io::Error::new(io::ErrorKind::NotFound, "data has moved since the last backup"));
             }
+            manifest.continues &= !has_moved;
         }
-        let mut whole = None;
-        if self.is_full {
-            let mut out = self.create_segment(store, manifest, &format!("{}-whole", source.name))?;
-            self.write_description(source, &mut out)?;
-            moment::whole(&*source.space, source.name == CONTROL, |row| out.push(row))?;
-            whole = Some(out.finish()?);
+        // Another replica may have been further when it was backed up.
+        let has_all = |(group, (now, _)): (&GroupId, &(State, BTreeSet<PartitionId>))| {
+            moment_of(now).has_all_of(&moment_of(&state_in(last, *group)))
+        };
+        if manifest.continues && !states.iter().all(has_all) {
+            return Err(delayed("this node lacks entries that the last backup has"));
         }
-        Ok((Part { whole, news, state: State { objects: source.objects.clone(), ..state_of(&source.now) } }, continues))
+        Ok(())
     }
 
-    /// Adds the cluster's description to the control plane's part, for those who restore without the cluster.
-    fn write_description(&self, source: &Source, out: &mut SegmentWriter) -> io::Result<()> {
-        if source.name != CONTROL {
-            return Ok(());
+    /// Writes this node's parts, and the archive.
+    fn write(
+        &self,
+        store: &dyn Store,
+        order: &Order,
+        local: Local,
+    ) -> io::Result<(Vec<(GroupId, Segments)>, Option<Segment>)> {
+        let (writer, mut parts) = (PartWriter { node: &self.node, to: &self.to, store, order }, Vec::new());
+        for source in local.sources {
+            parts.push((source.group, writer.write(&source)?));
         }
-        out.push((keys::META, keys::META_DESCRIPTION, Update::Put(self.node.cluster().to_toml().as_bytes())))
+        let Some(archive) = local.archive else { return Ok((parts, None)) };
+        let mut out = writer.create_segment("archive")?;
+        archive.send(|chunk| out.push((ARCHIVE, b"", Update::Put(chunk))))?;
+        Ok((parts, Some(out.finish()?)))
     }
 
-    /// Writes the changes since the last backup. If an object of the control plane has changed, all are written.
-    fn write_increment(&self, store: &dyn Store, manifest: &Manifest, source: &Source) -> io::Result<Segment> {
-        let (before, objects) = self.previous(&source.name);
-        let mut out = self.create_segment(store, manifest, &source.name)?;
-        if objects != source.objects {
-            self.write_description(source, &mut out)?;
-            rebuild::objects(&*source.space, |row| out.push(row))?;
+    /// Has another node write a part, and makes sure that its files are where the manifest will be.
+    async fn write_remote(&self, remote: Remote, order: Order) -> io::Result<(GroupId, Segments)> {
+        let segments = remote.write(&self.node, order).await?;
+        let files: Vec<String> = segments.whole.iter().chain(&segments.news).map(|one| one.file.clone()).collect();
+        let find = move |all: Catalog| files.iter().try_for_each(|file| all.store.open(file, None).map(drop));
+        match self.to.with(&self.node, find).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                Err(io::Error::other(format!("{error}: another node wrote it, and all need the same backup.to")))
+            }
+            found => found.map(|()| (remote.group, segments)),
         }
-        moment::news(&*source.space, (&before, &source.now), self.node.region.origin(), |row| out.push(row))?;
-        if source.name == CONTROL {
-            undo::news(&*source.space, before.audit_size..source.now.audit_size, |row| out.push(row))?;
-        } else {
-            self.write_fences(source, &mut out)?;
-        }
-        out.finish()
     }
+}
 
-    /// Adds the erasure fences that the control plane does not know of yet. They separate erased records from new ones.
-    fn write_fences(&self, source: &Source, out: &mut SegmentWriter) -> io::Result<()> {
-        let (control, here) = (self.node.control(), self.node.region.id);
-        let mut open =
-            control.erasures.iter().filter(|(_, one)| one.ended_ms.is_none() && one.subject != Subject::Tenant);
-        // Start at the first open erasure of records that lacks this region's report, or else after all known ones.
-        let unknown = control.erasures.last_key_value().map_or(0, |(id, _)| id + 1);
-        let first = open.find(|(id, _)| !control.is_fenced(**id, here)).map_or(unknown, |(id, _)| *id);
-        let (from, to) = (keys::erasure(first), keys::erasure(u64::MAX));
-        let rows = source.space.scan(keys::DUTY, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
-        rows.iter().try_for_each(|(key, value)| out.push((keys::DUTY, key, Update::Put(value))))
+/// Returns the partitions that are not in their first group. Fails unless exactly one group serves each partition,
+/// which is not so if the states were taken during a move.
+fn moved(shape: Shape, states: &States) -> io::Result<BTreeMap<u16, u16>> {
+    let mut moved = BTreeMap::new();
+    for partition in (0..shape.partitions).map(PartitionId::new) {
+        let mut owners = states.iter().filter(|(_, (_, owned))| owned.contains(&partition));
+        let (Some((group, _)), None) = (owners.next(), owners.next()) else {
+            return Err(delayed(format!("partition {} is moving to another group", partition.get())));
+        };
+        if *group != partition.group(shape.groups) {
+            moved.insert(partition.get(), group.get());
+        }
     }
+    Ok(moved)
 }
 
 /// Returns whether the region still has the state of a backup, with later changes. A restored one may lack some of it.
@@ -237,43 +268,20 @@ pub(super) fn can_continue(node: &Node, last: &Manifest) -> bool {
     (last.incarnation, last.timeline) == (node.region.incarnation, node.control().timeline.id())
 }
 
-/// A group's state with its positions and hashes, and for the control plane the digest of its objects.
-struct Source {
-    name: String,
-    space: Arc<dyn StateStore>,
-    now: Moment,
-    objects: String,
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Describes a moment for a manifest.
-pub(crate) fn state_of(moment: &Moment) -> State {
-    let partition = |(id, (vector, hash)): (&PartitionId, &(VersionVector, [u8; 32]))| {
-        let vector = vector.iter().map(|(origin, last)| (origin.region.get(), origin.incarnation, last)).collect();
-        (id.get(), Partition { hash: hex::encode(hash), vector })
-    };
-    State {
-        partitions: moment.partitions.iter().map(partition).collect(),
-        audit_size: moment.audit_size,
-        audit_root: hex::encode(moment.audit_root),
-        event_next: moment.event_next,
-        joins: if moment.joins == [0; 32] { String::new() } else { hex::encode(moment.joins) },
-        objects: String::new(),
-    }
-}
-
-/// Returns the moment that a manifest describes.
-fn moment_of(state: &State) -> Moment {
-    let hash = |text: &str| hex::decode(text).ok().and_then(|bytes| bytes.try_into().ok()).unwrap_or_default();
-    let partition = |(id, partition): (&u16, &Partition)| {
-        let origins = partition.vector.iter();
-        let vector = origins.map(|(region, begun, last)| (Origin::new(RegionId::new(*region), *begun), *last));
-        (PartitionId::new(*id), (vector.collect(), hash(&partition.hash)))
-    };
-    Moment {
-        partitions: state.partitions.iter().map(partition).collect(),
-        audit_size: state.audit_size,
-        audit_root: hash(&state.audit_root),
-        event_next: state.event_next,
-        joins: hash(&state.joins),
+    #[test]
+    fn states_fit_together_only_if_each_partition_is_in_exactly_one() {
+        let check = |first: &[u16], second: &[u16]| {
+            let state = |owned: &[u16]| (State::default(), owned.iter().copied().map(PartitionId::new).collect());
+            let states: States = [(GroupId::new(0), state(first)), (GroupId::new(1), state(second))].into();
+            moved(Shape { partitions: 4, groups: 2 }, &states).map_err(|error| error.kind())
+        };
+        assert_eq!(check(&[0, 2], &[1, 3]), Ok(BTreeMap::new()));
+        assert_eq!(check(&[0], &[1, 2, 3]), Ok(BTreeMap::from([(2, 1)])));
+        assert_eq!(check(&[0], &[1, 3]), Err(io::ErrorKind::WouldBlock), "sealed, and not open yet");
+        assert_eq!(check(&[0, 2], &[1, 2, 3]), Err(io::ErrorKind::WouldBlock), "taken before and after the move");
     }
 }

@@ -1,4 +1,4 @@
-//! `holdfast backups`: shows the schedule of backups, and creates, lists, verifies and tests them.
+//! `holdfast backups`: shows the schedule of backups, and creates, lists, verifies, describes and tests them.
 
 use super::options::{Backups, Opening, age, bar};
 use super::zone;
@@ -54,6 +54,13 @@ pub enum Command {
         #[command(flatten)]
         opening: Opening,
     },
+    /// In the backup zone: print the cluster.toml of the nodes and regions that the cluster had, for a restore.
+    Describe {
+        #[command(flatten)]
+        backups: Backups,
+        #[command(flatten)]
+        opening: Opening,
+    },
     /// In the backup zone: check every file that is kept, test a restore of the last backup, and leave a
     /// signed report for the region, whose audit log and metrics then have it.
     Test {
@@ -73,6 +80,7 @@ pub async fn run(command: &Command) -> Result<()> {
         Command::Create { full, remote } => create(remote, *full).await,
         Command::List { backups, json } => block_in_place(|| list(&backups.catalog()?, *json)),
         Command::Verify { backups, opening } => block_in_place(|| verify(backups, opening)),
+        Command::Describe { backups, opening } => block_in_place(|| describe(backups, opening)),
         Command::Test { backups, opening, every } => zone::run(backups, opening, *every).await,
     }
 }
@@ -188,6 +196,12 @@ fn list(catalog: &Catalog, as_json: bool) -> Result<()> {
         "damaged or missing backups: {}; each blocks the moments up to the next full one",
         faults.len()
     );
+    Ok(())
+}
+
+fn describe(backups: &Backups, opening: &Opening) -> Result<()> {
+    opening.check_place(backups)?;
+    print!("{}", scratch::description(&opening.source(backups)?, opening.scratch())?.to_toml());
     Ok(())
 }
 

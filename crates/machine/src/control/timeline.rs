@@ -1,23 +1,23 @@
 //! Restores of the cluster. Each begins a timeline: a history that continues from a moment of an earlier one.
 //!
 //! Some things that happened after that moment must not be undone: erasures, legal holds, strict mode, and the use of
-//! ids.
+//! ids. An adopted cluster gets the nodes and regions of the description that it is restored with.
 //!
 //! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 pub use super::state::{Knowledge, Restore, Timeline};
 
 use super::retention::{self, RetentionChange};
-use super::state::{Control, Discarded, Erasure, Subject, TableDetails};
+use super::state::{Control, Discarded, Erasure, Subject, TableDetails, put_tenant};
 use super::table::put_details;
-use super::{begin, destroy, erasure, strict};
+use super::{begin, destroy, erasure, strict, topology};
 use crate::compat::Edition;
 use crate::keys;
 use crate::view::View;
 use identity::SessionKey;
 use model::cluster::Cluster;
 use model::codec::encode;
-use model::{Defect, Planted, RegionId, TableId};
+use model::{Defect, Planted, RegionId, TableId, Tenant, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;
@@ -33,7 +33,12 @@ impl Knowledge {
         let versions = |tenant| control.all_tables(tenant).map(|table| (table.id, table.version)).collect::<Vec<_>>();
         let tables: Vec<_> = control.tenants.keys().map(|tenant| (tenant, versions(*tenant))).collect();
         let erasures: Vec<_> = latest.erasures.iter().map(|(id, erasure)| (id, erasure.at_ms)).collect();
-        let facts = encode(&(tables, erasures, &latest.retention.holds, &latest.incarnations));
+        let mut facts = encode(&(tables, erasures, &latest.retention.holds, &latest.incarnations));
+        if latest.topology.is_adopted() {
+            let (nodes, former) = (&latest.topology.members, &latest.topology.former_nodes);
+            let ids: BTreeSet<_> = nodes.keys().chain(former.keys()).collect();
+            facts.extend(encode(&(ids, &control.topology.residences)));
+        }
         Self { progress: (latest.timeline.restores.len() as u64, audit_size), digest: blake3::hash(&facts).into() }
     }
 
@@ -68,6 +73,9 @@ pub struct Beginning<'a> {
 }
 
 /// Prepares a restored control plane for starting a cluster. The restored region gets the next incarnation.
+///
+/// # Errors
+/// Has the kind `InvalidInput` if the description does not fit an adopted cluster.
 pub fn begin(space: &Arc<dyn StateStore>, cluster: &Cluster, beginning: &Beginning<'_>) -> io::Result<Control> {
     let (latest, mut view) = (beginning.latest, View::new(Arc::clone(space)));
     let mut control = Control::load(&**space, cluster)?;
@@ -92,8 +100,38 @@ pub fn begin(space: &Arc<dyn StateStore>, cluster: &Cluster, beginning: &Beginni
     strict::carry(&mut control, &mut view, latest);
     super::register::carry(&mut control, &mut view, latest);
     carry_erasures(&mut control, &mut view, cluster, beginning);
+    if control.topology.is_adopted() || latest.topology.is_adopted() {
+        let advice = "correct cluster.toml; `holdfast backups describe` prints the one in the backups";
+        reseed(&mut control, &mut view, cluster, beginning)
+            .map_err(|reason| io::Error::new(io::ErrorKind::InvalidInput, format!("{reason}: {advice}")))?;
+    }
     space.write(view.take_batch())?;
     Control::load(&**space, cluster)
+}
+
+/// Replaces the topology by one with the described nodes, and takes the regions that are gone from the tenants.
+fn reseed(control: &mut Control, view: &mut View, cluster: &Cluster, beginning: &Beginning<'_>) -> Result<(), String> {
+    let (before, latest) = (Arc::clone(&control.topology), beginning.latest);
+    let mut next = before.reseed(&latest.topology, cluster, beginning.now_ms)?;
+    for (id, tenant) in control.tenants.clone() {
+        if id == TenantId::PLATFORM {
+            continue;
+        }
+        let mut allowed_regions = next.resettle(&before, &tenant);
+        if allowed_regions.is_empty() {
+            if !latest.is_destroyed(Discarded::Tenant(id)) {
+                let names: Vec<_> = tenant.allowed_regions.iter().map(|region| before.region_name(*region)).collect();
+                return Err(format!("tenant {} was only in {}, which is not described", tenant.name, names.join(", ")));
+            }
+            // Nothing is left of it, but every tenant has a region.
+            allowed_regions.push(beginning.backups.0);
+        }
+        if allowed_regions != tenant.allowed_regions {
+            put_tenant(control, view, Tenant { allowed_regions, ..Tenant::clone(&tenant) });
+        }
+    }
+    view.put(keys::DATA, topology::ROW, encode(&next));
+    Ok(())
 }
 
 fn highest_id(control: &Control) -> u32 {
@@ -139,7 +177,11 @@ fn carry_erasures(control: &mut Control, view: &mut View, cluster: &Cluster, beg
         let known = Erasure { subject: subject_in(control, latest, known), ..Erasure::clone(known) };
         erasure::put(control, view, *id, known.clone());
         erasure::restart(control, view, *id, &regions);
-        let is_back = known.is_in_backups(region, full_ms) && !beginning.defect.has(Defect::ErasedReturns);
+        // A region that the tenant had left has not reported, and has the data again at an earlier moment.
+        let is_later = known.ended_ms.zip(beginning.restore.at_ms).is_some_and(|(ended_ms, at_ms)| ended_ms >= at_ms);
+        let has_moved = latest.topology.residences.contains_key(&known.tenant);
+        let is_back = (known.is_in_backups(region, full_ms) || is_later && has_moved)
+            && !beginning.defect.has(Defect::ErasedReturns);
         // Store it as ended if there is nothing to erase: the tenant did not exist yet, or the erasure had ended and
         // the backups lack its data. It stays known for later restores.
         if !control.tenants.contains_key(&known.tenant) || known.ended_ms.is_some() && !is_back {

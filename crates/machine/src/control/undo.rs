@@ -30,7 +30,9 @@ pub(super) fn log(
     (number, now_ms): (u64, u64),
     is_erasure: bool,
 ) -> io::Result<()> {
-    let objects = batch.writes().filter(|(keyspace, key, _)| *keyspace == keys::DATA && crate::kinds::is_undone(key));
+    // A restore makes the topology anew, but from the one that belongs to the tenants' regions at its moment.
+    let is_undone = |key: &[u8]| crate::kinds::is_undone(key) || key == super::topology::ROW;
+    let objects = batch.writes().filter(|(keyspace, key, _)| *keyspace == keys::DATA && is_undone(key));
     let objects: BTreeSet<Vec<u8>> = objects.map(|(_, key, _)| key.to_vec()).collect();
     if is_erasure {
         return moment::rows(space, keys::CHANGE, Bound::Unbounded, Bound::Unbounded, |row, _| {

@@ -10,7 +10,7 @@ use backup::Chain;
 use backup::restore::region::{self, Restored, Target};
 use backup::restore::{Progress, Source, scratch};
 use backup::schedule::audit_log::record;
-use backup::schedule::write::CONTROL;
+use backup::schedule::part::CONTROL;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::cluster::Cluster;

@@ -1,0 +1,221 @@
+//! Writes a group's part of a backup for the node that has the lease, and does not hold the group.
+//!
+//! That node first has the state taken ([`Take`]), and asks for the files ([`Write`]) once the states of all groups fit
+//! together. A state that nobody asks for is released.
+
+use super::destination::Destination;
+use super::part::{Order, PartWriter, Segments, Source};
+use consensus::Group;
+use model::{GroupId, NodeId, PartitionId, VersionVector};
+use parking_lot::Mutex;
+use replica::call::{Call, Calls};
+use replica::{DataGroup, Node};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use transport::Peer;
+
+/// The time that a group has to confirm that this node has all its entries.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time for which a state waits for its order. Then it is released, because it keeps deleted data on the disk.
+const ORDER_WAIT: Duration = Duration::from_secs(60);
+/// The time for which one [`Write`] waits for the files.
+const WRITE_WAIT: Duration = Duration::from_secs(2);
+
+/// Waits until this node has applied all that a group has acknowledged. Returns whether it has in time.
+pub(super) async fn is_current(group: &Group) -> bool {
+    let applied = async { group.wait_applied(group.read_index().await?).await.ok() };
+    timeout(CATCH_UP_TIMEOUT, applied).await.is_ok_and(|applied| applied.is_some())
+}
+
+/// The numbers of a group's changes, events and audit log entries.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Positions {
+    pub(super) vectors: BTreeMap<PartitionId, VersionVector>,
+    pub(super) event_next: u64,
+    pub(super) audit_size: u64,
+}
+
+impl Positions {
+    pub(super) fn of(data: &DataGroup) -> Self {
+        let vectors = data.machine.vectors().iter().map(|(id, vector)| (*id, vector.clone())).collect();
+        Self { vectors, event_next: data.machine.event_next(), audit_size: data.machine.audit_head().0 }
+    }
+}
+
+/// Asks for the positions of a group.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Look(pub(super) GroupId);
+
+impl Call for Look {
+    const NAME: &'static str = "backup.look";
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    type Response = Positions;
+}
+
+/// Asks for [`is_current`].
+#[derive(Serialize, Deserialize)]
+pub(super) struct CatchUp(pub(super) GroupId);
+
+impl Call for CatchUp {
+    const NAME: &'static str = "backup.catch-up";
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    type Response = bool;
+}
+
+/// Asks a node to take a group's state, in place of the one that it has taken for the sender before.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Take {
+    pub(super) group: GroupId,
+    /// The random number of the attempt.
+    pub(super) ticket: u64,
+    /// The state in the last backup as JSON, since a manifest's types omit members.
+    pub(super) before: String,
+    pub(super) is_full: bool,
+}
+
+impl Call for Take {
+    const NAME: &'static str = "backup.take";
+    const TIMEOUT: Duration = Duration::from_secs(20);
+    /// The state as JSON, and the partitions that the group serves in it.
+    type Response = Result<(String, BTreeSet<PartitionId>), Failure>;
+}
+
+/// Asks for the files of a state that was taken. It is repeated until there is a result.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Write {
+    pub(super) group: GroupId,
+    pub(super) ticket: u64,
+    pub(super) order: Order,
+}
+
+impl Call for Write {
+    const NAME: &'static str = "backup.write";
+    type Response = Option<Written>;
+}
+
+type Written = Result<Segments, Failure>;
+
+/// An error between nodes, with the kinds that the task tells apart.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum Failure {
+    Purged(String),
+    Delayed(String),
+    Other(String),
+}
+
+impl Failure {
+    fn of(node: &Node, error: &io::Error) -> Self {
+        let reason = format!("node {}: {error}", node.local.name);
+        match error.kind() {
+            io::ErrorKind::NotFound => Self::Purged(reason),
+            io::ErrorKind::WouldBlock => Self::Delayed(reason),
+            _ => Self::Other(reason),
+        }
+    }
+
+    pub(super) fn into_error(self) -> io::Error {
+        match self {
+            Self::Purged(reason) => io::Error::new(io::ErrorKind::NotFound, reason),
+            Self::Delayed(reason) => io::Error::new(io::ErrorKind::WouldBlock, reason),
+            Self::Other(reason) => io::Error::other(reason),
+        }
+    }
+}
+
+/// A state that was taken, with the task that has it.
+struct Job {
+    ticket: u64,
+    order: Option<oneshot::Sender<Order>>,
+    written: watch::Receiver<Option<Written>>,
+    _task: JoinSet<()>,
+}
+
+pub(super) struct Holder {
+    node: Arc<Node>,
+    to: Option<Arc<Destination>>,
+    /// The last job for each other node and group.
+    jobs: Mutex<BTreeMap<(NodeId, GroupId), Job>>,
+}
+
+impl Holder {
+    pub(super) fn new(node: Arc<Node>, to: Option<Arc<Destination>>) -> Self {
+        Self { node, to, jobs: Mutex::default() }
+    }
+
+    pub(super) fn register(self: &Arc<Self>, calls: &mut Calls) {
+        calls.on(self, Self::look);
+        calls.on(self, Self::catch_up);
+        calls.on(self, Self::take);
+        calls.on(self, Self::write);
+    }
+
+    fn held(&self, group: GroupId) -> Option<&DataGroup> {
+        self.node.data.get(&group).filter(|_| self.node.holds(group))
+    }
+
+    async fn look(self: Arc<Self>, _: Peer, request: Look) -> Option<Positions> {
+        self.held(request.0).map(Positions::of)
+    }
+
+    async fn catch_up(self: Arc<Self>, _: Peer, request: CatchUp) -> Option<bool> {
+        let data = self.held(request.0)?;
+        Some(is_current(&data.group).await)
+    }
+
+    async fn take(self: Arc<Self>, peer: Peer, request: Take) -> Option<<Take as Call>::Response> {
+        let taken = self.begin(peer.node, request).await;
+        Some(taken.map_err(|error| Failure::of(&self.node, &error)))
+    }
+
+    async fn begin(&self, sender: NodeId, request: Take) -> io::Result<(String, BTreeSet<PartitionId>)> {
+        let missing = || io::Error::other("its node.toml has no section [backup]: all nodes of the region need it");
+        let (to, node) = (self.to.clone().ok_or_else(missing)?, Arc::clone(&self.node));
+        let Take { group, ticket, before, is_full } = request;
+        let take = move |_| Source::of_group(&node, group, serde_json::from_str(&before)?, is_full);
+        let source = to.with(&self.node, take).await?;
+        let taken = (serde_json::to_string(&source.now)?, source.owned.clone());
+        let ((order, ordered), (done, written)) = (oneshot::channel(), watch::channel(None));
+        let mut task = JoinSet::new();
+        task.spawn_on(write_on_order(Arc::clone(&self.node), to, source, ordered, done), &self.node.world.background);
+        self.jobs.lock().insert((sender, group), Job { ticket, order: Some(order), written, _task: task });
+        Ok(taken)
+    }
+
+    async fn write(self: Arc<Self>, peer: Peer, request: Write) -> Option<Option<Written>> {
+        let mut written = self.pass_on(peer.node, request)?;
+        let is_gone = matches!(timeout(WRITE_WAIT, written.wait_for(Option::is_some)).await, Ok(Err(_)));
+        (!is_gone).then(|| written.borrow().clone())
+    }
+
+    /// Gives a job its order, unless it has it. Returns its result, or `None` if there is no such job.
+    fn pass_on(&self, sender: NodeId, request: Write) -> Option<watch::Receiver<Option<Written>>> {
+        let mut jobs = self.jobs.lock();
+        let job = jobs.get_mut(&(sender, request.group)).filter(|job| job.ticket == request.ticket)?;
+        if let Some(order) = job.order.take() {
+            order.send(request.order).ok()?;
+        }
+        Some(job.written.clone())
+    }
+}
+
+async fn write_on_order(
+    node: Arc<Node>,
+    to: Arc<Destination>,
+    source: Source,
+    ordered: oneshot::Receiver<Order>,
+    done: watch::Sender<Option<Written>>,
+) {
+    let Ok(Ok(order)) = timeout(ORDER_WAIT, ordered).await else { return };
+    let (own, destination) = (Arc::clone(&node), Arc::clone(&to));
+    let write = move |all: crate::Catalog| {
+        PartWriter { node: &own, to: &destination, store: &*all.store, order: &order }.write(&source)
+    };
+    let written = to.with(&node, write).await;
+    done.send_replace(Some(written.map_err(|error| Failure::of(&node, &error))));
+}

@@ -1,0 +1,222 @@
+//! Writes one part of a backup: a group's increment (`news`), its whole state, or both.
+//!
+//! A `Moment` is a group's log positions and hashes; the control plane's objects are its tenants, tables and accounts.
+//! The state of a group that this node does not hold is empty, and is never written. Runs on a thread for blocking work.
+
+use super::destination::Destination;
+use crate::manifest::{Part, Partition, State};
+use crate::segment::Segment;
+use crate::{SegmentWriter, Store};
+use machine::control::erasure::Subject;
+use machine::control::undo;
+use machine::moment::{self, Moment};
+use machine::{keys, rebuild, tenure};
+use model::{GroupId, Origin, PartitionId, RegionId, VersionVector};
+use replica::Node;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+use storage::StateStore;
+use storage::batch::Update;
+
+pub const CONTROL: &str = "control";
+
+pub fn part_name(group: GroupId) -> String {
+    if group == GroupId::CONTROL { CONTROL.into() } else { format!("data-{}", group.get()) }
+}
+
+/// Returns an error after which the backup is tried again soon. It counts as a failure only if it lasts.
+pub(super) fn delayed(reason: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::WouldBlock, reason.into())
+}
+
+/// A group's state as it is backed up.
+pub(super) struct Source {
+    pub(super) group: GroupId,
+    space: Arc<dyn StateStore>,
+    /// The state in the last backup, and in this one.
+    before: State,
+    pub(super) now: State,
+    /// The partitions that the group serves; none until the cluster is adopted.
+    pub(super) owned: BTreeSet<PartitionId>,
+    /// The number of times that this node had deleted its replica.
+    deletions: u64,
+}
+
+impl Source {
+    pub(super) fn of_group(node: &Node, group: GroupId, before: State, is_full: bool) -> io::Result<Self> {
+        let data = node.data.get(&group).ok_or_else(|| io::Error::other("there is no such group"))?;
+        let (deletions, mut space) = (data.group.deletions(), data.machine.read_space());
+        check_held(node, group, deletions)?;
+        let now = if is_full {
+            space = space.frozen()?;
+            Moment::of(&*space)?
+        } else {
+            data.machine.moment(&moment_of(&before))?
+        };
+        let owned = match node.is_adopted() {
+            true => tenure::owned_in(&*space, group, node.shape.partitions, node.shape.groups)?,
+            false => BTreeSet::new(),
+        };
+        check_held(node, group, deletions)?;
+        Ok(Self { group, space, before, now: state_of(&now), owned, deletions })
+    }
+
+    pub(super) fn of_control(node: &Node, before: State) -> io::Result<Self> {
+        let space = node.control.machine.read_space().frozen()?;
+        let objects = hex::encode(rebuild::objects(&*space, |_| Ok(()))?);
+        let now = State { objects, ..state_of(&Moment::of(&*space)?) };
+        Ok(Self { group: GroupId::CONTROL, space, before, now, owned: BTreeSet::new(), deletions: 0 })
+    }
+
+    fn is_control(&self) -> bool {
+        self.group == GroupId::CONTROL
+    }
+}
+
+/// Fails unless this node holds a group, and still has the replica that it had after so many deletions.
+fn check_held(node: &Node, group: GroupId, deletions: u64) -> io::Result<()> {
+    if node.holds(group) && node.data.get(&group).is_none_or(|data| data.group.deletions() == deletions) {
+        return Ok(());
+    }
+    Err(delayed(format!("group {} has left node {}", group.name(), node.local.name)))
+}
+
+/// The members of a manifest that decide how its parts are written.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Order {
+    pub(super) prefix: String,
+    pub(super) is_full: bool,
+    pub(super) continues: bool,
+}
+
+/// The files of a part.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Segments {
+    pub(super) whole: Option<Segment>,
+    pub(super) news: Option<Segment>,
+    /// Whether they have everything since the last backup.
+    pub(super) continues: bool,
+}
+
+impl Segments {
+    pub(super) fn into_part(self, state: State) -> Part {
+        Part { whole: self.whole, news: self.news, state }
+    }
+}
+
+pub(super) struct PartWriter<'a> {
+    pub(super) node: &'a Node,
+    pub(super) to: &'a Destination,
+    pub(super) store: &'a dyn Store,
+    pub(super) order: &'a Order,
+}
+
+impl PartWriter<'_> {
+    /// Writes the segments of a part.
+    ///
+    /// # Errors
+    /// Has the kind `NotFound` if rows since the last backup are not kept any more: then only a full one is possible.
+    pub(super) fn write(&self, source: &Source) -> io::Result<Segments> {
+        let (mut news, mut continues) = (None, true);
+        if self.order.continues && moment_of(&source.before) != moment_of(&source.now) {
+            match self.write_increment(source) {
+                Ok(segment) => news = Some(segment),
+                // A full backup does without the increment. Only moments since the previous backup are then lost.
+                Err(error) if self.order.is_full && error.kind() == io::ErrorKind::NotFound => continues = false,
+                Err(error) => return Err(error),
+            }
+        }
+        let mut whole = None;
+        if self.order.is_full {
+            let mut out = self.create_segment(&format!("{}-whole", part_name(source.group)))?;
+            self.write_description(source, &mut out)?;
+            moment::whole(&*source.space, source.is_control(), |row| out.push(row))?;
+            whole = Some(out.finish()?);
+        }
+        check_held(self.node, source.group, source.deletions)?;
+        Ok(Segments { whole, news, continues })
+    }
+
+    pub(super) fn create_segment(&self, name: &str) -> io::Result<SegmentWriter> {
+        // Two nodes may write a backup of the same number for a moment. Only one manifest is stored, and it names the
+        // files of its own attempt.
+        let mut tag = [0; 4];
+        self.node.world.entropy.fill(&mut tag);
+        let file = format!("{}-{name}-{}.age", self.order.prefix, hex::encode(tag));
+        SegmentWriter::create(self.store, file, &*self.to.cipher)
+    }
+
+    /// Adds the cluster's description to the control plane's part, for those who restore without the cluster.
+    fn write_description(&self, source: &Source, out: &mut SegmentWriter) -> io::Result<()> {
+        if !source.is_control() {
+            return Ok(());
+        }
+        out.push((keys::META, keys::META_DESCRIPTION, Update::Put(self.node.cluster().to_toml().as_bytes())))
+    }
+
+    /// Writes the changes since the last backup. If an object of the control plane has changed, all are written.
+    fn write_increment(&self, source: &Source) -> io::Result<Segment> {
+        let (before, now) = (moment_of(&source.before), moment_of(&source.now));
+        let mut out = self.create_segment(&part_name(source.group))?;
+        if source.before.objects != source.now.objects {
+            self.write_description(source, &mut out)?;
+            rebuild::objects(&*source.space, |row| out.push(row))?;
+        }
+        moment::news(&*source.space, (&before, &now), self.node.region.origin(), |row| out.push(row))?;
+        if source.is_control() {
+            undo::news(&*source.space, before.audit_size..now.audit_size, |row| out.push(row))?;
+        } else {
+            self.write_fences(source, &mut out)?;
+        }
+        out.finish()
+    }
+
+    /// Adds the erasure fences that the control plane does not know of yet. They separate erased records from new ones.
+    fn write_fences(&self, source: &Source, out: &mut SegmentWriter) -> io::Result<()> {
+        let (control, here) = (self.node.control(), self.node.region.id);
+        let mut open =
+            control.erasures.iter().filter(|(_, one)| one.ended_ms.is_none() && one.subject != Subject::Tenant);
+        // Start at the first open erasure of records that lacks this region's report, or else after all known ones.
+        let unknown = control.erasures.last_key_value().map_or(0, |(id, _)| id + 1);
+        let first = open.find(|(id, _)| !control.is_fenced(**id, here)).map_or(unknown, |(id, _)| *id);
+        let (from, to) = (keys::erasure(first), keys::erasure(u64::MAX));
+        let rows = source.space.scan(keys::DUTY, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
+        rows.iter().try_for_each(|(key, value)| out.push((keys::DUTY, key, Update::Put(value))))
+    }
+}
+
+/// Describes a moment for a manifest.
+pub(crate) fn state_of(moment: &Moment) -> State {
+    let partition = |(id, (vector, hash)): (&PartitionId, &(VersionVector, [u8; 32]))| {
+        let vector = vector.iter().map(|(origin, last)| (origin.region.get(), origin.incarnation, last)).collect();
+        (id.get(), Partition { hash: hex::encode(hash), vector })
+    };
+    State {
+        partitions: moment.partitions.iter().map(partition).collect(),
+        audit_size: moment.audit_size,
+        audit_root: hex::encode(moment.audit_root),
+        event_next: moment.event_next,
+        joins: if moment.joins == [0; 32] { String::new() } else { hex::encode(moment.joins) },
+        objects: String::new(),
+    }
+}
+
+/// Returns the moment that a manifest describes.
+pub(super) fn moment_of(state: &State) -> Moment {
+    let hash = |text: &str| hex::decode(text).ok().and_then(|bytes| bytes.try_into().ok()).unwrap_or_default();
+    let partition = |(id, partition): (&u16, &Partition)| {
+        let origins = partition.vector.iter();
+        let vector = origins.map(|(region, begun, last)| (Origin::new(RegionId::new(*region), *begun), *last));
+        (PartitionId::new(*id), (vector.collect(), hash(&partition.hash)))
+    };
+    Moment {
+        partitions: state.partitions.iter().map(partition).collect(),
+        audit_size: state.audit_size,
+        audit_root: hash(&state.audit_root),
+        event_next: state.event_next,
+        joins: hash(&state.joins),
+    }
+}

@@ -1,0 +1,99 @@
+//! Has other nodes of the region back up the groups that this node does not hold. `holder` is the other side.
+
+use super::holder::{CatchUp, Failure, Take, Write};
+use super::part::{Order, Segments, delayed};
+use crate::manifest::State;
+use futures::future::try_join_all;
+use model::{GroupId, NodeId, PartitionId};
+use replica::Node;
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+use transport::LinkError;
+
+/// The number of requests in a row that a node may miss while it writes, and the pause after each.
+const MISSES_MAX: u32 = 3;
+const MISS_PAUSE: Duration = Duration::from_secs(1);
+
+/// A group, and the node that backs it up.
+#[derive(Clone, Copy)]
+pub(super) struct Remote {
+    pub(super) group: GroupId,
+    holder: NodeId,
+    /// The random number of this attempt.
+    ticket: u64,
+}
+
+impl Remote {
+    /// Chooses a holder for each group that this node does not hold.
+    pub(super) async fn all(node: &Node) -> io::Result<Vec<Self>> {
+        let mut searches = Vec::new();
+        for group in node.data.keys() {
+            if !node.holds(*group) {
+                searches.push(Self::find(node, *group));
+            }
+        }
+        try_join_all(searches).await
+    }
+
+    async fn find(node: &Node, group: GroupId) -> io::Result<Self> {
+        let found = node.locator.find(group).await;
+        let holder = found.ok_or_else(|| delayed(format!("no node that has group {} responds", group.name())))?.node;
+        let mut ticket = [0; 8];
+        node.world.entropy.fill(&mut ticket);
+        Ok(Self { group, holder, ticket: u64::from_le_bytes(ticket) })
+    }
+
+    /// Returns the same holder with another ticket, for a second attempt.
+    pub(super) const fn again(self) -> Self {
+        Self { ticket: self.ticket.wrapping_add(1), ..self }
+    }
+
+    /// Waits until the holder has applied all that the group has acknowledged.
+    pub(super) async fn catch_up(self, node: &Node) -> io::Result<()> {
+        match node.call(self.holder, &CatchUp(self.group)).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(without_leader(self.group)),
+            Err(error) => Err(self.lost(node, &error)),
+        }
+    }
+
+    /// Has the holder take the state. Returns it with the partitions that the group serves.
+    pub(super) async fn take(
+        self,
+        node: &Node,
+        before: State,
+        is_full: bool,
+    ) -> io::Result<(State, BTreeSet<PartitionId>)> {
+        let request = Take { group: self.group, ticket: self.ticket, before: serde_json::to_string(&before)?, is_full };
+        let response = node.call(self.holder, &request).await.map_err(|error| self.lost(node, &error))?;
+        let (state, owned) = response.map_err(Failure::into_error)?;
+        Ok((serde_json::from_str(&state)?, owned))
+    }
+
+    /// Has the holder write the state that it has taken. Waits for as long as it responds.
+    pub(super) async fn write(self, node: &Node, order: Order) -> io::Result<Segments> {
+        let (request, mut misses) = (Write { group: self.group, ticket: self.ticket, order }, 0);
+        loop {
+            match node.call(self.holder, &request).await {
+                Ok(Some(written)) => return written.map_err(Failure::into_error),
+                Ok(None) => misses = 0,
+                Err(error) if misses >= MISSES_MAX || matches!(error, LinkError::Refused(_)) => {
+                    return Err(self.lost(node, &error));
+                }
+                Err(_) => {
+                    misses += 1;
+                    tokio::time::sleep(MISS_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    fn lost(self, node: &Node, error: &LinkError) -> io::Error {
+        delayed(format!("node {} did not back up group {}: {error}", node.node_name(self.holder), self.group.name()))
+    }
+}
+
+pub(super) fn without_leader(group: GroupId) -> io::Error {
+    delayed(format!("group {} has no leader with a majority", group.name()))
+}

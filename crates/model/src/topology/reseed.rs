@@ -1,0 +1,170 @@
+//! The topology with which a restored cluster starts. Its nodes know only their description, and its logs begin anew.
+
+use super::{COPIES, Cuts, FormerNode, FormerRegion, Layout, Residence, Topology};
+use crate::cluster::Cluster;
+use crate::{GroupId, NodeId, PartitionId, RegionId, Tenant};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The number of epochs that a restore skips, because backups of other regions may know later ones.
+const EPOCHS_SKIPPED: u64 = 1_000;
+
+impl Topology {
+    /// Returns the topology that follows this one after a restore. `latest` is that of the last backup.
+    ///
+    /// # Errors
+    /// The description has a node or region that was gone at the restored moment, or gives an id to another region.
+    pub fn reseed(&self, latest: &Self, described: &Cluster, now_ms: u64) -> Result<Self, String> {
+        self.check_ids(latest, described)?;
+        let mut next = Self { epoch: self.epoch.max(latest.epoch) + EPOCHS_SKIPPED, ..Self::seed(described) };
+        for (id, member) in &mut next.members {
+            member.rack = self.members.get(id).and_then(|before| before.rack.clone());
+        }
+        next.layout = Layout { moved: self.layout.moved.clone(), ..next.spread() };
+        // Each region is back at a moment of its own moves, so a partition that has ever moved may be in any group.
+        let moved = [self, latest].into_iter().flat_map(|one| one.layout.moved.keys().chain(one.unsettled.keys()));
+        for partition in moved.copied().collect::<BTreeSet<PartitionId>>() {
+            let wanted = next.group_of(partition);
+            let others = (0..described.groups).map(GroupId::new).filter(|group| *group != wanted).collect();
+            next.unsettled.insert(partition, others);
+        }
+        next.finished.clone_from(&self.finished);
+        next.record_former(self, latest, now_ms);
+        Ok(next)
+    }
+
+    /// Takes a tenant over from the topology `before` the restore. Returns those of its regions that are left.
+    ///
+    /// A change of its regions ends where it is: regions that were copying the tenant erase their copy.
+    pub fn resettle(&mut self, before: &Self, tenant: &Tenant) -> Vec<RegionId> {
+        let exists = |region: &RegionId| self.cluster.region(*region).is_some();
+        let regions: Vec<RegionId> = tenant.allowed_regions.iter().copied().filter(exists).collect();
+        let old = before.residences.get(&tenant.id);
+        let others = old.into_iter().flat_map(|old| old.filling.union(&old.leaving)).copied();
+        let leaving = others.filter(|region| exists(region) && !regions.contains(region)).collect();
+        if old.is_some() || regions != tenant.allowed_regions {
+            self.residences.insert(tenant.id, Residence { epoch: self.epoch, leaving, ..Residence::default() });
+        }
+        regions
+    }
+
+    fn check_ids(&self, latest: &Self, described: &Cluster) -> Result<(), String> {
+        for region in &described.regions {
+            let (name, id) = (&region.name, region.id);
+            if self.former_regions.contains_key(&id) {
+                return Err(format!("region {name} has id = {}, which is that of a removed region", id.get()));
+            }
+            let is_known = |one: &&Self| one.cluster.region(id).is_some() || one.former_regions.contains_key(&id);
+            let mut names = [self, latest].into_iter().filter(is_known).map(|one| one.region_name(id));
+            if let Some(other) = names.find(|other| other != name) {
+                return Err(format!("region {name} has id = {}, which is that of region {other}", id.get()));
+            }
+        }
+        match described.nodes().find(|(_, node)| self.former_nodes.contains_key(&node.id)) {
+            Some((_, node)) => {
+                Err(format!("node {} has id = {}, which is that of a removed node", node.name, node.id.get()))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns voters for all groups: in different racks if possible, and the same number of groups for each node.
+    fn spread(&self) -> Layout {
+        let (mut layout, mut loads) = (Layout::default(), BTreeMap::new());
+        for region in self.cluster.regions.iter().map(|region| region.id) {
+            layout.control.extend(self.choose(region, &mut BTreeMap::new()));
+            for group in (0..self.cluster.groups).map(GroupId::new) {
+                layout.replicas.insert((region, group), self.choose(region, &mut loads));
+            }
+        }
+        layout
+    }
+
+    fn choose(&self, region: RegionId, loads: &mut BTreeMap<NodeId, u32>) -> Vec<NodeId> {
+        let rack = |node: NodeId| self.members.get(&node).and_then(|member| member.rack.as_deref());
+        let mut voters: Vec<NodeId> = Vec::new();
+        while voters.len() < COPIES {
+            let mates =
+                |node: NodeId| voters.iter().filter(|one| rack(node).is_some() && rack(**one) == rack(node)).count();
+            let free = self.nodes_in(region).into_iter().filter(|node| !voters.contains(node));
+            let Some(best) = free.min_by_key(|node| (mates(*node), loads.get(node).copied(), *node)) else { break };
+            *loads.entry(best).or_default() += 1;
+            voters.push(best);
+        }
+        voters
+    }
+
+    /// Records the nodes and regions that the description lacks, so that their ids are never used again.
+    fn record_former(&mut self, before: &Self, latest: &Self, now_ms: u64) {
+        let (mut nodes, mut regions) = (before.former_nodes.clone(), before.former_regions.clone());
+        nodes.extend(latest.former_nodes.clone());
+        // The changes that such a region had handed over since the restored moment are gone.
+        let lost = |name: &str| FormerRegion { name: name.to_owned(), at_ms: now_ms, cuts: Some(Cuts::new()) };
+        for region in before.cluster.regions.iter().chain(&latest.cluster.regions) {
+            regions.entry(region.id).or_insert_with(|| lost(&region.name));
+            for node in &region.nodes {
+                let (name, region) = (node.name.clone(), region.name.clone());
+                nodes.entry(node.id).or_insert(FormerNode { name, region, removed_ms: now_ms, destruction: None });
+            }
+        }
+        for (id, region) in &latest.former_regions {
+            regions.entry(*id).or_insert_with(|| lost(&region.name));
+        }
+        nodes.retain(|id, _| !self.members.contains_key(id));
+        regions.retain(|id, _| self.cluster.region(*id).is_none());
+        (self.former_nodes, self.former_regions) = (nodes, regions);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::TenantId;
+
+    /// Returns a cluster with five groups, and regions with these ids and nodes.
+    fn cluster(regions: &[(u16, &[u64])]) -> Cluster {
+        let mut text = "name = 'c'\nenvironment = 'qa'\ngroups = 5\n".to_owned();
+        for (region, nodes) in regions {
+            text += &format!("[[regions]]\nid = {region}\nname = 'r{region}'\n");
+            for id in *nodes {
+                text += &format!("[[regions.nodes]]\nid = {id}\nname = 'n{id}'\n");
+                text += &format!("link = 'h:{id}'\napi = 'h:{id}'\nmetrics = 'h:{}'\n", 100 + id);
+            }
+        }
+        Cluster::parse(&text).unwrap()
+    }
+
+    fn adopted(epoch: u64, regions: &[(u16, &[u64])]) -> Topology {
+        Topology { epoch, ..Topology::seed(&cluster(regions)) }
+    }
+
+    #[test]
+    fn the_described_nodes_share_the_groups_and_no_id_is_free_again() {
+        let (mut then, latest) = (adopted(3, &[(1, &[1, 2]), (2, &[3])]), adopted(9, &[(1, &[1, 4]), (3, &[5])]));
+        then.layout.moved.insert(PartitionId::new(7), GroupId::new(0));
+        let described = cluster(&[(1, &[1, 6, 7, 8, 9])]);
+        let next = then.reseed(&latest, &described, 50).unwrap();
+        assert!(next.epoch > latest.epoch && next.founding == described && next.layout.control.len() == COPIES);
+        for node in next.members.keys() {
+            assert_eq!(next.layout.replicas.values().filter(|voters| voters.contains(node)).count(), COPIES);
+        }
+        assert_eq!(next.group_of(PartitionId::new(7)), GroupId::new(0));
+        assert_eq!(next.unsettled[&PartitionId::new(7)].len(), 4);
+        assert!(next.former_nodes.keys().map(|id| id.get()).eq([2, 3, 4, 5]));
+        assert!(next.former_regions.keys().map(|id| id.get()).eq([2, 3]));
+        let again = |regions: &[(u16, &[u64])]| next.reseed(&next, &cluster(regions), 60).unwrap_err();
+        assert!(again(&[(1, &[1, 2])]).contains("removed node"));
+        assert!(again(&[(1, &[1]), (2, &[10])]).contains("removed region"));
+    }
+
+    #[test]
+    fn a_region_that_was_copying_a_tenant_erases_it() {
+        let [one, two, three] = [1, 2, 3].map(RegionId::new);
+        let (id, allowed_regions) = (TenantId::new(5), vec![three, one]);
+        let tenant = Tenant { id, name: "acme".into(), allowed_regions, continuity_class: 1, tables: Vec::new() };
+        let mut then = adopted(3, &[(1, &[1]), (2, &[2]), (3, &[3])]);
+        then.residences.insert(id, Residence { filling: [two].into(), ..Residence::default() });
+        let mut next = then.reseed(&then, &cluster(&[(1, &[1]), (2, &[2])]), 0).unwrap();
+        assert_eq!(next.resettle(&then, &tenant), [one]);
+        assert!(!next.receives(&tenant, two) && next.residences[&id].leaving.contains(&two));
+    }
+}
