@@ -43,6 +43,9 @@ pub struct ErasureView {
     pub backups_until_ms: Option<u64>,
     /// The regions that have to erase it.
     pub regions: Vec<ErasedRegion>,
+    /// The removed nodes whose disks may still have the data, and whose keys are not known to be destroyed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub undestroyed_nodes: Vec<String>,
     /// In the response to a request to erase records: the regions that may still show them, and erase them later.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending_regions: Vec<String>,
@@ -69,7 +72,7 @@ pub struct ErasedRegion {
     /// The number of old and new values that the node which finished has removed from the audit log.
     pub audit_values: Option<u64>,
     /// The time at which the last node of the region had destroyed the keys that opened the data, in Unix milliseconds.
-    /// None while one has not, or is not encrypted.
+    /// None while one has not, or is not encrypted. Removed nodes count too.
     pub keys_destroyed_ms: Option<u64>,
     /// The time after which no backup of the region has the data any more, in Unix milliseconds.
     pub backups_until_ms: Option<u64>,

@@ -3,6 +3,7 @@
 
 use super::Consumers;
 use super::round::{RetentionError, cutoff, held};
+use super::settled::Settled;
 use machine::control::retention::Kept;
 use machine::forget::PurgeCommand;
 use machine::values::ProgressOfRegions;
@@ -46,8 +47,9 @@ pub(super) async fn purge(
     ages: &mut Ages,
 ) -> Result<(), RetentionError> {
     let (held, progress, mut upto) = (held(node), data.machine.progress(), Vec::new());
+    let settled = Settled::of(node, data);
     for (partition, positions) in data.machine.positions() {
-        if held.contains(&partition) {
+        if held.contains(&partition) || !settled.has(partition) {
             continue;
         }
         for (origin, position) in positions {
@@ -79,9 +81,10 @@ pub(super) async fn purge(
     crate::retention::round::purge(node, data, PurgeCommand::Changes(upto)).await
 }
 
-/// Returns the last change of an origin that every other region has on disk.
+/// Returns the last change of an origin that every other region has on disk, also one that joins or is fenced.
 fn replicated_upto(node: &Node, progress: &ProgressOfRegions, partition: PartitionId, origin: Origin) -> u64 {
-    let others = node.cluster().regions.iter().filter(|region| region.id != node.region.id);
+    let cluster = node.cluster();
+    let others = cluster.regions.iter().filter(|region| region.id != node.region.id);
     let has = |region: &model::cluster::Region| {
         progress.get(&region.id).and_then(|partitions| partitions.get(&partition)).map_or(0, |known| known.get(origin))
     };

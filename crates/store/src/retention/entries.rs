@@ -9,14 +9,15 @@ use machine::draft::AuditDraft;
 use machine::forget::PurgeCommand;
 use machine::keys;
 use machine::log_writer::first_entry;
+use model::PartitionId;
 use replica::{DataGroup, Node};
 use std::io;
 use storage::StateStore;
 
 pub(super) async fn purge(node: &Node, data: &DataGroup, now_ms: u64) -> Result<(), RetentionError> {
     let control = node.control();
-    // An entry may be about any tenant of the group.
-    if control.retention.holds.keys().any(|tenant| node.group_of(*tenant) == data.group.id()) {
+    // An entry may be about any tenant that is or was in the group.
+    if control.retention.holds.keys().any(|tenant| has_entries(node, data, node.partition_of(*tenant))) {
         return Ok(());
     }
     let size = data.machine.audit_head().0;
@@ -24,6 +25,14 @@ pub(super) async fn purge(node: &Node, data: &DataGroup, now_ms: u64) -> Result<
         crate::retention::round::purge(node, data, PurgeCommand::Entries(before, draft(node))).await?;
     }
     Ok(())
+}
+
+/// Returns whether a group has or had a partition. The home group learns of a move after the new group has opened it.
+fn has_entries(node: &Node, data: &DataGroup, partition: PartitionId) -> bool {
+    let group = data.group.id();
+    data.machine.owns(partition)
+        || node.group_of_partition(partition) == group
+        || node.home().machine.former_groups(partition).contains(&group)
 }
 
 pub(super) async fn purge_of_control(node: &Node, now_ms: u64) -> Result<(), RetentionError> {

@@ -12,6 +12,7 @@ pub mod routes;
 mod rows;
 mod scan;
 mod settings;
+mod settled;
 pub mod task;
 mod versions;
 

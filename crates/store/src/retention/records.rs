@@ -3,12 +3,13 @@
 use super::expiry::Expiry;
 use super::round::{RetentionError, cutoff_at, purge};
 use super::scan::{Rows, TIME_BUDGET, decode_record, is_end, rows};
+use super::settled::Settled;
 use super::versions;
 use machine::control::erasure::Subject;
 use machine::control::retention::Kept;
 use machine::forget::{PurgeCommand, is_forgettable};
 use machine::{Defect, keys};
-use model::{PartitionId, TableId, TenantId, VersionVector};
+use model::{PartitionId, RegionId, TableId, TenantId, VersionVector};
 use replica::{DataGroup, Node};
 use std::collections::BTreeMap;
 use std::io;
@@ -19,6 +20,8 @@ type Vectors = BTreeMap<PartitionId, VersionVector>;
 /// The progress of the leader of a group.
 #[derive(Default)]
 pub(super) struct Sweep {
+    /// The group's partitions with their generations, and the regions. The other members are valid only for these.
+    scope: (Vec<(PartitionId, u64)>, Vec<RegionId>),
     /// The keys after which the scans of stored responses (`request`) and of records (`record`) resume.
     pub(super) request: Vec<u8>,
     record: Vec<u8>,
@@ -36,7 +39,7 @@ pub(super) async fn sweep(node: &Node, data: &DataGroup, sweep: &mut Sweep, now_
     loop {
         let rows = rows(data, keys::DATA, (&sweep.record, None))?;
         sweep.record = rows.last().filter(|_| !is_end(&rows)).map(|(key, _)| key.clone()).unwrap_or_default();
-        let (deletions, expired) = sweep.find(node, &expiry, &rows, now_ms)?;
+        let (deletions, expired) = sweep.find(node, (&Settled::of(node, data), &expiry), &rows, now_ms)?;
         for command in deletions {
             purge(node, data, command).await?;
         }
@@ -53,10 +56,22 @@ pub(super) async fn sweep(node: &Node, data: &DataGroup, sweep: &mut Sweep, now_
 type Keys = BTreeMap<(TenantId, TableId), Vec<String>>;
 
 impl Sweep {
+    /// Begins again if a partition or a region has come or gone. `candidate` could wait for its changes for ever.
+    pub(super) fn follow(&mut self, node: &Node, data: &DataGroup) {
+        let owned = (0..node.shape.partitions).map(PartitionId::new).filter(|partition| data.machine.owns(*partition));
+        let partitions = owned.map(|partition| (partition, data.machine.generation(partition))).collect();
+        let regions = node.cluster().regions.iter().map(|region| region.id).collect();
+        let scope: (Vec<_>, Vec<_>) = (partitions, regions);
+        if self.scope != scope {
+            *self = Self { scope, ..Self::default() };
+        }
+    }
+
     /// Advances `stable`, up to which tombstones may be purged: each region has the deletions, and all writes that are
     /// concurrent with them are here. The latter is known a round later. The `Defect` is a bug that tests plant.
     fn advance_stable(&mut self, node: &Node, data: &DataGroup) {
-        let (here, progress) = (Vectors::clone(&data.machine.vectors()), data.machine.progress());
+        let (mut here, progress) = (Vectors::clone(&data.machine.vectors()), data.machine.progress());
+        here.retain(|partition, _| data.machine.owns(*partition));
         if data.machine.has(Defect::DeletionForgotten) {
             self.stable = here;
             return;
@@ -74,7 +89,8 @@ impl Sweep {
         // The next candidate: the minimum (`meet`) of all regions' vectors, and the maximum (`join`) of the others'.
         let (mut everywhere, mut anywhere) = (here, Vectors::new());
         for region in node.cluster().regions.iter().filter(|region| region.id != node.region.id) {
-            let known = progress.get(&region.id).cloned().unwrap_or_default();
+            let mut known = progress.get(&region.id).cloned().unwrap_or_default();
+            known.retain(|partition, _| data.machine.owns(*partition));
             for (partition, all) in &mut everywhere {
                 *all = all.meet(known.get(partition).unwrap_or(&VersionVector::new()));
             }
@@ -89,7 +105,7 @@ impl Sweep {
     fn find(
         &self,
         node: &Node,
-        expiry: &Expiry<'_>,
+        (settled, expiry): (&Settled, &Expiry<'_>),
         rows: &Rows,
         now_ms: u64,
     ) -> io::Result<(Vec<PurgeCommand>, Keys)> {
@@ -107,6 +123,9 @@ impl Sweep {
         for (row, value) in rows {
             let ((tenant, table, key), record) = (keys::parse_record(row), decode_record(value)?);
             let partition = node.partition_of(tenant);
+            if !settled.has(partition) {
+                continue;
+            }
             let stable = self.stable.get(&partition).unwrap_or(&nothing);
             // Forgettable: only a tombstone is left, which `stable` covers and which is older than `before`.
             if is_forgettable(&record, stable, before) && !is_erased(tenant, table, key) {

@@ -2,8 +2,10 @@
 
 use super::records::Sweep;
 use super::round::{RetentionError, cutoff_at, purge};
+use super::settled::Settled;
 use machine::control::retention::Kept;
 use machine::forget::PurgeCommand;
+use model::TenantId;
 use replica::{DataGroup, Node};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -15,7 +17,12 @@ const TIME_BUDGET: Duration = Duration::from_secs(2);
 pub(super) async fn purge_requests(node: &Node, data: &DataGroup, sweep: &mut Sweep) -> Result<(), RetentionError> {
     let (now_ms, until) = (node.world.clock.wall_ms(), Instant::now() + TIME_BUDGET);
     loop {
-        let (requests, next) = data.machine.outdated_requests(&sweep.request, now_ms, ROWS)?;
+        let (mut requests, next) = data.machine.outdated_requests(&sweep.request, now_ms, ROWS)?;
+        let settled = Settled::of(node, data);
+        // A key begins with the id of its tenant.
+        requests.retain(|key| {
+            key.first_chunk().is_some_and(|id| settled.has_tenant(TenantId::new(u64::from_be_bytes(*id))))
+        });
         if !requests.is_empty() {
             purge(node, data, PurgeCommand::Requests(requests)).await?;
         }
@@ -30,7 +37,8 @@ pub(super) async fn purge_requests(node: &Node, data: &DataGroup, sweep: &mut Sw
 
 pub(super) async fn purge_conflicts(node: &Node, data: &DataGroup, now_ms: u64) -> Result<(), RetentionError> {
     let (control, before) = (node.control(), cutoff_at(node, Kept::Conflicts, now_ms));
-    let may_purge = |tenant| node.group_of(tenant) == data.group.id() && !control.retention.holds.contains_key(&tenant);
+    let settled = Settled::of(node, data);
+    let may_purge = |tenant| settled.has_tenant(tenant) && !control.retention.holds.contains_key(&tenant);
     for tenant in control.tenants.keys().copied().filter(|tenant| may_purge(*tenant)) {
         if data.machine.has_conflicts_before(tenant, before)? {
             purge(node, data, PurgeCommand::Conflicts(tenant, before)).await?;

@@ -15,6 +15,7 @@ use machine::compat::since;
 use machine::control::Control;
 use machine::control::retention::Kept;
 use model::GroupId;
+use replica::raft::batch::ProposeFailed;
 use replica::{DataGroup, Node};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,8 +57,13 @@ pub async fn run(topic: Arc<Retention>) {
                 sweeps.remove(group);
                 continue;
             }
-            if let Err(error) = round(node, consumers, data, sweeps.entry(*group).or_default(), now_ms).await {
-                tracing::warn!(group = group.name(), %error, "expired data could not be purged; retrying");
+            match round(node, consumers, data, sweeps.entry(*group).or_default(), now_ms).await {
+                // The partition's next group purges it.
+                Ok(()) | Err(RetentionError::Refused(ProposeFailed::Moved)) => {}
+                Err(RetentionError::Disk(error)) if error.kind() == machine::tenure::MOVED => {}
+                Err(error) => {
+                    tracing::warn!(group = group.name(), %error, "expired data could not be purged; retrying")
+                }
             }
         }
     }
@@ -86,6 +92,7 @@ async fn round(
     sweep: &mut Sweep,
     now_ms: Option<u64>,
 ) -> Result<(), RetentionError> {
+    sweep.follow(node, data);
     changes::purge(node, consumers, data, &mut sweep.ages).await?;
     if data.group.id() == node.home_id() {
         events::purge(node, consumers, data).await?;

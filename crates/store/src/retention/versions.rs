@@ -3,6 +3,7 @@
 use super::decide::is_destroyed;
 use super::round::{RetentionError, purge};
 use super::scan::{Rows, TIME_BUDGET, decode_record, is_end, rows};
+use super::settled::Settled;
 use machine::control::destroy::Discarded;
 use machine::forget::PurgeCommand;
 use machine::keys;
@@ -24,13 +25,13 @@ pub(super) struct Pass {
 pub(super) async fn sweep(node: &Node, data: &DataGroup, pass: &mut Pass, now_ms: u64) -> Result<(), RetentionError> {
     let until = Instant::now() + TIME_BUDGET;
     loop {
-        let control = node.control();
+        let (control, settled) = (node.control(), Settled::of(node, data));
         // A table that the control plane has decided to destroy keeps versions for 0 days.
         let days = |tenant, table| {
             let is_kept = !is_destroyed(node, Discarded::Table(tenant, table));
             let details = control.details(tenant, table).filter(|_| is_kept);
             let is_held = control.retention.holds.contains_key(&tenant);
-            (!is_held).then(|| details.map_or(0, |details| details.history_days))
+            (!is_held && settled.has_tenant(tenant)).then(|| details.map_or(0, |details| details.history_days))
         };
         let rows = rows(data, keys::HISTORY, (pass.after.as_deref().unwrap_or(b"v"), Some(b"w")))?;
         let versions = pass.outdated(&rows, now_ms, days)?;
@@ -46,7 +47,7 @@ pub(super) async fn sweep(node: &Node, data: &DataGroup, pass: &mut Pass, now_ms
 
 impl Pass {
     /// Returns the keys of the expired versions in `rows`, where each record's are newest first. The first one before
-    /// the cutoff stays, because it was still valid at the cutoff. `days` is `None` under a legal hold.
+    /// the cutoff stays, because it was still valid at the cutoff. `days` is `None` if all of them stay.
     fn outdated(
         &mut self,
         rows: &Rows,

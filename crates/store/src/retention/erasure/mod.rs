@@ -1,6 +1,9 @@
 //! Erasure of tenants, and of the records of persons. Start at [`task`], which lists the steps.
 
+mod former;
 mod records;
 mod requests;
 pub mod task;
 mod values;
+
+pub use former::register;

@@ -11,10 +11,10 @@ use identity::Action;
 use machine::Defect;
 use machine::control::destroy::Discarded;
 use machine::control::erasure::{Erasure, ErasureChange, Subject};
+use machine::control::rotation::Rotation;
 use machine::control::{Control, ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::{RegionId, Table, TableId, Tenant, TenantId, limit};
-use replica::Node;
 use replica::audit_log::record::described;
 use replica::problems::failed_in_control;
 use replica::raft::batch::ProposeFailed;
@@ -111,13 +111,18 @@ impl Retention {
         let control = self.node.control();
         let owner = control.tenants.get(&erasure.tenant);
         let all: Vec<RegionId> = self.node.cluster().regions.iter().map(|region| region.id).collect();
+        // Regions may have come and gone since the end.
+        let regions: Vec<RegionId> = match erasure.ended_ms.is_some() && control.topology.is_adopted() {
+            true => erasure.regions.keys().copied().collect(),
+            false => owner.iter().flat_map(|owner| erasure.expected(owner, &all)).collect(),
+        };
         let region = |region: RegionId| {
             let erased = erasure.regions.get(&region);
             ErasedRegion {
                 region: self.node.region_name(region),
                 erased_ms: erased.map(|erased| erased.at_ms),
                 audit_values: erased.map(|erased| erased.values),
-                keys_destroyed_ms: keys_destroyed_ms(&self.node, id, region),
+                keys_destroyed_ms: keys_destroyed_ms(&control, id, region),
                 backups_until_ms: erased.and_then(|erased| erased.backups_until_ms),
             }
         };
@@ -142,7 +147,8 @@ impl Retention {
             deleted: erasure.deleted.is_some(),
             ended_ms: erasure.ended_ms,
             backups_until_ms: until.filter(|_| erasure.ended_ms.is_some()),
-            regions: owner.iter().flat_map(|owner| erasure.expected(owner, &all)).map(region).collect(),
+            regions: regions.into_iter().map(region).collect(),
+            undestroyed_nodes: undestroyed_nodes(&control, id, erasure),
             pending_regions: Vec::new(),
         }
     }
@@ -189,12 +195,35 @@ fn copies(control: &Control, erasure: &Erasure, table: TableId) -> Vec<String> {
     others.filter(has_records).map(|other| other.name.clone()).collect()
 }
 
-/// Returns the time at which all nodes of a region had destroyed their old keys, in the key rotation for an erasure.
-fn keys_destroyed_ms(node: &Node, erasure: u64, region: RegionId) -> Option<u64> {
-    let control = node.control();
-    let rotation = control.rotations.values().find(|rotation| rotation.erasures.contains(&erasure))?;
-    node.cluster().region(region)?.nodes.iter().try_fold(0, |last_ms, node| {
-        let done = rotation.nodes.get(&node.id).filter(|done| !done.destroyed.is_empty())?;
-        Some(done.at_ms.max(last_ms))
-    })
+/// Returns the key rotation that destroys the keys of an erasure.
+fn rotation_of(control: &Control, erasure: u64) -> Option<&Rotation> {
+    control.rotations.values().find(|rotation| rotation.erasures.contains(&erasure)).map(|rotation| &**rotation)
+}
+
+/// Returns the time at which all nodes of a region had destroyed their old keys, in the key rotation for an erasure or
+/// at their removal.
+fn keys_destroyed_ms(control: &Control, erasure: u64, region: RegionId) -> Option<u64> {
+    let (topology, rotation) = (&control.topology, rotation_of(control, erasure)?);
+    let name = topology.region_name(region);
+    let present = topology.nodes_in(region).into_iter().map(|node| rotation.destroyed_ms(node));
+    let former = topology
+        .former_nodes
+        .iter()
+        .filter(|(_, former)| former.region == name)
+        .map(|(node, former)| rotation.destroyed_ms(*node).or(former.is_unreadable().then_some(former.removed_ms)));
+    present.chain(former).try_fold(0, |last_ms: u64, at_ms| Some(last_ms.max(at_ms?))).filter(|last_ms| *last_ms > 0)
+}
+
+/// Returns the names of the removed nodes whose disks may still have the data of an erasure, with a key that opens it.
+fn undestroyed_nodes(control: &Control, id: u64, erasure: &Erasure) -> Vec<String> {
+    let (topology, rotation) = (&control.topology, rotation_of(control, id));
+    // A tenant whose regions have changed may have been in any.
+    let is_anywhere = erasure.subject == Subject::Tenant || topology.residences.contains_key(&erasure.tenant);
+    let allowed = control.tenants.get(&erasure.tenant).into_iter().flat_map(|owner| &owner.allowed_regions);
+    let allowed: Vec<String> = allowed.map(|region| topology.region_name(*region)).collect();
+    let left = topology.former_nodes.iter().filter(|(node, former)| {
+        let is_done = rotation.is_some_and(|rotation| rotation.destroyed_ms(**node).is_some());
+        !is_done && !former.is_unreadable() && (is_anywhere || allowed.contains(&former.region))
+    });
+    left.map(|(_, former)| former.name.clone()).collect()
 }

@@ -16,6 +16,9 @@
 //! change 7. Once `eu` has both, it deletes the records in changes 41 and 42, and reports `deleted = {eu: 42, us: 7}`.
 //! Each region purges once its own vector covers that, and reports when its change log has none of those changes.
 //!
+//! Steps 2 to 4 wait while the partition or one of its tenants is being copied. A region that gets or loses the tenant
+//! raises no fence, since it writes nothing.
+//!
 //! A restore from backups brings erased data back, and so restarts the erasure. `control.cuts` then keeps the fences of
 //! the first run, which tell erased records from new ones with the same keys. `Defect` branches are bugs that tests
 //! plant.
@@ -24,6 +27,7 @@ use crate::catalog::purge;
 use crate::replication::home;
 use crate::retention::Retention;
 use crate::retention::decide::is_destroyed;
+use crate::retention::settled::Settled;
 use machine::command::{Command, Outcome};
 use machine::compat::since;
 use machine::control::ControlCommand;
@@ -33,7 +37,8 @@ use machine::draft::AuditDraft;
 use machine::erase::EraseCommand;
 use machine::fence::{ErasedRecords, Fence};
 use machine::{Defect, keys};
-use model::{PartitionId, TableId, Tenant, TenantId, VersionVector};
+use model::topology::{RegionState, Residence};
+use model::{GroupId, PartitionId, RegionId, TableId, Tenant, TenantId, VersionVector};
 use replica::raft::batch::ProposeFailed;
 use replica::{DataGroup, Node};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,11 +58,18 @@ pub(crate) enum ErasureError {
     Disk(#[from] io::Error),
     #[error(transparent)]
     Refused(#[from] ProposeFailed),
+    #[error("group {0}, which had the tenant before, has not erased its audit values")]
+    Former(GroupId),
 }
+
+/// A tenant's group, the generation of its partition there, and the last change of its regions.
+type Place = (GroupId, u64, Option<Residence>);
 
 /// The progress of the leader of a tenant's group with one erasure. Another leader begins again.
 #[derive(Default)]
 struct Progress {
+    /// The place of the data to which the other members refer.
+    place: Place,
     /// The changes of this region before its fence, until they are reported.
     fenced: Option<VersionVector>,
     /// The changes up to the deletion of a tenant's last record, until they are reported.
@@ -124,8 +136,8 @@ pub async fn raise_fences(node: &Node) {
         let is_open = erasure.ended_ms.is_none();
         let is_of_records = erasure.subject != Subject::Tenant;
         if is_here && is_open && is_of_records {
-            let (group, command) = (node.group_of(erasure.tenant), own_fence(node, *id, erasure));
-            while node.propose_and_apply(group, &command).await.is_err() {
+            let command = own_fence(node, *id, erasure);
+            while node.propose_and_apply(node.group_of(erasure.tenant), &command).await.is_err() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
@@ -156,8 +168,12 @@ pub(super) struct Work<'a> {
 impl Work<'_> {
     /// Takes the steps that are possible now, and returns early at the first one that has to wait.
     async fn advance(&self, progress: &mut Progress) -> Result<(), ErasureError> {
+        let place = self.place();
+        if progress.place != place {
+            *progress = Progress { place, ..Progress::default() };
+        }
         // Step 1. It comes before the check for a legal hold, because clients may use the erased keys again.
-        let is_leader = self.data.group.is_leader();
+        let is_leader = self.data.group.is_leader() && self.data.machine.owns(self.partition());
         if is_leader && !self.fence(progress).await? {
             return Ok(());
         }
@@ -170,7 +186,7 @@ impl Work<'_> {
             self.purge_values_of_control().await?;
         }
         let is_region_done = self.erasure.regions.contains_key(&self.node.region.id);
-        if is_leader && !is_region_done {
+        if is_leader && !is_region_done && self.is_at_rest()? {
             self.erase_in_region(progress).await?;
         }
         Ok(())
@@ -185,7 +201,7 @@ impl Work<'_> {
         }
         // Every region waits until the deletions are reported and have arrived here.
         let Some(deleted) = &self.erasure.deleted else { return Ok(()) };
-        if !self.vector().covers(deleted) {
+        if !self.vector().covers(deleted) && !self.is_bystander() {
             return Ok(());
         }
         // Step 3. Retention, not this task, removes the changes and the events.
@@ -194,8 +210,41 @@ impl Work<'_> {
         if is_in_change_log || self.has_events()? {
             return Ok(());
         }
-        // Step 4.
+        // Step 4. A copy that has begun meanwhile may have rows from before the purge.
+        if !self.is_at_rest()? || self.place() != progress.place {
+            return Ok(());
+        }
         self.report_erased(values).await
+    }
+
+    fn place(&self) -> Place {
+        (self.data.group.id(), self.data.machine.generation(self.partition()), self.residence())
+    }
+
+    fn residence(&self) -> Option<Residence> {
+        self.node.known.with(|topology| topology.residences.get(&self.owner.id).cloned())
+    }
+
+    /// Returns whether no copy of the partition is being made, and no records are left of a tenant that leaves this
+    /// region. Their deletions do not reach it any more.
+    fn is_at_rest(&self) -> io::Result<bool> {
+        let is_leaving = self.residence().is_some_and(|residence| residence.leaving.contains(&self.node.region.id));
+        let has_leftovers = is_leaving && self.data.machine.has_records(self.owner.id)?;
+        Ok(!has_leftovers && Settled::of(self.node, self.data).has(self.partition()))
+    }
+
+    /// Returns whether this region has never had records of an erased tenant. It may have joined after their deletion.
+    fn is_bystander(&self) -> bool {
+        let has_never_had = !self.owner.allows(self.node.region.id) && self.residence().is_none();
+        self.is_of_tenant() && has_never_had && self.node.is_adopted()
+    }
+
+    /// Returns the other regions, except those that are still joining, and so have only the platform's data.
+    fn others(&self) -> Vec<RegionId> {
+        let topology = self.node.topology();
+        let is_joining = |region: &RegionId| matches!(topology.regions.get(region), Some(RegionState::Joining { .. }));
+        let all = topology.cluster.regions.iter().map(|region| region.id);
+        all.filter(|region| *region != self.node.region.id && !is_joining(region)).collect()
     }
 
     /// Raises this region's fence and reports it. Returns `true` once the control plane has it, or none is needed.
@@ -216,7 +265,7 @@ impl Work<'_> {
             }
         }
         // All regions will wait for these changes, so another region must have them in case this one loses its disks.
-        let is_only_region = self.node.cluster().regions.len() == 1;
+        let is_only_region = self.others().is_empty();
         let is_safe = |changes: &VersionVector| is_only_region || self.regions_with(changes) > 0;
         if let Some(changes) = progress.fenced.clone().filter(is_safe) {
             self.report(ErasureChange::Fenced(self.id, self.node.region.id, changes)).await?;
@@ -266,7 +315,7 @@ impl Work<'_> {
         }
         // The report waits until all other regions have the deletions: a snapshot from one that lacks them would bring
         // counters back.
-        let others = self.node.cluster().regions.len() - 1;
+        let others = self.others().len();
         if let Some(changes) = progress.deleting.take_if(|changes| self.regions_with(changes) == others) {
             self.report(ErasureChange::Deleted(self.id, changes)).await?;
         }
@@ -282,8 +331,8 @@ impl Work<'_> {
     /// Returns the number of other regions that have these changes.
     fn regions_with(&self, changes: &VersionVector) -> usize {
         let (confirmed, nothing) = (self.data.machine.progress(), VersionVector::new());
-        let others = self.node.cluster().regions.iter().filter(|region| region.id != self.node.region.id);
-        let vectors = others.map(|region| confirmed.get(&region.id).and_then(|all| all.get(&self.partition())));
+        let others = self.others().into_iter();
+        let vectors = others.map(|region| confirmed.get(&region).and_then(|all| all.get(&self.partition())));
         vectors.filter(|vector| vector.unwrap_or(&nothing).covers(changes)).count()
     }
 
@@ -310,14 +359,16 @@ impl Work<'_> {
     async fn purge_once(&self, progress: &mut Progress, deleted: &VersionVector) -> Result<Option<u64>, ErasureError> {
         let has_new_deletions = progress.deleted.as_ref() != Some(deleted);
         if has_new_deletions {
-            *progress = Progress { deleted: Some(deleted.clone()), ..Progress::default() };
+            let place = std::mem::take(&mut progress.place);
+            *progress = Progress { place, deleted: Some(deleted.clone()), ..Progress::default() };
         }
         let was_purged = progress.values.is_some();
         if !was_purged || self.has_rows_again()? {
             if !self.purge_rest(deleted).await? {
                 return Ok(None);
             }
-            progress.values = Some(self.purge_values().await?);
+            let own = self.purge_values().await?;
+            progress.values = Some(own + self.purge_former_values().await?);
         }
         Ok(progress.values)
     }

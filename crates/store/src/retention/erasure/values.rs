@@ -2,9 +2,11 @@
 
 use super::task::{ErasureError, Work};
 use audit::AuditEvent;
-use machine::control::erasure::{ErasureChange, Subject};
+use machine::control::Control;
+use machine::control::erasure::{Erasure, ErasureChange, Subject};
 use machine::erase::EraseCommand;
 use machine::keys;
+use model::Tenant;
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Bound;
@@ -17,7 +19,7 @@ const VALUES_BYTES: usize = 4 << 20;
 
 /// Matches the audit entries whose values must be erased.
 #[derive(Default)]
-struct Matcher {
+pub(super) struct Matcher {
     tenant: String,
     /// The resource names of the erased records; `None` if the whole tenant is erased.
     records: Option<BTreeSet<String>>,
@@ -30,6 +32,30 @@ struct Matcher {
 }
 
 impl Matcher {
+    pub(super) fn of(control: &Control, id: u64, erasure: &Erasure, owner: &Tenant) -> Self {
+        let tenant = owner.name.clone();
+        let Subject::Records(records) = &erasure.subject else {
+            let users = control.users.values().filter(|account| account.tenant == owner.id);
+            let users = users.map(|account| format!("users/{}", account.login)).collect();
+            return Self { tenant, records: None, listed: Vec::new(), users, until_ms: None };
+        };
+        let (mut named, mut listed) = (BTreeSet::new(), Vec::new());
+        for (table, keys) in records {
+            let Some(table) = control.all_tables(owner.id).find(|known| known.id == *table) else { continue };
+            let former = control.former_names.get(&(owner.id, table.id)).into_iter().flatten();
+            for location in former.chain([&table.name]).map(|name| format!("tenants/{tenant}/tables/{name}")) {
+                named.extend(keys.iter().map(|key| format!("{location}/records/{key}")));
+                // Reads list what was seen as `KEY@VERSION`.
+                let quoted =
+                    |key: &String| serde_json::json!(format!("{key}@")).to_string().trim_end_matches('"').to_owned();
+                listed.extend(keys.iter().map(|key| (location.clone(), quoted(key))));
+            }
+        }
+        // Only an erasure that a restore has restarted is in `cuts`.
+        let until_ms = control.cuts.get(&id).and_then(|cut| cut.ended_ms);
+        Self { tenant, records: Some(named), listed, users: BTreeSet::new(), until_ms }
+    }
+
     /// Returns whether an entry is about the erased data. `detail` reads its old and new values.
     fn matches(&self, event: &AuditEvent, detail: impl FnOnce() -> io::Result<Option<Vec<u8>>>) -> io::Result<bool> {
         let resource = event.resource.as_deref().unwrap_or_default();
@@ -60,29 +86,7 @@ impl Matcher {
 
 impl Work<'_> {
     fn matcher(&self) -> Matcher {
-        let tenant = self.owner.name.clone();
-        let Subject::Records(records) = &self.erasure.subject else {
-            let control = self.node.control();
-            let users = control.users.values().filter(|account| account.tenant == self.owner.id);
-            let users = users.map(|account| format!("users/{}", account.login)).collect();
-            return Matcher { tenant, records: None, listed: Vec::new(), users, until_ms: None };
-        };
-        let (mut named, mut listed) = (BTreeSet::new(), Vec::new());
-        let control = self.node.control();
-        for (table, keys) in records {
-            let Some(table) = control.all_tables(self.owner.id).find(|known| known.id == *table) else { continue };
-            let former = control.former_names.get(&(self.owner.id, table.id)).into_iter().flatten();
-            for location in former.chain([&table.name]).map(|name| format!("tenants/{tenant}/tables/{name}")) {
-                named.extend(keys.iter().map(|key| format!("{location}/records/{key}")));
-                // Reads list what was seen as `KEY@VERSION`.
-                let quoted =
-                    |key: &String| serde_json::json!(format!("{key}@")).to_string().trim_end_matches('"').to_owned();
-                listed.extend(keys.iter().map(|key| (location.clone(), quoted(key))));
-            }
-        }
-        // Only an erasure that a restore has restarted is in `cuts`.
-        let until_ms = control.cuts.get(&self.id).and_then(|cut| cut.ended_ms);
-        Matcher { tenant, records: Some(named), listed, users: BTreeSet::new(), until_ms }
+        Matcher::of(&self.node.control(), self.id, self.erasure, self.owner)
     }
 
     /// Removes the values from the log of the tenant's group. Returns how many there were.
@@ -93,8 +97,7 @@ impl Work<'_> {
             let found = find(&*space, &matcher, &mut next, size)?;
             if !found.is_empty() {
                 count += found.len() as u64;
-                let row = |entry: u64| (keys::AUDIT_DETAIL.0, keys::number(entry).to_vec());
-                self.erase(EraseCommand::Rows(found.into_iter().map(row).collect())).await?;
+                self.erase(removal(found)).await?;
             }
             tokio::task::yield_now().await;
         }
@@ -120,8 +123,13 @@ impl Work<'_> {
     }
 }
 
+/// Returns the command that removes the values of these entries.
+pub(super) fn removal(entries: Vec<u64>) -> EraseCommand {
+    EraseCommand::Rows(entries.into_iter().map(|entry| (keys::AUDIT_DETAIL.0, keys::number(entry).to_vec())).collect())
+}
+
 /// Scans one batch of entries from `next`, which it advances. Returns the indexes of those with values to erase.
-fn find(space: &dyn StateStore, matcher: &Matcher, next: &mut u64, size: u64) -> io::Result<Vec<u64>> {
+pub(super) fn find(space: &dyn StateStore, matcher: &Matcher, next: &mut u64, size: u64) -> io::Result<Vec<u64>> {
     let (from, to) = (keys::number(*next), keys::number(size));
     let range = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
     let leaves = space.scan(keys::AUDIT_LEAF, range.0, range.1, false, ENTRIES)?;

@@ -1,0 +1,93 @@
+//! Erases old and new values from the audit logs of the groups that a partition has left. Its entries stay there.
+
+use super::task::{ErasureError, Work};
+use super::values::{Matcher, find, removal};
+use machine::command::Command;
+use machine::forget::PurgeCommand;
+use model::GroupId;
+use replica::Node;
+use replica::call::{Call, Calls};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use transport::Peer;
+
+/// The time after which a request begins no further batch. The next request continues.
+const STEP_TIME: Duration = Duration::from_secs(1);
+/// The highest number of batches of one request.
+const STEP_BATCHES: usize = 64;
+
+/// Asks a holder of a group to erase the values of an erasure, from the entry `next` on.
+#[derive(Serialize, Deserialize)]
+struct PurgeValues {
+    erasure: u64,
+    group: GroupId,
+    next: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Purged {
+    count: u64,
+    /// The entry to continue with; `None` at the end of the log.
+    next: Option<u64>,
+}
+
+impl Call for PurgeValues {
+    const NAME: &'static str = "erasure.values";
+    const TIMEOUT: Duration = Duration::from_secs(20);
+    /// `None` if it has to be tried again later.
+    type Response = Option<Purged>;
+}
+
+/// Registers the handler of the requests of other nodes.
+pub fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, answer);
+}
+
+async fn answer(node: Arc<Node>, _: Peer, request: PurgeValues) -> Option<Option<Purged>> {
+    Some(step(&node, request).await)
+}
+
+impl Work<'_> {
+    /// Removes the values from all former groups of the tenant's partition. Returns how many there were.
+    pub(super) async fn purge_former_values(&self) -> Result<u64, ErasureError> {
+        let (node, mut count) = (self.node, 0);
+        let mut groups = node.home().machine.former_groups(node.partition_of(self.owner.id));
+        groups.remove(&self.data.group.id());
+        for group in groups {
+            let mut position = Some(0);
+            while let Some(next) = position {
+                let response = node.call_holder(group, &PurgeValues { erasure: self.id, group, next }).await;
+                let purged = response.ok().flatten().ok_or(ErasureError::Former(group))?;
+                (count, position) = (count + purged.count, purged.next);
+            }
+        }
+        Ok(count)
+    }
+}
+
+async fn step(node: &Node, request: PurgeValues) -> Option<Purged> {
+    let PurgeValues { erasure: id, group, mut next } = request;
+    let (control, data) = (node.control(), node.data.get(&group).filter(|_| node.holds(group))?);
+    let erasure = control.erasures.get(&id).filter(|_| !control.is_held(id))?;
+    let matcher = Matcher::of(&control, id, erasure, control.tenants.get(&erasure.tenant)?);
+    // A replica that lags or is deleted meanwhile would miss entries.
+    let deletions = data.group.deletions();
+    data.group.wait_applied(data.group.read_index().await?).await.ok()?;
+    let (space, size, until) = (data.machine.read_space(), data.machine.audit_head().0, Instant::now() + STEP_TIME);
+    let mut count = 0;
+    for _ in 0..STEP_BATCHES {
+        if next >= size || Instant::now() >= until {
+            break;
+        }
+        let found = find(&*space, &matcher, &mut next, size).ok()?;
+        if !found.is_empty() {
+            count += found.len() as u64;
+            node.propose_and_apply(group, &Command::Purge(PurgeCommand::Erase(removal(found)))).await.ok()?;
+        }
+        tokio::task::yield_now().await;
+    }
+    let is_intact = node.holds(group) && data.group.deletions() == deletions;
+    is_intact.then_some(Purged { count, next: (next < size).then_some(next) })
+}
