@@ -24,8 +24,11 @@ pub struct RotationView {
     pub destroy: bool,
     /// The erasures whose keys it destroys.
     pub erasures: Vec<u64>,
-    /// All nodes.
+    /// The present nodes, except those that have joined after its end.
     pub nodes: Vec<RotatedNode>,
+    /// The nodes that were removed without doing their part, and whose keys are not known to be destroyed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub undestroyed_nodes: Vec<String>,
 }
 
 /// The part of a node in a rotation.

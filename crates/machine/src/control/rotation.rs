@@ -6,8 +6,8 @@ use super::ControlOutcome;
 use super::state::Control;
 use crate::keys;
 use crate::view::View;
-use model::NodeId;
 use model::codec::encode;
+use model::{NodeId, Topology};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,9 +43,40 @@ pub(super) fn change(control: &mut Control, view: &mut View, change: RotationCha
     }
 }
 
+/// Exempts the new nodes of the next topology from the rotations that are complete. They take part in the others,
+/// because they may copy files from a node that has yet to rewrite them.
+pub(super) fn exempt(control: &mut Control, view: &mut View, next: &Topology) {
+    let present = Arc::clone(&control.topology);
+    let new: Vec<NodeId> = next.members.keys().copied().filter(|node| !present.members.contains_key(node)).collect();
+    if new.is_empty() {
+        return;
+    }
+    for (id, rotation) in control.rotations.clone() {
+        if present.members.keys().all(|node| rotation.nodes.contains_key(node)) {
+            let mut rotation = Rotation::clone(&rotation);
+            rotation.nodes.extend(new.iter().map(|node| (*node, Replaced::default())));
+            put(control, view, id, rotation);
+        }
+    }
+}
+
 fn put(control: &mut Control, view: &mut View, id: u64, rotation: Rotation) {
     view.put(keys::DATA, [b"z".as_slice(), &id.to_be_bytes()].concat(), encode(&(id, &rotation)));
     control.rotations.insert(id, Arc::new(rotation));
+}
+
+impl Rotation {
+    /// Returns whether a node has joined after the end of the rotation. Its report is empty.
+    pub fn is_exempt(&self, node: NodeId) -> bool {
+        self.nodes.get(&node) == Some(&Replaced::default())
+    }
+
+    /// Returns the time at which a node has destroyed its old keys; 0 if it is exempt. `None` while it has not, and if
+    /// its data is not encrypted.
+    pub fn destroyed_ms(&self, node: NodeId) -> Option<u64> {
+        let done = self.nodes.get(&node)?;
+        (self.is_exempt(node) || !done.destroyed.is_empty()).then_some(done.at_ms)
+    }
 }
 
 impl Control {

@@ -39,7 +39,8 @@ impl Rotations {
     }
 
     fn rotation_view(&self, id: u64, rotation: &Rotation) -> RotationView {
-        let nodes = self.node.cluster().nodes().map(|(region, node)| {
+        let topology = self.node.topology();
+        let nodes = topology.cluster.nodes().filter(|(_, node)| !rotation.is_exempt(node.id)).map(|(region, node)| {
             let done = rotation.nodes.get(&node.id);
             RotatedNode {
                 region: region.name.clone(),
@@ -50,6 +51,15 @@ impl Rotations {
             }
         });
         let erasures = rotation.erasures.iter().copied().collect();
-        RotationView { id, requested_ms: rotation.at_ms, destroy: rotation.destroys, erasures, nodes: nodes.collect() }
+        let removed = topology.former_nodes.iter();
+        let left = removed.filter(|(node, former)| !rotation.nodes.contains_key(*node) && !former.is_unreadable());
+        RotationView {
+            id,
+            requested_ms: rotation.at_ms,
+            destroy: rotation.destroys,
+            erasures,
+            nodes: nodes.collect(),
+            undestroyed_nodes: left.map(|(_, former)| former.name.clone()).collect(),
+        }
     }
 }

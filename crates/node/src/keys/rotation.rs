@@ -5,7 +5,7 @@
 
 use super::data_keys::{blocking, root_key};
 use crate::config::Config;
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use consensus::Group;
 use encryption::Files;
 use encryption::key_file::{self, KeyFile};
@@ -60,6 +60,8 @@ struct Progress {
 impl Keys {
     /// Runs until the node stops.
     pub(crate) async fn run(self) {
+        // A new node first copies its groups, whose files may have what a rotation destroys.
+        topology::admitted(&self.node).await;
         let (keys, mut progress, mut retry) = (Arc::new(self), Progress::default(), RETRY_MIN);
         let mut changes = keys.node.control.machine.changes();
         loop {
@@ -110,10 +112,15 @@ impl Keys {
         let control = &self.node.control.group;
         let mut groups = vec![(control, control.applied().unwrap_or(0))];
         // Once a node has applied its own note, it has also applied every deletion that was committed before.
-        for data in self.node.data.values() {
+        for (id, data) in &self.node.data {
+            if !self.node.holds(*id) {
+                ensure!(data.group.status().last_log.is_none(), "group {} is being copied or deleted", id.name());
+                continue;
+            }
             let note = encode(&Command::Audit(self.draft(audit::Action::DataCompact)));
             let index = data.proposer.propose(TenantId::PLATFORM, note.into()).await?.index;
-            data.group.wait_applied(index).await?;
+            // The group may leave this node meanwhile.
+            tokio::time::timeout(PAUSE, data.group.wait_applied(index)).await??;
             groups.push((&data.group, index));
         }
         let keys = Arc::clone(self);
