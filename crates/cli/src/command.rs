@@ -38,13 +38,15 @@ enum Command {
     Dev(dev::Dev),
     /// Create the configuration, certificates and keys of a new cluster.
     Init(init::Init),
+    /// Add this machine to a running cluster, with a token.
+    Join(init::Join),
     /// Prepare the empty data folder of a node, once before its first start.
     Format(start::Format),
     /// Run a node until SIGTERM.
     Start(start::Start),
     /// Check a node's configuration, keys, certificates and rules.
     CheckConfig(start::Configuration),
-    /// Show the state of the cluster, and compare its regions.
+    /// Show the state of the cluster, and change its nodes and regions.
     Cluster(Connected<cluster::Command>),
     /// Renew the certificates of nodes.
     #[command(subcommand)]
@@ -78,7 +80,7 @@ enum Command {
     /// Approve or refuse commands that need a second person.
     Proposals(Connected<proposals::Command>),
 
-    /// Manage tenants and their quotas.
+    /// Manage tenants, their quotas and their regions.
     Tenants(Connected<tenants::Command>),
     /// Manage tables, their fields and their indexes.
     Tables(Connected<tables::Command>),
@@ -184,6 +186,7 @@ pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
     match command {
         Command::Dev(dev) => dev::run(&dev),
         Command::Init(init) => init::run(&init),
+        Command::Join(join) => block_on(join.run()),
         Command::Format(format) => format.run(),
         Command::Start(start) if zone::is_configured(&start.node.config) => block_on(zone::serve(&start.node.config)),
         Command::Start(start) => start.run(),

@@ -1,6 +1,7 @@
 //! The connection to a cluster: its options, the stored login, and requests.
 
 mod client;
+mod discovery;
 mod remote;
 pub mod stored;
 

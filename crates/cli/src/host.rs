@@ -10,3 +10,4 @@ pub mod keys;
 pub mod recover;
 pub mod root_key;
 pub mod start;
+mod trust;

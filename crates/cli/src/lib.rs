@@ -7,6 +7,7 @@
 //! - `released` translates the spellings of earlier releases, so that no other module knows them.
 //!
 //! Each folder has the commands under one heading of `holdfast --help`; `connection` and `terminal` serve them all.
+//! `topology` has the changes of nodes and regions, for `cluster` and `tenants`.
 
 mod access;
 mod accounts;
@@ -25,6 +26,7 @@ mod released;
 mod sample;
 mod security;
 mod terminal;
+mod topology;
 
 pub use command::run;
 pub use host::start;

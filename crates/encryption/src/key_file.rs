@@ -209,6 +209,36 @@ pub fn lock(data: &Path) -> Result<File, KeyError> {
     File::open(data).and_then(|folder| folder.lock().map(|()| folder)).map_err(failed(data))
 }
 
+/// Overwrites a file with keys and deletes it durably, and so the copy that an interrupted [`replace_secret`] has left.
+/// A file that is gone already is no error.
+///
+/// # Errors
+/// An I/O error.
+pub fn destroy(path: &Path) -> io::Result<()> {
+    for path in [path.to_owned(), temporary_of(path)] {
+        let mut file = match OpenOptions::new().write(true).open(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            file => file?,
+        };
+        io::copy(&mut io::repeat(0).take(file.metadata()?.len()), &mut file)?;
+        file.sync_data()?;
+        fs::remove_file(&path)?;
+        sync_folder_of(&path)?;
+    }
+    Ok(())
+}
+
+fn sync_folder_of(path: &Path) -> io::Result<()> {
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    File::open(folder)?.sync_all()
+}
+
+fn temporary_of(path: &Path) -> PathBuf {
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".tmp");
+    temporary.into()
+}
+
 /// Overwrites a replaced file, so that its keys do not stay in free blocks.
 fn wipe(mut old: File) -> io::Result<()> {
     let found = old.metadata()?;
@@ -234,9 +264,7 @@ fn failed(path: &Path) -> impl Fn(io::Error) -> KeyError + '_ {
 /// # Errors
 /// An I/O error.
 pub fn replace_secret(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".tmp");
-    let temporary = Path::new(&temporary);
+    let temporary = &temporary_of(path);
     let mut file = OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(temporary)?;
     if let Ok(old) = fs::metadata(path) {
         file.set_permissions(old.permissions())?;
@@ -248,8 +276,7 @@ pub fn replace_secret(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> 
     file.write_all(content.as_ref())?;
     file.sync_all()?;
     fs::rename(temporary, path)?;
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(folder)?.sync_all()
+    sync_folder_of(path)
 }
 
 #[cfg(test)]

@@ -1,16 +1,23 @@
 //! Requests to the API, and their responses.
 
+use super::discovery::Discovery;
+use super::stored::Stored;
 use anyhow::{Context as _, Result, ensure};
-use api::types::Me;
+use api::types::{Me, NodeList};
 use holdfast_client::{Answer, Cluster, Kind, Method, Request, StatusCode, encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The time limit of a request; nodes respond earlier.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// The time limit of the request for the nodes, without which a command goes on.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
+const NODES: &str = "/v1/nodes";
 /// The number of pages after which a list is an error.
 const PAGES_MAX: usize = 10_000;
 
@@ -29,6 +36,10 @@ impl Response {
 pub struct Client {
     cluster: Cluster,
     api: String,
+    ca: Option<PathBuf>,
+    discovery: Discovery,
+    /// The highest epoch of the topology for which the nodes of the stored login were renewed.
+    renewed_epoch: Arc<AtomicU64>,
     /// The user of the stored login, if this client uses its session. For error messages.
     pub(super) stored_login: Option<String>,
 }
@@ -36,11 +47,58 @@ pub struct Client {
 impl Client {
     /// Creates a client without a session. It tries each node once and does not retry, so that commands fail fast.
     pub fn new(api: &str, ca: Option<&Path>) -> Result<Self> {
+        Self::knowing(api, ca, Discovery::default())
+    }
+
+    /// Like [`Self::new`], with nodes that were learnt earlier.
+    pub fn knowing(api: &str, ca: Option<&Path>, discovery: Discovery) -> Result<Self> {
         let is_https =
             api.split([' ', ',']).all(|url| url.trim().is_empty() || url.trim().to_lowercase().starts_with("https://"));
         ensure!(is_https, "--api {api}: HTTPS is required, such as https://eu-1.example.com:7401");
-        let cluster = Cluster::new(api, ca)?.within(TIMEOUT).patient(false);
-        Ok(Self { cluster, api: api.trim_end_matches('/').to_owned(), stored_login: None })
+        let cluster = discovery.connect(&discovery.addresses(api), ca)?.within(TIMEOUT).patient(false);
+        let (api, ca) = (api.trim_end_matches('/').to_owned(), ca.map(Path::to_owned));
+        let renewed_epoch = Arc::new(AtomicU64::new(discovery.epoch()));
+        Ok(Self { cluster, api, ca, discovery, renewed_epoch, stored_login: None })
+    }
+
+    /// Returns a client that falls back to the present nodes of the cluster, and trusts their authorities. It has the
+    /// default limits. If the nodes cannot be had, as from an earlier release, it is this one.
+    pub async fn discover(&self) -> Self {
+        let Some(discovery) = self.learn().await else { return self.clone() };
+        let Ok(client) = Self::knowing(&self.api, self.ca.as_deref(), discovery) else { return self.clone() };
+        Self { stored_login: self.stored_login.clone(), ..client.with(self.token()) }
+    }
+
+    /// Asks for the nodes, and keeps them with the stored login if this is its session.
+    async fn learn(&self) -> Option<Discovery> {
+        if self.discovery.is_off {
+            return None;
+        }
+        let asking = self.cluster.within(DISCOVERY_TIMEOUT).patient(false);
+        let list: NodeList = asking.send(Request::get(NODES)).await.ok()?.json().ok()?;
+        let mut discovery = self.discovery.clone();
+        discovery.learn(&self.api, list);
+        self.renewed_epoch.fetch_max(discovery.epoch(), Ordering::Relaxed);
+        let is_own = |stored: &Stored| stored.token == self.token() && stored.api == self.api;
+        if let Some(stored) = Stored::load().ok().flatten().filter(is_own) {
+            // A later command tries again.
+            let _ = Stored { discovery: discovery.clone(), ..stored }.save();
+        }
+        Some(discovery)
+    }
+
+    /// Returns the nodes that this client has learnt.
+    pub fn discovery(&self) -> Discovery {
+        self.discovery.clone()
+    }
+
+    /// Says so if a request has failed because the node is of a release without changes of the topology.
+    pub async fn explain_release(&self, result: Result<Response>) -> Result<Response> {
+        let is_missing =
+            |result: &Result<Response>| result.as_ref().is_err_and(|error| kind(error) == Some(Kind::NotFound));
+        let is_earlier = is_missing(&result) && is_missing(&self.get(NODES).await);
+        ensure!(!is_earlier, "the node runs a release that cannot change its topology: upgrade all nodes first");
+        result
     }
 
     /// Logs in, and returns the client with the new session.
@@ -68,9 +126,9 @@ impl Client {
         Self { cluster: self.cluster.patient(true), ..self.clone() }
     }
 
-    /// Returns the client with the same session for other nodes of its cluster.
+    /// Returns the client with the same session for other nodes of its cluster, and for those only.
     pub fn at(&self, api: &str) -> Result<Self> {
-        Ok(Self { cluster: self.cluster.at(api)?, api: api.to_owned(), ..self.clone() })
+        Ok(Self { cluster: self.cluster.at(api)?.discovering(false), api: api.to_owned(), ..self.clone() })
     }
 
     /// Returns the underlying client of `holdfast_client`.
@@ -87,10 +145,31 @@ impl Client {
         &self.api
     }
 
+    /// Sends a request, and again to a region of its tenant if that is not here. A refused request has changed nothing.
+    async fn deliver(&self, request: Request) -> Result<Answer, holdfast_client::Error> {
+        let result = self.cluster.send(request.clone()).await;
+        match &result {
+            Ok(answer) if self.stored_login.is_some() => {
+                let epoch: u64 = answer.header("holdfast-topology").and_then(|text| text.parse().ok()).unwrap_or(0);
+                if self.renewed_epoch.fetch_max(epoch, Ordering::Relaxed) < epoch {
+                    self.learn().await;
+                }
+            }
+            Err(error) if error.kind() == Some(Kind::Forbidden) && error.to_string().contains("is not in region") => {
+                let connect = |known: Discovery| known.connect(&known.listed()?, self.ca.as_deref()).ok();
+                if let Some(cluster) = self.learn().await.and_then(connect) {
+                    return cluster.with_token(self.token()).within(TIMEOUT).patient(false).send(request).await;
+                }
+            }
+            _ => {}
+        }
+        result
+    }
+
     /// Sends a request. A problem that the API reports becomes an error, with the path.
     async fn exchange(&self, path: &str, request: Request) -> Result<Answer> {
         use Kind::{SessionExpired, SessionInvalid, SessionIpMismatch, SessionRevoked};
-        self.cluster.send(request).await.map_err(|error| {
+        self.deliver(request).await.map_err(|error| {
             let says = |text| error.to_string().contains(text);
             let context = match (error.kind(), &self.stored_login) {
                 (Some(SessionExpired | SessionInvalid | SessionIpMismatch | SessionRevoked), Some(login)) => {

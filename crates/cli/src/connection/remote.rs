@@ -43,6 +43,9 @@ pub struct Remote {
     /// The current one-time code.
     #[arg(long, value_name = "CODE", global = true, help_heading = HEADING)]
     pub totp: Option<String>,
+    /// Use only the nodes of --api, as behind a load balancer, and none that the cluster names.
+    #[arg(long, env = "HOLDFAST_NO_DISCOVERY", global = true, help_heading = HEADING)]
+    no_discovery: bool,
     /// Print JSON.
     #[arg(long, global = true)]
     pub json: bool,
@@ -65,7 +68,11 @@ impl Remote {
         let api =
             api.context("no cluster is named: run `holdfast login USER --api URL --ca FILE`, or set HOLDFAST_API")?;
         let ca = self.ca.clone().or_else(|| stored.as_ref()?.ca.clone());
-        Ok((Client::new(api, ca.as_deref())?, ca, stored))
+        // Authorities that were learnt through one CA do not count with another.
+        let has_same_ca = |stored: &&Stored| stored.ca == ca.as_ref().and_then(|ca| std::path::absolute(ca).ok());
+        let mut discovery = stored.as_ref().filter(has_same_ca).map(|one| one.discovery.clone()).unwrap_or_default();
+        discovery.is_off |= self.no_discovery;
+        Ok((Client::knowing(api, ca.as_deref(), discovery)?, ca, stored))
     }
 
     /// Returns a client with a session. After a login, it prints the account's reminders.

@@ -1,5 +1,6 @@
 //! The login that `holdfast login` stores, in a file that only its owner can read.
 
+use super::discovery::Discovery;
 use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
@@ -9,12 +10,15 @@ use std::path::PathBuf;
 /// A session, and the cluster that issued it.
 #[derive(Serialize, Deserialize)]
 pub struct Stored {
-    /// The value of `--api`. The token and the CA are used for this address only.
+    /// The value of `--api`. The token and the CA are used for this address only, and for the nodes that it names.
     pub api: String,
     /// The absolute path of the CA's certificate.
     pub ca: Option<PathBuf>,
     pub login: String,
     pub token: String,
+    /// The other nodes of the cluster, and their authorities.
+    #[serde(default)]
+    pub discovery: Discovery,
 }
 
 /// Returns the path of the file, as the XDG Base Directory Specification places it.

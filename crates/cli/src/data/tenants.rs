@@ -1,15 +1,17 @@
-//! `holdfast tenants`: the tenants of a cluster, and their quotas.
+//! `holdfast tenants`: the tenants of a cluster, their quotas and their regions.
 
 use crate::connection::Remote;
 use crate::terminal::show::{self, cells, time};
-use api::types::{ErasureView, NewTenant, Quota, TenantChanges, TenantList, TenantView};
+use crate::topology;
+use api::types::{ErasureView, NewTenant, Quota, TenantChanges, TenantList, TenantView, TopologyChange};
 use clap::{ArgGroup, Subcommand};
 use holdfast_client::encode;
 
 #[derive(Subcommand)]
 #[command(after_help = "Examples:\n  \
     holdfast tenants create acme --region eu --region us\n  \
-    holdfast tenants change acme --requests 500 --bytes 10000000")]
+    holdfast tenants change acme --requests 500 --bytes 10000000\n  \
+    holdfast tenants move acme --regions us,ap")]
 pub enum Command {
     /// List tenants with their regions and quotas.
     List,
@@ -41,6 +43,16 @@ pub enum Command {
         #[arg(long, alias = "none", group = "limit", conflicts_with_all = ["requests", "bytes"])]
         no_quota: bool,
     },
+    /// Change the regions of a tenant. New ones copy its data first, and those that it leaves erase it.
+    Move {
+        /// The tenant.
+        tenant: String,
+        /// All its regions from now on; the first is its home region.
+        #[arg(long, value_delimiter = ',', required = true)]
+        regions: Vec<String>,
+        #[command(flatten)]
+        options: topology::Options,
+    },
     /// Delete a tenant. Its users are locked out at once, and it can be restored until its data is erased.
     Delete {
         /// The tenant.
@@ -66,6 +78,9 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
         Command::Change { tenant, requests, bytes, no_quota: _ } => {
             let quota = Some(Quota { requests_per_second: requests, bytes_per_second: bytes });
             client.patch(&path(&tenant), &TenantChanges { quota }).await?
+        }
+        Command::Move { tenant, regions, options } => {
+            return topology::change(remote, &client, TopologyChange::MoveTenant { tenant, regions }, &options).await;
         }
         Command::Delete { tenant } => {
             return remote.print(&client.delete(&path(&tenant)).await?, |erasure: ErasureView| {

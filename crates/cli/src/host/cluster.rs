@@ -1,8 +1,10 @@
-//! `holdfast cluster`: the state of the whole cluster, and the comparison of its regions.
+//! `holdfast cluster`: the state of the whole cluster, the comparison of its regions, and its changes.
 
 use super::compare;
+use super::trust::{self, TrustCommand};
 use crate::connection::Remote;
 use crate::terminal::show::{self, cells, now_ms, span};
+use crate::topology;
 use anyhow::bail;
 use api::types::ClusterStatus;
 use clap::Subcommand;
@@ -17,12 +19,22 @@ pub enum Command {
         #[arg(long, value_name = "SECONDS", default_value_t = 10)]
         within: u64,
     },
+    #[command(flatten)]
+    Topology(topology::Command),
+    #[command(flatten)]
+    Trust(TrustCommand),
 }
 
 pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
-    if let Command::Compare { within } = command {
-        return compare::run(remote, within).await;
+    match command {
+        Command::Status => status(remote).await,
+        Command::Compare { within } => compare::run(remote, within).await,
+        Command::Topology(command) => topology::run(remote, command).await,
+        Command::Trust(command) => trust::run(remote, command).await,
     }
+}
+
+async fn status(remote: &Remote) -> anyhow::Result<()> {
     let status = remote.connect().await?.get("/v1/cluster/status").await?;
     remote.print(&status, describe)?;
     match status.read::<ClusterStatus>()?.stuck.len() {

@@ -25,7 +25,8 @@ enum Judgement {
 }
 
 pub(super) async fn run(remote: &Remote, within_seconds: u64) -> anyhow::Result<()> {
-    let client = remote.connect().await?;
+    // Nodes that were added may have certificates of another authority.
+    let client = remote.connect().await?.discover().await;
     let endpoints: Endpoints = client.read("/v1/endpoints").await?;
     let until = Instant::now() + Duration::from_secs(within_seconds);
     let mut equal: BTreeSet<u16> = BTreeSet::new();

@@ -1,12 +1,16 @@
 //! `holdfast init`: creates a new cluster's description, CA, certificates, keys and first administrator.
+//! `holdfast join` writes the same folder for a node that is added later.
 
 mod bootstrap;
 mod files;
+mod join;
+mod like;
 mod machines;
 mod options;
 mod plan;
 
 pub use bootstrap::generate_password;
+pub use join::Join;
 pub use options::Init;
 
 use anyhow::bail;
@@ -72,7 +76,7 @@ fn print_text(init: &Init, cluster: &Cluster, bootstrap: &Bootstrap) {
             "Copy each folder in {folder}/nodes to its machine, as /etc/holdfast/nodes/NAME, and there, once:\n  \
              holdfast format --config /etc/holdfast/nodes/NAME/node.toml\n  \
              systemctl enable --now holdfast@NAME\n\
-             Keep {folder}/ca.key in a safe place: it signs certificates of new nodes.\n\
+             Keep {folder}/ca.key in a safe place: it signs certificates for any node.\n\
              {KEEP_ROOT_KEYS}\n\
              Prometheus: {folder}/prometheus.yml and alerts.yml."
         );

@@ -4,9 +4,12 @@ use clap::Args;
 use node::config::Config;
 use node::host::data_folder::{self, StartFlags};
 use node::host::prepared::Prepared;
-use node::host::{self, telemetry};
+use node::host::{self, leaving, telemetry};
 use pipeline::gate::{Gate, Passage};
 use std::path::{Path, PathBuf};
+
+/// The exit status of a node that was removed (`EX_CONFIG`). The unit of systemd does not restart it then.
+const REMOVED: i32 = 78;
 
 /// The configuration of a node.
 #[derive(Args)]
@@ -65,11 +68,13 @@ impl Format {
 
 impl Start {
     pub fn run(&self) -> anyhow::Result<()> {
-        run(
-            &self.node.config,
-            StartFlags { first: self.first, rejoin: self.rejoin, secrets: self.bootstrap.as_deref() },
-            |_| {},
-        )
+        let flags = StartFlags { first: self.first, rejoin: self.rejoin, secrets: self.bootstrap.as_deref() };
+        let ended = run(&self.node.config, flags, |_| {});
+        if let Some(removed) = ended.as_ref().err().and_then(|error| error.downcast_ref::<leaving::Removed>()) {
+            eprintln!("holdfast: {removed}");
+            std::process::exit(REMOVED);
+        }
+        ended
     }
 }
 
@@ -81,13 +86,15 @@ pub fn run(config: &Path, flags: StartFlags<'_>, adjust: impl FnOnce(&mut Prepar
     runtime.block_on(async {
         let gate = Gate::new(Passage::Undecided);
         let tracer = telemetry::start(&config.telemetry, &config.node, &gate)?;
-        let ended = match Prepared::read(config, cluster, flags) {
-            Ok(mut prepared) => {
-                adjust(&mut prepared);
-                host::run(prepared, gate, background.handle().clone(), detection.handle().clone()).await
+        let running = async {
+            if leaving::resume(&config, &cluster).await? {
+                return Ok(());
             }
-            Err(error) => Err(error),
+            let mut prepared = Prepared::read(config, cluster, flags)?;
+            adjust(&mut prepared);
+            host::run(prepared, gate, background.handle().clone(), detection.handle().clone()).await
         };
+        let ended: anyhow::Result<()> = running.await;
         if let Err(error) = &ended {
             tracing::error!(error = format!("{error:#}"), "ended");
         }

@@ -9,17 +9,19 @@
 use super::files::{can_be_written, contents, make_private, remove};
 use super::label::{Found, Label};
 use super::restore::{self, STARTED};
+use super::stored_topology::{self, StoredTopology};
 use crate::bootstrap;
 use crate::config::Config;
 use anyhow::{Context, bail};
 use backup::restore::region::Restored;
+use model::Topology;
 use model::cluster::Cluster;
 use replica::Node;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A marker file written by `holdfast format`: the folder is empty because it is new.
+/// A marker file written by `holdfast format` or `holdfast join`: the folder is empty because it is new.
 const NEW: &str = "new";
 /// A marker file written by `holdfast format --rejoin` or a start with `--rejoin`: the folder is empty, the data lost.
 const LOST: &str = "lost";
@@ -44,7 +46,7 @@ pub(crate) enum StartMode {
     Kept(Found),
     /// The data of a restore, with which the region rejoins a cluster.
     Restored(Restored),
-    /// No data, because the cluster is new.
+    /// No data, because the cluster is new or this node joins it. A start that was interrupted may have left some.
     New,
     /// No data, because the disk was lost.
     Lost,
@@ -123,8 +125,9 @@ impl FolderState {
                 make_private(data)?;
                 // If this start is interrupted, the next one continues to rejoin without the option.
                 std::fs::write(data.join(LOST), "").with_context(|| data.display().to_string())?;
-                // Partly fetched data is useless, so rejoining always begins with an empty folder.
-                contents(data)?.iter().filter(|path| !path.ends_with(LOST)).try_for_each(|path| remove(path))
+                // Partly fetched data is useless, so rejoining always begins with none.
+                let stays = |path: &Path| path.ends_with(LOST) || path.ends_with(stored_topology::FILE);
+                contents(data)?.iter().filter(|path| !stays(path)).try_for_each(|path| remove(path))
             }
             StartMode::Restored(_) => {
                 std::fs::write(data.join(LOST), "").with_context(|| data.display().to_string())?;
@@ -193,6 +196,19 @@ pub fn format(path: &Path, secrets: Option<&Path>, rejoin: bool) -> anyhow::Resu
         println!("It sets the cluster up. Delete {} once the administrator has logged in.", secrets.display());
     }
     Ok(())
+}
+
+/// Prepares the empty data folder of a node that has joined a cluster with this topology. It can be repeated.
+pub fn format_joined(data: &Path, topology: Topology, described: &Cluster) -> anyhow::Result<()> {
+    let is_own =
+        |path: &Path| path.ends_with(NEW) || path.file_stem().is_some_and(|stem| stem == stored_topology::FILE);
+    if let Some(found) = contents(data)?.iter().find(|path| !is_own(path)) {
+        bail!("{}: the data folder is not empty: name another with --data", found.display());
+    }
+    make_private(data)?;
+    // The marker comes last: with it alone, the node would found a cluster.
+    StoredTopology::new(topology, described).write(data)?;
+    std::fs::write(data.join(NEW), "").with_context(|| data.display().to_string())
 }
 
 /// Returns a warning if others than the owner can enter a data folder, as with those of the first release.

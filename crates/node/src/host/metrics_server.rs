@@ -5,7 +5,9 @@
 
 use super::pipeline_metrics::PipelineMetrics;
 use super::scrapers::{Scrapers, UNAUTHORIZED, UNAVAILABLE};
+use super::tasks;
 use crate::cluster::Overview;
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -32,7 +34,7 @@ pub(crate) struct MetricsServer {
     tls: TlsAcceptor,
     scrapers: Scrapers,
     /// The response of `/readyz` until the node is ready.
-    starting_message: &'static str,
+    starting_message: Mutex<String>,
     node: OnceLock<(Arc<Overview>, PipelineMetrics)>,
 }
 
@@ -43,9 +45,19 @@ impl MetricsServer {
         data: PathBuf,
         tls: Arc<ServerConfig>,
         scrapers: Scrapers,
-        starting_message: &'static str,
+        starting_message: &str,
     ) -> Self {
+        let starting_message = Mutex::new(starting_message.to_owned());
         Self { link, data, tls: TlsAcceptor::from(tls), scrapers, starting_message, node: OnceLock::new() }
+    }
+
+    /// Replaces the reason why the node is not ready yet.
+    pub(crate) fn explain(&self, starting_message: String) {
+        *self.starting_message.lock() = starting_message;
+    }
+
+    fn starting_message(&self) -> String {
+        self.starting_message.lock().clone()
     }
 
     /// Registers the node once it is ready and its pipeline runs.
@@ -98,7 +110,7 @@ impl MetricsServer {
                     self.observe(overview);
                     ("200 OK", "text/plain; version=0.0.4", overview.node.metrics.render() + &pipeline.render())
                 }
-                (None, None) => (UNAVAILABLE, "text/plain", format!("{}\n", self.starting_message)),
+                (None, None) => (UNAVAILABLE, "text/plain", format!("{}\n", self.starting_message())),
             },
             b"/healthz" => ("200 OK", "text/plain", "ok\n".into()),
             b"/readyz" => match self.ready() {
@@ -119,7 +131,7 @@ impl MetricsServer {
 
     /// Returns why the node should get no traffic, or else a warning about its clock, which may be empty.
     fn ready(&self) -> Result<String, String> {
-        let (overview, pipeline) = self.node.get().ok_or(self.starting_message)?;
+        let (overview, pipeline) = self.node.get().ok_or_else(|| self.starting_message())?;
         let health = overview.node.readiness().map_err(|problem| problem.to_string())?;
         let down = pipeline.down();
         if !down.is_empty() {
@@ -144,11 +156,6 @@ impl MetricsServer {
         let kib = process.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB")?.trim().parse().ok());
         metrics.resident_bytes.set(kib.unwrap_or(0.0) * 1024.0);
         metrics.clock_ahead_seconds.set(node.clock_ahead_ms() as f64 / 1_000.0);
-        // Space that is reserved for root does not count, because the node cannot use it.
-        if let Ok(disk) = rustix::fs::statvfs(&self.data) {
-            let bytes = |blocks: u64| blocks as f64 * disk.f_frsize as f64;
-            metrics.disk_bytes.with_label_values(&["free"]).set(bytes(disk.f_bavail));
-            metrics.disk_bytes.with_label_values(&["size"]).set(bytes(disk.f_blocks - disk.f_bfree + disk.f_bavail));
-        }
+        tasks::observe_disk(node, &self.data);
     }
 }

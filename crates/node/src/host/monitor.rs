@@ -28,12 +28,16 @@ pub(crate) async fn run(node: Arc<Node>, links: Arc<Links>, data: PathBuf) {
         .chain([node.control.group.clone()])
         .map(|group| Leadership { name: group.id().name(), group, leads: None, lost: None, is_logged: false })
         .collect();
-    let (mut nodes, mut regions) = (Silence::default(), Silence::default());
+    let (mut nodes, mut regions) = (Silence::<NodeId>::default(), Silence::<RegionId>::default());
     let (mut disk_checked, mut is_full) = (None::<Instant>, false);
     // The counters start at 0, because a first value of 1 would not show as an increase.
     groups.iter().for_each(|led| node.metrics.leader_changes.with_label_values(&[&led.name]).inc_by(0));
     loop {
         groups.iter_mut().for_each(|led| led.check(&node));
+        // A node or region that was removed does not respond again.
+        let topology = node.topology();
+        nodes.since.retain(|id, _| topology.members.contains_key(id));
+        regions.since.retain(|id, _| topology.cluster.region(*id).is_some());
         // The leader of the home group sees the nodes of its region. The leader of the control group sees all others.
         for led in groups.iter().filter(|led| [node.home_id(), GroupId::CONTROL].contains(&led.group.id())) {
             let is_local = |id: &NodeId| node.region_nodes().iter().any(|local| local.id == *id);
@@ -75,6 +79,10 @@ impl Leadership {
             self.leads = Some((status.term, Instant::now()));
             node.metrics.leader_changes.with_label_values(&[&self.name]).inc();
             tracing::info!(group = self.name, term = status.term, "this node leads the group");
+        }
+        if !node.holds(self.group.id()) {
+            (self.lost, self.is_logged) = (None, false);
+            return;
         }
         if !status.is_led {
             let lost = *self.lost.get_or_insert_with(Instant::now);

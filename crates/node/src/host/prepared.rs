@@ -4,7 +4,8 @@
 use super::certificates::{self, ApiCertificate};
 use super::data_folder::{FolderState, StartFlags, StartMode};
 use super::label::Found;
-use super::{exposure, scrapers, telemetry};
+use super::stored_topology::{self, StoredTopology};
+use super::{exposure, leaving, scrapers, telemetry};
 use crate::bootstrap::{self, FirstState};
 use crate::config::{self, Config, Sockets};
 use crate::keys::data_keys;
@@ -37,16 +38,21 @@ use transport::{Identity, QuicLink};
 const NOT_ENCRYPTED: &str =
     "the data is not encrypted: anyone with access to this node's disk can read it; set a root key in keys.root";
 
+/// The warning about a description that was changed after the adoption.
+const ADOPTED: &str =
+    "environment and detection_shards in cluster.toml are ignored: the cluster was adopted with others";
+
 /// The checked inputs of a node's start.
 pub struct Prepared {
     pub config: Config,
-    /// The cluster's description, with the incarnation of this node's data.
+    /// The present regions and nodes, with this node's own addresses and the incarnation of its data.
     pub cluster: Cluster,
     /// Warnings that do not prevent the start.
     pub concerns: Vec<String>,
     /// **For tests only.** A defect to plant. No file and no flag of the program sets it.
     pub defect: model::Planted,
     pub(crate) folder_state: FolderState,
+    pub(crate) stored: StoredTopology,
     pub(crate) bootstrap: Option<FirstState>,
     /// The hash of the token for `/metrics`.
     pub(crate) metrics_token: Option<blake3::Hash>,
@@ -68,6 +74,7 @@ impl Prepared {
     /// # Errors
     /// The first problem that would prevent the start, with its file.
     pub fn read(config: Config, mut cluster: Cluster, flags: StartFlags<'_>) -> anyhow::Result<Self> {
+        leaving::refuse(&config)?;
         let folder_state = FolderState::inspect(&config, &cluster, flags)?;
         // The incarnation counts how often the region started over. The data folder's label overrides the description.
         if let StartMode::Kept(Found::Label(label)) = &folder_state.mode {
@@ -75,6 +82,8 @@ impl Prepared {
                 cluster.regions.iter_mut().find(|region| region.nodes.iter().any(|node| node.name == config.node));
             own.context("the configuration was checked")?.incarnation = label.incarnation;
         }
+        let stored = StoredTopology::read(&config.data, &cluster)?;
+        let (described, cluster) = (&cluster, stored_topology::present(&stored.topology, &cluster, &config.node)?);
         let bootstrap = folder_state.secrets.as_deref().map(bootstrap::read).transpose()?;
         let audit_key = config::read(&config.keys.audit)?;
         let audit_key =
@@ -84,8 +93,11 @@ impl Prepared {
         if folder_state.mode != StartMode::Lost {
             data_keys::look(&config.data, root_key.as_ref(), &entropy())?;
         }
-        let mut concerns = certificates::concerns(&config.tls, SystemClock::new().wall_ms());
-        concerns.extend(check_link(&config, &cluster)?);
+        let mut concerns = certificates::concerns(&config, &stored.topology, SystemClock::new().wall_ms());
+        concerns.extend(check_link(&config, &cluster, &stored.topology)?);
+        if (described.environment, described.detection_shards) != (cluster.environment, cluster.detection_shards) {
+            concerns.push(ADOPTED.into());
+        }
         if matches!(folder_state.mode, StartMode::Kept(_)) {
             concerns.extend(crate::host::data_folder::concern(&config.data));
         }
@@ -99,7 +111,7 @@ impl Prepared {
         let destination = |backup| Destination::new(backup, &region.name, cluster.environment, &config.data);
         let backup = config.backup.as_ref().map(destination).transpose()?.map(Arc::new);
         concerns.extend(backup.iter().flat_map(|backup| backup.concerns.clone()));
-        let api = ApiCertificate::read(&config.tls)?;
+        let api = ApiCertificate::read(&config)?;
         // A topology in a file of its own never prevents a start. The one that keys of `[detection]` make does.
         if config.detection.pipeline.is_none() {
             listens(&config, &cluster, &topology::topology(&config.detection)?)?;
@@ -122,6 +134,7 @@ impl Prepared {
             concerns,
             defect: model::Planted::NONE,
             folder_state,
+            stored,
             bootstrap,
             metrics_token,
             audit_key,
@@ -214,10 +227,9 @@ fn listens(config: &Config, cluster: &Cluster, topology: &Topology) -> anyhow::R
 }
 
 /// Checks that the certificate for connections between nodes is this node's. Warns if other nodes would refuse it.
-fn check_link(config: &Config, cluster: &Cluster) -> anyhow::Result<Option<String>> {
+fn check_link(config: &Config, cluster: &Cluster, known: &model::Topology) -> anyhow::Result<Option<String>> {
     let tls = &config.tls;
-    let (certificate, key, roots) =
-        (config::read(&tls.certificate)?, config::read(&tls.key)?, config::read(&tls.authority)?);
+    let (certificate, key, roots) = certificates::link_files(config, known)?;
     let files = || format!("{}, {} and {}", tls.certificate.display(), tls.key.display(), tls.authority.display());
     let named = QuicLink::check(&certificate, &key, &roots).with_context(files)?;
     let (_, node) = cluster.node_named(&config.node).context("the configuration was checked")?;

@@ -9,9 +9,9 @@ use super::pipeline_metrics::PipelineMetrics;
 use super::prepared::{Prepared, open_error};
 use super::scrapers::Scrapers;
 use super::tasks::{self, Signals};
-use super::{certificates, exposure, monitor, restore};
+use super::{certificates, exposure, leaving, membership, monitor, restore, stored_topology};
 use crate::bootstrap;
-use crate::config::{self, Config};
+use crate::config::Config;
 use crate::keys::data_keys;
 use crate::keys::rotation::Keys;
 use crate::start::{Disk, Running, Start};
@@ -22,10 +22,11 @@ use backup::schedule::Events;
 use consensus::Timing;
 use encryption::Files;
 use iam::access::{reminders, uses};
+use machine::known_topology::KnownTopology;
+use model::GroupId;
 use model::cluster::Cluster;
 use model::entropy::Entropy;
 use model::time::Clock;
-use model::{GroupId, NodeId};
 use pipeline::gate::Gate;
 use replica::auth::confirmation::Confirmation;
 use replica::world::{SystemClock, SystemEntropy, World};
@@ -46,7 +47,6 @@ use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use transport::{QuicLink, QuicOptions};
 
 /// The time that requests in flight and scrapes get to finish when the node stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -55,9 +55,8 @@ const LISTEN_BACKLOG: u32 = 1024;
 /// The maximum number of open files of a database. Each takes some memory.
 const OPEN_TABLES_MAX: i32 = 8_192;
 
-/// Runs a node until SIGTERM or SIGINT. Work that no client waits for runs on `background` and
-/// `detection`. The node opens
-/// `gate`, which must be undecided, for its exposed listeners and sinks while the cluster is not strict.
+/// Runs a node until a signal or its removal. Work that no client waits for runs on `background` and `detection`. The
+/// node opens `gate`, which must be undecided, for its exposed listeners and sinks while the cluster is not strict.
 #[inline(never)]
 pub fn run(
     prepared: Prepared,
@@ -66,7 +65,11 @@ pub fn run(
     detection: Handle,
 ) -> futures::future::LocalBoxFuture<'static, anyhow::Result<()>> {
     // A plain future would be compiled with all of the node's tasks in each crate that awaits it.
-    Box::pin(serve(prepared, gate, background, detection))
+    Box::pin(async move {
+        let config = prepared.config.clone();
+        serve(prepared, gate, background, detection).await?;
+        leaving::conclude(&config).await
+    })
 }
 
 /// Opens the disk and the sockets, starts the Raft groups, starts the tasks and the API, serves, and stops in order.
@@ -83,20 +86,28 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle, detection
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     // The event pipeline. Its sinks are opened now, and its sources start last.
     let intake = Intake::load(&prepared.config.detection, (&prepared.config.data, &files), &clock, &gate)?;
-    let cluster = Arc::new(prepared.cluster.clone());
-    let (_, member) = cluster.node_named(&prepared.config.node).context("the configuration was checked")?;
-    let sockets = prepared.config.listen.sockets(member);
+    let (_, member) = prepared.cluster.node_named(&prepared.config.node).context("the configuration was checked")?;
+    let (own, sockets) = (member.id, prepared.config.listen.sockets(member));
     // All addresses are bound before anything that other nodes could notice, so that a port in use ends the start here.
     let api_context = || format!("the API's address {}", sockets.api);
     let api = bind_only(sockets.api).with_context(api_context)?;
     let metrics = TcpListener::bind(sockets.metrics)
         .await
         .with_context(|| format!("the metrics' address {}", sockets.metrics))?;
-    let link = bind_link(&prepared.config, &cluster, member.id, &clock)?;
+    let known = KnownTopology::new(prepared.stored.topology.clone());
+    let link = certificates::bind_link(&prepared.config, &known, sockets.link, &clock)?;
+    // The tasks that keep this node in touch with its peers. They run while it starts, and while it leaves.
+    let mut upkeep = prepared.stored.clone().follow(&prepared.config, &known, &link);
+    let is_joining = prepared.folder_state.mode == StartMode::New && known.get().is_adopted();
+    let has_lost_disk = matches!(prepared.folder_state.mode, StartMode::Lost | StartMode::Restored(_));
+    if has_lost_disk {
+        topology::follow::fetch(&*link, &known, own).await;
+        prepared.cluster = stored_topology::present(&known.get(), &prepared.cluster, &prepared.config.node)?;
+    }
     let world =
         World { clock, entropy, engine, background, detection, link: Arc::clone(&link) as Arc<dyn transport::Link> };
     let (rules_sender, rules) = watch::channel(RuleSnapshot::of(std::mem::take(&mut prepared.rules)));
-    let start = start_parameters(&mut prepared, &cluster, world, &intake, rules, &files);
+    let start = start_parameters(&mut prepared, &known, world, &intake, rules, &files);
     let (stop, stopped) = watch::channel(false);
     let until = |mut stopped: watch::Receiver<bool>| async move {
         let _ = stopped.wait_for(|stopped| *stopped).await;
@@ -116,19 +127,31 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle, detection
     let server = Arc::new(MetricsServer::new(Arc::clone(&link), data, tls, scrapers, starting_message));
     let mut serving = JoinSet::new();
     serving.spawn(Arc::clone(&server).serve(metrics, until(stopped.clone())));
-    // `finish_rejoin` waits until a node that lost its disk, or was restored, has its data and its groups again.
-    let starting = async {
-        let mut running = Running::start(start).await?;
-        running.finish_rejoin().await;
-        anyhow::Ok(running)
-    };
-    let running = tokio::select! {
+    let mut running = tokio::select! {
         biased;
         // The node serves nothing yet, so it can simply end.
         () = signals.next() => return Ok(()),
-        running = starting => running?,
+        running = Running::start(start) => running?,
+        error = membership::outdated(&link, &known, own), if has_lost_disk => return Err(error),
     };
     let (node, topics) = (Arc::clone(&running.node), Arc::clone(&running.topics));
+    let (manager, renewed) = (Arc::clone(&topics.topology), Arc::clone(&certificate));
+    upkeep.spawn(certificates::watch(manager, Arc::clone(&link), renewed, config.clone())?);
+    upkeep.spawn(tasks::measure_disk(Arc::clone(&node), config.data.clone()));
+    membership::spawn(&mut upkeep, &topics.topology, &link);
+    let is_removed = tokio::select! {
+        biased;
+        () = signals.next() => return Ok(()),
+        () = leaving::told(&node) => true,
+        // Waits until a node that is new, lost its disk or was restored has its data and its groups.
+        () = running.finish_rejoin() => false,
+        never = membership::explain_joining(&node, &server), if is_joining => match never {},
+    };
+    if is_removed {
+        server.explain("this node is being removed".into());
+        topology::leave::due(&node).await;
+        return leaving::leave(running, &config.data, files, &mut signals).await;
+    }
     tokio::select! {
         biased;
         () = signals.next() => {
@@ -144,7 +167,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle, detection
     }
     // The node has its data: records that in the data folder, and completes the topics before the API opens.
     folder_state.mark_started(&node.cluster(), &config.node)?;
-    open_archive(&topics, &config, &files, folder_state.mode == StartMode::Lost).context("the archive of events")?;
+    let lacks_events = is_joining || folder_state.mode == StartMode::Lost;
+    open_archive(&topics, &config, &files, lacks_events).context("the archive of events")?;
     node.auth.confirmation.get_or_init(|| Confirmation::new(config.sessions.when_cut_off));
     topics.accounts.logins.get_or_init(|| logins);
     if let Some(leaked) = leaked {
@@ -194,7 +218,6 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle, detection
         until(stopped.clone()),
     ));
     tasks.spawn(observer.run());
-    tasks.spawn(certificates::watch(Arc::clone(&node), link, certificate, config.tls.clone()));
     tasks.spawn(replica::auth::session::confirm(Arc::clone(&node)));
     tasks.spawn(uses::run(Arc::clone(&node)));
     tasks.spawn(iam::accounts::open_sessions::run(Arc::clone(&node)));
@@ -216,18 +239,23 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle, detection
     tasks.spawn(super::listeners::run(Arc::clone(&node), sockets, intake.topologies(), backup));
     let mut pipeline = intake.start(&topics.ingestion, &topics.incidents.sinks).await?;
     server.open(Arc::clone(&topics.overview), PipelineMetrics::new(pipeline.monitor(), Arc::clone(&topics.ingestion)));
-    tokio::select! {
+    let is_removed = tokio::select! {
         biased;
-        () = signals.next() => {}
+        () = signals.next() => false,
+        () = leaving::told(&node) => true,
         // Acknowledged writes are safe on other nodes. This one must acknowledge no more, so it stops at once.
         fault = tasks::fault(&node, &topics.links) => bail!("{fault}; this node stops"),
-        () = pipeline.keep_current(hangup) => {}
+        () = pipeline.keep_current(hangup) => false,
+    };
+    if is_removed {
+        topology::leave::due(&node).await;
+    } else {
+        let notice = Duration::from_millis(config.stop.notice_ms);
+        tracing::info!(?notice, "stopping: /readyz reports it, and requests are still accepted for a short time");
+        node.stopping.store(true, Ordering::Release);
+        // A second signal ends the notice period early.
+        let _ = tokio::time::timeout(notice, signals.next()).await;
     }
-    let notice = Duration::from_millis(config.stop.notice_ms);
-    tracing::info!(?notice, "stopping: /readyz reports it, and requests are still accepted for a short time");
-    node.stopping.store(true, Ordering::Release);
-    // A second signal ends the notice period early.
-    let _ = tokio::time::timeout(notice, signals.next()).await;
     let _ = stop.send(true);
     if !pipeline.stop().await {
         tracing::warn!("some events in the pipeline were not delivered: sources resend them, or they are on disk");
@@ -236,6 +264,10 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle, detection
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, served).await;
     serving.shutdown().await;
     tasks.shutdown().await;
+    if is_removed {
+        return leaving::leave(running, &config.data, files, &mut signals).await;
+    }
+    upkeep.shutdown().await;
     running.stop().await;
     tracing::info!("stopped");
     Ok(())
@@ -251,16 +283,17 @@ fn bind_only(address: SocketAddr) -> std::io::Result<TcpSocket> {
 
 fn start_parameters(
     prepared: &mut Prepared,
-    cluster: &Arc<Cluster>,
+    known: &KnownTopology,
     world: World,
     intake: &Intake,
     rules: watch::Receiver<RuleSnapshot>,
     files: &Files,
 ) -> Start {
     let config = &prepared.config;
-    let raft = config.raft;
+    let (raft, cluster) = (config.raft, Arc::new(prepared.cluster.clone()));
     Start {
-        cluster: Arc::clone(cluster),
+        cluster: Arc::clone(&cluster),
+        topology: known.clone(),
         name: config.node.clone(),
         world,
         timing: Timing {
@@ -281,7 +314,7 @@ fn start_parameters(
             backup: prepared.backup.clone(),
         },
         journals: Arc::new(DiskJournals { folder: config.data.join("reads"), files: files.clone() }),
-        disk: disk(config, cluster, &prepared.folder_state),
+        disk: disk(config, &cluster, &prepared.folder_state),
         // A strict cluster is set up by a task of its own, which turns strict mode on first.
         bootstrap: prepared.bootstrap.take_if(|first| !first.is_strict).map(|first| (first.key, first.account)),
         sizes: machine::Sizes::default(),
@@ -348,30 +381,6 @@ fn check_groups(data: &Path, described: u16, log: &dyn storage::Log) -> anyhow::
         bail!("{}: groups = {described}; the data was written with {before}", data.display());
     }
     Ok(())
-}
-
-/// Binds the connection to the other nodes. It accepts nothing before a handler is registered.
-fn bind_link(
-    config: &Config,
-    cluster: &Arc<Cluster>,
-    node: NodeId,
-    clock: &Arc<dyn Clock>,
-) -> anyhow::Result<Arc<QuicLink>> {
-    let (_, member) = cluster.node(node).context("the node is in the description")?;
-    let address = config.listen.sockets(member).link;
-    let described = Arc::clone(cluster);
-    let others = cluster.nodes().filter(|(_, peer)| peer.id != node);
-    let link = QuicLink::bind(QuicOptions {
-        address,
-        certificate_pem: config::read(&config.tls.certificate)?,
-        key_pem: config::read(&config.tls.key)?,
-        roots_pem: config::read(&config.tls.authority)?,
-        peers: others.map(|(_, peer)| (peer.id, peer.link.clone())).collect(),
-        allowed: Arc::new(move |peer| transport::is_described(&described, peer)),
-        clock: Arc::clone(clock),
-        entropy: Arc::new(SystemEntropy),
-    });
-    Ok(Arc::new(link.with_context(|| format!("the link's address {address}"))?))
 }
 
 /// Opens the archive of events if it is enabled, and hands it to searches and backups.

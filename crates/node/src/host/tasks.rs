@@ -3,12 +3,13 @@
 use iam::access::notifications;
 use pipeline::switch::Outlets;
 use replica::Node;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use store::replication::links::Links;
 use tokio::signal::unix::{self, Signal, SignalKind};
 
-/// The interval at which the sizes of keyspaces are checked.
+/// The interval at which the sizes of keyspaces and of the disk are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval between two searches for small files of audit logs.
 const MERGE_INTERVAL: Duration = Duration::from_secs(60);
@@ -20,8 +21,8 @@ const RECOVERY_WAIT: Duration = Duration::from_secs(5);
 /// Waits until this node's state contains everything that its logs had. After [`RECOVERY_WAIT`] the node serves what it
 /// has, because without a quorum the wait would not end.
 pub async fn recover(node: &Node) {
-    let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
-    let all = futures::future::join_all(groups.map(|group| async move { (group.id(), group.recovered().await) }));
+    let groups: Vec<_> = node.held().map(|data| &data.group).chain([&node.control.group]).collect();
+    let all = futures::future::join_all(groups.into_iter().map(consensus::Group::recovered));
     if tokio::time::timeout(RECOVERY_WAIT, all).await.is_err() {
         tracing::warn!("not all groups have a quorum: serving the state from before the last stop");
     }
@@ -50,6 +51,23 @@ pub(crate) async fn measure(engine: Arc<storage::RocksEngine>, node: Arc<Node>) 
             node.metrics.keyspace_bytes.with_label_values(&[keyspace]).set(size_bytes as f64);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Keeps the free space in the metrics, where plans for the topology read it. Runs until the node stops.
+pub(crate) async fn measure_disk(node: Arc<Node>, data: PathBuf) {
+    loop {
+        observe_disk(&node, &data);
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+pub(crate) fn observe_disk(node: &Node, data: &Path) {
+    // Space that is reserved for root does not count, because the node cannot use it.
+    if let Ok(disk) = rustix::fs::statvfs(data) {
+        let (gauge, bytes) = (&node.metrics.disk_bytes, |blocks: u64| blocks as f64 * disk.f_frsize as f64);
+        gauge.with_label_values(&["free"]).set(bytes(disk.f_bavail));
+        gauge.with_label_values(&["size"]).set(bytes(disk.f_blocks - disk.f_bfree + disk.f_bavail));
     }
 }
 

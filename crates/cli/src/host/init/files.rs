@@ -128,13 +128,13 @@ impl Writer<'_> {
             Some(_) => format!("\n[metrics]\n# Scrapers send it over HTTPS.\ntoken = \"{METRICS_TOKEN}\"\n"),
             None => String::new(),
         };
-        write_text(&folder.join("node.toml"), &config(member, shared, has_pack, &(metrics + rules)))
+        write_text(&folder.join("node.toml"), &config("init", member, shared, has_pack, &(metrics + rules)))
     }
 }
 
 /// Returns the text of node.toml. `shared` is the relative path to cluster.toml and ca.pem; `more` has its last
 /// sections.
-fn config(member: &Member, shared: &str, has_pack: bool, more: &str) -> String {
+pub(super) fn config(command: &str, member: &Member, shared: &str, has_pack: bool, more: &str) -> String {
     let pack = if has_pack { "# Detect by the rules that come with the program.\nrule_pack = true\n" } else { "" };
     let mut listen = String::new();
     for (name, address) in ["link", "api", "metrics"].iter().zip(member.listen) {
@@ -146,7 +146,7 @@ fn config(member: &Member, shared: &str, has_pack: bool, more: &str) -> String {
         listen = format!("[listen]\n{listen}\n");
     }
     format!(
-        "# Made by `holdfast init`. Check it with `holdfast check-config`.\n\
+        "# Made by `holdfast {command}`. Check it with `holdfast check-config`.\n\
          node = \"{}\"\ncluster = \"{shared}cluster.toml\"\ndata = {:?}\n{pack}\n{listen}\
          [tls]\nauthority = \"{shared}ca.pem\"\ncertificate = \"node.pem\"\nkey = \"node.key\"\n\
          api_certificate = \"api.pem\"\napi_key = \"api.key\"\n\n\
@@ -176,7 +176,7 @@ fn prometheus(cluster: &Cluster, has_token: bool) -> String {
 }
 
 /// Copies a folder with all its content.
-fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
+pub(super) fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(to).with_context(|| to.display().to_string())?;
     for entry in std::fs::read_dir(from).with_context(|| from.display().to_string())? {
         let source: PathBuf = entry?.path();
@@ -190,7 +190,7 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn write_text(path: &Path, text: &str) -> anyhow::Result<()> {
+pub(super) fn write_text(path: &Path, text: &str) -> anyhow::Result<()> {
     std::fs::write(path, text).with_context(|| path.display().to_string())
 }
 

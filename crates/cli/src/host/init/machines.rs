@@ -11,7 +11,7 @@ pub(super) const PORTS: u16 = 3;
 /// The maximum size of the file in bytes. A thousand nodes take a tenth of it.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// The default parent of the data folders.
-const DATA: &str = "/var/lib/holdfast";
+pub(super) const DATA: &str = "/var/lib/holdfast";
 
 /// The addresses at which others reach a node.
 pub(super) struct Endpoints {

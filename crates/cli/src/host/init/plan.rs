@@ -111,7 +111,7 @@ fn on_this_machine(init: &Init) -> anyhow::Result<Vec<(String, Vec<Member>)>> {
 
 /// Returns consecutive ports from `base` on, or free ports if it is 0. Holds each free port until all are chosen, so
 /// that none is chosen twice.
-fn ports(base: u16, count: usize) -> anyhow::Result<Vec<u16>> {
+pub(super) fn ports(base: u16, count: usize) -> anyhow::Result<Vec<u16>> {
     if base != 0 {
         let end = usize::from(base) + count;
         if end > usize::from(u16::MAX) {

@@ -1,0 +1,227 @@
+//! `holdfast join`: redeems a token, and writes the folder of a node that is added to a running cluster.
+
+use super::files::{self, write_text};
+use super::like::Like;
+use super::machines::{DATA, Endpoints, Member, PORTS};
+use super::plan;
+use anyhow::{Context as _, Result, bail, ensure};
+use api::types::{JoinRequest, JoinResponse};
+use clap::Args;
+use encryption::key_file::replace_secret;
+use holdfast_client::{Error, Method, Request};
+use keyring::{Secret, SigningKey};
+use model::address::{Address, Host};
+use model::cluster::Cluster;
+use node::config::Config;
+use node::host::data_folder::{self, StartFlags};
+use node::host::prepared::Prepared;
+use replica::world::SystemEntropy;
+use std::io::Read as _;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use transport::join::{Token, generate_key, signing_request};
+
+/// The file with the hash of the token. It shows that this command has written the folder's keys.
+const TOKEN_HASH: &str = "token.sha256";
+const CONFIG: &str = "node.toml";
+const BASE_PORT: u16 = 7400;
+const TOKEN_BYTES_MAX: u64 = 4096;
+/// The time limit of a request, within which it is repeated while the cluster is busy.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The number of requests whose response may get lost.
+const ATTEMPTS_MAX: usize = 3;
+
+/// The arguments of `holdfast join`.
+#[derive(Args)]
+#[command(after_help = "`holdfast cluster add-node` prints the token.\n\nExamples:\n  \
+    holdfast join TOKEN --folder try/nodes/eu-2 --like try/nodes/eu-1/node.toml\n  \
+    holdfast join --token-file token --folder /etc/holdfast/nodes/eu-4 --host 10.1.0.14 --like eu-1/node.toml")]
+pub struct Join {
+    /// The token; - reads it from standard input.
+    #[arg(required_unless_present = "token_file", conflicts_with = "token_file")]
+    token: Option<String>,
+    /// A file with the token. Other users can see the command line.
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// The folder for the node's configuration, keys and certificates.
+    #[arg(long, value_name = "DIR")]
+    folder: PathBuf,
+    /// The address at which nodes and clients reach this machine. Default: 127.0.0.1, if the cluster is there too.
+    #[arg(long)]
+    host: Option<Host>,
+    /// The first of the ports for nodes (UDP), clients and metrics; 0 picks free ones. Default: 7400; 0 on 127.0.0.1.
+    #[arg(long, value_name = "PORT")]
+    base_port: Option<u16>,
+    /// The address for other nodes, instead of --host and --base-port.
+    #[arg(long, value_name = "HOST:PORT")]
+    link: Option<Address>,
+    /// The address for clients, instead of --host and --base-port.
+    #[arg(long, value_name = "HOST:PORT")]
+    api: Option<Address>,
+    /// The address for metrics, instead of --host and --base-port.
+    #[arg(long, value_name = "HOST:PORT")]
+    metrics: Option<Address>,
+    /// The data folder. Default: data in the node's folder, or /var/lib/holdfast/NAME if that is in /etc.
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+    /// The node.toml of another node of the region, whose settings are copied: backups, rules, the pipeline.
+    #[arg(long, value_name = "FILE")]
+    like: Option<PathBuf>,
+    /// The address at which to reach the node that issued the token, instead of the one in the token.
+    #[arg(long, value_name = "HOST:PORT")]
+    via: Option<Address>,
+    /// Print the result as JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Join {
+    pub async fn run(&self) -> Result<()> {
+        let (token, folder) = (self.read_token()?, &self.folder);
+        let hash = hex::encode(audit::sha256_of(token.to_string().as_bytes())?);
+        let begun = std::fs::read_to_string(folder.join(TOKEN_HASH)).ok();
+        // The configuration is written last.
+        let is_complete = folder.join(CONFIG).exists();
+        if is_complete && begun.as_ref() == Some(&hash) {
+            return self.report();
+        }
+        let is_taken = is_complete || (begun.is_none() && folder.join("node.key").exists());
+        ensure!(!is_taken, "{}: this is the folder of another node: name a new one", folder.display());
+        let (like, endpoints) = (self.like.as_deref().map(Like::read).transpose()?, self.endpoints(&token)?);
+        std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
+        write_text(&folder.join(TOKEN_HASH), &hash)?;
+        // Only the same key may repeat a request, so the keys are stored first.
+        let request = JoinRequest {
+            token: token.to_string(),
+            link_request: signing_request(&self.secret("node.key", || Ok(generate_key()?))?)?,
+            api_request: signing_request(&self.secret("api.key", || Ok(generate_key()?))?)?,
+            link: endpoints.link.to_string(),
+            api: endpoints.api.to_string(),
+            metrics: endpoints.metrics.to_string(),
+            names: self.host.iter().chain([&endpoints.link.host]).map(ToString::to_string).collect(),
+        };
+        let response = redeem(&token, self.via.as_ref().unwrap_or(&token.address), &request).await?;
+        self.write(response, endpoints, like).context("the token is redeemed: repeat this command within its hour")?;
+        self.report()
+    }
+
+    fn read_token(&self) -> Result<Token> {
+        let mut text = String::new();
+        match (&self.token_file, self.token.as_deref()) {
+            (Some(path), _) => text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?,
+            (None, Some("-") | None) => {
+                std::io::stdin().take(TOKEN_BYTES_MAX).read_to_string(&mut text).context("standard input")?;
+            }
+            (None, Some(given)) => text.push_str(given),
+        }
+        Ok(text.parse()?)
+    }
+
+    fn endpoints(&self, token: &Token) -> Result<Endpoints> {
+        let loopback = is_loopback(&token.address.host).then_some(Host::Ip(Ipv4Addr::LOCALHOST.into()));
+        let host = self.host.clone().or(loopback);
+        let base = self.base_port.unwrap_or(if host.as_ref().is_some_and(is_loopback) { 0 } else { BASE_PORT });
+        let ports = plan::ports(base, usize::from(PORTS))?;
+        let address = |given: &Option<Address>, index: usize| -> Result<Address> {
+            let derived = host.clone().map(|host| Address { host, port: ports[index] });
+            let address = given.clone().or(derived).context("name the address of this machine with --host")?;
+            if address.port == 0 || matches!(address.host, Host::Ip(ip) if ip.is_unspecified()) {
+                bail!("nobody can connect to {address}: give the address at which others reach this node");
+            }
+            Ok(address)
+        };
+        Ok(Endpoints {
+            link: address(&self.link, 0)?,
+            api: address(&self.api, 1)?,
+            metrics: address(&self.metrics, 2)?,
+        })
+    }
+
+    /// Returns the secret in a file of the folder, after storing a new one if there is none.
+    fn secret(&self, name: &str, generate: impl FnOnce() -> Result<String>) -> Result<String> {
+        let path = self.folder.join(name);
+        if !path.exists() {
+            replace_secret(&path, generate()?).with_context(|| path.display().to_string())?;
+        }
+        std::fs::read_to_string(&path).with_context(|| path.display().to_string())
+    }
+
+    fn write(&self, response: JoinResponse, endpoints: Endpoints, like: Option<Like>) -> Result<()> {
+        let (folder, cluster) = (&self.folder, Cluster::parse(&response.cluster)?);
+        write_text(&folder.join("cluster.toml"), &response.cluster)?;
+        write_text(&folder.join("ca.pem"), &response.authorities.concat())?;
+        write_text(&folder.join("node.pem"), &response.link_certificate)?;
+        write_text(&folder.join("api.pem"), &response.api_certificate)?;
+        // The founder of a region generates the region's key.
+        let founded = || SigningKey::generate(&SystemEntropy).to_base64().to_string();
+        self.secret("audit.key", || Ok(response.audit_key.clone().unwrap_or_else(founded)))?;
+        self.secret("root.key", || Ok(Secret::generate(&SystemEntropy).to_base64().to_string()))?;
+        let data = match &self.data {
+            Some(data) => std::path::absolute(data)?,
+            None if std::path::absolute(folder)?.starts_with("/etc") => Path::new(DATA).join(&response.name),
+            None => "data".into(),
+        };
+        let topology = model::codec::decode(&hex::decode(&response.topology)?);
+        let topology = topology.context("the topology cannot be read: use `holdfast` of the cluster's version")?;
+        data_folder::format_joined(&folder.join(&data), topology, &cluster)?;
+        let listen = [None; PORTS as usize];
+        let member = Member { name: response.name, zone: None, endpoints, names: Vec::new(), listen, data };
+        let has_pack = like.as_ref().is_none_or(Like::has_rule_pack);
+        let sections = like.map(|like| like.copy_to(folder)).transpose()?.unwrap_or_default();
+        let (path, text) = (folder.join(CONFIG), files::config("join", &member, "", has_pack, &sections));
+        replace_secret(&path, text).with_context(|| path.display().to_string())
+    }
+
+    /// Prints the node as its folder has it, and whatever would keep it from starting.
+    fn report(&self) -> Result<()> {
+        let path = self.folder.join(CONFIG);
+        let (config, cluster) = Config::load(&path)?;
+        let (region, node) = cluster.node_named(&config.node).context("the configuration was checked")?;
+        let (name, shown) = (&node.name, path.display());
+        if self.json {
+            let joined = serde_json::json!({
+                "config": path, "node": name, "region": region.name, "link": node.link, "api": node.api,
+                "metrics": node.metrics,
+            });
+            println!("{joined:#}");
+        } else {
+            println!("Node {name} has joined region {} of cluster '{}'.", region.name, cluster.name);
+            println!("Its addresses: link {}, api {}, metrics {}.", node.link, node.api, node.metrics);
+            println!("Keep a copy of its root.key in a safe place. Start it with:\n  holdfast start --config {shown}");
+        }
+        if self.like.is_none() {
+            eprintln!("holdfast: backups, rules and the pipeline must be equal in a region: copy them into {shown}");
+        }
+        let prepared = Prepared::read(config, cluster, StartFlags::default());
+        if let Err(error) = prepared.and_then(|mut prepared| prepared.try_out()) {
+            eprintln!("holdfast: before the start, mend this: {error:#}");
+        }
+        Ok(())
+    }
+}
+
+fn is_loopback(host: &Host) -> bool {
+    match host {
+        Host::Ip(ip) => ip.is_loopback(),
+        Host::Name(name) => name == "localhost",
+    }
+}
+
+/// Sends the request to the node whose key is in the token.
+async fn redeem(token: &Token, address: &Address, request: &JoinRequest) -> Result<JoinResponse> {
+    let http = reqwest::Client::builder().tls_backend_preconfigured(token.client_config()?);
+    let http = http.redirect(reqwest::redirect::Policy::none()).build()?;
+    let cluster = holdfast_client::Cluster::over(http, &format!("https://{address}"))?.within(TIMEOUT);
+    let mut attempts = 1;
+    loop {
+        match cluster.send(Request::new(Method::POST, "/v1/join").json(request)).await {
+            Ok(answer) => return Ok(answer.json()?),
+            Err(Error::OutcomeUnknown(_)) if attempts < ATTEMPTS_MAX => attempts += 1,
+            Err(error @ Error::Refused(_)) => return Err(error).context("the cluster refuses this node"),
+            Err(error) => {
+                return Err(error).context("the node that issued the token must respond; --via names its address");
+            }
+        }
+    }
+}

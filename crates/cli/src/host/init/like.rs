@@ -1,0 +1,84 @@
+//! The settings that a joining node takes from the `node.toml` of another node.
+
+use super::files::copy;
+use anyhow::{Context as _, Result};
+use node::config::Config;
+use std::path::{Component, Path, PathBuf};
+use toml::{Table, Value};
+
+/// The keys that differ from node to node.
+const OWN: [&str; 6] = ["node", "cluster", "data", "listen", "tls", "keys"];
+
+pub(super) struct Like {
+    folder: PathBuf,
+    has_rule_pack: bool,
+    sections: Table,
+}
+
+impl Like {
+    pub fn read(path: &Path) -> Result<Self> {
+        let named = || format!("--like {}", path.display());
+        let text = std::fs::read_to_string(path).with_context(named)?;
+        let has_rule_pack = toml::from_str::<Config>(&text).with_context(named)?.rule_pack;
+        let mut sections: Table = toml::from_str(&text).with_context(named)?;
+        sections.retain(|key, _| !OWN.contains(&key) && key != "rule_pack");
+        let folder = std::path::absolute(path)?.parent().context("a file is in a folder")?.to_owned();
+        Ok(Self { folder, has_rule_pack, sections })
+    }
+
+    pub const fn has_rule_pack(&self) -> bool {
+        self.has_rule_pack
+    }
+
+    /// Returns the sections as text for a node in another folder, and copies the files that they name.
+    pub fn copy_to(mut self, to: &Path) -> Result<String> {
+        for (key, value) in &mut self.sections {
+            carry_over(key, value, &self.folder, to)?;
+        }
+        Ok(format!("\n{}", toml::to_string(&self.sections)?))
+    }
+}
+
+/// Makes the relative paths in a value work in another folder: inputs are copied, and other paths become absolute.
+fn carry_over(key: &str, value: &mut Value, from: &Path, to: &Path) -> Result<()> {
+    let text = match value {
+        Value::Table(table) => return table.iter_mut().try_for_each(|(key, value)| carry_over(key, value, from, to)),
+        Value::String(text) if !text.is_empty() && !text.contains("://") => text,
+        _ => return Ok(()),
+    };
+    let (source, target) = (from.join(text.as_str()), to.join(text.as_str()));
+    let is_inside = Path::new(text.as_str()).components().all(|part| matches!(part, Component::Normal(_)));
+    // A followed file is written by others, and all nodes of a region share the destination of backups.
+    if is_inside && source.is_file() && key != "file" {
+        std::fs::create_dir_all(target.parent().unwrap_or(to))?;
+        std::fs::copy(&source, &target).with_context(|| source.display().to_string())?;
+    } else if is_inside && source.is_dir() && key == "rules" {
+        copy(&source, &target)?;
+    } else if source.exists() || key == "to" {
+        *text = source.display().to_string();
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shared_settings_are_taken_with_their_files_and_those_of_the_node_are_not() {
+        let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let text = "node = 'a'\ncluster = 'c'\ndata = 'd'\nrule_pack = true\nkeys = { audit = 'audit.key' }\n\
+            tls = { authority = 'a', certificate = 'a', key = 'a', api_certificate = 'a', api_key = 'a' }\n\
+            metrics = { token = 'metrics.token' }\nbackup = { to = 'backups', recipients = ['age1'] }\n";
+        for (name, content) in [("node.toml", text), ("metrics.token", "t"), ("audit.key", "k")] {
+            std::fs::write(from.path().join(name), content).unwrap();
+        }
+        let like = Like::read(&from.path().join("node.toml")).unwrap();
+        assert!(like.has_rule_pack());
+        let taken: Table = toml::from_str(&like.copy_to(to.path()).unwrap()).unwrap();
+        assert_eq!(taken.len(), 2, "{taken}");
+        assert_eq!(taken["backup"]["to"].as_str(), from.path().join("backups").to_str());
+        assert_eq!(taken["metrics"]["token"].as_str(), Some("metrics.token"));
+        assert!(to.path().join("metrics.token").exists() && !to.path().join("audit.key").exists());
+    }
+}

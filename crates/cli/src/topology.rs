@@ -1,0 +1,234 @@
+//! The commands of `holdfast cluster` that show and change nodes and regions.
+
+mod change;
+mod progress;
+mod view;
+
+pub use change::{Options, change};
+
+use crate::connection::{Client, Remote, Response};
+use crate::terminal::prompt::Confirmation;
+use crate::terminal::show::{self, time};
+use anyhow::{Context as _, Result};
+use api::types::{InvitationView, NewDestruction, NewInvitation, TopologyCancellation, TopologyChange, TopologyView};
+use clap::Subcommand;
+use std::time::Duration;
+
+#[derive(Subcommand)]
+pub enum Command {
+    /// Show the nodes with their replicas, the running change, open tokens, and removed nodes.
+    Nodes,
+    /// Let the control plane take the nodes over from cluster.toml. The first token or change does this too.
+    Adopt {
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Print the token with which a new node runs `holdfast join`. It works once, for an hour.
+    AddNode {
+        /// A name that no node or region has ever had.
+        name: String,
+        /// Its region. A new name founds a region.
+        #[arg(long)]
+        region: String,
+        /// Its failure domain. The copies of a group go to different ones.
+        #[arg(long)]
+        rack: Option<String>,
+        /// A node whose replicas it takes, and which is then removed.
+        #[arg(long, value_name = "NODE")]
+        replaces: Option<String>,
+    },
+    #[command(flatten)]
+    Change(Planned),
+    /// List what is known to be missing from regions that are fenced or forgotten.
+    Losses,
+    /// Cancel the running change. Replicas and partitions move back.
+    Cancel {
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Wait until no change runs and no node is joining.
+    Wait {
+        /// Fail after this time. Default: never.
+        #[arg(long, value_name = "SECONDS")]
+        timeout: Option<u64>,
+    },
+    /// Record that the disk of a removed node is destroyed, if the node could not destroy its keys.
+    RecordDestruction {
+        /// The removed node.
+        node: String,
+        /// A reference, such as the number of a certificate of destruction.
+        #[arg(long, value_name = "TEXT")]
+        evidence: String,
+    },
+    /// Print the present nodes as cluster.toml, for a restore or a node that lost its disk.
+    Describe,
+}
+
+/// The changes that have a plan.
+#[derive(Subcommand)]
+pub enum Planned {
+    /// Move leaders, leased tasks and replicas off a node.
+    Drain {
+        /// The node.
+        node: String,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Undo a drain.
+    Undrain {
+        /// The node.
+        node: String,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Remove a node for good. It destroys its keys and its data, and stops.
+    RemoveNode {
+        /// The node.
+        node: String,
+        /// The node will never run again, and so cannot destroy its keys.
+        #[arg(long)]
+        dead: bool,
+        /// Allow the region to be left with fewer copies.
+        #[arg(long)]
+        fewer_copies: bool,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Name the failure domain of a node. The next rebalance goes by it.
+    SetRack {
+        /// The node.
+        node: String,
+        /// The rack. Without one, the node is in none.
+        rack: Option<String>,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Spread replicas, leaders and partitions evenly over the nodes.
+    Rebalance {
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Move the partition of a tenant, with all its tenants, to another group.
+    MovePartition {
+        /// A tenant in the partition.
+        tenant: String,
+        /// The number of the group.
+        #[arg(long)]
+        group: u16,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Stop taking changes from a region that is lost or cut off.
+    FenceRegion {
+        /// The region.
+        region: String,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Take changes from a fenced region again, and merge its late writes.
+    UnfenceRegion {
+        /// The region.
+        region: String,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Give a fenced region up for good. This states that its nodes are stopped.
+    ForgetRegion {
+        /// The region.
+        region: String,
+        /// Allow tenants that are in no other region to lose their records.
+        #[arg(long)]
+        accept_loss: bool,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Remove a running region that no tenant uses.
+    RemoveRegion {
+        /// The region.
+        region: String,
+        #[command(flatten)]
+        options: Options,
+    },
+}
+
+impl Planned {
+    fn split(self) -> (TopologyChange, Options) {
+        match self {
+            Self::Drain { node, options } => (TopologyChange::Drain { node }, options),
+            Self::Undrain { node, options } => (TopologyChange::Undrain { node }, options),
+            Self::RemoveNode { node, dead, fewer_copies, options } => {
+                (TopologyChange::RemoveNode { node, dead, fewer_copies }, options)
+            }
+            Self::SetRack { node, rack, options } => (TopologyChange::SetRack { node, rack }, options),
+            Self::Rebalance { options } => (TopologyChange::Rebalance {}, options),
+            Self::MovePartition { tenant, group, options } => {
+                (TopologyChange::MovePartition { tenant, group }, options)
+            }
+            Self::FenceRegion { region, options } => (TopologyChange::FenceRegion { region }, options),
+            Self::UnfenceRegion { region, options } => (TopologyChange::UnfenceRegion { region }, options),
+            Self::ForgetRegion { region, accept_loss, options } => {
+                (TopologyChange::ForgetRegion { region, accept_loss }, options)
+            }
+            Self::RemoveRegion { region, options } => (TopologyChange::RemoveRegion { region }, options),
+        }
+    }
+}
+
+pub async fn run(remote: &Remote, command: Command) -> Result<()> {
+    let client = remote.connect().await?;
+    let response = match command {
+        Command::Change(planned) => {
+            let (wanted, options) = planned.split();
+            return change(remote, &client, wanted, &options).await;
+        }
+        Command::Nodes => read(&client).await?,
+        Command::Adopt { confirmation } => {
+            if read(&client).await?.read::<TopologyView>()?.epoch == 0 {
+                confirmation.require("Adopt the cluster? This cannot be undone.")?;
+            }
+            client.trigger("/v1/topology/adoption").await?
+        }
+        Command::AddNode { name, region, rack, replaces } => {
+            let invited = client.post("/v1/topology/tokens", &NewInvitation { name, region, rack, replaces }).await;
+            return remote.print(&client.explain_release(invited).await?, invitation);
+        }
+        Command::Losses => {
+            let losses = client.get("/v1/topology/losses").await;
+            return remote.print(&client.explain_release(losses).await?, view::losses);
+        }
+        Command::Cancel { confirmation } => {
+            let running = read(&client).await?.read::<TopologyView>()?.running.context("no change is running")?;
+            confirmation.require(&show::plain(&format!("Cancel change {} ({})?", running.id, running.title)))?;
+            client.post("/v1/topology/cancellation", &TopologyCancellation { id: running.id }).await?
+        }
+        Command::Wait { timeout } => {
+            let waiting = progress::follow(remote, &client, progress::is_at_rest);
+            let limit = timeout.map_or(Duration::MAX, Duration::from_secs);
+            let ended = tokio::time::timeout(limit, waiting).await.ok();
+            let response =
+                ended.context("the time is over, and the cluster goes on: see `holdfast cluster nodes`")??;
+            return remote.print(&response, |_: TopologyView| "No change is running, and no node is joining.".into());
+        }
+        Command::RecordDestruction { node, evidence } => {
+            let recorded = client.post("/v1/topology/destructions", &NewDestruction { node, evidence }).await;
+            client.explain_release(recorded).await?
+        }
+        Command::Describe => return remote.print(&read(&client).await?, |view: TopologyView| view.description),
+    };
+    remote.print(&response, view::topology)
+}
+
+async fn read(client: &Client) -> Result<Response> {
+    client.explain_release(client.get("/v1/topology").await).await
+}
+
+fn invitation(invitation: InvitationView) -> String {
+    let InvitationView { name, expires_ms, token, plan, .. } = invitation;
+    format!(
+        "{}\n\nThe token works once, until {}, and is shown only now. On the machine of {name}:\n  \
+         holdfast join {} --folder /etc/holdfast/nodes/{name} --host ADDRESS --like OTHER/node.toml",
+        plan.as_ref().map(view::plan).unwrap_or_default(),
+        time(expires_ms),
+        show::plain(&token.unwrap_or_default())
+    )
+}

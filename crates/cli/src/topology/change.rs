@@ -1,0 +1,85 @@
+//! The course of every change of the topology: its plan, the question, its beginning, and its progress.
+
+use super::{progress, view};
+use crate::connection::{Client, Remote, Response, kind};
+use crate::terminal::prompt::Confirmation;
+use crate::terminal::show::plain;
+use anyhow::{Context as _, Result, bail, ensure};
+use api::types::{NewTopologyChange, TopologyChange, TopologyPlan, TopologyView};
+use clap::Args;
+use holdfast_client::Kind;
+
+/// The number of attempts to begin a change while others keep changing the topology.
+const ATTEMPTS_MAX: usize = 8;
+
+/// The options of every change.
+#[derive(Args)]
+pub struct Options {
+    /// Only show the plan.
+    #[arg(long, conflicts_with = "no_wait")]
+    plan: bool,
+    /// End once the change has begun, instead of following it.
+    #[arg(long)]
+    no_wait: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+/// Plans a change, asks, begins it, and follows it to its end. Fails if it is cancelled.
+pub async fn change(remote: &Remote, client: &Client, change: TopologyChange, options: &Options) -> Result<()> {
+    // The other nodes must be known before the one that responds now is removed.
+    let client = client.discover().await;
+    let response = plan(&client, &change).await?;
+    let first: TopologyPlan = response.read()?;
+    if options.plan || first.steps.is_empty() {
+        return remote.print(&response, |plan: TopologyPlan| view::plan(&plan));
+    }
+    let (planned_epoch, begun) = begin(remote, &client, &change, first, &options.confirmation).await?;
+    // The number of a change is the epoch with which it began, and it may have ended already.
+    let TopologyView { running, finished, .. } = begun.read()?;
+    let ids = running.iter().chain(&finished).map(|one| one.id);
+    let id = ids.filter(|id| *id > planned_epoch).min().context("the change is not in the response")?;
+    if options.no_wait {
+        return remote.print(&begun, |_: TopologyView| format!("Change {id} has begun: see `holdfast cluster nodes`."));
+    }
+    progress::say(remote, &format!("Change {id} has begun. It goes on if this command ends."));
+    let response = progress::follow(remote, &client, |view| progress::has_ended(view, id)).await?;
+    let ended = response.read::<TopologyView>()?.finished.into_iter().find(|one| one.id == id);
+    let ended = ended.with_context(|| format!("change {id} has ended long ago: the audit log says how"))?;
+    ensure!(!ended.cancelled, "change {id} was cancelled");
+    remote.print(&response, |_: TopologyView| plain(&format!("Done: {}.", ended.title)))
+}
+
+async fn plan(client: &Client, change: &TopologyChange) -> Result<Response> {
+    client.explain_release(client.post("/v1/topology/plans", change).await).await
+}
+
+/// Returns the epoch of the plan that was begun, and the topology. Asks again only if the plan has become another one.
+async fn begin(
+    remote: &Remote,
+    client: &Client,
+    change: &TopologyChange,
+    mut current: TopologyPlan,
+    confirmation: &Confirmation,
+) -> Result<(u64, Response)> {
+    let mut is_confirmed = false;
+    for _ in 0..ATTEMPTS_MAX {
+        if !is_confirmed {
+            progress::say(remote, &view::plan(&current));
+            confirmation.require("Begin?")?;
+        }
+        let request = NewTopologyChange { epoch: current.epoch, change: change.clone() };
+        let conflict = match client.post("/v1/topology/changes", &request).await {
+            Err(error) if kind(&error) == Some(Kind::Conflict) => error,
+            begun => return Ok((current.epoch, begun?)),
+        };
+        let next: TopologyPlan = plan(client, change).await?.read()?;
+        if next.epoch == current.epoch {
+            return Err(conflict);
+        }
+        // The bytes are an estimate that changes with every write.
+        is_confirmed = TopologyPlan { epoch: next.epoch, bytes: next.bytes, ..current } == next;
+        current = next;
+    }
+    bail!("the topology keeps changing: nothing was begun")
+}

@@ -1,0 +1,72 @@
+//! Follows the topology until something has happened, also when the node that responds at first is removed.
+
+use super::view;
+use crate::connection::{Client, Remote, Response};
+use crate::terminal::show;
+use anyhow::Result;
+use api::types::TopologyView;
+use holdfast_client::Error;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The pause between two requests doubles from the first to the second, because the audit log has each one.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// The time without a response from any node after which the command fails.
+const SILENCE_MAX: Duration = Duration::from_secs(120);
+
+/// Prints text for people: on standard error if standard output is for JSON.
+pub(super) fn say(remote: &Remote, text: &str) {
+    if remote.json { eprintln!("{text}") } else { println!("{text}") }
+}
+
+/// Prints the progress whenever it changes, and returns the first topology for which `is_done` holds.
+pub(super) async fn follow(
+    remote: &Remote,
+    client: &Client,
+    is_done: impl Fn(&TopologyView) -> bool,
+) -> Result<Response> {
+    let (mut client, mut epoch, mut shown) = (client.clone(), None, Vec::new());
+    let (mut pause, mut heard) = (PAUSE_MIN, Instant::now());
+    loop {
+        match client.explain_release(client.get("/v1/topology").await).await {
+            Ok(response) => {
+                let topology: TopologyView = response.read()?;
+                if is_done(&topology) {
+                    return Ok(response);
+                }
+                if epoch < Some(topology.epoch) {
+                    (client, epoch) = (client.discover().await, Some(topology.epoch));
+                }
+                let lines = view::progress(&topology);
+                let new = show::lines(lines.iter().filter(|line| !shown.contains(*line)));
+                if !new.is_empty() {
+                    say(remote, &new);
+                }
+                (shown, heard) = (lines, Instant::now());
+            }
+            Err(error) if is_passing(&error) && heard.elapsed() < SILENCE_MAX => {}
+            Err(error) => return Err(error.context("the change goes on: follow it with `holdfast cluster wait`")),
+        }
+        tokio::time::sleep(pause).await;
+        pause = PAUSE_MAX.min(2 * pause);
+    }
+}
+
+fn is_passing(error: &anyhow::Error) -> bool {
+    match error.downcast_ref::<Error>() {
+        Some(Error::Unavailable(_)) => true,
+        Some(Error::Refused(problem)) => problem.status.is_server_error() || problem.status.as_u16() == 429,
+        _ => false,
+    }
+}
+
+/// A node that lags may not know of the change yet.
+pub(super) fn has_ended(topology: &TopologyView, id: u64) -> bool {
+    topology.epoch >= id && topology.running.as_ref().is_none_or(|running| running.id != id)
+}
+
+pub(super) fn is_at_rest(topology: &TopologyView) -> bool {
+    let mut nodes = topology.regions.iter().flat_map(|region| &region.nodes);
+    topology.running.is_none() && nodes.all(|node| node.state != "joining")
+}

@@ -1,0 +1,132 @@
+//! A node's place in a cluster that changes: it announces its addresses, follows its peers, and says what it waits for.
+
+use super::metrics_server::MetricsServer;
+use machine::compat::since;
+use machine::known_topology::KnownTopology;
+use model::cluster::Cluster;
+use model::topology::{Change, NodeState, RegionState};
+use model::{GroupId, NodeId};
+use replica::Node;
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use topology::Manager;
+use topology::join::Addresses;
+use transport::QuicLink;
+
+const RETRY_AFTER: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval between two checks whether any peer is connected.
+const ISOLATION_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Starts the tasks that run from a node's start on, also while it joins or leaves.
+pub(super) fn spawn(tasks: &mut JoinSet<()>, manager: &Arc<Manager>, link: &Arc<QuicLink>) {
+    tasks.spawn(announce(Arc::clone(manager)));
+    tasks.spawn(follow(Arc::clone(&manager.node)));
+    tasks.spawn(warn_of_isolation(Arc::clone(&manager.node), Arc::clone(link)));
+}
+
+/// Keeps this node's addresses in the topology.
+async fn announce(manager: Arc<Manager>) {
+    let (own, mut changes) = (manager.node.local.clone(), manager.node.known.changes());
+    let (addresses, mut logged) = (Addresses { link: own.link, api: own.api, metrics: own.metrics }, String::new());
+    loop {
+        let Err(problem) = manager.announce(&addresses).await.map_err(|problem| problem.to_string()) else {
+            let _ = changes.changed().await;
+            continue;
+        };
+        if problem != logged {
+            tracing::warn!(problem, "the new addresses of this node are not announced yet");
+            logged = problem;
+        }
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+}
+
+/// Asks peers for the topology, once none of them is of a release that does not know the request.
+async fn follow(node: Arc<Node>) {
+    let mut changes = node.control.machine.changes();
+    while !node.is_adopted() && node.control().edition < since::TOPOLOGY {
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+    topology::follow::run(node).await;
+}
+
+/// A node that was removed as dead is never told so, because its peers refuse it.
+async fn warn_of_isolation(node: Arc<Node>, link: Arc<QuicLink>) {
+    let mut was_isolated = false;
+    loop {
+        tokio::time::sleep(ISOLATION_INTERVAL).await;
+        let peers = link.status().peers;
+        let may_be_removed = node.is_adopted() || node.control().edition >= since::TOPOLOGY;
+        let is_isolated = may_be_removed && !peers.is_empty() && peers.values().all(|peer| peer.rtt.is_none());
+        if is_isolated && !was_isolated {
+            let last_error = peers.into_values().find_map(|peer| peer.error);
+            tracing::warn!(
+                last_error,
+                "no other node is connected: they are down or unreachable, or they refuse this node because it was \
+                 removed; `holdfast cluster nodes` lists removed nodes"
+            );
+        }
+        was_isolated = is_isolated;
+    }
+}
+
+/// Fetches the topology for a node that lost its disk, while it waits for the control group. Returns only if the node
+/// has begun with a description whose nodes turn out to be wrong: the founders are needed to apply the group's log.
+pub(super) async fn outdated(link: &QuicLink, known: &KnownTopology, own: NodeId) -> anyhow::Error {
+    let ids = |cluster: &Cluster| cluster.nodes().map(|(_, node)| node.id).collect::<BTreeSet<_>>();
+    let first = known.get();
+    loop {
+        tokio::time::sleep(RETRY_AFTER).await;
+        topology::follow::fetch(link, known, own).await;
+        let (now, described) = (known.get(), ids(&first.cluster));
+        if !first.is_adopted() && (ids(&now.cluster) != described || ids(&now.founding) != described) {
+            return anyhow::anyhow!(
+                "a peer has responded now, with other nodes than cluster.toml: start this node again"
+            );
+        }
+    }
+}
+
+/// Keeps the log and `/readyz` informed of what a joining node waits for.
+pub(super) async fn explain_joining(node: &Node, server: &MetricsServer) -> Infallible {
+    let mut logged = String::new();
+    loop {
+        let reason = format!("this node is joining: {}", awaited(node));
+        if reason != logged {
+            tracing::info!("{reason}");
+            server.explain(reason.clone());
+            logged = reason;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn awaited(node: &Node) -> String {
+    let (topology, own) = (node.topology(), node.local.id);
+    let founder = match topology.regions.get(&node.region.id) {
+        Some(RegionState::Joining { founder }) => Some(*founder),
+        _ => None,
+    };
+    if topology.state_of(own) == Some(NodeState::Joining) {
+        let other = topology.running.as_ref().filter(|running| running.change != Change::Admit(own));
+        return match (other, founder.filter(|founder| *founder != own)) {
+            (Some(running), _) => format!("it waits for the end of change {} ({})", running.id, running.title),
+            (None, Some(founder)) => format!("it waits for {}, which founds its region", topology.node_name(founder)),
+            (None, None) => "it waits for its admission; `holdfast cluster nodes` shows what is missing".into(),
+        };
+    }
+    let lacks = |id: GroupId, is_member: bool| !is_member && topology.wanted_members(node.region.id, id).contains(&own);
+    let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
+    let lacking: Vec<String> =
+        groups.filter(|group| lacks(group.id(), group.is_member())).map(|group| group.id().name()).collect();
+    match lacking.is_empty() {
+        true => "its region copies the platform's data from the other regions".into(),
+        false => format!("it waits for its replicas of the groups {}", lacking.join(", ")),
+    }
+}

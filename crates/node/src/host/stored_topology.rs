@@ -1,0 +1,192 @@
+//! The topology in the data folder of an adopted cluster's node, which needs its peers before Raft starts.
+//!
+//! It takes the place of `cluster.toml`, except for addresses: the node's own, and those of peers that the operator has
+//! changed there. The latter are only dialled, and never reach the cluster's topology.
+
+use super::certificates;
+use crate::config::Config;
+use crate::keys::data_keys::blocking;
+use anyhow::{Context as _, ensure};
+use encryption::key_file::replace_secret;
+use machine::known_topology::KnownTopology;
+use model::address::Address;
+use model::cluster::Cluster;
+use model::codec::{decode, encode};
+use model::{NodeId, Topology};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use transport::QuicLink;
+
+pub(super) const FILE: &str = "topology";
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct StoredTopology {
+    pub(crate) topology: Topology,
+    /// The link addresses in `cluster.toml` at the last start.
+    described: BTreeMap<NodeId, Address>,
+    /// The link addresses that the operator has changed, each until the topology has another one than `from`.
+    moved: BTreeMap<NodeId, Moved>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Moved {
+    from: Address,
+    to: Address,
+}
+
+impl StoredTopology {
+    pub(super) fn new(topology: Topology, described: &Cluster) -> Self {
+        let described = described.nodes().map(|(_, node)| (node.id, node.link.clone())).collect();
+        Self { topology, described, moved: BTreeMap::new() }
+    }
+
+    /// Reads the topology of a data folder, or else takes that of the description. Changes nothing.
+    pub(super) fn read(data: &Path, described: &Cluster) -> anyhow::Result<Self> {
+        let path = data.join(FILE);
+        let bytes = match std::fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                return Ok(Self::new(Topology::seed(described), described));
+            }
+            bytes => bytes.with_context(|| path.display().to_string())?,
+        };
+        let advice = || format!("{}: move the data folder away, and start this node with --rejoin", path.display());
+        let mut stored: Self = decode(&bytes).with_context(advice)?;
+        for (_, node) in described.nodes() {
+            let is_changed = stored.described.insert(node.id, node.link.clone()).as_ref() != Some(&node.link);
+            if let Some((_, known)) = stored.topology.cluster.node(node.id).filter(|_| is_changed) {
+                stored.moved.insert(node.id, Moved { from: known.link.clone(), to: node.link.clone() });
+            }
+        }
+        Ok(stored)
+    }
+
+    pub(super) fn write(&self, data: &Path) -> anyhow::Result<()> {
+        let path = data.join(FILE);
+        replace_secret(&path, encode(self)).with_context(|| path.display().to_string())
+    }
+
+    fn advance(&mut self, topology: Topology) {
+        self.moved.retain(|id, moved| topology.cluster.node(*id).is_some_and(|(_, node)| node.link == moved.from));
+        self.topology = topology;
+    }
+
+    /// Returns the topology with the addresses at which this node dials its peers.
+    fn dialled(&self) -> Topology {
+        let mut topology = self.topology.clone();
+        for node in topology.cluster.regions.iter_mut().flat_map(|region| &mut region.nodes) {
+            if let Some(moved) = self.moved.get(&node.id) {
+                node.link = moved.to.clone();
+            }
+        }
+        topology
+    }
+
+    /// Starts the tasks that store each new topology and apply it to the link.
+    pub(super) fn follow(self, config: &Config, known: &KnownTopology, link: &Arc<QuicLink>) -> JoinSet<()> {
+        self.moved.iter().for_each(|(id, moved)| link.set_peer(*id, moved.to.clone()));
+        let (mut tasks, dialled) = (JoinSet::new(), KnownTopology::new(self.dialled()));
+        tasks.spawn(certificates::follow(Arc::clone(link), dialled.clone(), config.clone()));
+        tasks.spawn(self.keep(config.data.clone(), known.clone(), dialled));
+        tasks
+    }
+
+    async fn keep(mut self, data: PathBuf, known: KnownTopology, dialled: KnownTopology) {
+        let mut changes = known.changes();
+        let _ = changes.wait_for(|epoch| *epoch > 0).await;
+        loop {
+            self.advance(Topology::clone(&known.get()));
+            dialled.learn(&Arc::new(self.dialled()));
+            let (copy, data) = (self.clone(), data.clone());
+            match blocking(move || copy.write(&data)).await.and_then(|written| written) {
+                Ok(()) => {
+                    let _ = changes.changed().await;
+                }
+                Err(error) => {
+                    tracing::warn!(error = format!("{error:#}"), "the topology is not stored yet");
+                    tokio::time::sleep(RETRY_AFTER).await;
+                }
+            }
+        }
+    }
+}
+
+/// Returns the nodes of a topology, with the addresses and the incarnation that a description has for this node.
+pub(super) fn present(topology: &Topology, described: &Cluster, name: &str) -> anyhow::Result<Cluster> {
+    if !topology.is_adopted() {
+        return Ok(described.clone());
+    }
+    let (own_region, own) = described.node_named(name).context("the configuration was checked")?;
+    ensure!(!topology.former_nodes.contains_key(&own.id), "node {name} was removed from its cluster");
+    let mut cluster = topology.cluster.clone();
+    ensure!(
+        cluster.name == described.name && cluster.node(own.id).is_some_and(|(_, node)| node.name == name),
+        "the cluster {} has no node {name} with id = {}: names and ids are fixed once a cluster is adopted; \
+         `holdfast cluster describe` prints them",
+        cluster.name,
+        own.id.get()
+    );
+    for region in &mut cluster.regions {
+        if let Some(node) = region.nodes.iter_mut().find(|node| node.id == own.id) {
+            (node.link, node.api, node.metrics) = (own.link.clone(), own.api.clone(), own.metrics.clone());
+            region.incarnation = own_region.incarnation;
+        }
+    }
+    Ok(cluster)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a cluster whose nodes have these link ports.
+    fn cluster(ports: &[u16]) -> Cluster {
+        let node = |(id, port): (u16, &u16)| {
+            let (api, metrics) = (100 + id, 200 + id);
+            format!("{{ id = {id}, name = 'eu-{id}', link = 'h:{port}', api = 'h:{api}', metrics = 'h:{metrics}' }}")
+        };
+        let nodes = (1..).zip(ports).map(node).collect::<Vec<_>>().join(", ");
+        Cluster::parse(&format!("name = 'c'\nenvironment = 'qa'\n[[regions]]\nid = 1\nname = 'eu'\nnodes = [{nodes}]"))
+            .unwrap()
+    }
+
+    fn adopted(ports: &[u16]) -> Topology {
+        Topology::seed(&cluster(ports)).next()
+    }
+
+    fn ports(cluster: &Cluster) -> Vec<u16> {
+        cluster.nodes().map(|(_, node)| node.link.port).collect()
+    }
+
+    #[test]
+    fn a_peers_address_in_the_file_counts_from_its_change_until_the_topology_has_a_newer_one() {
+        let data = tempfile::tempdir().unwrap();
+        let start = |described: &[u16], known: &[u16]| {
+            let mut stored = StoredTopology::read(data.path(), &cluster(described)).unwrap();
+            stored.advance(adopted(known));
+            stored.write(data.path()).unwrap();
+            assert_eq!(ports(&stored.topology.cluster), known);
+            ports(&stored.dialled().cluster)
+        };
+        assert_eq!(start(&[1, 2], &[1, 5, 3]), [1, 5, 3]);
+        assert_eq!(start(&[1, 2], &[1, 5, 3]), [1, 5, 3], "an outdated file changes nothing");
+        assert_eq!(start(&[1, 6], &[1, 5, 3]), [1, 6, 3]);
+        assert_eq!(start(&[1, 6], &[1, 5, 3]), [1, 6, 3], "also after a restart");
+        assert_eq!(start(&[1, 6], &[1, 7, 3]), [1, 7, 3]);
+    }
+
+    #[test]
+    fn a_node_takes_its_peers_from_the_topology_and_its_own_address_from_its_file() {
+        let (topology, mut described) = (adopted(&[1, 2, 3]), cluster(&[8, 9]));
+        described.regions[0].incarnation = 4;
+        let found = present(&topology, &described, "eu-2").unwrap();
+        assert_eq!((ports(&found), found.regions[0].incarnation), (vec![1, 9, 3], 4));
+        described.regions[0].nodes[1].name = "eu-b".into();
+        assert!(present(&topology, &described, "eu-b").unwrap_err().to_string().contains("names and ids are fixed"));
+    }
+}
