@@ -13,9 +13,11 @@ use crate::dedup::Recent;
 use crate::derived::{Derived, Fences};
 use crate::draft::AuditDraft;
 use crate::log_writer::AuditLogWriter;
+use crate::tenure::Tenures;
 use crate::values::{Applied, ProgressOfRegions, Values, Vectors};
 use crate::view::{View, stored};
 use crate::{Sizes, keys};
+use arc_swap::ArcSwap;
 use model::codec::encode;
 use model::{Defect, GroupId, Hlc, Origin, PartitionId, Planted, Record, TableId, TenantId, VersionVector};
 use parking_lot::Mutex;
@@ -58,7 +60,7 @@ pub(super) struct State {
     pub(super) values: Values,
     pub(super) begun: Begun,
     /// The convergence hashes used so far. They are cached because every write changes one.
-    sums: BTreeMap<(PartitionId, u16), convergence::Sum>,
+    pub(super) sums: BTreeMap<(PartitionId, u16), convergence::Sum>,
     /// The indexes and settings of the tables used so far.
     pub(super) derived: BTreeMap<(TenantId, TableId), Arc<Derived>>,
     /// The fences of the tables used so far.
@@ -85,12 +87,16 @@ pub struct DataMachine {
     pub(super) group: GroupId,
     pub(super) origin: Origin,
     pub(super) partitions: u16,
+    pub(super) groups: u16,
     pub(super) space: Arc<dyn StateStore>,
     /// Locked before `applied`, if both are.
     pub(super) state: Mutex<State>,
     pub(super) applied: Mutex<Applied>,
     /// The version vectors of `applied`, for readers, who must not wait while a batch is written. Changed after the batch.
     vectors: Mutex<Vectors>,
+    /// The tenures and routes of `applied`, which every request reads. Changed after `vectors`.
+    pub(super) tenures: ArcSwap<Tenures>,
+    pub(super) tenure_changed: watch::Sender<()>,
     pub(super) observer: Arc<dyn Observer>,
     pub(super) changed: watch::Sender<u64>,
     pub(super) assigned: watch::Sender<u64>,
@@ -129,7 +135,7 @@ impl DataMachine {
         log_writer: AuditLogWriter,
         observer: Arc<dyn Observer>,
     ) -> io::Result<Self> {
-        let space = Chunked::over(space, keys::CHUNKED);
+        let (space, groups) = (Chunked::over(space, keys::CHUNKED), log_writer.groups());
         let state = State {
             basis: Basis::Unknown,
             values: Values::default(),
@@ -143,16 +149,20 @@ impl DataMachine {
         let (changed, assigned) = (watch::Sender::new(0), watch::Sender::new(0));
         let applied = Applied::load(&*space)?;
         let vectors = Mutex::new(applied.values.vectors());
+        let tenures = ArcSwap::new(Arc::clone(&applied.values.tenures));
         let applied = Mutex::new(applied);
         let state = Mutex::new(state);
         Ok(Self {
             group,
             origin,
             partitions,
+            groups,
             space,
             state,
             applied,
             vectors,
+            tenures,
+            tenure_changed: watch::Sender::new(()),
             observer,
             changed,
             assigned,
@@ -220,17 +230,17 @@ impl DataMachine {
     pub fn read_space(&self) -> Arc<dyn StateStore> {
         Arc::clone(&self.space)
     }
-    /// The last applied change of each origin in a partition.
+    /// The last applied change of each origin in a partition; none unless it is open.
     pub fn vector(&self, partition: PartitionId) -> VersionVector {
         self.vectors.lock().get(&partition).cloned().unwrap_or_default()
     }
-    /// The vectors of all partitions that have changes.
+    /// The vectors of all open partitions that have changes.
     pub fn vectors(&self) -> Vectors {
         Arc::clone(&self.vectors.lock())
     }
-    /// The last applied position of each origin in each partition, with the hash chain's head.
+    /// The last applied position of each origin in each open partition, with the hash chain's head.
     pub fn positions(&self) -> BTreeMap<PartitionId, BTreeMap<Origin, Position>> {
-        self.applied.lock().values.positions.clone()
+        self.applied.lock().values.open_positions().map(|(partition, all)| (*partition, all.clone())).collect()
     }
     /// The changes that other regions have made durable.
     pub fn progress(&self) -> ProgressOfRegions {
@@ -240,9 +250,16 @@ impl DataMachine {
     pub(super) fn load_applied(&self) -> io::Result<()> {
         let mut applied = self.applied.lock();
         *applied = Applied::load(&*self.space)?;
-        *self.vectors.lock() = applied.values.vectors();
+        self.publish(&applied.values);
         self.platform_changed.send_replace(());
         Ok(())
+    }
+
+    /// Replaces the copies of the applied values that readers use.
+    fn publish(&self, values: &Values) {
+        *self.vectors.lock() = values.vectors();
+        self.tenures.store(Arc::clone(&values.tenures));
+        self.tenure_changed.send_replace(());
     }
 
     /// Writes a batch to the state store.
@@ -250,11 +267,15 @@ impl DataMachine {
         // Held while both change, so that readers of the store and of the values can see them agree.
         let mut applied = self.applied.lock();
         let dirty = applied.update_all(&batch)?;
-        if dirty.has_records || !dirty.partitions.is_empty() || self.last_change.load(SeqCst) == 0 {
+        applied.tap.take_if(|tap| !tap.record(&batch));
+        if dirty.has_records || dirty.has_tenures || !dirty.partitions.is_empty() || self.last_change.load(SeqCst) == 0
+        {
             self.last_change.store(self.applying.load(SeqCst), SeqCst);
         }
         self.space.write(batch)?;
-        if !dirty.partitions.is_empty() {
+        if dirty.has_tenures {
+            self.publish(&applied.values);
+        } else if !dirty.partitions.is_empty() {
             let changed = dirty.partitions.iter().map(|partition| (*partition, applied.values.vector(*partition)));
             Arc::make_mut(&mut self.vectors.lock()).extend(changed);
         }
@@ -304,10 +325,13 @@ impl Step<'_> {
             Command::Purge(_) => "forget",
             Command::Fence(..) => "fence",
             Command::Handover(_) => "hand",
- Command::Tenure(_) => "tenure",
- Command::Residence(_) => "residence",
+            Command::Tenure(_) => "tenure",
+            Command::Residence(_) => "residence",
         };
         self.machine.observer.command(self.machine.group, kind);
+        if self.edition >= since::TOPOLOGY && !self.owns_subject(&command) {
+            return Ok(Outcome::Moved);
+        }
         match command {
             Command::Transact(transact) => self.transact(transact, &Rules::default()),
             Command::Read(read) => self.read(read),
@@ -330,8 +354,8 @@ impl Step<'_> {
             Command::Write(write) => self.execute_write(write),
             Command::Fence(tenant, fence) => self.fence(tenant, fence),
             Command::Handover(handover) => self.hand(handover),
- Command::Tenure(command) => self.tenure(command),
- Command::Residence(command) => self.residence(command),
+            Command::Tenure(command) => self.tenure(command),
+            Command::Residence(command) => self.residence(command),
         }
     }
 
@@ -428,7 +452,12 @@ impl Step<'_> {
         }
     }
 
-    fn add_to_bucket(&mut self, partition: PartitionId, bucket: u16, delta: convergence::Sum) -> io::Result<()> {
+    pub(super) fn add_to_bucket(
+        &mut self,
+        partition: PartitionId,
+        bucket: u16,
+        delta: convergence::Sum,
+    ) -> io::Result<()> {
         let row = keys::bucket(partition, bucket);
         let sum = match self.state.sums.entry((partition, bucket)) {
             Entry::Occupied(known) => known.into_mut(),

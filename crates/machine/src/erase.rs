@@ -52,19 +52,23 @@ impl DataMachine {
     /// Returns whether a tenant has records or tombstones.
     pub fn has_records(&self, tenant: TenantId) -> io::Result<bool> {
         let (from, to) = (tenant.get().to_be_bytes(), (tenant.get() + 1).to_be_bytes());
-        let first = self.space.scan(keys::DATA, Bound::Included(&from), Bound::Excluded(&to), false, 1)?;
-        Ok(!first.is_empty())
+        self.has_rows(tenant, (keys::DATA, from.to_vec(), to.to_vec()))
     }
 
     /// Returns whether a tenant has anything but records.
     pub fn has_more_than_records(&self, tenant: TenantId) -> io::Result<bool> {
-        for (keyspace, from, to) in ranges(tenant) {
-            let range = (Bound::Included(from.as_slice()), Bound::Excluded(to.as_slice()));
-            if !self.space.scan(keyspace, range.0, range.1, false, 1)?.is_empty() {
+        for range in ranges(tenant) {
+            if self.has_rows(tenant, range)? {
                 return Ok(true);
             }
         }
         Ok(false)
+    }
+
+    /// Fails unless the tenant's partition is open: its rows would seem to be erased after a move.
+    fn has_rows(&self, tenant: TenantId, (keyspace, from, to): Range) -> io::Result<bool> {
+        let scan = || self.space.scan(keyspace, Bound::Included(&from), Bound::Excluded(&to), false, 1);
+        Ok(!self.while_open(tenant.partition(self.partitions), scan)?.is_empty())
     }
 
     /// Returns whether the change log still has any change that `last` covers.

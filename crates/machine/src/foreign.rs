@@ -1,6 +1,7 @@
 //! Applying the changes of other regions, and storing their acknowledgements of this region's changes.
 
 use crate::command::Outcome;
+use crate::compat::since;
 use crate::data::Step;
 use crate::keys;
 use model::codec::encode;
@@ -19,7 +20,7 @@ impl Step<'_> {
                 refused = Some(format!("{} {}: not a sound change of another origin", header.origin, header.sequence));
                 break;
             }
-            if header.partition.group(self.machine_groups()) != self.machine.group
+            if !self.owns_partition(header.partition)
                 || header.tenant.partition(self.machine.partitions) != header.partition
             {
                 refused = Some(format!("{} {}: not of this group", header.origin, header.sequence));
@@ -41,10 +42,6 @@ impl Step<'_> {
             }
         }
         Ok(Outcome::Taken { applied, refused })
-    }
-
-    fn machine_groups(&self) -> u16 {
-        self.state.log_writer.groups()
     }
 
     fn apply_foreign(&mut self, change: &Change) -> io::Result<()> {
@@ -69,8 +66,10 @@ impl Step<'_> {
         region: RegionId,
         vectors: &BTreeMap<PartitionId, VersionVector>,
     ) -> io::Result<Outcome> {
+        let is_taken = |partition: PartitionId| self.edition < since::TOPOLOGY || self.owns_partition(partition);
+        let taken: Vec<_> = vectors.iter().filter(|(partition, _)| is_taken(**partition)).collect();
         let known = self.state.values.progress.entry(region).or_default();
-        for (partition, vector) in vectors {
+        for (partition, vector) in taken {
             known.entry(*partition).or_default().join(vector);
         }
         self.view.put(keys::META, keys::progress(region), encode(known));

@@ -40,7 +40,8 @@ impl Step<'_> {
                 let end = (tenant.get() + 1).to_be_bytes();
                 self.view.delete_range(keys::CONFLICT, keys::conflict(tenant, &newest_first), end.into());
             }
-            PurgeCommand::Versions(versions) => {
+            PurgeCommand::Versions(mut versions) => {
+                versions.retain(|version| self.owns_row(keys::HISTORY, version));
                 versions.into_iter().for_each(|version| self.view.delete(keys::HISTORY, version));
             }
             PurgeCommand::Deletions { partition, stable, before, records } => {
@@ -64,7 +65,8 @@ impl Step<'_> {
         Ok(Outcome::Noted)
     }
 
-    fn purge_requests(&mut self, requests: Vec<Vec<u8>>) -> io::Result<()> {
+    fn purge_requests(&mut self, mut requests: Vec<Vec<u8>>) -> io::Result<()> {
+        requests.retain(|key| self.owns_row(keys::IDEMPOTENCY, key));
         for key in requests {
             // The request may have been made again meanwhile.
             let Some(at_ms) = self.view.get(keys::IDEMPOTENCY, &key)?.and_then(|row| request_ms(&key, &row)) else {

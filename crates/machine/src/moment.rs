@@ -7,8 +7,10 @@ use crate::data::DataMachine;
 use crate::keys;
 use crate::kinds::{self, Backup};
 use crate::log_writer::first_entry;
+use crate::tenure::{Import, Owner, Tenures, owner_of};
 use crate::values::Applied;
 use crate::view::stored;
+use model::codec::encode;
 use model::{Origin, PartitionId, VersionVector};
 use replication::{Change, Header, convergence};
 use std::collections::BTreeMap;
@@ -34,8 +36,8 @@ pub struct Moment {
     pub audit_root: [u8; 32],
     /// The number of the next received event.
     pub event_next: u64,
-    /// The digest of the rows about snapshots of other regions; zero if there are none. Such a snapshot changes records
-    /// without changes in the log.
+    /// The digest of the rows about snapshots of other regions, moves of partitions and tenants' regions; zero if there
+    /// are none. All these change records without changes in the log.
     pub joins: [u8; 32],
 }
 
@@ -56,14 +58,16 @@ impl Moment {
             audit_size: applied.frontier.size(),
             audit_root: *applied.frontier.root().as_bytes(),
             event_next: applied.values.scalars.event_next,
-            joins: joins_of(space)?,
+            joins: joins_of(space, &applied.values.tenures)?,
         })
     }
 
     /// Returns whether everything that an earlier moment had is in this one.
     pub fn has_all_of(&self, before: &Self) -> bool {
+        // A partition that has moved away is missing altogether.
+        let may_have_moved = self.joins != before.joins;
         let has = |(id, (known, _)): (&PartitionId, &PartitionState)| {
-            known.is_empty() || self.partitions.get(id).is_some_and(|(vector, _)| vector.covers(known))
+            known.is_empty() || self.partitions.get(id).map_or(may_have_moved, |(vector, _)| vector.covers(known))
         };
         before.partitions.iter().all(has)
             && self.audit_size >= before.audit_size
@@ -88,7 +92,7 @@ fn is_of_join(key: &[u8]) -> bool {
     matches!(key.first(), Some(b'j' | b'm')) && key.len() < keys::META_SCALARS.len()
 }
 
-fn joins_of(space: &dyn StateStore) -> io::Result<[u8; 32]> {
+fn joins_of(space: &dyn StateStore, tenures: &Tenures) -> io::Result<[u8; 32]> {
     let (mut hasher, mut count) = (blake3::Hasher::new(), 0);
     rows(space, keys::META, Bound::Included(b"j"), Bound::Excluded(b"n"), |key, value| {
         if is_of_join(key) {
@@ -97,7 +101,29 @@ fn joins_of(space: &dyn StateStore) -> io::Result<[u8; 32]> {
         }
         Ok(())
     })?;
+    // The prefix `h` is that of the rows about tenants' regions.
+    rows(space, keys::DUTY, Bound::Included(b"h"), Bound::Excluded(b"i"), |key, value| {
+        if !is_imported(tenures, keys::DUTY, key) {
+            count += 1;
+            hasher.update(key).update(value);
+        }
+        Ok(())
+    })?;
+    for fact in tenures.facts() {
+        count += 1;
+        hasher.update(&fact);
+    }
     Ok(if count == 0 { [0; 32] } else { *hasher.finalize().as_bytes() })
+}
+
+/// Returns whether a row is part of the unfinished copy of another group's partition.
+fn is_imported(tenures: &Tenures, keyspace: Keyspace, key: &[u8]) -> bool {
+    let has = |import: &Import| match owner_of(keyspace, key) {
+        Some(Owner::Tenant(tenant)) => import.tenants.contains(&tenant),
+        Some(Owner::Partition(partition)) => partition == import.of.partition,
+        Some(Owner::Shared) | None => false,
+    };
+    tenures.imports().any(has)
 }
 
 fn sum_of(space: &dyn StateStore, partition: PartitionId) -> io::Result<[u8; 32]> {
@@ -107,14 +133,16 @@ fn sum_of(space: &dyn StateStore, partition: PartitionId) -> io::Result<[u8; 32]
     Ok(sums.fold(convergence::Sum::ZERO, convergence::Sum::plus).to_bytes())
 }
 
-/// Passes all rows of a frozen state to `emit`. A row of an unknown kind is kept.
+/// Passes all rows of a frozen state to `emit`. A row of an unknown kind is kept. Imports are left out.
 pub fn whole(
     frozen: &dyn StateStore,
     is_control: bool,
     mut emit: impl FnMut(Write<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
+    let tenures = Tenures::load(frozen)?;
     let is_kept = |keyspace, key: &[u8]| {
         kinds::of(is_control, keyspace, key).is_none_or(|kind| !matches!(kind.2, Backup::Never | Backup::Computed))
+            && !is_imported(&tenures, keyspace, key)
     };
     // The leaf hashes of truncated audit log entries are needed to compute the root.
     let first = audit::Node { level: 0, index: first_entry(frozen)? }.to_key();
@@ -123,7 +151,11 @@ pub fn whole(
     })?;
     for keyspace in (0..keys::KEYSPACES.len() as u8).map(Keyspace).filter(|keyspace| *keyspace != keys::AUDIT_NODE) {
         rows(frozen, keyspace, Bound::Unbounded, Bound::Unbounded, |key, value| {
-            if is_kept(keyspace, key) { emit((keyspace, key, Update::Put(value))) } else { Ok(()) }
+            match keys::parse_tenure(key).filter(|_| keyspace == keys::META).and_then(|id| tenures.rows.get(&id)) {
+                Some(tenure) => emit((keyspace, key, Update::Put(&encode(&tenure.without_import())))),
+                None if is_kept(keyspace, key) => emit((keyspace, key, Update::Put(value))),
+                None => Ok(()),
+            }
         })?;
     }
     Ok(())
@@ -139,7 +171,7 @@ pub fn news(
     here: Origin,
     mut emit: impl FnMut(Write<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
-    // A snapshot has changed records without changes in the log, so no increment can describe them.
+    // A snapshot or a move has changed records without changes in the log, so no increment can describe them.
     if from.joins != to.joins {
         return Err(missing("change"));
     }

@@ -26,9 +26,10 @@ pub struct Reader {
 }
 
 impl DataMachine {
-    /// Returns a partition as it is now.
+    /// Returns a partition as it is now. The error is of the kind [`MOVED`](crate::tenure::MOVED) unless it is open.
     pub fn reader(&self, partition: PartitionId) -> io::Result<Reader> {
         let space = if self.has(Defect::PageTorn) { Arc::clone(&self.space) } else { self.space.snapshot()? };
+        self.require_open(&*space, partition)?;
         // With 0 and `u16::MAX`, these are the keys of the lowest and the highest origin.
         let key = |number| keys::chain(partition, Origin::new(RegionId::new(number), number));
         let (from, to) = (key(0), key(u16::MAX));

@@ -1,4 +1,6 @@
 //! Reads of a data group's state by other parts of the node: changes for other regions, hashes, conflicts, events.
+//!
+//! Reads of changes and conflicts fail with [`MOVED`](crate::tenure::MOVED) unless their partition is open.
 
 use crate::command::{Lease, PAGE_BYTES};
 use crate::data::DataMachine;
@@ -30,8 +32,8 @@ impl DataMachine {
         limit: usize,
     ) -> io::Result<Vec<Change>> {
         let (from, to) = (keys::change(partition, origin, after), keys::change(partition, origin, u64::MAX));
-        let rows = self.space.scan(keys::CHANGE, Bound::Excluded(&from), Bound::Included(&to), false, limit)?;
-        rows.iter().map(|(_, value)| stored(value)).collect()
+        let scan = || self.space.scan(keys::CHANGE, Bound::Excluded(&from), Bound::Included(&to), false, limit);
+        self.while_open(partition, scan)?.iter().map(|(_, value)| stored(value)).collect()
     }
 
     /// Returns changes of `origin` in `partition`, starting at the sequence number `at`, in ascending or descending
@@ -44,7 +46,7 @@ impl DataMachine {
         backwards: bool,
         limit: usize,
     ) -> io::Result<(Vec<Change>, bool)> {
-        changes_from(&*self.space, partition, origin, at, backwards, limit)
+        self.while_open(partition, || changes_from(&*self.space, partition, origin, at, backwards, limit))
     }
 
     /// Returns the convergence hashes of a partition, by bucket.
@@ -64,7 +66,7 @@ impl DataMachine {
         // The lock prevents changes meanwhile, so that hashes and vectors match.
         let applied = self.applied.lock();
         let mut digests = Vec::with_capacity(applied.values.positions.len());
-        for partition in applied.values.positions.keys() {
+        for (partition, _) in applied.values.open_positions() {
             let joined = applied.values.joined.get(partition);
             if joined.is_some_and(|joined| !applied.values.vector(*partition).covers(joined)) {
                 continue;
@@ -87,7 +89,8 @@ impl DataMachine {
         let start = keys::conflict(tenant, after.unwrap_or_default());
         let end = (tenant.get() + 1).to_be_bytes();
         let from = if after.is_some() { Bound::Excluded(start.as_slice()) } else { Bound::Included(start.as_slice()) };
-        let rows = self.space.scan_within(keys::CONFLICT, from, Bound::Excluded(&end), false, limit, PAGE_BYTES)?;
+        let scan = || self.space.scan_within(keys::CONFLICT, from, Bound::Excluded(&end), false, limit, PAGE_BYTES);
+        let rows = self.while_open(tenant.partition(self.partitions), scan)?;
         let more = has_more(&rows, limit, PAGE_BYTES);
         let conflicts = rows.into_iter().map(|(key, value)| Ok((key[8..].to_vec(), stored(&value)?)));
         Ok((conflicts.collect::<io::Result<_>>()?, more))
@@ -98,7 +101,8 @@ impl DataMachine {
         let from = keys::conflict(tenant, &(u64::MAX - before.bits()).to_be_bytes());
         let end = (tenant.get() + 1).to_be_bytes();
         let range = (Bound::Included(from.as_slice()), Bound::Excluded(end.as_slice()));
-        Ok(!self.space.scan(keys::CONFLICT, range.0, range.1, false, 1)?.is_empty())
+        let scan = || self.space.scan(keys::CONFLICT, range.0, range.1, false, 1);
+        Ok(!self.while_open(tenant.partition(self.partitions), scan)?.is_empty())
     }
 
     /// Returns at most `limit` ingested events, starting at the number `from`.

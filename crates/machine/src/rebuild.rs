@@ -14,6 +14,7 @@ use crate::derived::Derived;
 use crate::keys;
 use crate::log_writer::AuditLogWriter;
 use crate::moment::{self, Moment};
+use crate::tenure::{Route, Tenures};
 use crate::values::{Scalars, frontier};
 use crate::view::{View, stored};
 use audit::merkle::leaf_hash;
@@ -323,6 +324,10 @@ pub fn finish(space: &dyn StateStore) -> io::Result<()> {
     batch.delete(keys::META, keys::META_BEGUN);
     // Drop the progress of snapshots from other regions: their sources may no longer have that data.
     batch.delete_range(keys::META, b"m", b"n");
+    // Groups are backed up one after another, so a route may be ahead of them. Its partition's group corrects it.
+    for (partition, route) in Tenures::load(space)?.routes {
+        batch.put(keys::META, keys::route(partition), encode(&Route { generation: 0, ..route }));
+    }
     // Append each `keys::erasure` row (prefix `z`) to its `keys::earlier_erasure` list, so that erasures can run again.
     moment::rows(space, keys::DUTY, Bound::Included(b"z"), Bound::Excluded(b"{"), |key, value| {
         let earlier = keys::earlier_erasure(key.last_chunk().map_or(0, |id| u64::from_be_bytes(*id)));

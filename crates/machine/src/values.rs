@@ -3,6 +3,7 @@
 
 use crate::command::Lease;
 use crate::keys;
+use crate::tenure::{Stage, Tap, Tenures};
 use crate::view::stored;
 use audit::Frontier;
 use model::{Hlc, Origin, PartitionId, RegionId, TenantId, VersionVector};
@@ -36,6 +37,7 @@ pub(super) struct Values {
     pub(super) progress: ProgressOfRegions,
     /// The changes whose effects may be in records merged from another region's snapshot, by partition.
     pub(super) joined: BTreeMap<PartitionId, VersionVector>,
+    pub(super) tenures: Arc<Tenures>,
 }
 
 impl Values {
@@ -45,9 +47,26 @@ impl Values {
         positions.map(|(origin, position)| (*origin, position.sequence)).collect()
     }
 
-    /// Returns the version vectors of all partitions that have changes.
+    /// Returns the positions without those of sealed partitions.
+    pub(super) fn open_positions(&self) -> impl Iterator<Item = (&PartitionId, &BTreeMap<Origin, Position>)> {
+        self.positions.iter().filter(|(partition, _)| !self.tenures.is_closed(**partition))
+    }
+
+    /// Returns the version vectors of all open partitions that have changes.
     pub(super) fn vectors(&self) -> Vectors {
-        Arc::new(self.positions.keys().map(|partition| (*partition, self.vector(*partition))).collect())
+        Arc::new(self.open_positions().map(|(partition, _)| (*partition, self.vector(*partition))).collect())
+    }
+
+    /// Takes note of the row of a tenure or a route. The batch that gives a partition up also deletes its other rows.
+    fn take_tenure(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
+        Arc::make_mut(&mut self.tenures).take(key, value)?;
+        if let Some(partition) = keys::parse_tenure(key)
+            && matches!(self.tenures.rows[&partition].stage, Stage::Gone | Stage::Importing(_))
+        {
+            self.positions.remove(&partition);
+            self.joined.remove(&partition);
+        }
+        Ok(())
     }
 
     /// Returns the last applied position of an origin in a partition.
@@ -62,6 +81,8 @@ pub(super) struct Applied {
     pub(super) values: Values,
     /// The tree of the audit log.
     pub(super) frontier: Frontier,
+    /// The writes to a partition that this node is copying. Loading the values ends the copy.
+    pub(super) tap: Option<Tap>,
 }
 
 impl Applied {
@@ -81,6 +102,7 @@ impl Applied {
             self.apply(write)?;
             dirty.is_assignment |= assigns(write);
             match write {
+                (keys::META, key, _) if Tenures::is_row(key) => dirty.has_tenures = true,
                 (keys::META, key, _) => dirty.partitions.extend(keys::parse_chain(key).map(|(partition, _)| partition)),
                 (keys::DATA, key, _) => {
                     dirty.has_records = true;
@@ -104,6 +126,8 @@ impl Applied {
             self.values.progress.insert(region, stored(value)?);
         } else if let Some(partition) = keys::parse_joined(key) {
             self.values.joined.insert(partition, stored(value)?);
+        } else if Tenures::is_row(key) {
+            self.values.take_tenure(key, value)?;
         }
         Ok(())
     }
@@ -116,6 +140,8 @@ pub(super) struct Dirty {
     pub(super) is_assignment: bool,
     /// The partitions that have new changes.
     pub(super) partitions: Vec<PartitionId>,
+    /// Tenures or routes were changed.
+    pub(super) has_tenures: bool,
     /// Records were changed.
     pub(super) has_records: bool,
     /// Records of the platform's own tenant were changed.

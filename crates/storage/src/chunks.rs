@@ -250,6 +250,10 @@ impl StateStore for Chunked {
     fn size_bytes(&self) -> u64 {
         self.inner.size_bytes()
     }
+
+    fn range_bytes(&self, keyspace: Keyspace, from: &[u8], to: &[u8]) -> io::Result<u64> {
+        self.inner.range_bytes(keyspace, from, to)
+    }
 }
 
 /// The rows of a scan so far.

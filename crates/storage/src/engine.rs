@@ -135,11 +135,38 @@ pub trait StateStore: Send + Sync + 'static {
         self.frozen()
     }
 
-    /// Starts to replace the whole content with a checkpoint from another node.
+    /// Starts to replace the whole content with a checkpoint from another node. One without files is empty.
     fn install(&self) -> io::Result<Box<dyn Install>>;
 
     /// Returns the approximate number of bytes used, for status and metrics.
     fn size_bytes(&self) -> u64;
+
+    /// Returns the size of the keys and values from `from` on that are before `to`. An engine for large data estimates.
+    fn range_bytes(&self, keyspace: Keyspace, from: &[u8], to: &[u8]) -> io::Result<u64> {
+        scanned_bytes(self, keyspace, (from, to), u64::MAX)
+    }
+}
+
+/// The size of the values that are read at once to measure a range, in bytes.
+const MEASURED_BYTES: usize = 256 << 10;
+const MEASURED_ROWS: usize = 4_096;
+
+/// Measures a range by reading it, and stops once it has counted `bytes_max`.
+pub(crate) fn scanned_bytes<S: StateStore + ?Sized>(
+    space: &S,
+    keyspace: Keyspace,
+    (from, to): (&[u8], &[u8]),
+    bytes_max: u64,
+) -> io::Result<u64> {
+    let (mut size_bytes, mut last) = (0, None::<Vec<u8>>);
+    while size_bytes < bytes_max {
+        let start = last.as_deref().map_or(Bound::Included(from), Bound::Excluded);
+        let mut rows = space.scan_within(keyspace, start, Bound::Excluded(to), false, MEASURED_ROWS, MEASURED_BYTES)?;
+        size_bytes += rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
+        let Some((key, _)) = rows.pop() else { break };
+        last = Some(key);
+    }
+    Ok(size_bytes)
 }
 
 /// Maximum number of files in a checkpoint.

@@ -3,6 +3,7 @@
 //! Used by the tests of each engine and of crates with their own engines; never by a node.
 
 use crate::batch::{Batch, Keyspace};
+use crate::chunks::Chunked;
 use crate::engine::{Checkpoint, Engine, FileMeta, Install, Log, LogWrite, StateStore};
 use model::GroupId;
 use std::io;
@@ -37,6 +38,8 @@ pub fn check_all<B: Fixture>(mut new_fixture: impl FnMut() -> B) {
     a_batch_takes_effect_in_order_and_as_a_whole(&mut new_fixture());
     flushed_state_survives_a_restart(&mut new_fixture());
     a_checkpoint_is_frozen_and_can_be_installed(&mut new_fixture());
+    a_checkpoint_without_files_empties_the_store(&mut new_fixture());
+    a_range_is_measured_before_and_after_a_flush(&mut new_fixture());
     a_broken_checkpoint_changes_nothing(&mut new_fixture());
     a_frozen_state_stays_as_it_was_and_takes_no_writes(&mut new_fixture());
     a_snapshot_outlasts_writes_and_a_checkpoint(&mut new_fixture());
@@ -301,6 +304,40 @@ fn a_checkpoint_is_frozen_and_can_be_installed<B: Fixture>(fixture: &mut B) {
     let target = open(fixture, "g1");
     assert_eq!(all(&*target, DATA), frozen[0], "an installed checkpoint is durable");
     assert_eq!(all(&*target, META).len(), 2);
+}
+
+fn a_checkpoint_without_files_empties_the_store<B: Fixture>(fixture: &mut B) {
+    let space = Chunked::over(open(fixture, "g0"), &[(META, 4)]);
+    let read = |space: &dyn StateStore| [DATA, META].map(|of| space.get(of, &[0, 0, 0, 1]).expect("a read").is_some());
+    put(&*space, DATA, [(1, "flushed")]);
+    space.flush().expect("a flush");
+    put(&*space, META, [(1, "not flushed")]);
+    assert_eq!(read(&*space), [true, true], "the rows are in the caches now");
+    space.install().expect("an install").finish(&[]).expect("no file is missing");
+    assert_eq!(read(&*space), [false, false]);
+    put(&*space, DATA, [(2, "the space takes writes again")]);
+    space.flush().expect("a flush");
+    drop(space);
+    fixture.restart();
+    let space = open(fixture, "g0");
+    assert_eq!([DATA, META].map(|keyspace| all(&*space, keyspace).len()), [1, 0]);
+}
+
+fn a_range_is_measured_before_and_after_a_flush<B: Fixture>(fixture: &mut B) {
+    let space = open(fixture, "g0");
+    let measure = |from: u32, to: u32| space.range_bytes(DATA, &from.to_be_bytes(), &to.to_be_bytes()).expect("a size");
+    let mut batch = Batch::default();
+    for key in 0..2_000_u32 {
+        let mut value = [0; 996];
+        blake3::Hasher::new().update(&key.to_be_bytes()).finalize_xof().fill(&mut value);
+        batch.put(DATA, key.to_be_bytes(), value);
+    }
+    space.write(batch).expect("the space takes writes");
+    for _ in 0..2 {
+        assert_eq!((measure(10, 20), measure(2_000, 3_000)), (10_000, 0), "small ranges are exact");
+        assert!((800_000..1_300_000).contains(&measure(500, 1_500)), "{}", measure(500, 1_500));
+        space.flush().expect("a flush");
+    }
 }
 
 fn a_frozen_state_stays_as_it_was_and_takes_no_writes<B: Fixture>(fixture: &mut B) {

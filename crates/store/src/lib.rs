@@ -5,10 +5,13 @@
 //! - [`records::Records`]: reads, writes, queries and change feeds;
 //! - [`catalog::Catalog`]: tenants, tables and indexes;
 //! - [`replication::pull`]: how the changes of other regions arrive;
+//! - [`partitions`]: how a partition moves to another group;
 //! - [`retention::Retention`]: expiry, legal holds and erasure.
 
 pub mod catalog;
+pub mod partitions;
 pub mod patterns;
 pub mod records;
 pub mod replication;
+pub mod residence;
 pub mod retention;

@@ -9,9 +9,9 @@ use super::install::RocksInstall;
 use super::options::{READ_AT_RANDOM, Shared};
 use super::snapshot::RocksSnapshot;
 use crate::batch::{Batch, Keyspace, Update};
-use crate::engine::{Checkpoint, Install, StateStore};
+use crate::engine::{Checkpoint, Install, StateStore, scanned_bytes};
 use parking_lot::{RwLock, RwLockReadGuard};
-use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
+use rocksdb::{Range, ReadOptions, WriteBatch, WriteOptions};
 use std::io;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
@@ -23,6 +23,13 @@ pub const KEYSPACES_MAX: usize = 64;
 
 /// An estimate of how much larger RocksDB's `WriteBatch` is than the encoded [`Batch`], in bytes.
 const BATCH_HEAD_BYTES: usize = 1024;
+
+/// A range with less than this in tables is measured by reading it, in bytes. Its other rows are in memory.
+const ESTIMATED_BYTES_MIN: u64 = 256 << 10;
+/// The size at which that reading stops, in bytes.
+const SCANNED_BYTES_MAX: u64 = 64 << 20;
+/// The number of levels of a database.
+const LEVELS: u8 = 7;
 
 /// A handle of an open state store.
 #[derive(Clone)]
@@ -184,6 +191,25 @@ impl StateStore for RocksSpace {
         };
         self.0.keyspaces.iter().map(size_of).sum()
     }
+
+    fn range_bytes(&self, keyspace: Keyspace, from: &[u8], to: &[u8]) -> io::Result<u64> {
+        let in_tables = table_bytes(&self.0.generation.read(), self.0.name_of(keyspace)?, from, to);
+        if in_tables >= ESTIMATED_BYTES_MIN {
+            return Ok(in_tables);
+        }
+        scanned_bytes(self, keyspace, (from, to), SCANNED_BYTES_MAX)
+    }
+}
+
+/// Estimates the uncompressed size of a range in the tables, from their indexes.
+fn table_bytes(generation: &Generation, name: &str, from: &[u8], to: &[u8]) -> u64 {
+    let family = generation.family(name);
+    let stored: u64 = generation.db.get_approximate_sizes_cf(&family, &[Range::new(from, to)]).into_iter().sum();
+    let ratio = |level: u8| {
+        let property = format!("rocksdb.compression-ratio-at-level{level}");
+        generation.db.property_value_cf(&family, property.as_str()).ok()??.parse::<f64>().ok()
+    };
+    (stored as f64 * (0..LEVELS).filter_map(ratio).fold(1.0, f64::max)) as u64
 }
 
 /// Returns the path of a state store's directory in the data directory.

@@ -10,9 +10,9 @@ use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
 use machine::keys;
 use model::{Table, TableId, Tenant};
-use replica::Node;
 use replica::raft::batch::ProposeFailed;
 use replica::wait::until;
+use replica::{DataGroup, Node};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,8 +39,10 @@ pub async fn run(node: Arc<Node>) {
         let control = node.control();
         for (tenant, owner) in control.tenants.iter().filter(|(tenant, _)| !control.is_deleted(**tenant)) {
             for (table, from) in control.copies(*tenant) {
-                let runs_here = home::of(&node, owner) == node.region.id && node.data_of(*tenant).group.is_leader();
-                if runs_here && let Err(error) = copy(&node, owner, table, from).await {
+                let data = node.data_of(*tenant);
+                let is_led = data.group.is_leader() && data.machine.owns(node.partition_of(*tenant));
+                let runs_here = is_led && home::of(&node, owner) == node.region.id;
+                if runs_here && let Err(error) = copy(&node, data, owner, table, from).await {
                     tracing::warn!(%error, table = table.name, "a table could not be copied; retrying");
                 }
             }
@@ -49,8 +51,9 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-async fn copy(node: &Node, owner: &Tenant, table: &Table, from: TableId) -> Result<(), CopyError> {
-    let data = node.data_of(owner.id);
+/// Works in one group only. If the tenant moves, that fails, and the leader of its new group continues.
+async fn copy(node: &Node, data: &DataGroup, owner: &Tenant, table: &Table, from: TableId) -> Result<(), CopyError> {
+    let place = purge::TenantIn::new(node, data, owner.id);
     let is_complete = || -> io::Result<bool> {
         let copying = data.machine.copying(owner.id, from)?;
         Ok(copying.is_some_and(|copying| copying.to == table.id && copying.is_whole))
@@ -63,10 +66,10 @@ async fn copy(node: &Node, owner: &Tenant, table: &Table, from: TableId) -> Resu
             return Ok(());
         }
         let rows = (keys::record(owner.id, table.id, ""), keys::table_end(owner.id, table.id));
-        purge::delete_all::<CopyError>(node, owner.id, rows, &draft(node, owner, table)).await?;
+        place.delete_all::<CopyError>(rows, &draft(node, owner, table)).await?;
     }
     while !is_complete()? {
-        copy_batch(node, owner, table, from).await?;
+        copy_batch(node, data, owner, table, from).await?;
     }
     // Gives the other regions time to acknowledge the copied records, then publishes the table in any case.
     let (partition, others) = (node.partition_of(owner.id), node.other_regions(owner));
@@ -84,7 +87,13 @@ async fn copy(node: &Node, owner: &Tenant, table: &Table, from: TableId) -> Resu
     Ok(())
 }
 
-async fn copy_batch(node: &Node, owner: &Tenant, table: &Table, from: TableId) -> Result<(), CopyError> {
+async fn copy_batch(
+    node: &Node,
+    data: &DataGroup,
+    owner: &Tenant,
+    table: &Table,
+    from: TableId,
+) -> Result<(), CopyError> {
     let details = node.control().details(owner.id, from).unwrap_or_default();
     let command = Command::Copy(CopyCommand {
         tenant: owner.id,
@@ -95,7 +104,7 @@ async fn copy_batch(node: &Node, owner: &Tenant, table: &Table, from: TableId) -
         schema_version: table.version,
         draft: draft(node, owner, table),
     });
-    match node.propose_and_apply(node.group_of(owner.id), &command).await? {
+    match node.propose_and_apply(data.group.id(), &command).await? {
         Outcome::Noted => Ok(()),
         other => Err(CopyError::Other(Box::new(other))),
     }

@@ -7,10 +7,10 @@ use machine::command::{Command, IndexCommand, Outcome};
 use machine::compat::since;
 use machine::control::table::TableDetails;
 use machine::index::{Derived, IndexState, Phase};
-use model::{GroupId, Table, TableId, TenantId};
+use model::{GroupId, PartitionId, Table, TableId, TenantId};
 use replica::raft::batch::ProposeFailed;
 use replica::{DataGroup, Node};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,22 +31,32 @@ enum IndexError {
 /// Works on indexes until the node stops.
 pub async fn run(node: Arc<Node>) {
     let mut changes = node.control.machine.changes();
-    // The version of the control plane and the led groups for which nothing was left to do.
+    // The version of the control plane and the led partitions for which nothing was left to do.
     let mut done = None;
     loop {
-        let led: BTreeSet<GroupId> =
-            node.data.iter().filter(|(_, data)| data.group.is_leader()).map(|(group, _)| *group).collect();
-        let current = (node.control().version, led);
+        let current = ((node.control().version, node.control().topology.epoch), led(&node));
         if !current.1.is_empty() && done.as_ref() != Some(&current) {
             match step_all(&node, &current.1).await {
                 Ok(Backlog::Nothing) => done = Some(current),
                 Ok(Backlog::Steps) => continue,
-                Ok(Backlog::Waiting) => {}
+                Ok(Backlog::Waiting) | Err(IndexError::Refused(ProposeFailed::Moved)) => {}
                 Err(error) => tracing::warn!(%error, "indexes are not up to date; retrying"),
             }
         }
         let _ = tokio::time::timeout(node.world.until_beat(POLL_INTERVAL), changes.changed()).await;
     }
+}
+
+/// The open partitions of the groups that this node leads, each with its group and generation.
+type Led = BTreeMap<PartitionId, (GroupId, u64)>;
+
+fn led(node: &Node) -> Led {
+    let mut led = Led::new();
+    for (group, data) in node.data.iter().filter(|(_, data)| data.group.is_leader()) {
+        let owned = (0..node.shape.partitions).map(PartitionId::new).filter(|partition| data.machine.owns(*partition));
+        led.extend(owned.map(|partition| (partition, (*group, data.machine.generation(partition)))));
+    }
+    led
 }
 
 /// The work left after a round, in rising order of urgency: none, a retry after a pause, or more steps at once.
@@ -58,14 +68,16 @@ enum Backlog {
 }
 
 /// Takes a few steps for each table, so that a large one does not hold up the others.
-async fn step_all(node: &Node, led: &BTreeSet<GroupId>) -> Result<Backlog, IndexError> {
+async fn step_all(node: &Node, led: &Led) -> Result<Backlog, IndexError> {
     let control = node.control();
     let mut left = Backlog::Nothing;
     for ((tenant, table), details) in &control.table_details {
-        let data = node.data_of(*tenant);
-        let Some(owner) = control.tenants.get(tenant).filter(|owner| owner.allows(node.region.id)) else { continue };
+        let Some((group, _)) = led.get(&node.partition_of(*tenant)) else { continue };
+        let (data, owner) = (&node.data[group], control.tenants.get(tenant));
+        // A region that is being filled has its indexes before it serves.
+        let Some(owner) = owner.filter(|owner| control.topology.receives(owner, node.region.id)) else { continue };
         // The records of a copy are complete before anything is derived from them.
-        if control.is_deleted(*tenant) || details.copying.is_some() || !led.contains(&data.group.id()) {
+        if control.is_deleted(*tenant) || details.copying.is_some() {
             continue;
         }
         let mut known = owner.tables.iter().chain(details.dropped.iter().map(|(dropped, _)| dropped));

@@ -6,8 +6,8 @@ use machine::forget::{Expired, PurgeCommand};
 use machine::keys;
 use model::codec::decode;
 use model::{Hlc, Record, TableId, TenantId, limit};
-use replica::Node;
 use replica::raft::batch::ProposeFailed;
+use replica::{DataGroup, Node};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
@@ -15,32 +15,67 @@ use std::ops::Bound;
 /// The maximum size of one scan, in bytes.
 const ROWS_BYTES: usize = 1 << 20;
 
-/// Deletes the records whose storage keys are in `from..to`. Returns whether there were any.
+/// Deletes the records in a range of storage keys. Returns whether there were any.
 pub async fn delete_all<E: From<io::Error> + From<ProposeFailed>>(
     node: &Node,
     tenant: TenantId,
-    (from, to): (Vec<u8>, Vec<u8>),
+    rows: (Vec<u8>, Vec<u8>),
     draft: &AuditDraft,
 ) -> Result<bool, E> {
-    let (space, mut from, mut has_any) = (node.data_of(tenant).machine.read_space(), Bound::Included(from), false);
-    loop {
-        let (start, end) = (from.as_ref().map(Vec::as_slice), Bound::Excluded(to.as_slice()));
-        let rows = space.scan_within(keys::DATA, start, end, false, limit::TRANSACTION_OPERATIONS_MAX, ROWS_BYTES)?;
-        let Some((last, _)) = rows.last() else { return Ok(has_any) };
-        from = Bound::Excluded(last.clone());
-        let mut existing: BTreeMap<TableId, Vec<String>> = BTreeMap::new();
-        for (row, record) in &rows {
-            if decode::<Record>(record).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?.exists() {
-                let (_, table, key) = keys::parse_record(row);
-                existing.entry(table).or_default().push(key.to_owned());
+    TenantIn::new(node, node.data_of(tenant), tenant).delete_all(rows, draft).await
+}
+
+/// A tenant in a group, for work in several steps that is void if the tenant or the replica moves meanwhile.
+pub(super) struct TenantIn<'a> {
+    node: &'a Node,
+    data: &'a DataGroup,
+    tenant: TenantId,
+    /// The generation of the partition, and the number of deletions of the replica.
+    version: (u64, u64),
+}
+
+impl<'a> TenantIn<'a> {
+    pub(super) fn new(node: &'a Node, data: &'a DataGroup, tenant: TenantId) -> Self {
+        let version = (data.machine.generation(node.partition_of(tenant)), data.group.deletions());
+        Self { node, data, tenant, version }
+    }
+
+    /// Fails unless the reads since the start were of the tenant's data.
+    pub(super) fn confirm(&self) -> Result<(), ProposeFailed> {
+        let Self { node, data, tenant, version } = *self;
+        let is_here = node.holds(data.group.id()) && data.machine.has_open(node.partition_of(tenant));
+        if is_here && Self::new(node, data, tenant).version == version { Ok(()) } else { Err(ProposeFailed::Moved) }
+    }
+
+    pub(super) async fn delete_all<E: From<io::Error> + From<ProposeFailed>>(
+        &self,
+        (from, to): (Vec<u8>, Vec<u8>),
+        draft: &AuditDraft,
+    ) -> Result<bool, E> {
+        let Self { node, data, tenant, .. } = *self;
+        let (space, mut from, mut has_any) = (data.machine.read_space(), Bound::Included(from), false);
+        loop {
+            let (start, end) = (from.as_ref().map(Vec::as_slice), Bound::Excluded(to.as_slice()));
+            let rows =
+                space.scan_within(keys::DATA, start, end, false, limit::TRANSACTION_OPERATIONS_MAX, ROWS_BYTES)?;
+            self.confirm()?;
+            let Some((last, _)) = rows.last() else { return Ok(has_any) };
+            from = Bound::Excluded(last.clone());
+            let mut existing: BTreeMap<TableId, Vec<String>> = BTreeMap::new();
+            for (row, record) in &rows {
+                if decode::<Record>(record).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?.exists()
+                {
+                    let (_, table, key) = keys::parse_record(row);
+                    existing.entry(table).or_default().push(key.to_owned());
+                }
             }
+            for (table, keys) in existing {
+                has_any = true;
+                let before = Hlc::from_bits(u64::MAX);
+                let all = Expired { tenant, table, schema_version: 1, keys, before, draft: draft.clone() };
+                node.propose_and_apply(data.group.id(), &Command::Purge(PurgeCommand::Records(all))).await?;
+            }
+            tokio::task::yield_now().await;
         }
-        for (table, keys) in existing {
-            has_any = true;
-            let before = Hlc::from_bits(u64::MAX);
-            let all = Expired { tenant, table, schema_version: 1, keys, before, draft: draft.clone() };
-            node.propose_and_apply(node.group_of(tenant), &Command::Purge(PurgeCommand::Records(all))).await?;
-        }
-        tokio::task::yield_now().await;
     }
 }

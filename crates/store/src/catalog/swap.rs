@@ -1,6 +1,7 @@
 //! Swaps two tables, so that a restored table replaces the live one.
 
 use super::Catalog;
+use super::purge::TenantIn;
 use crate::replication::fence;
 use api::ApiResult;
 use api::problem::Problem;
@@ -14,7 +15,7 @@ use machine::draft::AuditDraft;
 use machine::fence::Fence;
 use model::{Table, Tenant};
 use replica::control::OLD_NODES;
-use replica::problems::internal;
+use replica::problems::{failed, internal};
 use std::collections::BTreeSet;
 
 impl Catalog {
@@ -76,9 +77,12 @@ impl Catalog {
 
     /// Refuses if `to` has a record that was erased from `from` and predates that erasure: a swap would bring it back.
     fn refuse_erased(&self, owner: &Tenant, from: &Table, to: &Table) -> ApiResult<()> {
+        let data = self.node.data_of(owner.id);
+        let place = TenantIn::new(&self.node, data, owner.id);
         for (id, erasure) in self.node.control().erasures.iter().filter(|(_, erasure)| erasure.tenant == owner.id) {
             for key in keys_in(erasure, from) {
-                let found = self.node.data_of(owner.id).machine.read_local(owner.id, to.id, &Select::Key(key.clone()));
+                let found = data.machine.read_local(owner.id, to.id, &Select::Key(key.clone()));
+                place.confirm().map_err(failed)?;
                 let found = found.map_err(|error| internal("a record cannot be read", &error))?;
                 if found
                     .records

@@ -1,0 +1,41 @@
+//! Moves partitions between the groups of this region until each is where the topology wants it.
+//!
+//! The leader of a partition's group copies and hands it over (`mover`), and any leader ends what another has left
+//! unfinished (`recover`). [`machine::tenure`] has the protocol, which is safe whatever these tasks do.
+
+mod durable;
+mod mover;
+mod propose;
+mod recover;
+
+pub(crate) use durable::is_durable;
+
+use futures::future::join_all;
+use model::PartitionId;
+use replica::Node;
+use replica::call::Calls;
+use std::sync::Arc;
+
+/// Registers the handlers of the requests of other nodes.
+pub fn register(calls: &mut Calls, node: &Arc<Node>) {
+    mover::register(calls, node);
+    durable::register(calls, node);
+}
+
+/// Runs until the node stops.
+pub async fn run(node: Arc<Node>) {
+    let recovering: Vec<_> = node.data.values().map(|data| recover::run(&node, data)).collect();
+    futures::future::join(join_all(recovering), mover::run(&node)).await;
+}
+
+/// Waits until the routes of this region are those of the topology.
+pub async fn aligned(node: &Node) {
+    while node.is_adopted() {
+        let (change, topology) = (propose::next_change(node, node.home()), node.topology());
+        let is_placed = |partition: PartitionId| node.group_of_partition(partition) == topology.group_of(partition);
+        if (0..node.shape.partitions).map(PartitionId::new).all(is_placed) {
+            return;
+        }
+        change.await;
+    }
+}

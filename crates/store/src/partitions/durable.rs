@@ -1,0 +1,56 @@
+//! Follows a partition that has moved while a write of it was waiting for other regions.
+
+use model::{PartitionId, RegionId, Stamp, VersionVector};
+use replica::Node;
+use replica::call::{Call, Calls};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+use transport::Peer;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Asks a node that has a partition for the regions in which a change is durable.
+#[derive(Serialize, Deserialize)]
+struct DurableIn(PartitionId, Stamp);
+
+impl Call for DurableIn {
+    const NAME: &'static str = "partitions.durable_in";
+    type Response = BTreeSet<RegionId>;
+}
+
+pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(
+        node,
+        |node, _: Peer, DurableIn(partition, stamp)| async move { Some(durable_in(&node, partition, stamp)) },
+    );
+}
+
+/// A node without the partition finds no region.
+fn durable_in(node: &Node, partition: PartitionId, stamp: Stamp) -> BTreeSet<RegionId> {
+    let machine = &node.data[&node.group_of_partition(partition)].machine;
+    let has = |vector: &VersionVector| vector.get(stamp.origin) >= stamp.sequence;
+    let others = machine.progress().into_iter().filter(|(_, all)| all.get(&partition).is_some_and(has));
+    others.map(|(region, _)| region).chain(has(&machine.vector(partition)).then_some(node.region.id)).collect()
+}
+
+/// Returns whether a change becomes durable in `count` of some regions before a deadline.
+pub(crate) async fn is_durable(
+    node: &Node,
+    (partition, stamp): (PartitionId, Stamp),
+    (regions, count): (BTreeSet<RegionId>, usize),
+    deadline: Instant,
+) -> bool {
+    let waiting = async {
+        loop {
+            let found = node.call_holder(node.group_of_partition(partition), &DurableIn(partition, stamp)).await;
+            if found.is_ok_and(|found| found.intersection(&regions).count() >= count) {
+                return;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    timeout_at(deadline, waiting).await.is_ok()
+}

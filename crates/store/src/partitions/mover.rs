@@ -1,0 +1,165 @@
+//! Moves the partitions that are in a group which this node leads, and are wanted in another. One at a time, so that
+//! the throttle holds for the node.
+
+use super::propose::{MoveError, RETRY_PAUSE, commit, complete, expect, next_change};
+use crate::replication::share::throttled;
+use futures::future::select_all;
+use machine::data::DataMachine;
+use machine::tenure::{Export, Move, TenureCommand, TenureOutcome};
+use model::{GroupId, NodeId, PartitionId};
+use replica::call::{Call, Calls};
+use replica::wait::aside;
+use replica::{DataGroup, Node};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use transport::Peer;
+
+/// Asks a node that holds a group whether its voters are those of the layout.
+#[derive(Serialize, Deserialize)]
+struct IsPlaced(GroupId);
+
+impl Call for IsPlaced {
+    const NAME: &'static str = "partitions.is_placed";
+    type Response = bool;
+}
+
+pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, |node, _: Peer, IsPlaced(group)| async move {
+        node.data.get(&group).filter(|_| node.holds(group)).map(|data| is_placed(&node, data))
+    });
+}
+
+fn is_placed(node: &Node, data: &DataGroup) -> bool {
+    let wanted: BTreeSet<NodeId> = node.topology().voters(node.region.id, data.group.id()).iter().copied().collect();
+    let members = data.group.members();
+    members.is_settled && members.voters == wanted
+}
+
+/// Runs until the node stops.
+pub(super) async fn run(node: &Node) {
+    loop {
+        let changes: Vec<_> = node.data.values().map(|data| Box::pin(next_change(node, data))).collect();
+        let mut is_left = false;
+        for data in node.data.values() {
+            for partition in 0..node.shape.partitions {
+                let Err(error) = relocate(node, data, PartitionId::new(partition)).await else { continue };
+                is_left = true;
+                match error {
+                    MoveError::Later(reason) => tracing::debug!(reason, partition, "a partition is moved later"),
+                    _ => tracing::warn!(%error, partition, "a partition could not be moved; retrying"),
+                }
+            }
+        }
+        if is_left {
+            tokio::time::sleep(RETRY_PAUSE).await;
+        } else {
+            select_all(changes).await;
+        }
+    }
+}
+
+/// Returns the group to which this node has to move a partition. The route must have arrived first, so that the home
+/// group learns of every former group.
+fn destination(node: &Node, data: &DataGroup, partition: PartitionId) -> Option<GroupId> {
+    let (from, to) = (data.group.id(), node.known.with(|topology| topology.group_of(partition)));
+    let is_routed = || {
+        let route = node.home().machine.full_route(partition);
+        (route.group, route.generation) == (from, data.machine.generation(partition))
+    };
+    (to != from && data.group.is_leader() && data.machine.owns(partition) && is_routed()).then_some(to)
+}
+
+/// Makes one attempt to move a partition, if it has to move. After a failure, `recover` decides a sealed one.
+async fn relocate(node: &Node, data: &DataGroup, partition: PartitionId) -> Result<(), MoveError> {
+    let Some(to) = destination(node, data, partition) else { return Ok(()) };
+    // Rows that moved now would be copied again with the replicas.
+    let has_rows = !data.machine.vector(partition).is_empty();
+    if has_rows && !(is_placed(node, data) && node.call_holder(to, &IsPlaced(to)).await.unwrap_or(false)) {
+        return Err(MoveError::Later("replicas move first"));
+    }
+    if node.confirmed_now().await.is_none() {
+        return Err(MoveError::Later("the control group has not confirmed the topology"));
+    }
+    let (epoch, generation) = (node.topology().epoch, data.machine.generation(partition));
+    if destination(node, data, partition) != Some(to) {
+        return Ok(());
+    }
+    let begin = TenureCommand::Begin { partition, from: data.group.id(), generation, epoch };
+    match commit(node, to, begin).await? {
+        TenureOutcome::Begun(of) => Attempt { node, data, of, target_served: AtomicU64::new(0) }.run().await,
+        TenureOutcome::Refused => Err(MoveError::Later("the target has not ended its last move of the partition")),
+        other => Err(MoveError::Unexpected(other)),
+    }
+}
+
+struct Attempt<'a> {
+    node: &'a Node,
+    data: &'a DataGroup,
+    of: Move,
+    /// The size of the target's audit log, as it last reported.
+    target_served: AtomicU64,
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        self.data.machine.end_export(self.of);
+    }
+}
+
+impl Attempt<'_> {
+    async fn run(self) -> Result<(), MoveError> {
+        let (node, machine, of) = (self.node, &self.data.machine, self.of);
+        let mut export = self.read(move |machine| machine.begin_export(of)).await?;
+        // A small partition fits into the first batch, and never pauses.
+        export = self.send(export).await?.0;
+        loop {
+            if destination(node, self.data, of.partition) != Some(of.to) {
+                return Err(MoveError::Later("the leader or the topology has changed"));
+            }
+            // Catching up costs no more than the writes that caused it, and with pauses it might never end.
+            (export, _) = match (machine.is_behind(&export)?, export.is_scanned()) {
+                (true, _) => self.send(export).await?,
+                (false, false) => throttled(|| self.served(), self.send(export)).await?,
+                (false, true) => break,
+            };
+        }
+        expect(node, of.from, TenureCommand::Seal(of), TenureOutcome::Done).await?;
+        let mut has_sent = true;
+        while has_sent {
+            (export, has_sent) = self.send(export).await?;
+        }
+        let open = self.read(move |machine| machine.close_export(&export)).await?;
+        expect(node, of.to, open, TenureOutcome::Opened).await?;
+        complete(node, of).await
+    }
+
+    /// Returns a number that rises while either group serves clients.
+    fn served(&self) -> u64 {
+        self.data.machine.audit_head().0 + self.target_served.load(Relaxed)
+    }
+
+    /// Sends the next batch, and returns whether there was one.
+    async fn send(&self, mut export: Export) -> Result<(Export, bool), MoveError> {
+        let (pieces, export) = self.read(move |machine| Ok((machine.next_pieces(&mut export)?, export))).await?;
+        let has_sent = !pieces.is_empty();
+        for piece in pieces {
+            match commit(self.node, self.of.to, piece).await? {
+                TenureOutcome::Imported(served) => self.target_served.store(served, Relaxed),
+                other => return Err(MoveError::Unexpected(other)),
+            }
+        }
+        Ok((export, has_sent))
+    }
+
+    async fn read<T, F>(&self, read: F) -> Result<T, MoveError>
+    where
+        T: Send + 'static,
+        F: FnOnce(&DataMachine) -> io::Result<T> + Send + 'static,
+    {
+        let machine = Arc::clone(&self.data.machine);
+        Ok(aside(move || read(&machine)).await.map_err(|problem| io::Error::other(problem.to_string()))??)
+    }
+}

@@ -1,0 +1,56 @@
+//! Ends the moves that nobody continues, from a group's rows alone and without the control group.
+//!
+//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
+
+use super::propose::{MoveError, RETRY_PAUSE, commit, complete, expect, next_change};
+use machine::Defect;
+use machine::tenure::{Move, Stage, TenureCommand, TenureOutcome};
+use model::PartitionId;
+use replica::{DataGroup, Node};
+
+/// Acts while this node leads the group, until the node stops.
+pub(super) async fn run(node: &Node, data: &DataGroup) {
+    loop {
+        let (change, mut has_failed) = (next_change(node, data), false);
+        for partition in 0..node.shape.partitions {
+            if data.group.is_leader()
+                && let Err(error) = recover(node, data, PartitionId::new(partition)).await
+            {
+                tracing::warn!(%error, partition, "the move of a partition is unfinished; retrying");
+                has_failed = true;
+            }
+        }
+        if has_failed { tokio::time::sleep(RETRY_PAUSE).await } else { change.await }
+    }
+}
+
+async fn recover(node: &Node, data: &DataGroup, partition: PartitionId) -> Result<(), MoveError> {
+    let (group, tenure) = (data.group.id(), data.machine.tenure(partition));
+    match tenure.stage {
+        Stage::Sealed(of) if data.machine.exported() != Some(of) && !data.machine.has(Defect::SealAbandoned) => {
+            resolve(node, of).await
+        }
+        Stage::Open if node.home().machine.full_route(partition).yields_to(group, tenure.generation) => {
+            let route = TenureCommand::Route { partition, group, generation: tenure.generation };
+            expect(node, node.home_id(), route, TenureOutcome::Done).await
+        }
+        Stage::Importing(import) => {
+            let topology = node.topology();
+            if topology.epoch > import.epoch && topology.group_of(partition) != group {
+                commit(node, group, TenureCommand::Abort(import.of)).await?;
+            }
+            Ok(())
+        }
+        Stage::Sealed(_) | Stage::Open | Stage::Gone => Ok(()),
+    }
+}
+
+/// Lets the target decide a sealed move, and follows its decision.
+async fn resolve(node: &Node, of: Move) -> Result<(), MoveError> {
+    match commit(node, of.to, TenureCommand::Abort(of)).await? {
+        TenureOutcome::Opened => complete(node, of).await,
+        // It is refused if another leader was faster.
+        TenureOutcome::Aborted => commit(node, of.from, TenureCommand::Unseal(of)).await.map(drop),
+        other => Err(MoveError::Unexpected(other)),
+    }
+}
