@@ -74,6 +74,16 @@ struct Keys {
 }
 
 impl Keys {
+    fn derive(key: &SessionKey) -> (KeyId, Self) {
+        let derived = |purpose| MacKey::new(&key.secret.derive(purpose));
+        let keys = Self {
+            session: derived("holdfast session token 1"),
+            vector: derived("holdfast vector token 1"),
+            challenge: derived("holdfast challenge 1"),
+        };
+        (key.id, keys)
+    }
+
     fn of(&self, kind: Kind) -> &MacKey {
         match kind {
             Kind::Session => &self.session,
@@ -87,6 +97,10 @@ impl Keys {
 #[derive(Clone)]
 pub struct SessionKeys {
     keys: BTreeMap<KeyId, Keys>,
+    /// The key that will sign soon. It verifies already, because other nodes begin to sign with it first.
+    announced: Option<(KeyId, Keys)>,
+    /// The keys that verify consistency tokens only. Those never expire, and a forged one gives no rights.
+    ended: BTreeMap<KeyId, Keys>,
 }
 
 /// The keys are unusable: there are none, too many, or two with the same id.
@@ -110,18 +124,26 @@ impl SessionKeys {
     /// Derives the keys from the control plane's session keys.
     pub fn new<'a>(keys: impl IntoIterator<Item = &'a SessionKey>) -> Result<Self, SessionKeysError> {
         let mut prepared = BTreeMap::new();
-        for key in keys {
-            let derived = |purpose| MacKey::new(&key.secret.derive(purpose));
-            let entry = Keys {
-                session: derived("holdfast session token 1"),
-                vector: derived("holdfast vector token 1"),
-                challenge: derived("holdfast challenge 1"),
-            };
-            if prepared.len() == KEYS_MAX || prepared.insert(key.id, entry).is_some() {
+        for (id, entry) in keys.into_iter().map(Keys::derive) {
+            if prepared.len() == KEYS_MAX || prepared.insert(id, entry).is_some() {
                 return Err(SessionKeysError);
             }
         }
-        if prepared.is_empty() { Err(SessionKeysError) } else { Ok(Self { keys: prepared }) }
+        if prepared.is_empty() {
+            return Err(SessionKeysError);
+        }
+        Ok(Self { keys: prepared, announced: None, ended: BTreeMap::new() })
+    }
+
+    /// Adds the key that will sign next, and those whose sessions have ended.
+    #[must_use]
+    pub fn with_others(self, announced: Option<&SessionKey>, ended: &[SessionKey]) -> Self {
+        Self { announced: announced.map(Keys::derive), ended: ended.iter().map(Keys::derive).collect(), ..self }
+    }
+
+    fn verifying(&self, kind: Kind, id: KeyId) -> Option<&Keys> {
+        let announced = self.announced.as_ref().filter(|(announced, _)| *announced == id).map(|(_, keys)| keys);
+        self.keys.get(&id).or(announced).or_else(|| self.ended.get(&id).filter(|_| kind == Kind::Vector))
     }
 
     /// Returns the id of the key that signs.
@@ -150,8 +172,25 @@ impl SessionKeys {
         if *version != model::codec::VERSION {
             return Err(OpenError::Malformed);
         }
-        let keys = self.keys.get(&KeyId(u32::from_be_bytes(*id))).ok_or(OpenError::UnknownKey)?;
+        let keys = self.verifying(kind, KeyId(u32::from_be_bytes(*id))).ok_or(OpenError::UnknownKey)?;
         keys.of(kind).verify(signed, &Tag::from_bytes(*tag)).map_err(|_| OpenError::Malformed)?;
         model::codec::decode(&[&[*version], body].concat()).map_err(|_| OpenError::Malformed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_announced_key_verifies_without_signing_and_an_ended_one_verifies_only_consistency_tokens() {
+        let [old, new] = [1, 2].map(|id| SessionKey { id: KeyId::new(id), secret: Secret::from_bytes([id as u8; 32]) });
+        let late = SessionKeys::new([&old]).unwrap().with_others(Some(&new), &[]);
+        let early = SessionKeys::new([&new]).unwrap().with_others(None, &[old]);
+        assert_eq!(late.open(Kind::Session, &early.seal(Kind::Session, &7_u8)), Ok(7_u8));
+        assert_eq!(early.open(Kind::Vector, &late.seal(Kind::Vector, &7_u8)), Ok(7_u8));
+        for kind in [Kind::Session, Kind::Challenge] {
+            assert_eq!(early.open::<u8>(kind, &late.seal(kind, &7_u8)), Err(OpenError::UnknownKey));
+        }
     }
 }

@@ -3,11 +3,15 @@
 //! All keys are ECDSA P-256, because browsers and old TLS stacks reject Ed25519. This module takes and returns PEM
 //! text; callers handle the files. It must never issue a name of another cluster, or one that `Identity` would reject.
 
+use crate::certificate::{cluster_of, fingerprint};
 use crate::identity::Identity;
+use model::address::Host;
 use model::entropy::Entropy;
+use model::topology::Fingerprint;
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
-    SanType, SerialNumber, date_time_ymd,
+    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SerialNumber,
+    SubjectPublicKeyInfo, date_time_ymd,
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -20,6 +24,10 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 pub const AUTHORITY_VALIDITY: Duration = Duration::from_secs(3650 * DAY.as_secs());
 /// Validity of an issued certificate. Browsers accept at most 398 days.
 pub const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(365 * DAY.as_secs());
+/// Validity of a certificate that its node renews by itself.
+pub const SHORT_VALIDITY: Duration = Duration::from_secs(30 * DAY.as_secs());
+/// The size of an uncompressed point of P-256.
+const PUBLIC_KEY_BYTES: usize = 65;
 /// Certificates are valid from this long before their issue, for clocks that are behind.
 const SKEW: Duration = Duration::from_secs(60 * 60);
 
@@ -40,12 +48,40 @@ pub enum AuthorityError {
     /// The private key is invalid or does not belong to the certificate.
     #[error("not the private key of this CA")]
     Key,
+    /// The signing request is malformed, has another kind of key, or is not signed with its key.
+    #[error("not a signing request for a key of ECDSA P-256, signed with that key")]
+    Request,
     /// The requested name belongs to another cluster or is malformed.
     #[error("the CA of '{cluster}' does not issue '{name}'")]
     Name { cluster: String, name: String },
     /// The certificate library returned an error.
     #[error(transparent)]
     Library(#[from] rcgen::Error),
+}
+
+/// A public key to be certified.
+pub struct PublicKey(SubjectPublicKeyInfo);
+
+impl PublicKey {
+    /// Takes the key of a signing request, whose signature proves possession. All else in it is ignored.
+    pub fn of_request(request_pem: &str) -> Result<Self, AuthorityError> {
+        let key =
+            CertificateSigningRequestParams::from_pem(request_pem).map_err(|_| AuthorityError::Request)?.public_key;
+        if *key.algorithm() != PKCS_ECDSA_P256_SHA256 || key.der_bytes().len() != PUBLIC_KEY_BYTES {
+            return Err(AuthorityError::Request);
+        }
+        Ok(Self(SubjectPublicKeyInfo::from_der(&key.subject_public_key_info())?))
+    }
+
+    fn of_certificate(pem: &str) -> Result<Self, AuthorityError> {
+        let der = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|_| AuthorityError::Certificate)?;
+        let (_, certificate) = X509Certificate::from_der(&der).map_err(|_| AuthorityError::Certificate)?;
+        Ok(Self(SubjectPublicKeyInfo::from_der(certificate.public_key().raw)?))
+    }
+
+    pub fn fingerprint(&self) -> Fingerprint {
+        fingerprint(self.0.der_bytes())
+    }
 }
 
 /// The certificate authority of one cluster.
@@ -57,13 +93,22 @@ pub struct Authority {
 
 impl Authority {
     pub fn create(cluster: &str, now_ms: u64, entropy: &dyn Entropy) -> Result<Self, AuthorityError> {
+        Self::named(cluster, "authority", now_ms, entropy)
+    }
+
+    /// Creates an authority whose key the nodes keep. Its name is unique, because some clients choose a root by name.
+    pub fn create_online(cluster: &str, now_ms: u64, entropy: &dyn Entropy) -> Result<Self, AuthorityError> {
+        Self::named(cluster, &format!("CA {:08x}", entropy.number() >> 32), now_ms, entropy)
+    }
+
+    fn named(cluster: &str, title: &str, now_ms: u64, entropy: &dyn Entropy) -> Result<Self, AuthorityError> {
         let name = format!("spiffe://{cluster}");
         if model::schema::check_name(cluster).is_err() {
             return Err(AuthorityError::Name { cluster: cluster.to_owned(), name });
         }
         let key = KeyPair::generate()?;
         let mut params = params(now_ms, AUTHORITY_VALIDITY, entropy);
-        params.distinguished_name.push(DnType::CommonName, format!("Holdfast authority of {cluster}"));
+        params.distinguished_name.push(DnType::CommonName, format!("Holdfast {title} of {cluster}"));
         params.subject_alt_names.push(SanType::URI(name.try_into()?));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -75,7 +120,7 @@ impl Authority {
         let der =
             CertificateDer::from_pem_slice(certificate_pem.as_bytes()).map_err(|_| AuthorityError::Certificate)?;
         let (_, certificate) = X509Certificate::from_der(&der).map_err(|_| AuthorityError::Certificate)?;
-        let cluster = cluster_of(&certificate).ok_or(AuthorityError::Certificate)?;
+        let cluster = cluster_of(certificate_pem).ok_or(AuthorityError::Certificate)?;
         let key = KeyPair::from_pem(key_pem).map_err(|_| AuthorityError::Key)?;
         if certificate.public_key().subject_public_key.data.as_ref() != key.public_key_raw() {
             return Err(AuthorityError::Key);
@@ -100,15 +145,7 @@ impl Authority {
 
     /// Creates a key and a certificate for a node's links.
     pub fn issue_node(&self, node: &Identity, now_ms: u64, entropy: &dyn Entropy) -> Result<Issued, AuthorityError> {
-        let name = node.to_string();
-        if node.cluster() != self.cluster || name.parse().as_ref() != Ok(node) {
-            return Err(AuthorityError::Name { cluster: self.cluster.clone(), name });
-        }
-        let mut params = params(now_ms, CERTIFICATE_VALIDITY, entropy);
-        params.distinguished_name.push(DnType::CommonName, node.node_name.clone());
-        params.subject_alt_names.push(SanType::URI(name.try_into()?));
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        self.issue(params)
+        self.issue(self.for_node(params(now_ms, CERTIFICATE_VALIDITY, entropy), node)?)
     }
 
     /// Creates a key and a certificate for an API server with these names and addresses. `localhost` is always
@@ -120,43 +157,110 @@ impl Authority {
         now_ms: u64,
         entropy: &dyn Entropy,
     ) -> Result<Issued, AuthorityError> {
-        let mut params = params(now_ms, CERTIFICATE_VALIDITY, entropy);
-        params.distinguished_name.push(DnType::CommonName, format!("Holdfast API of {}", self.cluster));
-        for name in ["localhost"].iter().chain(names.iter().filter(|name| **name != "localhost")) {
-            params.subject_alt_names.push(SanType::DnsName((*name).try_into()?));
-        }
-        params.subject_alt_names.extend(addresses.iter().copied().map(SanType::IpAddress));
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        self.issue(params)
+        let names = names.iter().map(|name| Host::Name((*name).to_owned()));
+        let hosts: Vec<Host> = names.chain(addresses.iter().copied().map(Host::Ip)).collect();
+        self.issue(self.for_api(params(now_ms, CERTIFICATE_VALIDITY, entropy), &hosts)?)
     }
 
     /// Creates a new key and certificate to replace one from this authority, with the same names.
     pub fn renew(&self, certificate_pem: &str, now_ms: u64, entropy: &dyn Entropy) -> Result<Issued, AuthorityError> {
+        self.issue(self.like(params(now_ms, CERTIFICATE_VALIDITY, entropy), certificate_pem, None)?)
+    }
+
+    /// Returns a short-lived certificate for the key of a node's links.
+    pub fn certify_node(
+        &self,
+        node: &Identity,
+        key: &PublicKey,
+        now_ms: u64,
+        entropy: &dyn Entropy,
+    ) -> Result<String, AuthorityError> {
+        self.sign(self.for_node(params(now_ms, SHORT_VALIDITY, entropy), node)?, &key.0)
+    }
+
+    /// Returns a short-lived certificate for the key of an API server.
+    pub fn certify_api_server(
+        &self,
+        hosts: &[Host],
+        key: &PublicKey,
+        now_ms: u64,
+        entropy: &dyn Entropy,
+    ) -> Result<String, AuthorityError> {
+        self.sign(self.for_api(params(now_ms, SHORT_VALIDITY, entropy), hosts)?, &key.0)
+    }
+
+    /// Returns a short-lived certificate with the key and the names of another one, which is not verified. That of an
+    /// API server also gets the name `api`.
+    pub fn extend(
+        &self,
+        certificate_pem: &str,
+        api: &Host,
+        now_ms: u64,
+        entropy: &dyn Entropy,
+    ) -> Result<String, AuthorityError> {
+        let params = self.like(params(now_ms, SHORT_VALIDITY, entropy), certificate_pem, Some(api))?;
+        self.sign(params, &PublicKey::of_certificate(certificate_pem)?.0)
+    }
+
+    fn for_node(&self, mut params: CertificateParams, node: &Identity) -> Result<CertificateParams, AuthorityError> {
+        let name = node.to_string();
+        if node.cluster != self.cluster || name.parse().as_ref() != Ok(node) {
+            return Err(AuthorityError::Name { cluster: self.cluster.clone(), name });
+        }
+        params.distinguished_name.push(DnType::CommonName, node.node_name.clone());
+        params.subject_alt_names.push(SanType::URI(name.try_into()?));
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        Ok(params)
+    }
+
+    fn for_api(&self, mut params: CertificateParams, hosts: &[Host]) -> Result<CertificateParams, AuthorityError> {
+        params.distinguished_name.push(DnType::CommonName, format!("Holdfast API of {}", self.cluster));
+        for host in [Host::Name("localhost".into())].iter().chain(hosts) {
+            let name = match host {
+                Host::Name(name) => SanType::DnsName(name.as_str().try_into()?),
+                Host::Ip(ip) => SanType::IpAddress(*ip),
+            };
+            if !params.subject_alt_names.contains(&name) {
+                params.subject_alt_names.push(name);
+            }
+        }
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        Ok(params)
+    }
+
+    /// Adds the names of another certificate, and to those of an API server also `api`.
+    fn like(
+        &self,
+        params: CertificateParams,
+        certificate_pem: &str,
+        api: Option<&Host>,
+    ) -> Result<CertificateParams, AuthorityError> {
         let der =
             CertificateDer::from_pem_slice(certificate_pem.as_bytes()).map_err(|_| AuthorityError::Certificate)?;
         if let Ok(node) = Identity::of_certificate(&der) {
-            return self.issue_node(&node, now_ms, entropy);
+            return self.for_node(params, &node);
         }
         let (_, certificate) = X509Certificate::from_der(&der).map_err(|_| AuthorityError::Certificate)?;
         let names = certificate.subject_alternative_name().map_err(|_| AuthorityError::Certificate)?;
         let names = names.map(|names| names.value.general_names.as_slice()).unwrap_or_default();
-        let (mut hosts, mut addresses) = (Vec::new(), Vec::new());
-        for name in names {
-            match name {
-                GeneralName::DNSName(name) => hosts.push(*name),
-                GeneralName::IPAddress(bytes) => addresses.extend(address(bytes)),
-                _ => {}
-            }
-        }
-        self.issue_api_server(&hosts, &addresses, now_ms, entropy)
+        let hosts = names.iter().filter_map(|name| match name {
+            GeneralName::DNSName(name) => Some(Host::Name((*name).to_owned())),
+            GeneralName::IPAddress(bytes) => address(bytes).map(Host::Ip),
+            _ => None,
+        });
+        let hosts: Vec<Host> = hosts.chain(api.cloned()).collect();
+        self.for_api(params, &hosts)
     }
 
-    fn issue(&self, mut params: CertificateParams) -> Result<Issued, AuthorityError> {
+    fn issue(&self, params: CertificateParams) -> Result<Issued, AuthorityError> {
         let key = KeyPair::generate()?;
+        Ok(Issued { certificate_pem: self.sign(params, &key)?, key_pem: key.serialize_pem() })
+    }
+
+    fn sign(&self, mut params: CertificateParams, key: &impl PublicKeyData) -> Result<String, AuthorityError> {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
-        let certificate_pem = params.signed_by(&key, &self.issuer)?.pem();
-        Ok(Issued { certificate_pem, key_pem: key.serialize_pem() })
+        Ok(params.signed_by(key, &self.issuer)?.pem())
     }
 }
 
@@ -180,15 +284,6 @@ fn params(now_ms: u64, validity: Duration, entropy: &dyn Entropy) -> Certificate
     params.serial_number = Some(SerialNumber::from_slice(&serial));
     params.distinguished_name = rcgen::DistinguishedName::new();
     params
-}
-
-fn cluster_of(certificate: &X509Certificate<'_>) -> Option<String> {
-    let names = certificate.subject_alternative_name().ok()??;
-    let &[GeneralName::URI(uri)] = names.value.general_names.as_slice() else {
-        return None;
-    };
-    let cluster = uri.strip_prefix("spiffe://")?;
-    (certificate.is_ca() && model::schema::check_name(cluster).is_ok()).then(|| cluster.to_owned())
 }
 
 #[cfg(test)]

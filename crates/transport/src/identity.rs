@@ -62,6 +62,12 @@ pub enum IdentityError {
     /// The cluster's description has no such node in this region and zone.
     #[error("no such node in this cluster: {node} in {region}, zone '{zone}'")]
     NotDescribed { node: NodeId, region: RegionId, zone: String },
+    /// The node is refused with any certificate.
+    #[error("the key of {0} is revoked")]
+    Revoked(NodeId),
+    /// The certificate is of an authority that counts only for pinned keys.
+    #[error("not the key that the cluster knows of {0}")]
+    NotPinned(NodeId),
     /// Another node answers at this address.
     #[error("expected {expected}, found {found}")]
     OtherNode {

@@ -6,9 +6,11 @@
 //! A peer's node, region and zone are taken from its certificate, never from its messages.
 
 pub mod authority;
+pub mod certificate;
 mod expiry;
 mod frame;
 pub mod identity;
+pub mod join;
 pub mod link;
 pub mod memory;
 pub mod quic;
@@ -19,9 +21,9 @@ pub mod fuzz {
     pub use crate::frame::fuzz as frames;
 }
 
-pub use authority::{Authority, AuthorityError, Issued};
+pub use authority::{Authority, AuthorityError, Issued, PublicKey};
 pub use expiry::expires_ms;
 pub use identity::{Identity, IdentityError, is_described};
 pub use link::{FRAME_BYTES_MAX, FrameSink, FrameSource, FrameStream, Handler, Link, LinkError, Peer, Service};
 pub use memory::{Conditions, Leg, MemoryLink, MemoryNetwork};
-pub use quic::{PeerStatus, QuicError, QuicLink, QuicOptions, QuicStatus};
+pub use quic::{Admission, PeerStatus, QuicError, QuicLink, QuicOptions, QuicStatus};

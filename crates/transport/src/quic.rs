@@ -8,6 +8,7 @@
 //!
 //! Start at [`QuicLink`]. `slot` tracks the connection to one peer, `dial` opens connections, and `serve` accepts them.
 
+mod admission;
 mod dial;
 mod error;
 mod hello;
@@ -18,12 +19,14 @@ mod stream;
 mod tls;
 mod trial;
 
+pub use admission::Admission;
 pub use error::QuicError;
 pub use slot::PeerStatus;
 
 use crate::frame::{Decoder, LENGTH_BYTES, OPENING_BYTES, Opening, Response, length};
 use crate::identity::Identity;
 use crate::link::{FRAME_BYTES_MAX, FrameStream, Handler, Link, LinkError, Peer, Service};
+use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use error::Code;
@@ -42,7 +45,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use stream::{COPY_BYTES_MAX, QuicStream, SendHalf};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -109,6 +112,7 @@ pub struct QuicStatus {
 pub struct QuicLink {
     shared: Arc<Shared>,
     credentials: Arc<tls::Credentials>,
+    clock: Arc<dyn Clock>,
 }
 
 impl QuicLink {
@@ -116,14 +120,15 @@ impl QuicLink {
     pub fn bind(options: QuicOptions) -> Result<Self, QuicError> {
         let (key, identity, reset_key) = tls::read_credentials(&options.certificate_pem, &options.key_pem)?;
         let credentials = tls::Credentials::new(key);
-        let (client, server) = tls::configurations(&credentials, &options.roots_pem, options.clock)?;
+        let (client, server) = tls::configurations(&credentials, &options.roots_pem, Arc::clone(&options.clock))?;
         let bind_error = |error| QuicError::Bind { address: options.address, error };
         let endpoint = listen(options.address, server, reset_key, options.entropy.clone()).map_err(bind_error)?;
         let local = identity.node;
         let slots = options.peers.into_iter().filter(|(node, _)| *node != local);
         let shared = Shared {
             endpoint,
-            client: client_configuration(client),
+            client: ArcSwap::from_pointee(client_configuration(client)),
+            admission: watch::Sender::new(None),
             identity,
             allowed: options.allowed,
             boot: options.entropy.number(),
@@ -143,7 +148,7 @@ impl QuicLink {
             refusals: Mutex::new(VecDeque::new()),
             overloaded: AtomicU64::new(0),
         };
-        Ok(Self { shared: Arc::new(shared), credentials })
+        Ok(Self { shared: Arc::new(shared), credentials, clock: options.clock })
     }
 
     /// Makes the checks of [`Self::bind`]: the certificate names a node, the key belongs to it, and the authorities can
@@ -184,6 +189,17 @@ impl QuicLink {
             return Err(QuicError::OtherIdentity(Box::new(identity)));
         }
         self.credentials.replace(key);
+        Ok(())
+    }
+
+    /// Replaces the authorities and the rules for peers. Closes each connection that they, or `allowed`, refuse now.
+    pub fn admit(&self, admission: Admission) -> Result<(), QuicError> {
+        let configurations = tls::configurations(&self.credentials, &admission.roots_pem(), Arc::clone(&self.clock));
+        // The rules come first, and even without usable roots: a new authority must never count without them.
+        self.shared.admission.send_replace(Some(admission));
+        let (client, server) = configurations?;
+        self.shared.client.store(Arc::new(client_configuration(client)));
+        self.shared.endpoint.set_server_config(Some(server_configuration(server)));
         Ok(())
     }
 
@@ -288,13 +304,17 @@ fn listen(
     reset_key: tls::ResetKey,
     entropy: Arc<dyn Entropy>,
 ) -> io::Result<Endpoint> {
-    let mut server = quinn::ServerConfig::with_crypto(Arc::new(server));
-    server.transport_config(Arc::new(transport(None))).migration(false).max_incoming(serve::HANDSHAKES_MAX);
     let mut endpoint = EndpointConfig::new(Arc::new(reset_key));
     endpoint.max_udp_payload_size(PACKET_BYTES_MAX).expect("QUIC allows packets of this size");
     endpoint.cid_generator(move || Box::new(tls::ConnectionIds(entropy.clone())));
     let socket = std::net::UdpSocket::bind(address)?;
-    Endpoint::new(endpoint, Some(server), socket, Arc::new(quinn::TokioRuntime))
+    Endpoint::new(endpoint, Some(server_configuration(server)), socket, Arc::new(quinn::TokioRuntime))
+}
+
+fn server_configuration(server: QuicServerConfig) -> quinn::ServerConfig {
+    let mut server = quinn::ServerConfig::with_crypto(Arc::new(server));
+    server.transport_config(Arc::new(transport(None))).migration(false).max_incoming(serve::HANDSHAKES_MAX);
+    server
 }
 
 fn client_configuration(client: QuicClientConfig) -> quinn::ClientConfig {

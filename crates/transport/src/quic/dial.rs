@@ -88,7 +88,8 @@ async fn look_up(address: &Address, local: SocketAddr) -> Result<SocketAddr, Dia
 
 async fn dial(shared: &Shared, to: NodeId, address: &Address) -> Result<(Identity, Established), DialError> {
     let address = look_up(address, shared.endpoint.local_addr().map_err(DialError::Local)?).await?;
-    let connection = shared.endpoint.connect_with(shared.client.clone(), address, SERVER_NAME)?.await?;
+    let client = quinn::ClientConfig::clone(&shared.client.load());
+    let connection = shared.endpoint.connect_with(client, address, SERVER_NAME)?.await?;
     let identity = shared.authenticate(&connection).and_then(|identity| {
         let found = identity.node;
         if found == to { Ok(identity) } else { Err(IdentityError::OtherNode { expected: to, found }) }

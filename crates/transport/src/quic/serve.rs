@@ -124,9 +124,18 @@ async fn welcome(shared: &Shared, incoming: Incoming) -> Option<(Arc<Slot>, Peer
 pub(super) async fn serve_connection(shared: Arc<Shared>, slot: Arc<Slot>, peer: Peer, connection: Connection) {
     let peer = Arc::new(peer);
     let mut tasks = JoinSet::new();
+    let mut admission = shared.admission.subscribe();
+    // It may have changed since the handshake.
+    admission.mark_changed();
     let error = loop {
         let stream = tokio::select! {
             biased;
+            Ok(()) = admission.changed() => {
+                if let Err(error) = shared.authenticate(&connection) {
+                    refuse(&connection, &error.to_string());
+                }
+                continue;
+            }
             Some(done) = tasks.join_next(), if !tasks.is_empty() => {
                 log_panic(done);
                 continue;

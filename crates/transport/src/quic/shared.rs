@@ -1,8 +1,10 @@
 //! The state that the tasks of a QUIC link share.
 
+use super::admission::Admission;
 use super::slot::Slot;
 use crate::identity::{Identity, IdentityError};
 use crate::link::{Handler, Peer, Service};
+use arc_swap::ArcSwap;
 use model::NodeId;
 use model::entropy::Entropy;
 use quinn::{Connection, Endpoint};
@@ -10,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinError, JoinSet};
 
 /// Maximum number of refusals in the status.
@@ -19,7 +21,9 @@ const REFUSALS_MAX: usize = 16;
 /// State shared by the tasks of a link.
 pub(super) struct Shared {
     pub(super) endpoint: Endpoint,
-    pub(super) client: quinn::ClientConfig,
+    pub(super) client: ArcSwap<quinn::ClientConfig>,
+    /// `None` while every certificate of the first authorities counts.
+    pub(super) admission: watch::Sender<Option<Admission>>,
     pub(super) identity: Identity,
     pub(super) allowed: Arc<dyn Fn(&Peer) -> bool + Send + Sync>,
     pub(super) entropy: Arc<dyn Entropy>,
@@ -55,6 +59,9 @@ impl Shared {
         let chain = chain.map_err(|_| IdentityError::NotACertificate)?;
         let identity = Identity::of_certificate(chain.first().ok_or(IdentityError::NotACertificate)?)?;
         self.identity.accepts(&identity, &*self.allowed)?;
+        if let Some(admission) = &*self.admission.borrow() {
+            admission.check(identity.node, &chain)?;
+        }
         if identity.node == self.identity.node {
             // The peer is a second process with this node's certificate, or this process itself.
             return Err(IdentityError::OtherNode { expected: self.identity.node, found: identity.node });

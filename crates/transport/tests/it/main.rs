@@ -1,5 +1,6 @@
 //! Tests of links through their public interface.
 
+mod admission;
 mod conformance;
 mod memory;
 mod mesh;

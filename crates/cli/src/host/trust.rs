@@ -1,0 +1,111 @@
+//! The commands of `holdfast cluster` for certificates and keys.
+
+use crate::connection::Remote;
+use crate::terminal::prompt::Confirmation;
+use crate::terminal::show::{self, cells, list, time};
+use anyhow::{Result, ensure};
+use api::types::{CertificateView, NewAuditKey, NewAuthority, NewRevocation, NewSessionKey, NodeList, TrustView};
+use clap::Subcommand;
+
+#[derive(Subcommand)]
+pub enum TrustCommand {
+    /// Print the certificates of the cluster's authorities, for the ca.pem of clients.
+    Authorities,
+    /// Show the authorities, each node's certificates, the signing keys, and what a rotation waits for.
+    Certificates,
+    /// Shut a stolen node out: the others close its connections and refuse it for ever.
+    #[command(after_help = "Then rotate the authority, the session key and its region's audit key, and remove it.")]
+    Revoke {
+        /// The name of the node.
+        node: String,
+        /// Revoke it even if a data group loses its majority.
+        #[arg(long)]
+        accept_outage: bool,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Replace the online authority. The nodes trust both, replace their certificates, and drop the old one.
+    #[command(after_help = "Give clients the output of `holdfast cluster authorities` before the API changes.")]
+    RotateAuthority {
+        /// The time that clients get to trust the new authority.
+        #[arg(long, value_name = "HOURS", default_value_t = 168)]
+        api_after: u32,
+        /// Drop the offline authority too: ca.key is then worthless, and clients need the new authority.
+        #[arg(long)]
+        drop_offline: bool,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Replace the key that signs sessions. They stay valid until they expire.
+    RotateSessionKey {
+        /// End all sessions at once, also this one.
+        #[arg(long)]
+        end_sessions: bool,
+    },
+    /// Replace the key that signs a region's audit checkpoints. The earlier public keys stay listed.
+    RotateAuditKey {
+        /// The name of the region.
+        region: String,
+    },
+}
+
+pub(crate) async fn run(remote: &Remote, command: TrustCommand) -> Result<()> {
+    let client = remote.connect().await?;
+    let response = match command {
+        TrustCommand::Authorities => {
+            let found = client.get("/v1/nodes").await?;
+            let is_listed = !found.read::<NodeList>()?.authorities.is_empty();
+            ensure!(is_listed, "the cluster is not adopted, so its only authority is that of ca.pem");
+            return remote.print(&found, |found: NodeList| found.authorities.concat().trim_end().to_owned());
+        }
+        TrustCommand::Certificates => client.get("/v1/trust").await?,
+        TrustCommand::Revoke { node, accept_outage, confirmation } => {
+            confirmation.ask(&format!("Revoke {node}"))?;
+            client.post("/v1/trust/revocations", &NewRevocation { node, accept_outage }).await?
+        }
+        TrustCommand::RotateAuthority { api_after, drop_offline, confirmation } => {
+            confirmation.ask(&format!("Replace the authority, which clients must trust within {api_after} hours"))?;
+            client.post("/v1/trust/authorities", &NewAuthority { api_after_hours: api_after, drop_offline }).await?
+        }
+        TrustCommand::RotateSessionKey { end_sessions } => {
+            client.post("/v1/trust/session-keys", &NewSessionKey { end_sessions }).await?
+        }
+        TrustCommand::RotateAuditKey { region } => client.post("/v1/trust/audit-keys", &NewAuditKey { region }).await?,
+    };
+    remote.print(&response, describe)
+}
+
+fn describe(trust: TrustView) -> String {
+    let authorities = trust.authorities.iter().map(|one| {
+        cells![one.id, if one.online { "online" } else { "offline" }, list(&one.issues), time(one.expires_ms)]
+    });
+    let held = |held: &Option<CertificateView>| {
+        held.as_ref()
+            .map_or_else(|| "unknown".into(), |held| format!("{} until {}", held.authority, time(held.expires_ms)))
+    };
+    let nodes = trust.nodes.iter().map(|one| {
+        let key = match (one.revoked, one.pinned) {
+            (true, _) => "revoked",
+            (false, true) => "pinned",
+            (false, false) => "not pinned",
+        };
+        cells![one.node, key, held(&one.link), held(&one.api)]
+    });
+    let audit = trust.audit_keys.iter().flat_map(|one| {
+        let state = move |index: usize| if index + 1 == one.keys.len() { "signs" } else { "earlier" };
+        one.keys.iter().enumerate().map(move |(index, key)| cells![one.region, state(index), key])
+    });
+    let next = trust.next_session_key.map(|id| format!("; {id} signs within a minute")).unwrap_or_default();
+    let mut lines = vec![format!("session keys: {}{next}", list(&trust.session_keys))];
+    if let Some(rotation) = &trust.rotation {
+        lines.push(format!("The authority is being replaced, for the API from {}.", time(rotation.api_from_ms)));
+        lines.extend(rotation.waiting.iter().map(|what| format!("waiting: {what}")));
+    }
+    [
+        show::lines(lines),
+        show::section("Authorities", ["id", "kind", "issues", "expires"], authorities),
+        show::section("Nodes", ["node", "key", "link", "API"], nodes),
+        show::section("Rotated audit keys", ["region", "state", "key"], audit),
+    ]
+    .concat()
+}

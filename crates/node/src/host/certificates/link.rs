@@ -1,0 +1,70 @@
+//! Binds the link to the other nodes, and keeps its peers, authorities and pinned keys as the topology has them.
+
+use super::files::{Files, admission};
+use crate::config::Config;
+use anyhow::Context;
+use machine::known_topology::KnownTopology;
+use model::Topology;
+use model::time::Clock;
+use model::topology::{CertificateUse, Root};
+use replica::world::SystemEntropy;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use transport::{Issued, QuicLink, QuicOptions};
+
+/// Returns the certificate, the key and the authorities that the link uses, as PEM.
+pub(crate) fn link_files(config: &Config, topology: &Topology) -> anyhow::Result<(String, String, String)> {
+    let files = Files::of(config);
+    let Issued { certificate_pem, key_pem } = files.read(CertificateUse::Link)?;
+    Ok((certificate_pem, key_pem, files.trusted(&topology.trust)?))
+}
+
+/// Binds the connection to the other nodes. It accepts nothing before a handler is registered.
+pub(crate) fn bind_link(
+    config: &Config,
+    known: &KnownTopology,
+    address: SocketAddr,
+    clock: &Arc<dyn Clock>,
+) -> anyhow::Result<Arc<QuicLink>> {
+    let (topology, current) = (known.get(), known.clone());
+    let (certificate_pem, key_pem, roots_pem) = link_files(config, &topology)?;
+    let link = QuicLink::bind(QuicOptions {
+        address,
+        certificate_pem,
+        key_pem,
+        roots_pem,
+        peers: BTreeMap::new(),
+        allowed: Arc::new(move |peer| current.with(|topology| transport::is_described(&topology.cluster, peer))),
+        clock: Arc::clone(clock),
+        entropy: Arc::new(SystemEntropy),
+    });
+    let link = link.with_context(|| format!("the link's address {address}"))?;
+    apply(&link, &topology, &Files::of(config).configured_roots());
+    Ok(Arc::new(link))
+}
+
+/// Applies each new topology to the link, until the node stops.
+pub(crate) async fn follow(link: Arc<QuicLink>, known: KnownTopology, config: Config) {
+    let (configured, mut changes) = (Files::of(&config).configured_roots(), known.changes());
+    loop {
+        apply(&link, &known.get(), &configured);
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn apply(link: &QuicLink, topology: &Topology, configured: &[Root]) {
+    if topology.is_adopted()
+        && let Err(error) = link.admit(admission(configured, &topology.trust))
+    {
+        tracing::error!(%error, "the link keeps its earlier authorities");
+    }
+    for (_, peer) in topology.cluster.nodes() {
+        link.set_peer(peer.id, peer.link.clone());
+    }
+    for gone in link.status().peers.into_keys().filter(|peer| topology.cluster.node(*peer).is_none()) {
+        link.remove_peer(gone);
+    }
+}

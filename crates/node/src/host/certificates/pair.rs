@@ -1,0 +1,82 @@
+//! Notices that the operator has replaced a certificate and its key.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+/// A certificate and its key. The operator replaces the two files one after the other.
+pub(super) struct Pair {
+    files: [PathBuf; 2],
+    seen: [Option<(u64, SystemTime, u64)>; 2],
+    /// Whether the files changed and are not in use yet.
+    is_pending: bool,
+}
+
+impl Pair {
+    pub(super) fn of((certificate, key): (&Path, &Path)) -> Self {
+        let files = [certificate.to_owned(), key.to_owned()];
+        Self { seen: stamps(&files), files, is_pending: false }
+    }
+
+    /// Calls `replace` if the files have changed. Returns whether the attempt is over: it succeeded, or it failed
+    /// although the files have stopped changing.
+    pub(super) fn reload_if_changed(&mut self, replace: impl FnOnce() -> anyhow::Result<()>) -> bool {
+        let now = stamps(&self.files);
+        let has_settled = now == self.seen;
+        self.is_pending |= !has_settled;
+        self.seen = now;
+        if !self.is_pending {
+            return false;
+        }
+        let path = self.files[0].display();
+        match replace() {
+            Ok(()) => tracing::info!(%path, "a renewed certificate is used from the next connection on"),
+            // The other file may not have been replaced yet.
+            Err(_) if !has_settled => return false,
+            Err(error) => {
+                let error = format!("{error:#}");
+                tracing::warn!(%path, error, "a changed certificate cannot be used: the old one stays in use");
+            }
+        }
+        self.is_pending = false;
+        true
+    }
+}
+
+/// Returns the inode, modification time and length of each file.
+fn stamps(files: &[PathBuf; 2]) -> [Option<(u64, SystemTime, u64)>; 2] {
+    files.each_ref().map(|path| {
+        let metadata = std::fs::metadata(path).ok()?;
+        Some((metadata.ino(), metadata.modified().ok()?, metadata.len()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pair_is_used_once_both_files_fit_and_a_bad_one_is_tried_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let (certificate, key) = (folder.path().join("api.pem"), folder.path().join("api.key"));
+        let write = |path: &Path, text: &str| std::fs::write(path, text).unwrap();
+        write(&certificate, "1");
+        write(&key, "1");
+        let mut pair = Pair::of((&certificate, &key));
+        let fits = || {
+            let same = std::fs::read(&certificate)? == std::fs::read(&key)?;
+            anyhow::ensure!(same, "they do not belong together");
+            Ok(())
+        };
+        assert!(!pair.reload_if_changed(fits), "nothing has changed");
+        write(&certificate, "22");
+        assert!(!pair.reload_if_changed(fits), "the key is on its way");
+        write(&key, "22");
+        assert!(pair.reload_if_changed(fits) && !pair.reload_if_changed(fits));
+        write(&key, "333");
+        assert!(!pair.reload_if_changed(fits) && pair.reload_if_changed(fits), "it is told that it does not fit");
+        assert!(!pair.reload_if_changed(fits), "once");
+        write(&certificate, "333");
+        assert!(pair.reload_if_changed(fits));
+    }
+}

@@ -1,0 +1,128 @@
+//! The request of a node that joins: it presents a token and its public keys, and gets its certificates.
+
+use crate::join::{Addresses, Applicant, hash};
+use crate::manager::Manager;
+use crate::trust;
+use api::extract::{AnonymousJson, Anyone, NoQuery, State};
+use api::response::json;
+use api::types::{JoinRequest, JoinResponse};
+use api::{ApiResult, Problem, Unavailable};
+use axum::response::Response;
+use http::StatusCode;
+use model::address::Host;
+use model::topology::{CertificateUse, RegionState};
+use model::{RegionId, Topology};
+use replica::Node;
+use replica::call::{Call, Calls};
+use replica::problems::{RETRY_AFTER, internal};
+use serde::{Deserialize, Serialize};
+use std::fmt::Display;
+use std::net::IpAddr;
+use std::str::FromStr;
+use std::sync::Arc;
+use transport::join::Token;
+use transport::{Identity, Peer, PublicKey};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+const NAMES_MAX: usize = 16;
+
+/// Asks for the audit key of a region, with the secret of a token for it.
+#[derive(Serialize, Deserialize)]
+struct AuditKey([u8; 32]);
+
+impl Call for AuditKey {
+    const NAME: &'static str = "trust.audit-key";
+    const CROSSES_REGIONS: bool = true;
+    type Response = String;
+}
+
+pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, |node, _: Peer, AuditKey(secret)| async move {
+        // The token was used a moment ago, perhaps at another node.
+        let now_ms = node.confirmed_now().await?;
+        let topology = node.topology();
+        let token = topology.tokens.get(&hash(&secret))?;
+        let is_valid = token.region == node.region.name && token.used_by.is_some() && token.expires_ms > now_ms;
+        is_valid.then(|| node.audit_key.to_base64().as_str().to_owned())
+    });
+}
+
+pub(crate) fn router() -> OpenApiRouter<Arc<Manager>> {
+    OpenApiRouter::new().routes(routes!(join_cluster))
+}
+
+/// Join the cluster as a node
+///
+/// `holdfast join` sends this, after it has verified the server by the token. The same key may repeat it.
+#[utoipa::path(post, path = "/v1/join", tag = "cluster", request_body = JoinRequest, security(()),
+    responses((status = 200, body = JoinResponse)))]
+async fn join_cluster(
+    topic: State<Manager>,
+    Anyone(caller): Anyone,
+    _: NoQuery,
+    AnonymousJson(request): AnonymousJson<JoinRequest>,
+) -> ApiResult<Response> {
+    json(StatusCode::OK, &enrol(&topic, caller.address, &request).await?)
+}
+
+fn parse<T: FromStr<Err: Display>>(at: &str, text: &str) -> ApiResult<T> {
+    text.parse().map_err(|error: T::Err| Problem::invalid(at, error.to_string()))
+}
+
+fn unavailable(detail: &str) -> Problem {
+    Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER)
+}
+
+async fn enrol(manager: &Manager, from: IpAddr, request: &JoinRequest) -> ApiResult<JoinResponse> {
+    let node = &manager.node;
+    // All is checked before the token is used up.
+    let secret = parse::<Token>("token", &request.token)?.secret;
+    let key = |at: &str, pem: &str| PublicKey::of_request(pem).map_err(|error| Problem::invalid(at, error.to_string()));
+    let (link_key, api_key) = (key("link_request", &request.link_request)?, key("api_request", &request.api_request)?);
+    let (link, api) = (parse("link", &request.link)?, parse("api", &request.api)?);
+    let addresses = Addresses { link, api, metrics: parse("metrics", &request.metrics)? };
+    if request.names.len() > NAMES_MAX {
+        return Err(Problem::invalid("names", format!("at most {NAMES_MAX}")));
+    }
+    let mut hosts: Vec<Host> = request.names.iter().map(|name| parse("names", name)).collect::<ApiResult<_>>()?;
+    let (id, _) = manager.redeem(&Applicant { secret, key: link_key.fingerprint(), addresses, from }).await?;
+
+    let not_yet = || unavailable("the control plane is not available");
+    manager.ensure_authority().await.map_err(|_| not_yet())?;
+    let now_ms = node.confirmed_now().await.ok_or_else(not_yet)?;
+    let control = node.control();
+    let topology: &Topology = &control.topology;
+    let identity = Identity::described(&topology.cluster, id).filter(|_| !topology.trust.revoked.contains(&id));
+    let identity = identity.ok_or_else(|| Problem::forbidden("this node was removed or revoked"))?;
+    let audit_key = match topology.regions.get(&identity.region) {
+        Some(RegionState::Joining { founder }) if *founder == id => None,
+        _ => Some(audit_key(node, identity.region, secret).await?),
+    };
+    hosts.extend(topology.cluster.node(id).map(|(_, joined)| joined.api.host.clone()));
+    let issuer =
+        |of| trust::issuer(&topology.trust, &control, of).ok_or_else(|| unavailable("there is no authority yet"));
+    let entropy = &*node.world.entropy;
+    let link = issuer(CertificateUse::Link)?.certify_node(&identity, &link_key, now_ms, entropy);
+    let api = issuer(CertificateUse::Api)?.certify_api_server(&hosts, &api_key, now_ms, entropy);
+    let mut cluster = topology.cluster.clone();
+    for region in &mut cluster.regions {
+        region.incarnation = control.incarnation(region);
+    }
+    Ok(JoinResponse {
+        id: id.get(),
+        name: identity.node_name,
+        region: identity.region_name,
+        topology: hex::encode(model::codec::encode(topology)),
+        cluster: cluster.to_toml(),
+        link_certificate: link.map_err(|error| internal("a link's certificate could not be issued", &error))?,
+        api_certificate: api.map_err(|error| internal("an API's certificate could not be issued", &error))?,
+        authorities: trust::authorities(topology),
+        audit_key,
+    })
+}
+
+async fn audit_key(node: &Node, region: RegionId, secret: [u8; 32]) -> ApiResult<String> {
+    let found = node.call_region(region, node.home_id(), &AuditKey(secret)).await;
+    found.ok_or_else(|| unavailable("no node of the region responds, and only they have its audit key"))
+}

@@ -1,0 +1,83 @@
+//! The keys that hold a cluster together: pinned keys of nodes, online authorities, session keys and audit keys.
+//!
+//! `authority` creates and rotates authorities, `nodes` pins and revokes the keys of nodes, `signing` rotates the others.
+//! Only a node on a real machine has certificates. Without them nothing here creates an authority or pins a key.
+
+mod authority;
+mod nodes;
+mod report;
+mod routes;
+mod signing;
+mod submit;
+mod view;
+
+pub use authority::issuer;
+pub(crate) use nodes::{admit_key, forget_node};
+pub(crate) use routes::router;
+
+use crate::manager::Manager;
+use api::ApiResult;
+use model::Topology;
+use model::topology::HeldCertificates;
+use replica::call::Calls;
+use std::sync::Arc;
+use std::time::Duration;
+use transport::join::Token;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
+    report::register(calls, manager);
+    signing::register(calls, &manager.node);
+}
+
+/// Notes the certificates that this node uses now.
+pub fn hold(manager: &Manager, held: HeldCertificates) {
+    *manager.certificates.lock() = Some(held);
+}
+
+/// Pins this node's key, and takes rotations from step to step while it leads the control group. Runs until it stops.
+pub async fn run(manager: &Manager) {
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if let Err(problem) = round(manager).await {
+            tracing::debug!(%problem, "a change of keys or authorities is not committed yet");
+        }
+    }
+}
+
+async fn round(manager: &Manager) -> ApiResult<()> {
+    nodes::pin_own(manager).await?;
+    if manager.node.control.group.is_leader() {
+        signing::advance(manager).await?;
+        manager.ensure_authority().await?;
+        authority::advance(manager).await?;
+    }
+    Ok(())
+}
+
+/// Adds an online authority and the keys of the responding nodes to the first topology.
+pub(crate) async fn adopt(manager: &Manager, next: &mut Topology) -> ApiResult<()> {
+    let Some(held) = report::held(manager) else { return Ok(()) };
+    let reports = report::collect(&manager.node, next).await;
+    next.trust.keys.extend(reports.iter().map(|(id, report)| (*id, report.held.link.key)));
+    authority::add_at_adoption(manager, next, held).await
+}
+
+/// Returns the text of a token, which names this node's API and its key.
+pub(crate) fn token_text(manager: &Manager, secret: &[u8; 32]) -> String {
+    let (cluster, local) = (manager.node.cluster(), &manager.node.local);
+    let address = cluster.node(local.id).map_or(&local.api, |(_, own)| &own.api).clone();
+    let server = report::held(manager).map_or([0; 32], |held| held.api.key);
+    Token { secret: *secret, server, address }.to_string()
+}
+
+/// Returns the secret in the text of a token.
+pub fn secret_of(token_text: &str) -> Option<[u8; 32]> {
+    token_text.parse::<Token>().ok().map(|token| token.secret)
+}
+
+/// Returns the certificates of all trusted authorities, as PEM.
+pub(crate) fn authorities(topology: &Topology) -> Vec<String> {
+    topology.trust.offline.iter().chain(&topology.trust.online).map(|root| root.certificate.clone()).collect()
+}

@@ -1,0 +1,195 @@
+//! Online authorities: the first one, and rotations.
+//!
+//! A rotation adds an authority, waits until all nodes trust it, lets it issue the certificates of links, later those of
+//! the API, waits until all are replaced, and retires the others. Each step follows from the topology and the reports.
+
+use super::report::{self, Reports};
+use super::submit::{RESOURCE, submit};
+use crate::manager::Manager;
+use api::types::{NewAuthority, Who};
+use api::{ApiResult, Problem};
+use machine::control::Control;
+use machine::control::secrets::{Hidden, SecretChange};
+use model::Topology;
+use model::duration::HOUR_MS;
+use model::topology::{AuthorityRotation, CertificateUse, Fingerprint, HeldCertificates, Root, Trust};
+use replica::Node;
+use replica::audit_log::record::described;
+use replica::problems::{internal, starting};
+use transport::Authority;
+
+/// The number of online authorities, when rotations overtake each other.
+const ONLINE_MAX: usize = 8;
+const API_AFTER_HOURS_MAX: u32 = 365 * 24;
+
+/// Returns the authority that issues these certificates now, if this node has its key.
+pub fn issuer(trust: &Trust, control: &Control, of: CertificateUse) -> Option<Authority> {
+    let root = trust.online.iter().find(|root| root.key == trust.issuer(of))?;
+    Authority::load(&root.certificate, &control.secrets.authorities.get(&root.key)?.0).ok()
+}
+
+/// Returns the short name of an authority.
+pub(super) fn id(key: &Fingerprint) -> String {
+    hex::encode(&key[..6])
+}
+
+/// Creates an authority, lists it in the topology, and returns its keys. The first one issues at once.
+fn add(node: &Node, next: &mut Topology, held: HeldCertificates) -> ApiResult<(Fingerprint, Hidden)> {
+    let created = Authority::create_online(&next.cluster.name, node.world.clock.wall_ms(), &*node.world.entropy);
+    let created = created.map_err(|error| internal("an authority could not be created", &error))?;
+    let root: Root = transport::certificate::roots(created.certificate_pem()).pop().ok_or(Problem::Internal)?;
+    let (trust, key) = (&mut next.trust, root.key);
+    if trust.online.is_empty() {
+        (trust.offline, trust.link_issuer, trust.api_issuer) = (held.roots, key, key);
+    }
+    trust.online.push(root);
+    Ok((key, Hidden(created.key_pem())))
+}
+
+/// Stores the key of the first authority, before the adoption commits the topology that lists it.
+pub(super) async fn add_at_adoption(manager: &Manager, next: &mut Topology, held: HeldCertificates) -> ApiResult<()> {
+    let (key, private) = add(&manager.node, next, held)?;
+    let draft = manager.system_draft(audit::Action::AuthorityCreate, RESOURCE.into(), &id(&key));
+    submit(manager, SecretChange::AddAuthority { key, private, update: None }, Vec::new(), draft).await
+}
+
+impl Manager {
+    /// Creates an online authority if an adopted cluster has none, as after a restore.
+    pub(crate) async fn ensure_authority(&self) -> ApiResult<()> {
+        let topology = self.node.topology();
+        if !topology.is_adopted() || !topology.trust.online.is_empty() {
+            return Ok(());
+        }
+        let Some(held) = report::held(self) else { return Ok(()) };
+        let mut next = topology.next();
+        let (key, private) = add(&self.node, &mut next, held)?;
+        let draft = self.system_draft(audit::Action::AuthorityCreate, RESOURCE.into(), &id(&key));
+        submit(self, SecretChange::AddAuthority { key, private, update: Some(next.into()) }, Vec::new(), draft).await
+    }
+}
+
+/// Begins a rotation. It takes over one that runs, whose authority may have been stolen meanwhile.
+pub(super) async fn rotate(manager: &Manager, who: &Who, request: &NewAuthority) -> ApiResult<()> {
+    let (node, hours) = (&manager.node, request.api_after_hours);
+    if hours > API_AFTER_HOURS_MAX {
+        return Err(Problem::invalid("api_after_hours", format!("at most {API_AFTER_HOURS_MAX}")));
+    }
+    let held = report::held(manager).ok_or_else(|| Problem::conflict("this node has no certificates"))?;
+    manager.adopt(who).await?;
+    manager.ensure_authority().await?;
+    node.confirmed_now().await.ok_or_else(starting)?;
+    let mut next = node.topology().next();
+    if next.trust.online.len() >= ONLINE_MAX {
+        return Err(Problem::conflict("too many rotations are unfinished: see what the last one waits for"));
+    }
+    let (key, private) = add(node, &mut next, held)?;
+    let drops_offline = request.drop_offline || next.trust.rotation.is_some_and(|running| running.drops_offline);
+    let api_from_ms = node.world.clock.wall_ms() + u64::from(hours) * HOUR_MS;
+    next.trust.rotation = Some(AuthorityRotation { api_from_ms, drops_offline });
+    let also = if drops_offline { ", and drop the offline one" } else { "" };
+    let effect = format!("replace the online authority, for clients after {hours} h{also}");
+    let values = serde_json::json!({"change": effect, "authority": id(&key)});
+    let draft = described(node.draft(who, audit::Action::AuthorityRotate), RESOURCE.into(), &values);
+    submit(manager, SecretChange::AddAuthority { key, private, update: Some(next.into()) }, vec![effect], draft).await
+}
+
+/// Returns the things that a rotation waits for before its next step.
+pub(super) fn waiting(topology: &Topology, reports: &Reports, now_ms: u64) -> Vec<String> {
+    let trust = &topology.trust;
+    if waits_for_clients(trust, now_ms) {
+        return vec!["the time that clients get to trust the new authority".into()];
+    }
+    let lack = |id: &model::NodeId| {
+        let why = match reports.get(id) {
+            None => "does not respond: start, remove or revoke it",
+            Some(report) if report.newest != trust.online.last().map(|root| root.key) => "lacks the new authority",
+            Some(_) if !trust.has_switched(CertificateUse::Api) => return None,
+            Some(report)
+                if trust.is_superseded(CertificateUse::Link, report.held.link.signed_by)
+                    || trust.is_superseded(CertificateUse::Api, report.held.api.signed_by) =>
+            {
+                "has not replaced its certificates"
+            }
+            Some(_) => return None,
+        };
+        Some(format!("{} {why}", topology.node_name(*id)))
+    };
+    topology.members.keys().filter(|id| !trust.revoked.contains(*id)).filter_map(lack).collect()
+}
+
+fn waits_for_clients(trust: &Trust, now_ms: u64) -> bool {
+    trust.has_switched(CertificateUse::Link) && trust.rotation.is_some_and(|rotation| now_ms < rotation.api_from_ms)
+}
+
+/// Takes the next step of a rotation, and returns its description.
+fn step(trust: &mut Trust) -> Option<&'static str> {
+    let (rotation, newest) = (trust.rotation?, trust.online.last()?.key);
+    if trust.link_issuer != newest {
+        trust.link_issuer = newest;
+        return Some("the new authority issues the certificates of links");
+    }
+    if trust.api_issuer != newest {
+        trust.api_issuer = newest;
+        return Some("the new authority issues the certificates of the API");
+    }
+    let older = trust.online.len() - 1;
+    trust.retired.extend(trust.online.drain(..older));
+    if rotation.drops_offline {
+        trust.retired.append(&mut trust.offline);
+    }
+    trust.rotation = None;
+    Some("the old authorities are retired")
+}
+
+/// Commits the next step of a rotation, if it waits for nothing.
+pub(super) async fn advance(manager: &Manager) -> ApiResult<()> {
+    let (topology, now_ms) = (manager.node.topology(), manager.node.world.clock.wall_ms());
+    if topology.trust.rotation.is_none() || waits_for_clients(&topology.trust, now_ms) {
+        return Ok(());
+    }
+    let reports = report::collect(&manager.node, &topology).await;
+    let mut next = topology.next();
+    let Some(text) = step(&mut next.trust).filter(|_| waiting(&topology, &reports, now_ms).is_empty()) else {
+        return Ok(());
+    };
+    manager.commit(next.into(), manager.system_draft(audit::Action::AuthorityRotate, RESOURCE.into(), text)).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::trust::report::Report;
+    use model::NodeId;
+    use model::topology::{HeldCertificate, Member, SignedBy};
+
+    #[test]
+    fn a_rotation_waits_for_every_node_that_is_not_revoked_and_for_the_clients() {
+        let [offline, old, new] = [1, 2, 3].map(|byte| Root { key: [byte; 32], certificate: String::new() });
+        let (one, revoked) = (NodeId::new(1), NodeId::new(2));
+        let trust = Trust {
+            offline: vec![offline.clone()],
+            online: vec![old.clone(), new.clone()],
+            link_issuer: old.key,
+            api_issuer: old.key,
+            rotation: Some(AuthorityRotation { api_from_ms: 10, drops_offline: true }),
+            revoked: [revoked].into(),
+            ..Trust::default()
+        };
+        let members = [one, revoked].map(|id| (id, Member::default())).into();
+        let mut topology = Topology { members, trust, ..Topology::default() };
+        assert_eq!(waiting(&topology, &Reports::new(), 0).len(), 1);
+        let mut steps = |newest: &Root, link, api, now_ms| {
+            let held = |signed_by| HeldCertificate { key: [0; 32], signed_by, expires_ms: 0 };
+            let held = HeldCertificates { link: held(link), api: held(api), roots: Vec::new() };
+            let reports: Reports = [(one, Report { held, newest: Some(newest.key) })].into();
+            waiting(&topology, &reports, now_ms).is_empty() && step(&mut topology.trust).is_some()
+        };
+        let (by_old, by_new) = (SignedBy::Online(old.key), SignedBy::Online(new.key));
+        assert!(!steps(&old, by_old, by_old, 0) && steps(&new, by_old, by_old, 0), "links");
+        assert!(!steps(&new, by_new, by_old, 9) && steps(&new, by_new, by_old, 10), "the API");
+        assert!(!steps(&new, by_new, by_old, 10) && !steps(&new, SignedBy::Offline, by_new, 10));
+        assert!(steps(&new, by_new, SignedBy::Foreign, 10), "the operator's own certificate stays");
+        let Trust { online, retired, rotation, .. } = topology.trust;
+        assert_eq!((online, retired, rotation), (vec![new], vec![old, offline], None));
+    }
+}

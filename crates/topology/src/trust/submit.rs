@@ -1,0 +1,24 @@
+//! Commits changes of secrets.
+
+use crate::manager::Manager;
+use api::{ApiResult, Problem};
+use machine::control::secrets::{Order, SecretChange};
+use machine::control::{ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+
+pub(super) const RESOURCE: &str = "trust";
+
+pub(super) async fn submit(
+    manager: &Manager,
+    change: SecretChange,
+    effects: Vec<String>,
+    draft: AuditDraft,
+) -> ApiResult<()> {
+    manager.require_edition()?;
+    let command = ControlCommand::Secrets { order: Box::new(Order { change, effects }), draft };
+    match manager.node.submit(&command).await? {
+        ControlOutcome::Noted => Ok(()),
+        ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
+        _ => Err(Problem::conflict("another change came first: try again")),
+    }
+}

@@ -1,0 +1,85 @@
+//! Reads certificates: their key, their validity, and the authority that has signed them.
+
+use model::topology::{Fingerprint, Root};
+use rustls::RootCertStore;
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::ParsedCertificate;
+use std::time::Duration;
+use x509_parser::extensions::GeneralName;
+use x509_parser::prelude::{FromDer as _, X509Certificate};
+
+const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+const END: &str = "-----END CERTIFICATE-----";
+
+/// The key of a certificate, and its validity in Unix milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Summary {
+    pub key: Fingerprint,
+    pub from_ms: u64,
+    pub until_ms: u64,
+}
+
+impl Summary {
+    /// Reads the first certificate of a PEM text.
+    pub fn of(pem: &str) -> Option<Self> {
+        Self::of_der(&CertificateDer::from_pem_slice(pem.as_bytes()).ok()?)
+    }
+
+    pub(crate) fn of_der(der: &[u8]) -> Option<Self> {
+        let (_, certificate) = X509Certificate::from_der(der).ok()?;
+        let (validity, key) = (certificate.validity(), fingerprint(&certificate.public_key().subject_public_key.data));
+        let ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000);
+        Some(Self { key, from_ms: ms(validity.not_before.timestamp()), until_ms: ms(validity.not_after.timestamp()) })
+    }
+}
+
+pub(crate) fn fingerprint(public_key: &[u8]) -> Fingerprint {
+    blake3::derive_key("holdfast public key 1", public_key)
+}
+
+/// Returns the readable certificates of a PEM text, and nothing else of it.
+pub fn roots(pem: &str) -> Vec<Root> {
+    let root = |part: &str| {
+        let certificate = format!("{}\n", &part[part.find(BEGIN)?..]);
+        Some(Root { key: Summary::of(&certificate)?.key, certificate })
+    };
+    pem.split_inclusive(END).filter_map(root).collect()
+}
+
+/// Returns whether one of the authorities has signed a certificate, whether or not it has expired. All are PEM.
+pub fn is_issued_by(pem: &str, authorities: &str) -> bool {
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect();
+    chains_to(&chain, &store(authorities))
+}
+
+pub(crate) fn store(authorities: &str) -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(authorities.as_bytes()).flatten());
+    roots
+}
+
+pub(crate) fn chains_to(chain: &[CertificateDer<'_>], roots: &RootCertStore) -> bool {
+    let Some((own, others)) = chain.split_first() else { return false };
+    let (Some(summary), Ok(own)) = (Summary::of_der(own), ParsedCertificate::try_from(own)) else { return false };
+    let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms.all;
+    // An intermediate may begin later than the certificate, or end earlier.
+    [summary.until_ms, summary.from_ms].into_iter().any(|at_ms| {
+        let then = UnixTime::since_unix_epoch(Duration::from_millis(at_ms));
+        verify_server_cert_signed_by_trust_anchor(&own, roots, others, then, algorithms).is_ok()
+    })
+}
+
+/// Returns the name of the cluster, if this is the certificate of an [`crate::Authority`].
+pub fn cluster_of(pem: &str) -> Option<String> {
+    let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
+    let (_, certificate) = X509Certificate::from_der(&der).ok()?;
+    let names = certificate.subject_alternative_name().ok()??;
+    let &[GeneralName::URI(uri)] = names.value.general_names.as_slice() else {
+        return None;
+    };
+    let cluster = uri.strip_prefix("spiffe://")?;
+    (certificate.is_ca() && model::schema::check_name(cluster).is_ok()).then(|| cluster.to_owned())
+}

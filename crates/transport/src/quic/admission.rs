@@ -1,0 +1,38 @@
+//! The authorities and keys that a link accepts, which can change while it runs.
+
+use crate::certificate::{self, Summary};
+use crate::identity::IdentityError;
+use model::NodeId;
+use model::topology::Fingerprint;
+use rustls::pki_types::CertificateDer;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The rules for the certificates of peers.
+#[derive(Clone, Debug, Default)]
+pub struct Admission {
+    /// The authorities whose signature admits any key, as PEM.
+    pub offline_roots_pem: String,
+    /// The authorities whose signature admits only a node's pinned key, as PEM.
+    pub online_roots_pem: String,
+    pub keys: BTreeMap<NodeId, Fingerprint>,
+    pub revoked: BTreeSet<NodeId>,
+}
+
+impl Admission {
+    /// Returns all authorities, as PEM.
+    pub fn roots_pem(&self) -> String {
+        [self.offline_roots_pem.as_str(), self.online_roots_pem.as_str()].concat()
+    }
+
+    /// Checks a chain that TLS has accepted. A pinned key keeps its open connections when their authority is dropped, so
+    /// that a rotation interrupts nothing.
+    pub(super) fn check(&self, node: NodeId, chain: &[CertificateDer<'_>]) -> Result<(), IdentityError> {
+        if self.revoked.contains(&node) {
+            return Err(IdentityError::Revoked(node));
+        }
+        let own = chain.first().and_then(|own| Summary::of_der(own)).ok_or(IdentityError::NotACertificate)?;
+        let is_admitted = self.keys.get(&node) == Some(&own.key)
+            || certificate::chains_to(chain, &certificate::store(&self.offline_roots_pem));
+        if is_admitted { Ok(()) } else { Err(IdentityError::NotPinned(node)) }
+    }
+}
