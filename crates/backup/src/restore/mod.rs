@@ -8,7 +8,6 @@ mod control;
 mod group;
 mod latest;
 pub mod region;
-pub mod residents;
 pub mod scratch;
 pub mod zone;
 

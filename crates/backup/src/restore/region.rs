@@ -5,7 +5,6 @@
 
 use super::control::Plane;
 use super::latest::Latest;
-use super::residents::Residents;
 use super::{Progress, Source};
 use crate::schedule::part::{CONTROL, part_name};
 use crate::{Chain, time};
@@ -49,7 +48,6 @@ pub struct Restored {
     pub notes: Vec<String>,
     /// Whether the private key of the backups was on the node, instead of a handover.
     pub had_private_key: bool,
-    pub residents: Residents,
 }
 
 /// The storage that a region is restored into.
@@ -119,8 +117,7 @@ pub fn rebuild(
     let (number, moment_ms) = (chain.last.number, source.at_ms.unwrap_or(chain.last.moment_ms));
     let last_timeline = latest.manifest.timeline;
     let incarnation = incarnation + 1;
-    let (residents, had_private_key) = (Residents::of(&plane.control, region), false);
-    Ok(Restored { number, moment_ms, incarnation, full_ms, last_timeline, restore, notes, had_private_key, residents })
+    Ok(Restored { number, moment_ms, incarnation, full_ms, last_timeline, restore, notes, had_private_key: false })
 }
 
 /// Returns the id of a region, or an error if the two descriptions of the cluster distribute data differently.
@@ -229,10 +226,6 @@ pub fn lead(engine: &dyn Engine, groups: u16, node: NodeId, starts: bool) -> io:
 impl Restored {
     /// Returns why the region's data does not belong to the cluster that has this control plane, if it does not.
     pub fn misfit(&self, control: &Control) -> Option<String> {
-        self.other_history(control).or_else(|| self.residents.misfit(control))
-    }
-
-    fn other_history(&self, control: &Control) -> Option<String> {
         let local = &self.restore;
         // Without a restore of the cluster since these backups, the data fits if it is of the cluster's timeline.
         let cluster = control.timeline.restores.last().filter(|cluster| cluster.id != local.from);

@@ -117,14 +117,11 @@ fn reseed(control: &mut Control, view: &mut View, cluster: &Cluster, beginning: 
         if id == TenantId::PLATFORM {
             continue;
         }
-        let mut allowed_regions = next.resettle(&before, &tenant);
-        if allowed_regions.is_empty() {
-            if !latest.is_destroyed(Discarded::Tenant(id)) {
-                let names: Vec<_> = tenant.allowed_regions.iter().map(|region| before.region_name(*region)).collect();
-                return Err(format!("tenant {} was only in {}, which is not described", tenant.name, names.join(", ")));
-            }
-            // Nothing is left of it, but every tenant has a region.
-            allowed_regions.push(beginning.backups.0);
+        let allowed_regions = next.resettle(&before, &tenant);
+        let has_data = !tenant.allowed_regions.is_empty() && !latest.is_destroyed(Discarded::Tenant(id));
+        if has_data && allowed_regions.is_empty() {
+            let names: Vec<_> = tenant.allowed_regions.iter().map(|region| before.region_name(*region)).collect();
+            return Err(format!("tenant {} was only in {}, which is not described", tenant.name, names.join(", ")));
         }
         if allowed_regions != tenant.allowed_regions {
             put_tenant(control, view, Tenant { allowed_regions, ..Tenant::clone(&tenant) });
@@ -177,7 +174,7 @@ fn carry_erasures(control: &mut Control, view: &mut View, cluster: &Cluster, beg
         let known = Erasure { subject: subject_in(control, latest, known), ..Erasure::clone(known) };
         erasure::put(control, view, *id, known.clone());
         erasure::restart(control, view, *id, &regions);
-        // A region that the tenant had left has not reported, and has the data again at an earlier moment.
+        // A region that was removed has not reported, and has the data again at an earlier moment.
         let is_later = known.ended_ms.zip(beginning.restore.at_ms).is_some_and(|(ended_ms, at_ms)| ended_ms >= at_ms);
         let has_moved = latest.topology.residences.contains_key(&known.tenant);
         let is_back = (known.is_in_backups(region, full_ms) || is_later && has_moved)

@@ -39,10 +39,13 @@ impl Topology {
         let exists = |region: &RegionId| self.cluster.region(*region).is_some();
         let regions: Vec<RegionId> = tenant.allowed_regions.iter().copied().filter(exists).collect();
         let old = before.residences.get(&tenant.id);
-        let others = old.into_iter().flat_map(|old| old.filling.union(&old.leaving)).copied();
-        let leaving = others.filter(|region| exists(region) && !regions.contains(region)).collect();
         if old.is_some() || regions != tenant.allowed_regions {
-            self.residences.insert(tenant.id, Residence { epoch: self.epoch, leaving, ..Residence::default() });
+            let mut residence = Residence { epoch: self.epoch, moving: None, ..old.cloned().unwrap_or_default() };
+            residence.former.extend(&residence.filling);
+            residence.leaving.append(&mut residence.filling);
+            residence.leaving.retain(exists);
+            residence.added.retain(exists);
+            self.residences.insert(tenant.id, residence);
         }
         regions
     }
@@ -165,6 +168,7 @@ mod tests {
         then.residences.insert(id, Residence { filling: [two].into(), ..Residence::default() });
         let mut next = then.reseed(&then, &cluster(&[(1, &[1]), (2, &[2])]), 0).unwrap();
         assert_eq!(next.resettle(&then, &tenant), [one]);
-        assert!(!next.receives(&tenant, two) && next.residences[&id].leaving.contains(&two));
+        let Residence { leaving, former, .. } = &next.residences[&id];
+        assert!(!next.receives(&tenant, two) && leaving.contains(&two) && former.contains(&two));
     }
 }

@@ -217,13 +217,18 @@ fn keys_destroyed_ms(control: &Control, erasure: u64, region: RegionId) -> Optio
 /// Returns the names of the removed nodes whose disks may still have the data of an erasure, with a key that opens it.
 fn undestroyed_nodes(control: &Control, id: u64, erasure: &Erasure) -> Vec<String> {
     let (topology, rotation) = (&control.topology, rotation_of(control, id));
-    // A tenant whose regions have changed may have been in any.
-    let is_anywhere = erasure.subject == Subject::Tenant || topology.residences.contains_key(&erasure.tenant);
     let allowed = control.tenants.get(&erasure.tenant).into_iter().flat_map(|owner| &owner.allowed_regions);
-    let allowed: Vec<String> = allowed.map(|region| topology.region_name(*region)).collect();
+    let earlier = topology.residences.get(&erasure.tenant).into_iter().flat_map(|residence| &residence.former);
+    let regions: Vec<String> = allowed.chain(earlier).map(|region| topology.region_name(*region)).collect();
+    // All regions store the users of a tenant, and a forgotten one is in no tenant's list any more.
+    let is_concerned = |region: &String| {
+        erasure.subject == Subject::Tenant
+            || regions.contains(region)
+            || topology.cluster.region_named(region).is_none()
+    };
     let left = topology.former_nodes.iter().filter(|(node, former)| {
         let is_done = rotation.is_some_and(|rotation| rotation.destroyed_ms(**node).is_some());
-        !is_done && !former.is_unreadable() && (is_anywhere || allowed.contains(&former.region))
+        !is_done && !former.is_unreadable() && is_concerned(&former.region)
     });
     left.map(|(_, former)| former.name.clone()).collect()
 }

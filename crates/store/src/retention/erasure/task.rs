@@ -228,15 +228,16 @@ impl Work<'_> {
     /// Returns whether no copy of the partition is being made, and no records are left of a tenant that leaves this
     /// region. Their deletions do not reach it any more.
     fn is_at_rest(&self) -> io::Result<bool> {
-        let is_leaving = self.residence().is_some_and(|residence| residence.leaving.contains(&self.node.region.id));
+        let here = self.node.region.id;
+        let is_leaving = self.residence().is_some_and(|of| of.former.contains(&here)) && !self.owner.allows(here);
         let has_leftovers = is_leaving && self.data.machine.has_records(self.owner.id)?;
         Ok(!has_leftovers && Settled::of(self.node, self.data).has(self.partition()))
     }
 
     /// Returns whether this region has never had records of an erased tenant. It may have joined after their deletion.
     fn is_bystander(&self) -> bool {
-        let has_never_had = !self.owner.allows(self.node.region.id) && self.residence().is_none();
-        self.is_of_tenant() && has_never_had && self.node.is_adopted()
+        let topology = self.node.topology();
+        self.is_of_tenant() && topology.is_adopted() && !topology.has_hosted(self.owner, self.node.region.id)
     }
 
     /// Returns the other regions, except those that are still joining, and so have only the platform's data.
