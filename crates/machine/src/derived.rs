@@ -56,6 +56,9 @@ pub(super) fn derived(view: &View, tenant: TenantId, table: TableId) -> io::Resu
     Ok(row.as_deref().map(stored).transpose()?.unwrap_or_default())
 }
 
+/// The table id under which the fences of a whole tenant are stored. No table has this id.
+pub(super) const WHOLE_TENANT: TableId = TableId::new(0);
+
 /// The fences of a table in this region: thresholds below which writes are deferred (see [`crate::fence`]).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Fences {
@@ -65,6 +68,9 @@ pub(super) struct Fences {
     pub(super) constraints: u32,
     /// Writes of records that were last changed before this time are deferred.
     pub(super) expiry: Hlc,
+    /// For [`WHOLE_TENANT`]: whether the tenant has a row of [`crate::residence`]. It spares each write a lookup.
+    #[serde(skip)]
+    pub(super) has_presence: bool,
 }
 
 impl Fences {

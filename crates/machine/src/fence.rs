@@ -10,22 +10,19 @@ pub use crate::command::remove::{ErasedRecords, Fence};
 
 use crate::command::Outcome;
 use crate::data::Step;
-use crate::derived::Fences;
+use crate::derived::{Fences, WHOLE_TENANT};
 use crate::keys;
 use crate::view::stored;
 use model::codec::encode;
 use model::{Hlc, TableId, TenantId, VersionVector};
 use std::io;
 
-/// The table id under which the fences of a whole tenant are stored. No table has this id.
-const TENANT: TableId = TableId::new(0);
-
 impl Step<'_> {
     pub(super) fn fence(&mut self, tenant: TenantId, fence: Fence) -> io::Result<Outcome> {
         let (table, constraints, expiry) = match fence {
             Fence::Constraints(table, version) => (table, version, Hlc::ZERO),
             Fence::Expiry(table, before) => (table, 0, before),
-            Fence::Tenant => (TENANT, u32::MAX, Hlc::ZERO),
+            Fence::Tenant => (WHOLE_TENANT, u32::MAX, Hlc::ZERO),
             Fence::Records(records) => return self.erase_once(tenant, &records).map(Outcome::Reached),
         };
         let old = self.fences(tenant, table)?;
@@ -59,7 +56,7 @@ impl Step<'_> {
 
     /// Returns whether a tenant takes no more writes.
     pub(super) fn is_closed(&mut self, tenant: TenantId) -> io::Result<bool> {
-        Ok(self.fences(tenant, TENANT)?.constraints > 0)
+        Ok(self.fences(tenant, WHOLE_TENANT)?.constraints > 0)
     }
 
     pub(super) fn fences(&mut self, tenant: TenantId, table: TableId) -> io::Result<Fences> {
@@ -67,7 +64,8 @@ impl Step<'_> {
             return Ok(*known);
         }
         let row = self.view.get(keys::DUTY, &keys::fences(tenant, table))?;
-        let found = row.as_deref().map(stored).transpose()?.unwrap_or_default();
+        let mut found: Fences = row.as_deref().map(stored).transpose()?.unwrap_or_default();
+        found.has_presence = table == WHOLE_TENANT && self.view.get(keys::DUTY, &keys::presence(tenant))?.is_some();
         self.state.fences.insert((tenant, table), found);
         Ok(found)
     }

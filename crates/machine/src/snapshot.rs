@@ -15,7 +15,9 @@ mod piece;
 mod source;
 mod verify;
 
+pub(crate) use piece::{ALL_FIELDS, PIECE_ROWS, after};
 pub use piece::{Content, Cursor, Ends, Piece, Positions, Scope, Sizes, SnapshotCommand, Transfer};
+pub(crate) use source::trim_fields;
 pub use verify::{Summary, Unsound};
 
 use crate::command::{IdempotencyRow, Outcome, Written};
@@ -24,7 +26,6 @@ use crate::keys;
 use crate::view::stored;
 use model::codec::encode;
 use model::{Defect, FieldId, Origin, PartitionId, Record, RegionId, Tenant, TenantId, VersionVector};
-use piece::PIECE_ROWS;
 use replication::join::{Copy, Place, join};
 use replication::{Position, Side, stamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -142,13 +143,14 @@ impl Step<'_> {
                 self.join(piece, &transfer.known)?;
                 self.view.put(keys::META, keys::transfer(partition, from), encode(&transfer));
             }
-            SnapshotCommand::Adopt { partition, positions } => self.adopt(partition, &positions),
+            SnapshotCommand::Adopt { partition, positions } => self.adopt(partition, &positions)?,
         }
         Ok(Outcome::Noted)
     }
 
     /// Merges a piece into the local state. `before` is this region's vector at the start of the transfer.
     fn join(&mut self, piece: Piece, before: &VersionVector) -> io::Result<()> {
+        let tenant = piece.tenants().next();
         let Piece { partition, positions, keys: (from, to), fields, content, minima } = piece;
         let local = self.state.values.vector(partition);
         let remote: VersionVector = positions.iter().map(|(origin, position)| (*origin, position.sequence)).collect();
@@ -156,6 +158,11 @@ impl Step<'_> {
         let joined = self.state.values.joined.entry(partition).or_default();
         joined.join(&remote);
         self.view.put(keys::META, keys::joined(partition), encode(joined));
+        if let Some(tenant) = tenant
+            && !self.takes_snapshots(tenant)?
+        {
+            return Ok(());
+        }
         let records = match content {
             Content::Records(records) => records,
             Content::Requests(requests) => {
@@ -211,7 +218,8 @@ impl Step<'_> {
         rows.map(|row| row.map(|(key, _)| key)).collect()
     }
 
-    fn adopt(&mut self, partition: PartitionId, positions: &Positions) {
+    fn adopt(&mut self, partition: PartitionId, positions: &Positions) -> io::Result<()> {
+        let before = self.state.values.vector(partition);
         for (origin, position) in positions {
             // This incarnation's own position is never adopted, and no position goes back.
             if *origin == self.machine.origin || position.sequence <= self.position(partition, *origin).sequence {
@@ -225,17 +233,18 @@ impl Step<'_> {
             self.view.put(keys::META, keys::chain(partition, *origin), encode(position));
             self.state.values.positions.entry(partition).or_default().insert(*origin, *position);
         }
+        if self.state.values.vector(partition) == before { Ok(()) } else { self.restart_fills(partition) }
     }
 }
 
 /// Splits a record into the fields that a piece covers, with the tombstone, and the others.
-fn split_fields(record: Record, (first, last): (FieldId, FieldId)) -> (Record, Record) {
+pub(crate) fn split_fields(record: Record, (first, last): (FieldId, FieldId)) -> (Record, Record) {
     let (covered, rest) = record.fields.into_iter().partition(|(id, _)| (first..=last).contains(id));
     (Record { fields: covered, tombstone: record.tombstone }, Record { fields: rest, tombstone: None })
 }
 
 /// Adds back the fields outside a piece. If a joined tombstone hides them, the piece that covers them drops them.
-fn with_fields(record: Option<Record>, rest: Record) -> Option<Record> {
+pub(crate) fn with_fields(record: Option<Record>, rest: Record) -> Option<Record> {
     if rest.fields.is_empty() {
         return record;
     }

@@ -4,11 +4,15 @@
 //! the sum stays at zero or above without coordination. A region that holds too little asks the others, and each hands
 //! some over with a change of its own.
 //!
+//! The home spends the accounts of regions that the tenant has left, by overdrawing its own. If such a region returns,
+//! or the home changes, the overdraft counts as a debt, which every region leaves covered. So nothing is spent twice.
+//!
 //! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 pub use crate::command::write::{Handover, Want};
 
-use crate::command::Outcome;
+use crate::command::write::KnownResidence;
+use crate::command::{Deferral, Outcome};
 use crate::data::Step;
 use crate::draft::AuditDraft;
 use model::counter::Account;
@@ -32,20 +36,24 @@ pub(super) struct Stock {
 
 /// A region that takes and hands over stock.
 #[derive(Clone, Copy)]
-pub(super) struct Holder {
+pub(super) struct Holder<'a> {
     origin: Origin,
     home: RegionId,
+    /// The tenant's regions; `None` if they cannot have changed.
+    regions: Option<&'a [RegionId]>,
     /// Whether the accounts of this region's earlier incarnations count. False only with [`Defect::StockOrphaned`].
     inherits: bool,
 }
 
-impl Holder {
+impl Holder<'_> {
     pub(super) fn stock(self, state: Option<&FieldState>) -> Stock {
         // Never true in the product.
         let is_orphan = |account: &Account| matches!(account, Account::Own(of) if !self.inherits && of.region == self.origin.region && *of != self.origin);
         let mut held: BTreeMap<RegionId, i128> = BTreeMap::new();
         for (account, left) in state.into_iter().flat_map(FieldState::parts).filter(|(of, _)| !is_orphan(of)) {
-            *held.entry(account.holder(self.home)).or_default() += i128::from(left);
+            let holder = account.holder(self.home);
+            let is_present = self.regions.is_none_or(|regions| regions.contains(&holder));
+            *held.entry(if is_present { holder } else { self.home }).or_default() += i128::from(left);
         }
         Stock {
             held: held.remove(&self.origin.region).unwrap_or(0),
@@ -56,14 +64,18 @@ impl Holder {
 }
 
 impl Step<'_> {
-    pub(super) fn holder(&self, home: RegionId) -> Holder {
-        Holder { origin: self.machine.origin, home, inherits: !self.machine.has(Defect::StockOrphaned) }
+    pub(super) fn holder<'a>(&self, home: RegionId, known: Option<&'a KnownResidence>) -> Holder<'a> {
+        let regions = known.map(|known| known.regions.as_slice());
+        Holder { origin: self.machine.origin, home, regions, inherits: !self.machine.has(Defect::StockOrphaned) }
     }
 
     /// Moves stock to the requesting region: the wanted amount or an equal share if that is more, and at most all.
     pub(super) fn hand(&mut self, handover: Handover) -> io::Result<Outcome> {
-        let Handover { tenant, to, home, regions, wants, evolved, draft } = handover;
-        let (holder, unchanged) = (self.holder(home), BTreeMap::new());
+        let Handover { tenant, to, home, regions, wants, evolved, draft, residence } = handover;
+        if self.is_barred(tenant, residence.as_ref(), true)? {
+            return Ok(Outcome::Deferred(Deferral::Outdated));
+        }
+        let (holder, unchanged) = (self.holder(home, residence.as_ref()), BTreeMap::new());
         let may_hand = to != self.machine.origin.region && !self.is_closed(tenant)?;
         let (mut ops, mut is_met_in_full) = (Vec::new(), true);
         for Want { table, key, field, amount: wanted } in wants {

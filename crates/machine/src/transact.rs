@@ -105,8 +105,10 @@ impl Step<'_> {
     /// Checks all operations against the records before the transaction: first the fences, precondition and counters of
     /// each one, then stock, unique indexes and size for all together.
     fn plan(&mut self, transact: &Transact, rules: &Rules) -> io::Result<Result<Plan, Stop>> {
-        // The tenant is fenced off because it is deleted.
-        if self.is_closed(transact.tenant)? {
+        // The tenant is fenced off because it is deleted, or because its regions change.
+        if self.is_closed(transact.tenant)?
+            || self.is_barred(transact.tenant, rules.residence.as_ref(), rules.needs_regions())?
+        {
             return Ok(Err(Stop::Deferred(Deferral::Outdated)));
         }
         // `claims` collects the values for unique indexes, and `wants` the stock to request from other regions.
@@ -177,13 +179,13 @@ impl Step<'_> {
         !is_read || mask::passes(operation.seen.as_ref(), record)
     }
 
-    fn counters<'a>(&self, old: Option<&'a Record>, table: &'a KnownTable, rules: &Rules) -> Counters<'a> {
+    fn counters<'a>(&self, old: Option<&'a Record>, table: &'a KnownTable, rules: &'a Rules) -> Counters<'a> {
         Counters {
             old,
             origin: self.machine.origin,
             edition: self.edition,
             floors: if self.machine.has(Defect::FloorIgnored) { &PLAIN.floors } else { &table.floors },
-            holder: rules.home.map(|home| self.holder(home)),
+            holder: rules.home.map(|home| self.holder(home, rules.residence.as_ref())),
             is_blind: rules.home.is_none() || self.machine.has(Defect::CounterBlind),
         }
     }

@@ -17,6 +17,19 @@ pub struct Write {
     pub has_asked: bool,
     /// Set if the response contains the written records: the audit draft of that read.
     pub view: Option<AuditDraft>,
+    /// `None` in a cluster that is not adopted.
+    pub residence: Option<KnownResidence>,
+}
+
+/// A tenant's regions as the node that took the request knows them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownResidence {
+    /// See [`model::topology::Residence::epoch`].
+    pub epoch: u64,
+    /// The stock of any other region belongs to the home.
+    pub regions: Vec<RegionId>,
+    /// Whether the transaction may take effect in the home region only.
+    pub is_strong: bool,
 }
 
 impl Write {
@@ -49,7 +62,7 @@ pub struct KnownTable {
 /// The reason why a transaction cannot be decided yet. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Deferral {
-    /// The node that took the request does not know of a constraint, or that the tenant is deleted.
+    /// The node that took the request does not know of a constraint, or that the tenant is deleted or moves.
     Outdated,
     /// A unique index does not have all records yet.
     Index,
@@ -100,6 +113,8 @@ pub struct Handover {
     /// The fields whose type or merge rule was changed.
     pub evolved: EvolvedTables,
     pub draft: AuditDraft,
+    /// That of the transaction which lacks the stock.
+    pub residence: Option<KnownResidence>,
 }
 
 /// A transaction: all operations take effect, or none.
@@ -217,10 +232,17 @@ pub(crate) struct Rules {
     pub(crate) home: Option<RegionId>,
     /// See [`crate::command::Write::has_asked`].
     pub(crate) has_asked: bool,
+    pub(crate) residence: Option<KnownResidence>,
 }
 
 impl Rules {
     pub(crate) fn of(&self, table: TableId) -> &KnownTable {
         self.tables.get(&table).unwrap_or(&PLAIN)
+    }
+
+    /// Returns whether the transaction is right only with the tenant's present home and regions.
+    pub(crate) fn needs_regions(&self) -> bool {
+        let has_stock = self.tables.values().any(|table| !table.floors.is_empty());
+        self.home.is_some() && (has_stock || self.residence.as_ref().is_none_or(|known| known.is_strong))
     }
 }

@@ -14,7 +14,7 @@ use crate::keys;
 use crate::view::View;
 use identity::Profile;
 use model::codec::encode;
-use model::{Hlc, RegionId, TableId, Tenant, TenantId, VersionVector};
+use model::{Hlc, RegionId, TableId, Tenant, TenantId, Topology, VersionVector};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -63,9 +63,15 @@ impl Erasure {
     }
 
     /// Returns the regions that must report `Erased`. For a tenant these are all, because every region stores the
-    /// control plane with the tenant's users.
-    pub fn expected<'a>(&'a self, owner: &'a Tenant, all: &'a [RegionId]) -> impl Iterator<Item = RegionId> + 'a {
-        all.iter().copied().filter(|region| self.subject == Subject::Tenant || owner.allows(*region))
+    /// control plane with the tenant's users. Records are also in regions that copy the tenant, and their values in the
+    /// audit logs of regions that have left it.
+    pub fn expected<'a>(
+        &'a self,
+        owner: &'a Tenant,
+        topology: &'a Topology,
+        all: &'a [RegionId],
+    ) -> impl Iterator<Item = RegionId> + 'a {
+        all.iter().copied().filter(|region| self.subject == Subject::Tenant || topology.has_hosted(owner, *region))
     }
 }
 
@@ -117,19 +123,38 @@ pub(super) fn change(
         }
         _ => {}
     }
-    // End the erasure if this was the last report that it needed.
-    let owner = control.tenants.get(&erasure.tenant).cloned();
-    let is_complete = owner.as_ref().is_some_and(|owner| {
-        erasure.has_all_values && erasure.expected(owner, regions).all(|region| erasure.regions.contains_key(&region))
-    });
-    if let Some(owner) = owner.filter(|_| is_complete) {
+    end_if_complete(control, view, &mut erasure, regions, now_ms);
+    put(control, view, id, erasure);
+    ControlOutcome::Noted
+}
+
+/// Ends an erasure that has all the reports that it needs.
+fn end_if_complete(control: &mut Control, view: &mut View, erasure: &mut Erasure, regions: &[RegionId], now_ms: u64) {
+    let Some(owner) = control.tenants.get(&erasure.tenant).cloned() else { return };
+    let has_reported = |region: RegionId| erasure.regions.contains_key(&region);
+    if erasure.has_all_values && erasure.expected(&owner, &control.topology, regions).all(has_reported) {
         erasure.ended_ms = Some(now_ms);
         if erasure.subject == Subject::Tenant {
             clear(control, view, &owner);
         }
     }
-    put(control, view, id, erasure);
-    ControlOutcome::Noted
+}
+
+/// Advances the erasures that waited only for a region which the cluster or their tenant does not have any more.
+pub(super) fn end_complete(control: &mut Control, view: &mut View, now_ms: u64) {
+    let regions: Vec<RegionId> = control.topology.cluster.regions.iter().map(|region| region.id).collect();
+    let open = control.erasures.iter().filter(|(_, erasure)| erasure.ended_ms.is_none());
+    let open: Vec<(u64, Arc<Erasure>)> = open.map(|(id, erasure)| (*id, Arc::clone(erasure))).collect();
+    for (id, before) in open {
+        let mut erasure = Erasure::clone(&before);
+        if erasure.subject != Subject::Tenant && erasure.deleted.is_none() {
+            erasure.deleted = control.written_before(id);
+        }
+        end_if_complete(control, view, &mut erasure, &regions, now_ms);
+        if (&erasure.deleted, erasure.ended_ms) != (&before.deleted, None) {
+            put(control, view, id, erasure);
+        }
+    }
 }
 
 fn begin(

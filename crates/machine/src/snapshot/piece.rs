@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use storage::Keyspace;
 
 /// The highest number of rows in a piece.
-pub(super) const PIECE_ROWS: usize = 1_000;
+pub(crate) const PIECE_ROWS: usize = 1_000;
 /// The first and the last field that a record can have.
-pub(super) const ALL_FIELDS: (FieldId, FieldId) = (FieldId::new(0), FieldId::new(u16::MAX));
+pub(crate) const ALL_FIELDS: (FieldId, FieldId) = (FieldId::new(0), FieldId::new(u16::MAX));
 
 /// Sizes that tests lower, so that small records take the code paths of large ones. Nodes need not agree on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,6 +156,6 @@ pub struct Scope {
 }
 
 /// Returns the first key after this one.
-pub(super) fn after(key: &[u8]) -> Vec<u8> {
+pub(crate) fn after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }

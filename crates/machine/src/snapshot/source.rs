@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
+use storage::Keyspace;
 
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
@@ -49,7 +50,7 @@ impl DataMachine {
             return Ok((Piece { partition, positions, keys, fields: ALL_FIELDS, content, minima }, None));
         };
         let from = at.key.clone().max(tenant.get().to_be_bytes().to_vec());
-        let (mut rows, scanned) = self.rows_of_piece(reader, at.stage, &from, end_of(tenant))?;
+        let (mut rows, scanned) = self.rows_of_piece(reader, at.stage.keyspace(), &from, end_of(tenant))?;
         let (mut end, mut fields) = (scanned.clone(), ALL_FIELDS);
         let content = match at.stage {
             Stage::Requests => Content::Requests(rows.into_iter().filter_map(request).collect()),
@@ -83,9 +84,15 @@ impl DataMachine {
 
     /// Returns the next rows, and the end of the range in which there are no others. A row that is larger than a piece
     /// comes only if its key is `from`, and alone.
-    fn rows_of_piece(&self, reader: &Reader, stage: Stage, from: &[u8], end: Vec<u8>) -> io::Result<(Rows, Vec<u8>)> {
+    pub(crate) fn rows_of_piece(
+        &self,
+        reader: &Reader,
+        keyspace: Keyspace,
+        from: &[u8],
+        end: Vec<u8>,
+    ) -> io::Result<(Rows, Vec<u8>)> {
         let (start, stop, piece_bytes) = (Bound::Included(from), Bound::Excluded(&end[..]), self.sizes.piece_bytes);
-        let mut rows = reader.space.scan_within(stage.keyspace(), start, stop, false, PIECE_ROWS, piece_bytes)?;
+        let mut rows = reader.space.scan_within(keyspace, start, stop, false, PIECE_ROWS, piece_bytes)?;
         if let Some((large, _)) = rows.pop_if(|(key, row)| row.len() > piece_bytes && key.as_slice() != from) {
             return Ok((rows, large));
         }
@@ -100,7 +107,7 @@ fn decoded<T: DeserializeOwned, C: FromIterator<(Vec<u8>, T)>>(rows: Rows) -> io
 }
 
 /// Trims a record to the fields from `from` on that fit into a piece, at least one. Returns the last field id covered.
-fn trim_fields(record: &mut Record, from: FieldId, piece_bytes: usize) -> FieldId {
+pub(crate) fn trim_fields(record: &mut Record, from: FieldId, piece_bytes: usize) -> FieldId {
     record.fields = record.fields.split_off(&from);
     let mut size_bytes = 0;
     let beyond = record.fields.iter().enumerate().find(|(index, (_, state))| {

@@ -14,7 +14,7 @@ use machine::compat::since;
 use machine::draft::AuditDraft;
 use machine::page::PAGE_BYTES;
 use machine::reader::Reader;
-use model::{Field, FieldId, VersionVector};
+use model::{Field, FieldId, TenantId, VersionVector};
 use replica::auth::authorize::Target;
 use replica::problems::{RETRY_AFTER, internal};
 use replica::release::mask::visible_ids;
@@ -152,6 +152,9 @@ impl Records {
             .changes_beyond(&at.seen, limit.max(SCAN_CHANGES_MIN))
             .map_err(|error| internal("the change log cannot be read", &error))?
             .ok_or(Problem::ChangesGone)?;
+        if self.has_copied_change(tenant, &found)? {
+            return Err(Problem::ChangesGone);
+        }
         let (last_field, mut count) = (last_field(consumer.target), 0);
         for change in &found {
             if consumer.ops(change).any(|(_, op)| has_new_field(op, last_field)) && !machine.has(Defect::FeedOutdated) {
@@ -166,6 +169,18 @@ impl Records {
         }
         let is_end = found.is_empty() || step.at.seen.covers(&reader.vector());
         Ok(Step { rest: if is_end { Rest::Nothing } else { Rest::More }, ..step })
+    }
+
+    /// Returns whether one of the changes is of the tenant, and had its effect here only through a copy of the tenant.
+    fn has_copied_change(&self, tenant: TenantId, changes: &[Change]) -> ApiResult<bool> {
+        if !self.node.known.with(|topology| topology.residences.contains_key(&tenant)) {
+            return Ok(false);
+        }
+        let presence = self.node.data_of(tenant).machine.presence(tenant);
+        let presence = presence.map_err(|error| internal("the state of the tenant cannot be read", &error))?;
+        let copied = presence.map(|presence| presence.copied).unwrap_or_default();
+        let mut headers = changes.iter().map(|change| &change.header);
+        Ok(headers.any(|header| header.tenant == tenant && header.sequence <= copied.get(header.origin)))
     }
 
     /// Adds the operations of a transaction that the consumer may see, and advances the step's position.

@@ -22,6 +22,7 @@ use model::codec::{CodecError, decode, encode};
 use model::{Field, FieldId, Record, RegionId, VersionVector};
 use replica::auth::authorize::Target;
 use replica::problems::{RETRY_AFTER, failed, internal};
+use replica::raft::batch::ProposeFailed;
 use replica::release::mask::{masked, visible_ids};
 use replica::release::reading::Reading;
 use replica::telemetry::trace;
@@ -274,6 +275,7 @@ impl Records {
         }
         self.catch_up(tenant, options.token.as_deref()).await?;
         let (data, has_read_index) = (self.node.data_of(tenant), self.node.edition() >= since::READ_INDEX);
+        let may_lose_home = options.level == Level::Home && self.node.is_adopted();
         // These levels wait until this node has applied the leader's read index. Without one, the read is a command.
         if matches!(options.level, Level::Linearizable | Level::Home) {
             match if has_read_index { data.group.read_index().await } else { None } {
@@ -281,12 +283,20 @@ impl Records {
                 None => {
                     let read = ReadCommand { tenant, table, select: select.clone(), draft: draft.clone() };
                     if let Some(found) = Box::pin(self.read_through_log(read)).await? {
+                        if may_lose_home {
+                            Box::pin(home::confirm_home(&self.node, &target.tenant)).await.map_err(failed)?;
+                        }
                         return Ok(found);
                     }
                 }
             }
         }
         let found = data.machine.read_local(tenant, table, &select);
+        // The region may have handed the tenant over, or begun to erase it, while the read waited.
+        self.node.resident(&target.tenant)?;
+        if may_lose_home && !home::is_still_home(&self.node, &target.tenant) {
+            return Err(failed(ProposeFailed::Moved));
+        }
         let found = found.map_err(|error| match error.kind() {
             std::io::ErrorKind::NotFound => Problem::conflict("the required index has just been dropped"),
             UNSORTABLE => unsortable(),
@@ -323,6 +333,7 @@ impl Records {
             Ok(Outcome::Records(found)) => Ok(Some(found)),
             Ok(Outcome::Refused(Refusal::TooLarge)) => Err(unsortable()),
             Ok(Outcome::Refused(_)) => Err(Problem::conflict("the required index has just been dropped")),
+            Ok(Outcome::Moved) => Err(failed(ProposeFailed::Moved)),
             Ok(Outcome::Crowded) | Err(CodecError::Empty) => reach(data, done.index).await.map(|()| None),
             other => Err(internal("a read had an unexpected result", &format!("{other:?}"))),
         }

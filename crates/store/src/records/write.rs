@@ -164,7 +164,7 @@ impl Records {
     }
 
     /// Commits a transaction. With `view`, the audit draft of a read, it also returns the resulting records. Returns
-    /// `None` if the transaction was built from an outdated schema.
+    /// `None` if the transaction was built from an outdated schema or list of regions.
     async fn commit(
         &self,
         who: &Who,
@@ -176,6 +176,7 @@ impl Records {
         self.check_durability(tenant, write.durability)?;
         let (home, machine) = (home::of(&self.node, tenant), &self.node.data_of(tenant.id).machine);
         let is_strong = changes.iter().any(|change| change.is_strong) && !machine.has(Defect::HomeIgnored);
+        let Some(residence) = home::known_residence(&self.node, tenant, is_strong) else { return Ok(None) };
         let tables: KnownTables =
             changes.iter_mut().map(|one| (one.operation.table, std::mem::take(&mut one.table))).collect();
         let (operations, references) = with_references(tenant, changes);
@@ -191,7 +192,8 @@ impl Records {
         // With one region there is nobody to ask for stock, so a lack of it is final.
         let has_asked = tenant.allowed_regions.len() == 1;
         // 1. Proposes the command here or in the home region. Earlier editions use `Transact` or `Exact` for `Write`.
-        let mut command = self.node.control().edition.write(Write { transact, tables, home, has_asked, view });
+        let built = Write { transact, tables, home, has_asked, view, residence };
+        let mut command = self.node.control().edition.write(built);
         let mut outcome = if is_strong && home != self.node.region.id {
             Box::pin(self.commit_remote(tenant, home, &command, write)).await?
         } else {
@@ -323,7 +325,7 @@ fn stock_unreachable(region: &str) -> Problem {
 
 fn deferred(deferral: &Deferral) -> Problem {
     let why = match deferral {
-        Deferral::Outdated => "this node has not learned of the last change of the table yet",
+        Deferral::Outdated => "this node has not learned of the last change of the table yet, or the tenant is moving",
         Deferral::Index => "a unique index of the table is being built: retry when it is ready",
         Deferral::Expiring => "the record has expired, and is deleted once all regions of the tenant respond",
         Deferral::Stock(_) => "this needs stock that another region holds or may hold, and it has not been handed over",

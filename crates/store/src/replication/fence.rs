@@ -1,25 +1,54 @@
 //! Raises a fence in all regions of a tenant, in two steps: each region commits the fence and returns the changes that
 //! preceded it; then each confirms that it has those changes of all the others.
 
-use super::home;
+use super::home::{self, HomeFailed};
 use futures::future::join_all;
 use machine::command::{Command, Outcome};
 use machine::compat::since;
 use machine::fence::Fence;
-use model::{RegionId, Tenant, VersionVector};
+use model::{RegionId, Tenant, TenantId, VersionVector};
 use replica::Node;
+use replica::call::{Call, Calls};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
+use transport::Peer;
 
 /// The time that the regions have for each of the two steps.
 const STEP_WAIT: Duration = Duration::from_secs(3);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
+/// Asks a node of this region that has the tenant to raise a fence, once it has the changes `seen`.
+#[derive(Serialize, Deserialize)]
+struct Raise {
+    fence: Command,
+    seen: VersionVector,
+}
+
+impl Call for Raise {
+    const NAME: &'static str = "fence.raise";
+    type Response = Result<Outcome, HomeFailed>;
+}
+
+pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, serve);
+}
+
+async fn serve(node: Arc<Node>, _: Peer, Raise { fence, seen }: Raise) -> Option<Result<Outcome, HomeFailed>> {
+    if !matches!(fence, Command::Fence(..)) || !node.serves(fence.tenant()) {
+        return None;
+    }
+    Some(home::execute(&node, fence, &seen).await)
+}
+
 /// Returns the regions that have not confirmed the fence; all of them while a node runs an earlier edition.
 pub async fn raise(node: &Node, owner: &Tenant, fence: Fence) -> Vec<RegionId> {
+    let is_expiry = matches!(fence, Fence::Expiry(..));
     let mut pending = owner.allowed_regions.clone();
     if node.control().edition < since::FENCES {
         return pending;
     }
+    add_new_regions(node, owner.id, is_expiry, &mut pending);
     let command = Command::Fence(owner.id, fence);
     let mut raised = send_to_all(node, &pending, &command, &VersionVector::new()).await;
     if raised.len() > 1 {
@@ -28,8 +57,32 @@ pub async fn raise(node: &Node, owner: &Tenant, fence: Fence) -> Vec<RegionId> {
         raised.iter().for_each(|(_, changes)| before.join(changes));
         raised = send_to_all(node, &regions, &command, &before).await;
     }
+    add_new_regions(node, owner.id, is_expiry, &mut pending);
     pending.retain(|region| raised.iter().all(|(done, _)| done != region));
     pending
+}
+
+/// Adds the regions that a tenant has by now. Those that still copy it need only the fences of expiry: the control
+/// plane has told them of all other decisions by the time they take writes.
+fn add_new_regions(node: &Node, tenant: TenantId, is_expiry: bool, regions: &mut Vec<RegionId>) {
+    let control = node.control();
+    let Some((owner, residence)) = control.tenants.get(&tenant).zip(control.topology.residences.get(&tenant)) else {
+        return;
+    };
+    for region in owner.allowed_regions.iter().chain(residence.filling.iter().filter(|_| is_expiry)) {
+        if !regions.contains(region) {
+            regions.push(*region);
+        }
+    }
+}
+
+async fn raise_here(node: &Node, fence: Command, seen: &VersionVector) -> Result<Outcome, HomeFailed> {
+    let tenant = fence.tenant();
+    if node.serves(tenant) {
+        return home::execute(node, fence, seen).await;
+    }
+    let request = Raise { fence, seen: seen.clone() };
+    node.call_holder(node.group_of(tenant), &request).await.unwrap_or(Err(HomeFailed::Unreachable))
 }
 
 /// Returns the regions that have the fence and the changes `seen`, each with its own changes before the fence.
@@ -42,7 +95,7 @@ async fn send_to_all(
     let send = async |region: RegionId| {
         loop {
             let outcome = match region == node.region.id {
-                true => home::execute(node, command.clone(), seen).await,
+                true => raise_here(node, command.clone(), seen).await,
                 false => home::forward(node, region, command.clone(), seen.clone()).await.map(|(_, outcome)| outcome),
             };
             if let Ok(Outcome::Reached(changes)) = outcome {

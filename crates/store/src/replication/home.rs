@@ -9,13 +9,17 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use machine::Defect;
 use machine::command::{Command, Deferral, Outcome, Write};
+use machine::control::Control;
 use machine::draft::AuditDraft;
+use machine::fence::Fence;
+use machine::residence::KnownResidence;
 use machine::stock::{Handover, Want};
 use model::codec::{decode, encode};
 use model::{NodeId, RegionId, Tenant, TenantId, VersionVector};
 use replica::Node;
 use replica::problems::{RETRY_AFTER, failed};
 use replica::raft::batch::ProposeFailed;
+use replica::wait::{reach, until};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -80,8 +84,8 @@ async fn fetch_stock(node: &Node, write: &Write, wants: &[Want], deadline: Insta
         ..write.transact.draft.clone()
     };
     let regions = u16::try_from(others.len() + 1).unwrap_or(u16::MAX);
-    let handover =
-        Handover { tenant, to: node.region.id, home: write.home, regions, wants: wants.to_vec(), evolved, draft };
+    let (to, home, residence) = (node.region.id, write.home, write.residence.clone());
+    let handover = Handover { tenant, to, home, regions, wants: wants.to_vec(), evolved, draft, residence };
     let request = async |region: RegionId| {
         let result = forward(node, region, Command::Handover(handover.clone()), VersionVector::new()).await;
         let Ok((_, Outcome::Handed(changes, is_all))) = result else { return None };
@@ -126,9 +130,11 @@ pub async fn forward(
     command: Command,
     seen: VersionVector,
 ) -> Result<(Command, Outcome), HomeFailed> {
+    // A node that does not have the tenant refuses, so the order only saves time.
+    let group = node.topology().group_of(node.partition_of(command.tenant()));
     let request = Request { command, seen };
     let bytes = bytes::Bytes::from(encode(&request));
-    for to in nodes_of(node, region) {
+    for to in node.candidates(region, group) {
         let response = match node.world.link.call(to, Service::Home, bytes.clone(), RESPONSE_TIMEOUT).await {
             Ok(response) => decode(&response).unwrap_or(Err(HomeFailed::Group(ProposeFailed::Unknown))),
             // Nothing was sent or done, so that another node can be asked.
@@ -156,18 +162,70 @@ pub(crate) fn nodes_of(node: &Node, region: RegionId) -> Vec<NodeId> {
 pub async fn answer(node: &Node, peer: &Peer, request: &[u8]) -> Option<Vec<u8>> {
     let Request { command, seen } = decode(request).ok()?;
     let (control, tenant) = (node.control(), command.tenant());
-    let owner =
-        control.tenants.get(&tenant).filter(|owner| tenant != TenantId::PLATFORM && owner.allows(node.region.id))?;
+    let owner = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM && node.serves(tenant))?;
+    let is_shared = owner.allows(node.region.id) && owner.allows(peer.region);
     let is_allowed = match &command {
-        Command::Transact(_) | Command::Read(_) | Command::Exact(_) | Command::Write(_) => owner.allows(peer.region),
-        Command::Handover(handover) => handover.to == peer.region && owner.allows(peer.region),
-        Command::Fence(..) => true,
+        Command::Transact(_) | Command::Exact(_) | Command::Write(_) => is_shared,
+        Command::Read(_) => is_shared && of(node, owner) == node.region.id,
+        Command::Handover(handover) => handover.to == peer.region && is_shared,
+        Command::Fence(_, Fence::Expiry(..)) => control.topology.receives(owner, node.region.id),
+        Command::Fence(..) => owner.allows(node.region.id),
         _ => false,
     };
     if !is_allowed {
         return None;
     }
-    Some(encode(&execute(node, command, &seen).await.map(|outcome| encode(&outcome))))
+    // A region confirms its copy a moment after it has become one of the tenant's.
+    if control.topology.residences.contains_key(&tenant) && !matches!(command, Command::Fence(..)) {
+        until(&node.data_of(tenant).machine, SEEN_WAIT, || node.resident(owner).is_ok()).await;
+    }
+    let result = match command {
+        Command::Read(_) if node.is_adopted() => read_at_home(node, owner, command, &seen).await,
+        _ => execute(node, command, &seen).await,
+    };
+    Some(encode(&result.map(|outcome| encode(&outcome))))
+}
+
+/// Executes a read for another region, unless this region may have stopped being the tenant's home.
+async fn read_at_home(node: &Node, owner: &Tenant, read: Command, seen: &VersionVector) -> Result<Outcome, HomeFailed> {
+    // The first check only keeps repeated attempts out of the audit log.
+    if !is_still_home(node, owner) {
+        return Err(HomeFailed::Group(ProposeFailed::Moved));
+    }
+    let outcome = execute(node, read, seen).await?;
+    confirm_home(node, owner).await.map(|()| outcome).map_err(HomeFailed::Group)
+}
+
+/// Returns whether the applied state has no barrier that may have ended this region's time as the home of a tenant.
+/// `tenant` is the version by which the caller has found it to be the home.
+pub(crate) fn is_still_home(node: &Node, tenant: &Tenant) -> bool {
+    let Some(epoch) = residence_epoch(&node.control(), tenant) else { return false };
+    let presence = node.data_of(tenant.id).machine.presence(tenant.id);
+    presence.is_ok_and(|presence| presence.is_none_or(|own| own.role.is_whole() && own.barrier <= epoch))
+}
+
+/// Checks [`is_still_home`] on the leader's state, after a read that went through the log.
+pub(crate) async fn confirm_home(node: &Node, tenant: &Tenant) -> Result<(), ProposeFailed> {
+    let data = node.data_of(tenant.id);
+    let index = data.group.read_index().await.ok_or(ProposeFailed::NoLeader)?;
+    reach(data, index).await.map_err(|_| ProposeFailed::NoLeader)?;
+    if is_still_home(node, tenant) { Ok(()) } else { Err(ProposeFailed::Moved) }
+}
+
+/// Returns the epoch of a tenant's regions, or `None` if they are not those of `tenant` any more.
+fn residence_epoch(control: &Control, tenant: &Tenant) -> Option<u64> {
+    let is_same = control.tenants.get(&tenant.id).is_none_or(|now| now.allowed_regions == tenant.allowed_regions);
+    is_same.then(|| control.topology.residences.get(&tenant.id).map_or(0, |residence| residence.epoch))
+}
+
+/// Returns the value of [`Write::residence`]. The outer `None` means that `tenant` is outdated.
+pub(crate) fn known_residence(node: &Node, tenant: &Tenant, is_strong: bool) -> Option<Option<KnownResidence>> {
+    let control = node.control();
+    if !control.topology.is_adopted() {
+        return Some(None);
+    }
+    let epoch = residence_epoch(&control, tenant)?;
+    Some(Some(KnownResidence { epoch, regions: tenant.allowed_regions.clone(), is_strong }))
 }
 
 /// Executes a command in this region, once it has the changes `seen`.

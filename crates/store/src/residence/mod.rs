@@ -1,0 +1,34 @@
+//! A region's part in a change of a tenant's regions: it copies the tenant, serves it, or erases it.
+//!
+//! The leader of the tenant's group compares the topology with the region's [`Presence`], and takes
+//! the next step ([`run`]). The coordinator of the change only raises barriers and asks for progress ([`Inspect`]).
+
+mod copy;
+mod report;
+mod task;
+
+pub use report::{Inspect, Order, Report, State};
+pub use task::run;
+
+use machine::residence::{Presence, Role};
+use model::TenantId;
+use replica::Node;
+use replica::call::Calls;
+use std::sync::Arc;
+
+/// Registers the handlers of the requests of other nodes.
+pub fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, copy::serve);
+    calls.on(node, report::serve);
+    crate::replication::fence::register(calls, node);
+}
+
+/// Returns whether this region copies a tenant, so that rows may still arrive which their source has purged since.
+pub(crate) fn is_filling(node: &Node, tenant: TenantId) -> bool {
+    let is_moved = node.known.with(|topology| topology.residences.contains_key(&tenant));
+    is_moved
+        && matches!(
+            node.data_of(tenant).machine.presence(tenant),
+            Ok(Some(Presence { role: Role::Filling(_), .. })) | Err(_)
+        )
+}

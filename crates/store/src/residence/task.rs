@@ -1,0 +1,136 @@
+//! Brings this region's state of each moved tenant in line with the topology, one command at a time.
+//!
+//! It keeps nothing in memory, so a new leader continues where the last one stopped.
+
+use super::copy;
+use super::report::{Inspect, State, has_indexes};
+use crate::replication::share::throttled;
+use machine::command::{Command, Outcome};
+use machine::residence::{Action, Fill, Presence, ResidenceCommand, ResidenceOutcome, Role};
+use model::topology::Residence;
+use model::{Tenant, TenantId, VersionVector};
+use replica::Node;
+use replica::wait::SEEN_WAIT;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The interval at which leadership is checked, and failed steps are tried again.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// An action with the epoch that asks for it.
+type Next = Option<(u64, Action)>;
+
+/// Runs until the node stops.
+pub async fn run(node: Arc<Node>) {
+    let mut changes = node.control.machine.changes();
+    loop {
+        let (control, mut has_progressed) = (node.control(), false);
+        for (tenant, residence) in &control.topology.residences {
+            let Some(owner) = control.tenants.get(tenant).filter(|_| leads(&node, *tenant)) else { continue };
+            match next(&node, owner, residence).await {
+                Ok(Some((epoch, action))) => has_progressed |= take(&node, *tenant, epoch, action).await,
+                Ok(None) => {}
+                Err(error) => tracing::error!(%error, %tenant, "a tenant cannot be read"),
+            }
+        }
+        if control.topology.residences.is_empty() {
+            let _ = changes.changed().await;
+        } else if !has_progressed {
+            let _ = tokio::time::timeout(POLL_INTERVAL, changes.changed()).await;
+        }
+    }
+}
+
+fn leads(node: &Node, tenant: TenantId) -> bool {
+    node.data_of(tenant).group.is_leader() && node.serves(tenant)
+}
+
+/// Commits an action, in at most a quarter of the group's time while clients use it. Returns whether it took effect.
+async fn take(node: &Node, tenant: TenantId, epoch: u64, action: Action) -> bool {
+    let (data, command) = (node.data_of(tenant), Command::Residence(ResidenceCommand { tenant, epoch, action }));
+    let outcome = throttled(|| data.machine.audit_head().0, node.propose_and_apply(data.group.id(), &command)).await;
+    matches!(outcome, Ok(Outcome::Residence(ResidenceOutcome::Done(_))))
+}
+
+async fn next(node: &Node, owner: &Tenant, residence: &Residence) -> io::Result<Next> {
+    let (here, machine) = (node.region.id, &node.data_of(owner.id).machine);
+    let presence = machine.presence(owner.id)?;
+    if owner.allows(here) {
+        return next_of_member(node, owner, residence, presence).await;
+    }
+    if let Some(moving) = residence.moving.as_ref().filter(|_| residence.filling.contains(&here)) {
+        let epoch = moving.id.max(residence.epoch);
+        return match presence {
+            Some(Presence { epoch, role: Role::Filling(fill), .. }) => next_piece(node, owner, epoch, &fill).await,
+            // The coordinator has confirmed the copy. That holds for one barrier only.
+            Some(own) if own.epoch >= epoch => Ok(None),
+            _ => Ok(Some((epoch, Action::Begin))),
+        };
+    }
+    // A region becomes a former one only by a commit, which follows the proof that others have all its changes.
+    if !residence.former.contains(&here) {
+        return Ok(None);
+    }
+    let is_done = presence.is_some_and(|own| {
+        own.role == Role::Left && (own.epoch >= residence.epoch || !residence.leaving.contains(&here))
+    });
+    Ok((!is_done).then_some((residence.epoch, Action::Erase)))
+}
+
+/// Returns the next action of one of the tenant's present regions.
+async fn next_of_member(node: &Node, owner: &Tenant, residence: &Residence, own: Option<Presence>) -> io::Result<Next> {
+    let Some(own) = own else {
+        // Every region of a move has got a row, so this one was restored or has lost its disks.
+        let is_lost = !residence.cut.is_empty() || residence.added.contains(&node.region.id);
+        return Ok(if is_lost { recover(node, owner).await } else { None });
+    };
+    Ok(match &own.role {
+        Role::Filling(Fill { next: None, .. }) => Some((residence.epoch, Action::Confirm(VersionVector::new()))),
+        Role::Filling(fill) => next_piece(node, owner, own.epoch, fill).await?,
+        Role::Closed | Role::Left if residence.epoch > own.epoch => Some((residence.epoch, Action::Open)),
+        Role::Erasing(_) | Role::Withholding(_) => Some((own.epoch, Action::Erase)),
+        _ => None,
+    })
+}
+
+/// Copies the tenant again if another region has it for certain: the change logs may not have its earlier content. The
+/// epoch 0 makes the action void if the region has a row after all.
+async fn recover(node: &Node, owner: &Tenant) -> Next {
+    let (topology, request) =
+        (node.topology(), Inspect { tenant: owner.id, wanted: VersionVector::new(), order: None });
+    let (group, mut have_all_responded) = (topology.group_of(node.partition_of(owner.id)), true);
+    for region in node.other_regions(owner) {
+        if !topology.is_source(region) {
+            continue;
+        }
+        match node.call_region(region, group, &request).await {
+            Some(report) if report.state == State::Serving => return Some((0, Action::Begin)),
+            Some(_) => {}
+            None => have_all_responded = false,
+        }
+    }
+    have_all_responded.then_some((0, Action::Open))
+}
+
+/// Fetches the next piece, and waits for the changes that it has.
+async fn next_piece(node: &Node, owner: &Tenant, epoch: u64, fill: &Fill) -> io::Result<Next> {
+    let Some(at) = &fill.next else { return Ok(None) };
+    // Changes that arrive during the copy must leave versions, so the tables' settings come first.
+    if !has_indexes(node, owner.id)? {
+        return Ok(None);
+    }
+    let Some(piece) = copy::fetch(node, owner, at, &fill.floor).await else { return Ok(None) };
+    // A region that lags would wait in vain for each newer piece, so it keeps this one for as long as it catches up.
+    let applied = || node.data_of(owner.id).machine.vector(node.partition_of(owner.id)).meet(&piece.seen);
+    loop {
+        let before = applied();
+        if node.has_seen(owner.id, &piece.seen, SEEN_WAIT).await {
+            break;
+        }
+        if applied() == before {
+            return Ok(None);
+        }
+    }
+    Ok(Some((epoch, Action::Copy(piece))))
+}

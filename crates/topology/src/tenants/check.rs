@@ -1,0 +1,112 @@
+//! The plan of a tenant's move, and the reasons that forbid one.
+
+use crate::plan::{Facts, Plan, Refusal, size};
+use model::{RegionId, Tenant, TenantId, Topology};
+use std::collections::BTreeSet;
+
+/// The share of a node's free space that the copy may fill. Compactions need the rest.
+const FILL_PERCENT: u64 = 80;
+
+pub(super) fn names(topology: &Topology, regions: &[RegionId]) -> String {
+    regions.iter().map(|region| topology.region_name(*region)).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns the regions of `all` that are not in `others`.
+pub(super) fn without(all: &[RegionId], others: &[RegionId]) -> Vec<RegionId> {
+    all.iter().copied().filter(|region| !others.contains(region)).collect()
+}
+
+pub(crate) fn plan(facts: Facts<'_>, tenant: TenantId, to: &[RegionId]) -> Result<Plan, Refusal> {
+    let topology = facts.topology;
+    let owner = facts.control.tenants.get(&tenant).ok_or("there is no such tenant")?;
+    check(facts, owner, to)?;
+    let (new, leaving) = (without(to, &owner.allowed_regions), without(&owner.allowed_regions, to));
+    let mut plan = Plan::new(format!("move tenant {} to {}", owner.name, names(topology, to)), topology.next());
+    if owner.allowed_regions.is_empty() {
+        plan.warnings.push("all regions of the tenant are lost: it starts without records".into());
+        return Ok(plan);
+    }
+    let size_bytes = size_of_partition(facts, owner);
+    for region in &new {
+        plan.bytes += check_disks(facts, tenant, *region, size_bytes)?;
+        plan.steps.push(format!("region {} copies at most {}", topology.region_name(*region), size(size_bytes)));
+    }
+    plan.steps.push("strong tables and counters with a minimum wait for a moment, while the regions hand over".into());
+    if let Some(home) = to.first().filter(|home| owner.allowed_regions.first() != Some(*home)) {
+        plan.steps.push(format!("region {} becomes the home", topology.region_name(*home)));
+    }
+    if !leaving.is_empty() {
+        let leaving = names(topology, &leaving);
+        plan.steps.push(format!("the tenant is refused and erased in {leaving}: its clients need another region"));
+        plan.warnings.push(format!(
+            "in {leaving}, the audit log keeps the tenant's entries with old and new values, and backups and received \
+             events keep its data, until they expire"
+        ));
+    }
+    Ok(plan)
+}
+
+fn check(facts: Facts<'_>, owner: &Tenant, to: &[RegionId]) -> Result<(), Refusal> {
+    let topology = facts.topology;
+    if owner.id == TenantId::PLATFORM {
+        return Err("the platform's own tenant is in all regions".into());
+    }
+    if to.is_empty() || to.iter().collect::<BTreeSet<_>>().len() < to.len() {
+        return Err("name at least one region, and each only once".into());
+    }
+    if owner.allowed_regions == to {
+        return Err(format!("the tenant is in {} already", names(topology, to)));
+    }
+    let group = topology.group_of(owner.id.partition(topology.cluster.partitions));
+    for region in owner.allowed_regions.iter().chain(to) {
+        let name = topology.region_name(*region);
+        if !topology.is_serving(*region) {
+            return Err(format!("region {name} does not serve: it joins, leaves, is fenced or is gone"));
+        }
+        if facts.survey.leader(topology, *region, group).is_none() {
+            return Err(format!("region {name} cannot be reached, or has no majority"));
+        }
+    }
+    let mut erasures = facts.control.erasures.iter();
+    if let Some((id, _)) = erasures.find(|(_, erasure)| erasure.tenant == owner.id && erasure.ended_ms.is_none()) {
+        return Err(format!("erasure {id} of the tenant has not ended: wait for it"));
+    }
+    obstacle(facts, owner, to).map_or(Ok(()), Err)
+}
+
+/// Returns a reason against a move that can also arise while it runs.
+pub(super) fn obstacle(facts: Facts<'_>, owner: &Tenant, to: &[RegionId]) -> Option<Refusal> {
+    let (control, topology) = (facts.control, facts.topology);
+    if let Some(agreement) = control.agreement(owner.id).filter(|agreement| agreement.is_open()) {
+        let mut new = without(to, &owner.allowed_regions).into_iter().map(|region| topology.region_name(region));
+        if let Some(name) = new.find(|name| agreement.list("regions").all(|named| named != name.as_str())) {
+            return Some(format!("the tenant's processing agreement does not name region {name}"));
+        }
+    }
+    let is_left = !without(&owner.allowed_regions, to).is_empty();
+    if let Some(reason) = control.retention.holds.get(&owner.id).filter(|_| is_left) {
+        return Some(format!("the tenant is under a legal hold ({reason}), so no region may erase it"));
+    }
+    control.copies(owner.id).next().map(|(table, _)| format!("the copy into table {} has not ended", table.name))
+}
+
+/// Returns the size of the tenant's partition, which other tenants may share.
+fn size_of_partition(facts: Facts<'_>, owner: &Tenant) -> u64 {
+    let partition = owner.id.partition(facts.topology.cluster.partitions);
+    let size_in = |region: &RegionId| facts.survey.partition_bytes(facts.topology, *region).get(&partition).copied();
+    owner.allowed_regions.iter().filter_map(size_in).max().unwrap_or(0)
+}
+
+/// Returns the bytes that the nodes of a region get together.
+fn check_disks(facts: Facts<'_>, tenant: TenantId, region: RegionId, size_bytes: u64) -> Result<u64, Refusal> {
+    let topology = facts.topology;
+    let nodes = topology.wanted_members(region, topology.group_of(tenant.partition(topology.cluster.partitions)));
+    for node in &nodes {
+        let free = facts.survey.0.get(node).and_then(|report| report.free_bytes);
+        if let Some(free) = free.filter(|free| size_bytes > free / 100 * FILL_PERCENT) {
+            let name = topology.node_name(*node);
+            return Err(format!("{name} would get {}, and has only {} free", size(size_bytes), size(free)));
+        }
+    }
+    Ok(size_bytes * nodes.len() as u64)
+}

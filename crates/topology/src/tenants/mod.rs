@@ -1,0 +1,63 @@
+//! Changes the regions of a tenant: new regions copy it, the old ones raise a barrier, the new list is committed, and
+//! regions that have left erase it. The progress is in the tenant's `Residence`, so any change can use the stages.
+
+mod check;
+mod stages;
+
+pub(crate) use check::plan;
+
+use crate::manager::Manager;
+use crate::plan::{Facts, Refusal, Step};
+use machine::control::topology::Update;
+use model::topology::{Change, Running};
+use model::{RegionId, TenantId, Topology};
+
+pub(crate) async fn step(manager: &Manager, facts: Facts<'_>, running: &Running) -> Step {
+    let step = match &running.change {
+        Change::MoveTenant(tenant, to) => stages::next(manager, facts, *tenant, to).await,
+        _ => None,
+    };
+    step.unwrap_or_else(|| Step::finish(facts.topology.next()))
+}
+
+/// Returns the next step that takes a tenant out of a region, or `None` if it is out. A tenant that has no other region
+/// moves to the first one that serves.
+pub(crate) async fn leave_step(
+    manager: &Manager,
+    facts: Facts<'_>,
+    tenant: TenantId,
+    region: RegionId,
+) -> Option<Step> {
+    let (topology, owner) = (facts.topology, facts.control.tenants.get(&tenant)?);
+    let is_leaving = topology.residences.get(&tenant).is_some_and(|residence| residence.leaving.contains(&region));
+    if !owner.allows(region) && !is_leaving {
+        return None;
+    }
+    let mut to: Vec<RegionId> = owner.allowed_regions.iter().copied().filter(|id| *id != region).collect();
+    if to.is_empty() && owner.allows(region) {
+        let found = topology.cluster.regions.iter().find(|other| other.id != region && topology.is_serving(other.id));
+        let Some(other) = found else {
+            return Some(Step::Wait(vec![format!("no other region serves, so none can take tenant {}", owner.name)]));
+        };
+        to.push(other.id);
+    }
+    stages::next(manager, facts, tenant, &to).await
+}
+
+/// Returns the update that cancels a move. After the commit the tenant keeps its new regions, and the others go on
+/// erasing it. That must be possible too: a region that is lost by then can be fenced only when no change runs.
+pub(crate) fn cancel(facts: Facts<'_>, _: &Running) -> Result<Update, Refusal> {
+    let mut next = facts.topology.next();
+    abandon(&mut next);
+    Ok(next.into())
+}
+
+/// Gives up the moves that are not committed, in a topology that is about to be. Its epoch lifts their barriers.
+pub(crate) fn abandon(next: &mut Topology) {
+    for residence in next.residences.values_mut().filter(|residence| residence.moving.is_some()) {
+        let filled = std::mem::take(&mut residence.filling);
+        residence.leaving.extend(&filled);
+        residence.former.extend(filled);
+        (residence.epoch, residence.moving) = (next.epoch, None);
+    }
+}

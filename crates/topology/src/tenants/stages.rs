@@ -1,0 +1,256 @@
+//! The stages of a tenant's move. Each follows from the topology and from what the regions report.
+
+use super::check::{names, obstacle, without};
+use crate::manager::Manager;
+use crate::plan::{Facts, Step, size};
+use futures::future::join_all;
+use machine::control::erasure::Subject;
+use machine::control::topology::Update;
+use model::topology::{Barrier, Move, RegionState, Residence};
+use model::{RegionId, Tenant, TenantId, VersionVector};
+use store::residence::{Inspect, Order, Report, State};
+
+/// The time after which a barrier that has not led to the commit is lifted, so that writes go on.
+const BARRIER_MS_MAX: u64 = 10_000;
+
+/// A value, or the reasons to wait.
+type Waited<T> = Result<T, Vec<String>>;
+
+/// Returns the next step that gives a tenant the regions `to`, or `None` if there is nothing left to do.
+pub(super) async fn next(manager: &Manager, facts: Facts<'_>, tenant: TenantId, to: &[RegionId]) -> Option<Step> {
+    let owner = facts.control.tenants.get(&tenant)?;
+    let residence = facts.topology.residences.get(&tenant).cloned().unwrap_or_default();
+    let mover = Mover { manager, facts, owner, residence: &residence };
+    let step = match &residence.moving {
+        Some(moving) => match moving.barrier {
+            None => mover.await_copies(moving).await,
+            Some(barrier) => mover.hand_over(moving, barrier).await.or_else(|waiting| mover.lift(barrier, waiting)),
+        },
+        None => {
+            let is_moved = owner.allowed_regions == to;
+            // A region that returns erases its old copy first. A fenced one erases when it is back.
+            let is_awaited = |id: &RegionId| facts.topology.is_source(*id) && (is_moved || to.contains(id));
+            let leaving: Vec<RegionId> = residence.leaving.iter().copied().filter(is_awaited).collect();
+            match (leaving.is_empty(), is_moved) {
+                (false, _) => mover.await_erasure(&leaving).await,
+                (true, false) => mover.begin(to),
+                (true, true) => Err(mover.await_service().await.err()?),
+            }
+        }
+    };
+    Some(step.unwrap_or_else(Step::Wait))
+}
+
+fn unless(waiting: Vec<String>) -> Waited<()> {
+    if waiting.is_empty() { Ok(()) } else { Err(waiting) }
+}
+
+struct Mover<'a> {
+    manager: &'a Manager,
+    facts: Facts<'a>,
+    owner: &'a Tenant,
+    residence: &'a Residence,
+}
+
+impl Mover<'_> {
+    fn begin(&self, to: &[RegionId]) -> Waited<Step> {
+        if self.owner.allowed_regions.is_empty() {
+            return Ok(self.commit(to, &VersionVector::new()));
+        }
+        unless(obstacle(self.facts, self.owner, to).into_iter().collect())?;
+        let update = self.edit(|residence, id| {
+            residence.filling = without(to, &self.owner.allowed_regions).into_iter().collect();
+            residence.moving = Some(Move { id, to: to.to_vec(), barrier: None });
+        });
+        Ok(self.advance(update, &format!("moves to {}", names(self.facts.topology, to))))
+    }
+
+    /// Decides on the barrier once it is likely to be short: the copies are complete, and no region lags.
+    async fn await_copies(&self, moving: &Move) -> Waited<Step> {
+        let (old, nothing) = (&self.owner.allowed_regions, VersionVector::new());
+        let reports = self.ask(&[old.clone(), without(&moving.to, old)].concat(), &nothing, None).await?;
+        let (mut waiting, mut written) = (Vec::new(), VersionVector::new());
+        for (region, report) in &reports {
+            waiting.extend(self.lack(*region, report));
+            if old.contains(region) {
+                written.join(&report.applied);
+            }
+        }
+        waiting.extend(obstacle(self.facts, self.owner, &moving.to));
+        waiting.extend(self.unfenced_erasures());
+        unless(waiting)?;
+        self.await_changes(&moving.to, &written, None).await?;
+        let at_ms = self.facts.now_ms;
+        let update = self.edit(|residence, epoch| {
+            residence.moving = Some(Move { barrier: Some(Barrier { epoch, at_ms }), ..moving.clone() });
+        });
+        Ok(self.advance(update, "is complete in its new regions"))
+    }
+
+    /// Raises the barrier, waits until the new regions have everything before it, and commits the new list.
+    async fn hand_over(&self, moving: &Move, barrier: Barrier) -> Waited<Step> {
+        let (old, to, nothing) = (&self.owner.allowed_regions, &moving.to, VersionVector::new());
+        let (leaving, new) = (without(old, to), without(to, old));
+        let staying = without(old, &leaving);
+        let bar = |leaves: bool| Some((barrier.epoch, Order::Bar { leaves }));
+        let (closed, barred) =
+            futures::join!(self.ask(&leaving, &nothing, bar(true)), self.ask(&staying, &nothing, bar(false)));
+        let mut cut = VersionVector::new();
+        for (region, report) in closed?.into_iter().chain(barred?) {
+            if report.barrier.0 != barrier.epoch {
+                return Err(vec![format!("region {} has not raised the barrier", self.name(region))]);
+            }
+            cut.join(&report.barrier.1);
+        }
+        // A snapshot can restart a copy until it is confirmed. If no region stays, there would be no source after the
+        // commit, so the copies are confirmed before it. That is safe then, because no region takes writes.
+        let confirm = staying.is_empty().then_some((barrier.epoch, Order::Confirm));
+        for (region, report) in self.await_changes(to, &cut, confirm).await? {
+            unless(self.lack(region, &report).into_iter().collect())?;
+            let is_confirmed = report.state == State::Serving && report.epoch == barrier.epoch;
+            if new.contains(&region) && !is_confirmed && (confirm.is_some() || report.state != State::Filled) {
+                return Err(vec![format!("region {} has not confirmed its copy", self.name(region))]);
+            }
+        }
+        Ok(self.commit(to, &cut))
+    }
+
+    /// Lifts a barrier that has lasted too long. The move then waits as before it.
+    fn lift(&self, barrier: Barrier, waiting: Vec<String>) -> Waited<Step> {
+        if self.facts.now_ms.abs_diff(barrier.at_ms) < BARRIER_MS_MAX {
+            return Err(waiting);
+        }
+        let update = self.edit(|residence, epoch| {
+            residence.epoch = epoch;
+            residence.moving.iter_mut().for_each(|moving| moving.barrier = None);
+        });
+        Ok(self.advance(update, &format!("stays in its regions for now: {}", waiting.join("; "))))
+    }
+
+    fn commit(&self, to: &[RegionId], cut: &VersionVector) -> Step {
+        let mut update = self.edit(|residence, epoch| {
+            let left = without(&self.owner.allowed_regions, to);
+            residence.leaving.extend(&left);
+            residence.former.extend(left);
+            residence.added.append(&mut residence.filling);
+            residence.added.retain(|region| to.contains(region));
+            residence.cut.join(cut);
+            (residence.epoch, residence.moving) = (epoch, None);
+        });
+        update.tenants.insert(self.owner.id, to.to_vec());
+        self.advance(update, &format!("is in {}", names(self.facts.topology, to)))
+    }
+
+    async fn await_erasure(&self, leaving: &[RegionId]) -> Waited<Step> {
+        let mut waiting = Vec::new();
+        for (region, report) in self.ask(leaving, &VersionVector::new(), None).await? {
+            if report.state != State::Left || report.epoch < self.residence.epoch {
+                waiting.push(format!("region {} erases the tenant", self.name(region)));
+            }
+        }
+        unless(waiting)?;
+        let update = self.edit(|residence, _| residence.leaving.retain(|region| !leaving.contains(region)));
+        Ok(self.advance(update, &format!("is erased in {}", names(self.facts.topology, leaving))))
+    }
+
+    /// Waits until the regions that have copied the tenant serve it.
+    async fn await_service(&self) -> Waited<()> {
+        let added = self.residence.added.iter().copied();
+        let added: Vec<RegionId> = added.filter(|region| self.facts.topology.is_source(*region)).collect();
+        let reports = self.ask(&added, &VersionVector::new(), None).await?;
+        let absent = reports.iter().filter(|(_, report)| !matches!(report.state, State::Serving | State::Unmoved));
+        unless(
+            absent.map(|(region, _)| format!("region {} does not serve the tenant yet", self.name(*region))).collect(),
+        )
+    }
+
+    /// Waits until the regions `to` have these changes, and returns their reports. All others need the headers of
+    /// changes whose region leaves: it drops their content, and a region that is filled later could not go on without.
+    async fn await_changes(
+        &self,
+        to: &[RegionId],
+        changes: &VersionVector,
+        order: Option<(u64, Order)>,
+    ) -> Waited<Vec<(RegionId, Report)>> {
+        let (topology, leaving) = (self.facts.topology, without(&self.owner.allowed_regions, to));
+        let headers: VersionVector = changes.iter().filter(|(origin, _)| leaving.contains(&origin.region)).collect();
+        let pulls = |id: &RegionId| {
+            topology.is_source(*id) && !matches!(topology.regions.get(id), Some(RegionState::Joining { .. }))
+        };
+        let all: Vec<RegionId> = topology.cluster.regions.iter().map(|region| region.id).filter(pulls).collect();
+        let others = if headers.is_empty() { Vec::new() } else { without(&all, to) };
+        let (members, others) = futures::join!(self.ask(to, changes, order), self.ask(&others, &headers, None));
+        let (members, mut waiting) = (members?, Vec::new());
+        for (reports, wanted) in [(&members, changes), (&others?, &headers)] {
+            let behind = reports.iter().filter(|(_, report)| !report.applied.covers(wanted));
+            waiting
+                .extend(behind.map(|(region, _)| format!("region {} catches up with the changes", self.name(*region))));
+        }
+        unless(waiting).map(|()| members)
+    }
+
+    /// Returns the reason why an old or a new region does not have all of the tenant.
+    fn lack(&self, region: RegionId, report: &Report) -> Option<String> {
+        let (name, is_old) = (self.name(region), self.owner.allows(region));
+        match report.state {
+            State::Filling { copied_bytes } => Some(format!("region {name} has copied {}", size(copied_bytes))),
+            State::Unmoved | State::Serving if is_old => None,
+            State::Filled | State::Serving if !is_old => {
+                (!report.has_indexes).then(|| format!("region {name} builds the indexes"))
+            }
+            _ => Some(format!("region {name} does not have the tenant yet")),
+        }
+    }
+
+    /// Names the erasures of records that a region has yet to carry out. Behind its barrier, a leaving one could not.
+    fn unfenced_erasures(&self) -> Vec<String> {
+        let open = self.facts.control.erasures.iter().filter(|(_, erasure)| {
+            let is_open = erasure.ended_ms.is_none() && erasure.deleted.is_none();
+            erasure.tenant == self.owner.id && erasure.subject != Subject::Tenant && is_open
+        });
+        open.map(|(id, _)| format!("erasure {id} deletes its records")).collect()
+    }
+
+    /// Returns the reports of all these regions.
+    async fn ask(
+        &self,
+        regions: &[RegionId],
+        wanted: &VersionVector,
+        order: Option<(u64, Order)>,
+    ) -> Waited<Vec<(RegionId, Report)>> {
+        let request = Inspect { tenant: self.owner.id, wanted: wanted.clone(), order };
+        let asked: Vec<_> = regions.iter().map(|region| self.inspect(*region, &request)).collect();
+        let responses = join_all(asked).await;
+        let (mut reports, mut waiting) = (Vec::new(), Vec::new());
+        for (region, response) in regions.iter().zip(responses) {
+            match response {
+                Some(report) => reports.push((*region, report)),
+                None => waiting.push(format!("region {} does not respond", self.name(*region))),
+            }
+        }
+        unless(waiting).map(|()| reports)
+    }
+
+    /// Asks the leader of the tenant's group, which has just responded to the survey, so that no dead node costs time.
+    async fn inspect(&self, region: RegionId, request: &Inspect) -> Option<Report> {
+        let (node, topology) = (&self.manager.node, self.facts.topology);
+        let group = topology.group_of(node.partition_of(request.tenant));
+        let leader = self.facts.survey.leader(topology, region, group)?.0;
+        node.call(leader, request).await.ok()
+    }
+
+    /// Returns the next topology with a changed residence. The edit gets its epoch.
+    fn edit(&self, edit: impl FnOnce(&mut Residence, u64)) -> Update {
+        let mut next = self.facts.topology.next();
+        edit(next.residences.entry(self.owner.id).or_default(), next.epoch);
+        next.into()
+    }
+
+    fn advance(&self, update: Update, predicate: &str) -> Step {
+        Step::Advance(Box::new(update), format!("tenant {} {predicate}", self.owner.name))
+    }
+
+    fn name(&self, region: RegionId) -> String {
+        self.facts.topology.region_name(region)
+    }
+}
