@@ -1,7 +1,7 @@
 //! Writes one part of a backup: a group's increment (`news`), its whole state, or both.
 //!
 //! A `Moment` is a group's log positions and hashes; the control plane's objects are its tenants, tables and accounts.
-//! The state of a group that this node does not hold is empty, and is never written. Runs on a thread for blocking work.
+//! A group that this node does not hold has an empty state, which is never written. Runs on a thread for blocking work.
 
 use super::destination::Destination;
 use crate::manifest::{Part, Partition, State};
