@@ -5,9 +5,10 @@
 
 use crate::wire::{Ask, Vectors};
 use crate::{Change, Content};
-use model::{GroupId, Origin, PartitionId, RegionId, TenantId};
+use model::{GroupId, Origin, PartitionId, RegionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
 
 /// Maximum number of changes in a frame.
 pub const FRAME_CHANGES_MAX: usize = 512;
@@ -31,6 +32,17 @@ pub enum Next {
     Truncated { partition: PartitionId, origin: Origin },
 }
 
+/// The form in which a change goes to the receiver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Supply {
+    /// Without content.
+    Header,
+    /// With its content. If that was withheld from this region, the change waits for another link.
+    Content,
+    /// Not from the change log: the receiver needs a snapshot.
+    Snapshot,
+}
+
 /// An error that closes the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ServeError {
@@ -40,6 +52,9 @@ pub enum ServeError {
     /// A later pull names another group.
     #[error("a stream serves one group")]
     OtherGroup,
+    /// The partitions are named after the first pull, or twice.
+    #[error("a stream names its partitions once, before its pull")]
+    OtherPartitions,
     /// The pull names another region than the receiver's certificate.
     #[error("the receiver is of another region than its certificate says")]
     OtherRegion,
@@ -51,6 +66,8 @@ pub struct Serve {
     home: RegionId,
     peer: RegionId,
     group: Option<GroupId>,
+    /// Shared, because the state is copied for each frame.
+    partitions: Option<Arc<BTreeSet<PartitionId>>>,
     receiver: Origin,
     relay: BTreeSet<RegionId>,
     /// The changes that were sent, or that the receiver has from elsewhere.
@@ -63,13 +80,18 @@ pub struct Serve {
 
 impl Serve {
     /// Creates a stream from region `home` to a receiver in region `peer`, which is taken from its certificate.
-    pub const fn new(home: RegionId, peer: RegionId) -> Self {
+    pub fn new(home: RegionId, peer: RegionId) -> Self {
         let receiver = Origin::new(peer, 0);
-        Self { home, peer, group: None, receiver, relay: BTreeSet::new(), sent: Vectors::new(), credit: 0, last: None }
+        let (relay, sent) = (BTreeSet::new(), Vectors::new());
+        Self { home, peer, group: None, partitions: None, receiver, relay, sent, credit: 0, last: None }
     }
     /// Returns the group, once the receiver has named it.
     pub const fn group(&self) -> Option<GroupId> {
         self.group
+    }
+    /// Returns the partitions that the receiver wants, if it has named them.
+    pub fn partitions(&self) -> Option<&BTreeSet<PartitionId>> {
+        self.partitions.as_deref()
     }
     pub const fn peer(&self) -> RegionId {
         self.peer
@@ -92,6 +114,11 @@ impl Serve {
                 self.credit = i64::try_from(credit).unwrap_or(CREDIT_MAX).min(CREDIT_MAX);
                 Ok(Some(have))
             }
+            Ask::Partitions(_) if self.group.is_some() || self.partitions.is_some() => Err(ServeError::OtherPartitions),
+            Ask::Partitions(partitions) => {
+                self.partitions = Some(Arc::new(partitions));
+                Ok(None)
+            }
             _ if self.group.is_none() => Err(ServeError::NoPull),
             Ask::Grant { credit } => {
                 let more = i64::try_from(credit).unwrap_or(CREDIT_MAX);
@@ -110,12 +137,12 @@ impl Serve {
     }
 
     /// Selects the next changes. `heads` is the applied version of the group's partitions. `read` returns a stored
-    /// change up to its head, or `None` if it is truncated. `allows` says whether a region may store a tenant's data.
+    /// change up to its head, or `None` if it is truncated. `supply` decides the form of each change.
     pub fn next(
         &mut self,
         heads: &Vectors,
         mut read: impl FnMut(PartitionId, Origin, u64) -> Option<Change>,
-        allows: impl Fn(TenantId, RegionId) -> bool,
+        supply: impl Fn(&Change) -> Supply,
     ) -> Next {
         if self.group.is_none() {
             return Next::Idle;
@@ -123,6 +150,9 @@ impl Serve {
         let mut frame = Vec::new();
         let mut weight = 0;
         for partition in round_robin(heads, self.last) {
+            if self.partitions().is_some_and(|wanted| !wanted.contains(&partition)) {
+                continue;
+            }
             if frame.len() >= FRAME_CHANGES_MAX || weight >= FRAME_WEIGHT {
                 break;
             }
@@ -140,10 +170,11 @@ impl Serve {
                     return changes_or(frame, Next::NoCredit);
                 }
                 let change = waiting.remove(&origin).expect("the earliest was just found there");
-                let Some(change) = self.for_peer(change, &allows) else {
+                let supply = supply(&change);
+                let Some(change) = for_peer(change, supply) else {
                     // The peer needs content that was withheld from this region. If the peer wrote it before it lost
                     // its disks, it may be nowhere, so a snapshot is needed. Otherwise another link brings it.
-                    if origin.region == self.peer {
+                    if origin.region == self.peer || supply == Supply::Snapshot {
                         return changes_or(frame, Next::Truncated { partition, origin });
                     }
                     break;
@@ -187,14 +218,14 @@ impl Serve {
             origin.region == self.home || origin.region == self.peer || self.relay.contains(&origin.region);
         of_a_wanted_region && origin != self.receiver
     }
+}
 
-    /// Returns the change as the peer may have it, or `None` if the peer needs content that this region never received.
-    fn for_peer(&self, change: Change, allows: &impl Fn(TenantId, RegionId) -> bool) -> Option<Change> {
-        match (allows(change.header.tenant, self.peer), &change.content) {
-            (false, _) => Some(change.withheld()),
-            (true, Content::Body(_)) => Some(change),
-            (true, Content::Withheld(_)) => None,
-        }
+/// Returns the change as the peer may have it, or `None` if the peer needs content that this region does not have.
+fn for_peer(change: Change, supply: Supply) -> Option<Change> {
+    match (supply, &change.content) {
+        (Supply::Header, _) => Some(change.withheld()),
+        (Supply::Content, Content::Body(_)) => Some(change),
+        (Supply::Content, Content::Withheld(_)) | (Supply::Snapshot, _) => None,
     }
 }
 

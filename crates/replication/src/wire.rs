@@ -35,6 +35,9 @@ pub enum Ask {
         /// The versions over all origins, including the receiver's own region.
         durable: Vectors,
     },
+    /// Names the partitions that the receiver wants, before the first pull. The source serves those that its group
+    /// has, and lists each of them in its heads. Only the nodes of an adopted cluster send it.
+    Partitions(BTreeSet<PartitionId>),
 }
 
 /// A message from the source to the receiver. New variants go last.

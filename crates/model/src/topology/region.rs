@@ -1,9 +1,9 @@
 //! The states of regions, and the record of those that are gone.
 
 use super::Topology;
-use crate::{NodeId, Origin, PartitionId, RegionId, Tenant, VersionVector};
+use crate::{NodeId, Origin, PartitionId, RegionId, Tenant, TenantId, VersionVector};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The changes of a fenced region that each other region had when it stopped taking them, by region and partition.
 pub type Cuts = BTreeMap<RegionId, BTreeMap<PartitionId, VersionVector>>;
@@ -28,6 +28,34 @@ pub struct FormerRegion {
     pub cuts: Option<Cuts>,
 }
 
+/// The known losses of a region that was fenced. They are a lower bound: a change that reached no other region leaves
+/// no trace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Losses {
+    pub fenced_ms: u64,
+    /// The time of its last change that reached another region.
+    pub last_ms: Option<u64>,
+    pub missing: BTreeMap<TenantId, MissingChanges>,
+    /// The tenants that had no other region.
+    pub only_there: BTreeSet<TenantId>,
+    /// The number of changes beyond the cut that it brought along, if it has returned.
+    pub late_changes: Option<u64>,
+}
+
+/// The changes of a tenant of which the other regions have only headers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissingChanges {
+    pub count: u64,
+    pub first_ms: u64,
+    pub last_ms: u64,
+}
+
+/// Returns whether a change is beyond the cuts of all regions of its tenant, so that none of them has its content.
+pub fn is_beyond(cuts: &Cuts, tenant: &Tenant, partition: PartitionId, origin: Origin, sequence: u64) -> bool {
+    let vectors = tenant.allowed_regions.iter().filter_map(|region| cuts.get(region)?.get(&partition));
+    vectors.map(|vector| vector.get(origin)).all(|last| last < sequence)
+}
+
 impl Topology {
     /// Returns whether a region is in the cluster, and neither joins, leaves nor is fenced.
     pub fn is_serving(&self, region: RegionId) -> bool {
@@ -43,7 +71,6 @@ impl Topology {
     /// regions then go on with its header alone.
     pub fn is_lost(&self, tenant: &Tenant, partition: PartitionId, origin: Origin, sequence: u64) -> bool {
         let Some(FormerRegion { cuts: Some(cuts), .. }) = self.former_regions.get(&origin.region) else { return false };
-        let had = |region| cuts.get(region)?.get(&partition).map(|vector| vector.get(origin));
-        tenant.allowed_regions.iter().filter_map(had).all(|last| last < sequence)
+        is_beyond(cuts, tenant, partition, origin, sequence)
     }
 }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::codec::{decode, encode};
+use model::topology::RegionState;
 use model::{RegionId, TenantId};
 use replica::{ControlGroup, Node};
 use std::time::Duration;
@@ -98,17 +99,19 @@ impl Rejoin {
     }
 }
 
+/// Returns the regions from which this one can catch up. A region that joins has no changes of its own.
+fn sources(node: &Node) -> Vec<RegionId> {
+    let topology = node.topology();
+    let is_joining = |id: &RegionId| matches!(topology.regions.get(id), Some(RegionState::Joining { .. }));
+    let regions = topology.cluster.regions.iter().map(|region| region.id);
+    regions.filter(|id| *id != node.region.id && topology.is_source(*id) && !is_joining(id)).collect()
+}
+
 /// Waits until a restored region has everything that the other regions had when they first connected.
 pub async fn catch_up(node: &Node, links: &Links) {
-    let others: Vec<RegionId> = node
-        .cluster()
-        .regions
-        .iter()
-        .map(|region| region.id)
-        .filter(|id| *id != node.region.id && node.topology().is_source(*id))
-        .collect();
     let (began, mut logged_at) = (Instant::now(), Instant::now());
     loop {
+        let others = sources(node);
         let links = links.views.lock().clone();
         let of = |region: RegionId| links.iter().filter(move |((_, from), _)| *from == region).map(|(_, link)| link);
         let is_caught_up =

@@ -5,15 +5,21 @@ use crate::wire::{Answer, Ask};
 use crate::{Change, Position};
 use model::{GroupId, NodeId, Origin, PartitionId, RegionId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
+    /// The peer's group that serves the stream.
     pub group: GroupId,
+    /// The partitions to pull, or `None` for all that this group has.
+    pub partitions: Option<BTreeSet<PartitionId>>,
+    /// The third regions that are fenced or gone. The peer relays their changes from the start.
+    pub absent: BTreeSet<RegionId>,
     /// This region and its current incarnation.
     pub home: Origin,
     /// The region to pull from.
     pub peer: RegionId,
-    /// The peer's nodes, at least one. Any of them can serve the stream.
+    /// The peer's nodes that may serve the stream, at least one.
     pub nodes: Vec<NodeId>,
     /// The flow-control window: the credit that the peer starts with, in units of [`Change::weight`].
     pub window: u64,
@@ -32,6 +38,8 @@ impl Config {
     pub fn new(group: GroupId, home: Origin, peer: RegionId, nodes: Vec<NodeId>) -> Self {
         Self {
             group,
+            partitions: None,
+            absent: BTreeSet::new(),
             home,
             peer,
             nodes,

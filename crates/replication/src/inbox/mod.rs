@@ -85,6 +85,7 @@ impl Inbox {
     /// Creates an inbox with the committed positions. It opens its stream at the first step.
     pub fn new(config: Config, committed: impl IntoIterator<Item = (PartitionId, Origin, Position)>) -> Self {
         assert!(!config.nodes.is_empty(), "a region has at least one node");
+        let relay = config.absent.clone();
         let mut inbox = Self {
             config,
             phase: Phase::Pulling,
@@ -101,8 +102,8 @@ impl Inbox {
             credit_owed: 0,
             unacked: BTreeSet::new(),
             ack_at: None,
-            sources_down: BTreeMap::new(),
-            relay: BTreeSet::new(),
+            sources_down: relay.iter().map(|region| (*region, 0)).collect(),
+            relay,
             ahead: None,
         };
         for (partition, origin, position) in committed {
@@ -131,6 +132,10 @@ impl Inbox {
     /// Returns whether everything that the peer had when the stream started is committed here.
     pub fn has_caught_up(&self) -> bool {
         self.goal.as_ref().is_some_and(|goal| self.missing(goal) == 0)
+    }
+    /// Returns the partitions that the peer serves on this stream, once it has reported its versions.
+    pub fn served(&self) -> impl Iterator<Item = PartitionId> {
+        self.goal.iter().flat_map(|goal| goal.keys().copied())
     }
     fn missing(&self, heads: &Vectors) -> u64 {
         let missing = |(partition, heads): (&PartitionId, &VersionVector)| -> u64 {
@@ -212,6 +217,7 @@ impl Inbox {
         if self.stream == Stream::Opening && self.phase == Phase::Pulling {
             self.stream = Stream::Open;
             self.relay.retain(|region| self.sources_down.contains_key(region));
+            effects.extend(self.config.partitions.clone().map(|wanted| Effect::Send(Ask::Partitions(wanted))));
             self.pull(effects);
         }
     }
@@ -290,6 +296,10 @@ impl Inbox {
                 self.give_credit(effects);
             }
             Answer::Heads(heads) => {
+                // The peer ends such a stream whenever a partition moves, which is no reason to back off.
+                if self.config.partitions.is_some() {
+                    self.attempts = 0;
+                }
                 self.goal.get_or_insert_with(|| heads.clone());
                 let known = self.heads.get_or_insert_default();
                 for (partition, vector) in heads {
@@ -314,7 +324,8 @@ impl Inbox {
 
     fn receive(&mut self, change: Change) -> Result<(), Alarm> {
         let (origin, sequence) = (change.header.origin, change.header.sequence);
-        if change.check().is_err() || !self.wants(origin) {
+        let is_named = self.config.partitions.as_ref().is_none_or(|wanted| wanted.contains(&change.header.partition));
+        if change.check().is_err() || !self.wants(origin) || !is_named {
             return Err(Alarm::BadChange { origin, sequence });
         }
         let (weight, key) = (change.weight(), (change.header.partition, origin));

@@ -82,6 +82,7 @@ fn variants_keep_their_numbers() {
     assert_eq!(encode(&(Content::Body(body), Content::Withheld(Digest::ZERO)))[..6], [1, 0, 0, 0, 0, 1]);
     // `Pull` would show in the numbers of the others.
     assert_eq!(encode(&(Ask::Grant { credit: 7 }, Ask::Ack { durable: [].into() })), [1, 1, 7, 2, 0]);
+    assert_eq!(encode(&Ask::Partitions([PartitionId::new(7)].into())), [1, 3, 1, 7]);
     let (partition, origin) = (PartitionId::new(7), Origin::new(RegionId::new(8), 9));
     let answers = (Answer::Changes(vec![]), Answer::Heads([].into()), Answer::Truncated { partition, origin });
     assert_eq!(encode(&answers), [1, 0, 0, 1, 0, 2, 7, 8, 9]);

@@ -1,10 +1,10 @@
 //! Pulls over links that lose, repeat, reorder and break: each change is applied once and after its dependencies.
 
 use crate::world::{PARTITION, Step, TENANT, What, World, origin, steps};
-use model::{GroupId, NodeId, Origin, PartitionId, RegionId, VersionVector};
+use model::{GroupId, NodeId, Origin, PartitionId, VersionVector};
 use proptest::prelude::*;
 use replication::inbox::{Alarm, Config, Effect, Input, Now, State};
-use replication::serve::{Next, ServeError};
+use replication::serve::{Next, ServeError, Supply};
 use replication::wire::{Answer, Ask};
 use replication::{Admission, Change, Content, Digest, Inbox, Position, Serve, admit, merge};
 use std::collections::{BTreeMap, VecDeque};
@@ -145,7 +145,7 @@ impl Receiver {
         let read = |_, origin: Origin, sequence: u64| {
             history.changes[usize::from(origin.region.get())].get(sequence as usize - 1).cloned()
         };
-        if let Next::Changes(changes) = it.serve.next(&heads, read, |_, _| true) {
+        if let Next::Changes(changes) = it.serve.next(&heads, read, |_| Supply::Content) {
             // Splits the changes into small frames.
             it.frames.extend(changes.chunks(2).map(|chunk| Answer::Changes(chunk.to_vec())));
         }
@@ -411,7 +411,7 @@ fn content_leaves_only_for_regions_where_it_may_be() {
     let mut serve = Serve::new(origin(1).region, origin(0).region);
     assert_eq!(serve.ask(Ask::Grant { credit: 1 }), Err(ServeError::NoPull));
     serve.ask(pull.clone()).expect("a pull");
-    let allows = |tenant, region: RegionId| tenant == TENANT && region != origin(0).region;
+    let allows = |change: &Change| if change.header.tenant == TENANT { Supply::Header } else { Supply::Content };
     let Next::Changes(sent) = serve.next(&heads, stored, allows) else { panic!("two changes wait") };
     assert_eq!(sent.len(), 2);
     assert!(sent.iter().all(|change| matches!(change.content, Content::Withheld(_))));
@@ -425,15 +425,15 @@ fn content_leaves_only_for_regions_where_it_may_be() {
     let mut serve = Serve::new(origin(1).region, origin(0).region);
     serve.ask(pull).expect("a pull");
     let bare = |partition, origin, sequence| stored(partition, origin, sequence).map(Change::withheld);
-    assert_eq!(serve.next(&heads, bare, |_, _| true), Next::Idle);
+    assert_eq!(serve.next(&heads, bare, |_| Supply::Content), Next::Idle);
     // A change that the region has from elsewhere does not block later ones.
     let durable = BTreeMap::from([(PARTITION, [(origin(1), 1)].into_iter().collect())]);
     let mut other = serve.clone();
     other.ask(Ask::Ack { durable }).expect("an acknowledgement");
-    let Next::Changes(sent) = other.next(&heads, stored, |_, _| true) else { panic!("one more change waits") };
+    let Next::Changes(sent) = other.next(&heads, stored, |_| Supply::Content) else { panic!("one more change waits") };
     assert_eq!(sent.iter().map(|change| change.header.sequence).collect::<Vec<_>>(), [2]);
     assert_eq!(
-        serve.next(&heads, |_, _, _| None, |_, _| true),
+        serve.next(&heads, |_, _, _| None, |_| Supply::Content),
         Next::Truncated { partition: PARTITION, origin: origin(1) }
     );
 
@@ -441,7 +441,43 @@ fn content_leaves_only_for_regions_where_it_may_be() {
     let mut serve = Serve::new(origin(0).region, origin(1).region);
     let (receiver, have) = (model::Origin::new(origin(1).region, 1), BTreeMap::new());
     serve.ask(Ask::Pull { group: GROUP, receiver, have, relay: Default::default(), credit: 1_000 }).expect("a pull");
-    assert_eq!(serve.next(&heads, bare, |_, _| true), Next::Truncated { partition: PARTITION, origin: origin(1) });
+    assert_eq!(
+        serve.next(&heads, bare, |_| Supply::Content),
+        Next::Truncated { partition: PARTITION, origin: origin(1) }
+    );
+}
+
+#[test]
+fn a_stream_has_only_the_partitions_that_were_named() {
+    let (history, other) = (written(1), PartitionId::new(PARTITION.get() + 1));
+    let heads = BTreeMap::from([(PARTITION, [(origin(1), 1)].into_iter().collect::<VersionVector>())]);
+    let stored = |_, _, sequence: u64| history.changes[1].get(sequence as usize - 1).cloned();
+    for (named, is_sent) in [(PARTITION, true), (other, false)] {
+        let config = Config::new(GROUP, origin(0), origin(1).region, vec![NodeId::new(1)]);
+        let (mut it, now) = (Inbox::new(Config { partitions: Some([named].into()), ..config }, []), Now::default());
+        let mut serve = Serve::new(origin(1).region, origin(0).region);
+        effects_of(&mut it, now, Input::Tick);
+        for effect in effects_of(&mut it, now, Input::Connected) {
+            let Effect::Send(ask) = effect else { panic!("{effect:?} is no message") };
+            serve.ask(Ask::decode(&ask.encode()).expect("a message")).expect("partitions, then a pull");
+        }
+        assert_eq!(serve.ask(Ask::Partitions([PARTITION].into())), Err(ServeError::OtherPartitions));
+        assert_eq!(serve.next(&heads, stored, |_| Supply::Content) != Next::Idle, is_sent);
+        let effects = effects_of(&mut it, now, Input::Answer(Answer::Changes(history.changes[1].clone())));
+        assert_eq!(effects.contains(&Effect::Close), !is_sent);
+    }
+}
+
+#[test]
+fn a_link_has_not_caught_up_without_the_changes_of_a_region_that_is_gone() {
+    let config = Config::new(GROUP, origin(0), origin(1).region, vec![NodeId::new(1)]);
+    let (mut it, now) = (Inbox::new(Config { absent: [origin(2).region].into(), ..config }, []), Now::default());
+    effects_of(&mut it, now, Input::Tick);
+    let effects = effects_of(&mut it, now, Input::Connected);
+    assert!(matches!(&effects[0], Effect::Send(Ask::Pull { relay, .. }) if relay.contains(&origin(2).region)));
+    let heads = BTreeMap::from([(PARTITION, [(origin(2), 4)].into_iter().collect::<VersionVector>())]);
+    effects_of(&mut it, now, Input::Answer(Answer::Heads(heads)));
+    assert_eq!((it.has_caught_up(), it.lag()), (false, Some(4)));
 }
 
 #[test]

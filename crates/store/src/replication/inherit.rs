@@ -5,7 +5,6 @@
 //! nobody. Later changes depend on that number, so the restored region has to skip the content, and the others follow
 //! it with a snapshot. It does so only after every region that could have the content has reported its end.
 
-use super::home::nodes_of;
 use super::links::Links;
 use bytes::Bytes;
 use machine::command::Command;
@@ -22,7 +21,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns a region's incarnation, as far as this node knows.
 pub(super) fn incarnation(node: &Node, region: RegionId) -> u16 {
-    node.cluster().region(region).map_or(0, |region| node.control().incarnation(region))
+    let cluster = node.cluster();
+    cluster.region(region).map_or(0, |region| node.control().incarnation(region))
 }
 
 /// Returns this region's end for a partition, once no more changes can arrive from the incarnations before `requester`.
@@ -36,7 +36,9 @@ pub(super) async fn serve_end(node: &Node, links: &Links, requester: Origin, par
     // This changes nothing, and is applied after all that earlier streams have proposed.
     let barrier = Command::Progress { region: requester.region, vectors: Vectors::new() };
     node.propose_and_apply(group, &barrier).await.ok()?;
-    Some(encode(&node.data[&group].machine.vector(partition)).into())
+    let machine = &node.data[&group].machine;
+    let end = machine.vector(partition);
+    machine.owns(partition).then(|| encode(&end).into())
 }
 
 /// Returns whether `other` has changes of this region's earlier incarnations that `own` has not.
@@ -46,9 +48,14 @@ pub(super) fn lacks(node: &Node, own: &VersionVector, other: &VersionVector) -> 
 }
 
 /// Requests the ends of the regions that are not in `ends` yet.
-pub(super) async fn ask_ends(node: &Node, request: &Bytes, ends: &mut Ends) {
-    for region in node.cluster().regions.iter().map(|region| region.id).filter(|id| *id != node.region.id) {
-        for to in nodes_of(node, region) {
+pub(super) async fn ask_ends(node: &Node, partition: PartitionId, request: &Bytes, ends: &mut Ends) {
+    let topology = node.topology();
+    let regions: Vec<RegionId> = topology.cluster.regions.iter().map(|region| region.id).collect();
+    for region in regions {
+        if region == node.region.id || !topology.is_source(region) {
+            continue;
+        }
+        for to in node.candidates(region, topology.group_of(partition)) {
             if !ends.contains_key(&region)
                 && let Ok(response) = node.world.link.call(to, Service::Pull, request.clone(), RESPONSE_TIMEOUT).await
                 && let Ok(end) = decode::<VersionVector>(&response)

@@ -1,440 +1,168 @@
-//! Pulls the changes of another region for one group, while this node leads the group.
+//! Decides what each group pulls from each other region while this node leads it, and follows the topology.
 //!
-//! The protocol is the state machine [`Inbox`]. A [`Puller`] feeds it inputs (responses, commits, ticks) and executes
-//! its effects (open a stream, send, propose, fetch a snapshot). A *position* is the last applied change of one origin
-//! in one partition. A region's *incarnation* rises when it is restored without its disks; the link then starts anew.
+//! A link is one group's pull from one region. It has a `Puller` for the same group there, and one for each other
+//! group in which that region may have a partition while it moves. They all restart when their `Route` changes.
 
-use super::links::{LinkView, Links};
-use super::{inherit, snapshot};
-use machine::command::Command;
-use machine::draft::AuditDraft;
-use model::{GroupId, NodeId, Origin, PartitionId, RegionId};
+use super::inherit;
+use super::links::Links;
+use super::puller::{Pending, Puller};
+use futures::future::select_all;
+use model::{GroupId, PartitionId, RegionId, Topology};
 use replica::Node;
-use replica::telemetry::trace;
-use replication::inbox::{Alarm, Config, Effect, Inbox, Input, Now, State};
-use replication::wire::{Answer, Ask};
-use replication::{Change, Content, Position};
-use std::collections::BTreeMap;
+use replication::inbox::Config;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
-use transport::{FrameSource, FrameStream, LinkError, Service};
 
-/// The maximum number of inputs waiting for the inbox. If there are more, the stream waits.
-const INPUTS_MAX: usize = 64;
-/// The maximum number of messages waiting to be sent on a stream.
-const REQUESTS_MAX: usize = 256;
-/// The minimum interval at which an alarm about the same origin is logged and recorded.
-const ALARM_INTERVAL: Duration = Duration::from_secs(15 * 60);
-/// The time for which a peer may be ahead in this region's own changes: a new leader may not have applied them yet.
-const LOSS_GRACE: Duration = Duration::from_secs(3);
-/// The pause before an interrupted snapshot is resumed.
-const FETCH_RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The interval at which other links are checked if nothing else happens.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The minimum interval at which a link checks the partitions of its group.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The events that a link's tasks send to its [`Puller`]. Streams are numbered, so that late events of old streams are
-/// ignored. A `response` of `None` ends a stream, `Settled` a proposal, and `Fetched` a snapshot attempt.
-enum Event {
-    Opened { stream: u64, opened: Result<Box<dyn FrameStream>, LinkError> },
-    Received { stream: u64, response: Option<Answer> },
-    Settled { batch: u64 },
-    Fetched,
+/// Starts the links to all other regions. The future owns them, and starts those to regions that join later.
+pub fn run_all(node: Arc<Node>, links: Arc<Links>) -> impl Future<Output = ()> + Send {
+    let (mut tasks, mut started, mut epochs) = (JoinSet::new(), BTreeSet::new(), node.known.changes());
+    start_links(&node, &links, &mut started, &mut tasks);
+    async move {
+        loop {
+            tokio::select! {
+                biased;
+                Some(ended) = tasks.join_next() => {
+                    if let Some(panic) = ended.err().and_then(|error| error.try_into_panic().ok()) {
+                        std::panic::resume_unwind(panic);
+                    }
+                }
+                Ok(()) = epochs.changed() => start_links(&node, &links, &mut started, &mut tasks),
+                else => return,
+            }
+        }
+    }
 }
 
-/// Runs until the node stops.
-pub async fn run(node: Arc<Node>, links: Arc<Links>, group: GroupId, peer: RegionId) {
-    let mut status = node.data.get(&group).expect("links run for groups that are here").group.changes();
-    loop {
-        if node.data[&group].group.is_leader() {
-            let puller = Puller::new(Arc::clone(&node), Arc::clone(&links), group, peer);
-            let incarnation = puller.incarnation;
-            puller.lead().await;
-            let is_renewed = inherit::incarnation(&node, peer) != incarnation;
+fn start_links(node: &Arc<Node>, links: &Arc<Links>, started: &mut BTreeSet<RegionId>, tasks: &mut JoinSet<()>) {
+    let cluster = node.cluster();
+    let regions = cluster.regions.iter().map(|region| region.id);
+    let new: Vec<RegionId> = regions.filter(|id| *id != node.region.id && started.insert(*id)).collect();
+    for group in node.data.keys() {
+        for peer in &new {
+            tasks.spawn(run(Arc::clone(node), Arc::clone(links), *group, *peer));
+        }
+    }
+}
+
+/// Runs a link until the node stops, or finds that the peer has left the cluster.
+async fn run(node: Arc<Node>, links: Arc<Links>, group: GroupId, peer: RegionId) {
+    let (mut status, mut epochs) = (node.data[&group].group.changes(), node.known.changes());
+    while node.cluster().region(peer).is_some() {
+        let is_leader = node.data[&group].group.is_leader();
+        let route = is_leader.then(|| Route::of(&node, group, peer)).flatten();
+        if let Some(route) = &route {
+            let is_outdated = lead(&node, &links, group, peer, route).await;
+            // A fence relies on this: without a view, the link proposes nothing any more.
             links.views.lock().remove(&(group, peer));
-            if is_renewed {
+            if is_outdated || Route::of(&node, group, peer).as_ref() != Some(route) {
                 continue;
             }
         }
-        if status.changed().await.is_err() {
-            return;
+        tokio::select! {
+            biased;
+            changed = status.changed() => if changed.is_err() { return },
+            _ = epochs.changed(), if is_leader && route.is_none() => {}
         }
     }
 }
 
-struct Puller {
-    node: Arc<Node>,
-    links: Arc<Links>,
-    group: GroupId,
-    peer: RegionId,
-    incarnation: u16,
-    inbox: Inbox,
-    /// The committed positions that the inbox has been given.
-    known: BTreeMap<(PartitionId, Origin), Position>,
-    /// Whether this group has an open link to each third region.
-    reachable: BTreeMap<RegionId, bool>,
-    stream: u64,
-    requests: Option<mpsc::Sender<Ask>>,
-    events: mpsc::Sender<Event>,
-    receiver: Option<mpsc::Receiver<Event>>,
-    tasks: JoinSet<()>,
-    streams: JoinSet<()>,
-    /// The times at which alarms were last recorded.
-    recorded: BTreeMap<(audit::Action, Origin), Instant>,
-    /// The sequence number of the last of this region's own changes that the peer has, by partition.
-    peer_heads: BTreeMap<PartitionId, u64>,
-    /// The time since which the peer has more of them than this region.
-    behind_since: Option<Instant>,
-}
-
-impl Puller {
-    fn new(node: Arc<Node>, links: Arc<Links>, group: GroupId, peer: RegionId) -> Self {
-        let region = node.cluster().region(peer).expect("a peer is in the cluster's description");
-        // The nodes of a region are tried round robin. Leaders of different groups begin with different nodes.
-        let mut nodes: Vec<NodeId> = region.nodes.iter().map(|node| node.id).collect();
-        let begin = usize::from(group.get()) % nodes.len();
-        nodes.rotate_left(begin);
-        let config = Config::new(group, node.region.origin(), peer, nodes);
-        let known = positions(&node, group);
-        let inbox =
-            Inbox::new(config, known.iter().map(|((partition, origin), position)| (*partition, *origin, *position)));
-        let (events, receiver) = mpsc::channel(INPUTS_MAX);
-        Self {
-            incarnation: inherit::incarnation(&node, peer),
-            node,
-            links,
-            group,
-            peer,
-            inbox,
-            known,
-            reachable: BTreeMap::new(),
-            stream: 0,
-            requests: None,
-            events,
-            receiver: Some(receiver),
-            tasks: JoinSet::new(),
-            streams: JoinSet::new(),
-            recorded: BTreeMap::new(),
-            peer_heads: BTreeMap::new(),
-            behind_since: None,
-        }
+/// Pulls until this node no longer leads the group, or the route changes. Returns `true` only in the latter case.
+async fn lead(node: &Arc<Node>, links: &Arc<Links>, group: GroupId, peer: RegionId, route: &Route) -> bool {
+    let owned = route.streams.first().and_then(|main| main.partitions.clone());
+    let (is_adopted, pending) = (owned.is_some(), Pending::new(owned.unwrap_or_default().into()));
+    let mut pullers = Vec::new();
+    for config in &route.streams {
+        let (node, links) = (Arc::clone(node), Arc::clone(links));
+        pullers.push(Puller::new(node, links, (group, route.incarnation), config.clone(), Arc::clone(&pending)));
     }
-
-    fn now(&self) -> Now {
-        let clock = &self.node.world.clock;
-        Now { wall_ms: clock.wall_ms(), monotonic_ms: u64::try_from(clock.monotonic().as_millis()).unwrap_or(u64::MAX) }
+    if !is_adopted {
+        pullers[0].lead().await;
+        return false;
     }
-
-    /// Pulls until this node no longer leads the group, or the peer has a new incarnation.
-    async fn lead(mut self) {
-        let data = &self.node.data[&self.group];
-        let (mut status, mut applied) = (data.group.changes(), data.machine.changes());
-        let mut receiver = self.receiver.take().expect("the receiver is taken once");
-        self.step(Input::Tick);
-        while inherit::incarnation(&self.node, self.peer) == self.incarnation {
-            let pause = match self.inbox.next_deadline() {
-                Some(deadline) => {
-                    Duration::from_millis(deadline.saturating_sub(self.now().monotonic_ms)).min(POLL_INTERVAL)
-                }
-                None => POLL_INTERVAL,
-            };
-            tokio::select! {
-                biased;
-                changed = status.changed() => {
-                    if changed.is_err() || !self.node.data[&self.group].group.is_leader() {
-                        return;
-                    }
-                }
-                changed = applied.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
-                    self.feed_committed();
-                }
-                Some(event) = receiver.recv() => self.handle_event(event),
-                () = tokio::time::sleep(pause) => {
-                    self.detect_loss();
-                    self.step(Input::Tick);
-                }
-            }
-            self.sync_links();
-            while self.tasks.try_join_next().is_some() {}
-        }
+    let mut leading = Vec::new();
+    for puller in &mut pullers {
+        leading.push(Box::pin(puller.lead()));
     }
-
-    fn handle_event(&mut self, event: Event) {
-        match event {
-            Event::Opened { stream, opened } if stream == self.stream => match opened {
-                Ok(opened) => {
-                    self.run_stream(opened);
-                    self.step(Input::Connected);
-                }
-                Err(_) => self.step(Input::Disconnected),
-            },
-            Event::Received { stream, response } if stream == self.stream => match response {
-                Some(response) => {
-                    if let Answer::Heads(heads) = &response {
-                        let own = self.node.region.origin();
-                        self.peer_heads.extend(heads.iter().map(|(partition, head)| (*partition, head.get(own))));
-                        self.detect_loss();
-                    }
-                    self.step(Input::Answer(response));
-                }
-                None => {
-                    self.requests = None;
-                    self.step(Input::Disconnected);
-                }
-            },
-            Event::Settled { batch } => {
-                self.feed_committed();
-                self.step(Input::Settled { batch });
-            }
-            Event::Fetched => {
-                self.feed_committed();
-                self.step(Input::BootstrapEnded);
-            }
-            Event::Opened { .. } | Event::Received { .. } => {}
-        }
-    }
-
-    /// Passes the positions that were committed since the last call to the inbox.
-    fn feed_committed(&mut self) {
-        let now = positions(&self.node, self.group);
-        let moved: Vec<_> = now
-            .iter()
-            .filter(|(key, position)| self.known.get(*key) != Some(*position))
-            .map(|((partition, origin), position)| (*partition, *origin, *position))
-            .collect();
-        self.known = now;
-        if !moved.is_empty() {
-            self.step(Input::Committed(moved));
-        }
-    }
-
-    /// Reports to the inbox which third regions this group can reach directly, and publishes the state of this link.
-    fn sync_links(&mut self) {
-        let others: Vec<(RegionId, bool)> = {
-            let links = self.links.views.lock();
-            let regions = self.node.cluster().regions.iter().map(|region| region.id);
-            let third = regions.filter(|region| *region != self.peer && *region != self.node.region.id);
-            third.map(|region| (region, links.get(&(self.group, region)).is_some_and(|link| link.connected))).collect()
-        };
-        for (region, up) in others {
-            if self.reachable.insert(region, up) != Some(up) {
-                self.step(if up { Input::SourceUp(region) } else { Input::SourceDown(region) });
-            }
-        }
-        let (state, connected, behind) = (self.inbox.state(), self.inbox.is_connected(), self.inbox.lag());
-        let mut links = self.links.views.lock();
-        let before = links.get(&(self.group, self.peer)).copied();
-        let since_ms = match before {
-            Some(view) if view.state == state => view.since_ms,
-            _ => self.node.world.clock.wall_ms(),
-        };
-        let has_caught_up = self.inbox.has_caught_up() || before.is_some_and(|view| view.has_caught_up);
-        let view = LinkView { state, connected, behind, has_caught_up, since_ms, incarnation: self.incarnation };
-        links.insert((self.group, self.peer), view);
-    }
-
-    /// Detects that this region's disks were lost or restored from an old copy: another region then has more of this
-    /// region's changes than the region itself. New changes would reuse sequence numbers, and other regions would
-    /// ignore them without notice.
-    fn detect_loss(&mut self) {
-        let own = self.node.region.origin();
-        let has = |partition| self.known.get(&(partition, own)).map_or(0, |position| position.sequence);
-        let lacks = self.peer_heads.iter().any(|(partition, head)| has(*partition) < *head);
-        // Only a leader with a quorum can tell. After the grace period, setting `forgotten` stops the node.
-        if !lacks || !self.node.data[&self.group].group.is_led() {
-            self.behind_since = None;
-        } else if self.behind_since.get_or_insert_with(Instant::now).elapsed() >= LOSS_GRACE {
-            let _ = self.links.forgotten.set(self.node.region_name(self.peer));
-        }
-    }
-
-    fn step(&mut self, input: Input) {
-        let mut effects = Vec::new();
-        self.inbox.step(self.now(), input, &mut effects);
-        for effect in effects {
-            self.execute(effect);
-        }
-    }
-
-    fn execute(&mut self, effect: Effect) {
-        match effect {
-            Effect::Open(to) => {
-                self.stream += 1;
-                self.requests = None;
-                self.streams.abort_all();
-                let (link, events, stream) = (Arc::clone(&self.node.world.link), self.events.clone(), self.stream);
-                self.streams.spawn(async move {
-                    let opened = link.open(to, Service::Pull).await;
-                    let _ = events.send(Event::Opened { stream, opened }).await;
-                });
-            }
-            Effect::Close => {
-                self.stream += 1;
-                self.requests = None;
-                self.streams.abort_all();
-            }
-            Effect::Send(request) => {
-                // If the queue is full, nothing has been sent for a long time. The stream then ends by itself.
-                if self.requests.as_ref().is_none_or(|requests| requests.try_send(request).is_err()) {
-                    self.requests = None;
-                }
-            }
-            Effect::Propose { batch, changes } => self.propose(batch, changes),
-            Effect::FetchSnapshot(partition) => self.fetch(partition),
-            Effect::Alarm(alarm) => self.alarm(alarm),
-        }
-    }
-
-    /// Gets a snapshot of a partition whose missing changes the other region no longer has.
-    fn fetch(&mut self, partition: PartitionId) {
-        self.step(Input::BootstrapBegan);
-        let (node, from, events) = (Arc::clone(&self.node), self.peer, self.events.clone());
-        self.tasks.spawn(async move {
-            let name = node.region_name(from);
-            tracing::info!(%partition, from = name, "the missing changes were purged: fetching a snapshot");
-            match snapshot::fetch(&node, from, partition).await {
-                Ok(()) => tracing::info!(%partition, from = name, "the snapshot is merged"),
-                Err(error) => {
-                    tracing::warn!(%partition, from = name, %error, "the snapshot is incomplete; retrying");
-                    tokio::time::sleep(FETCH_RETRY_PAUSE).await;
-                }
-            }
-            let _ = events.send(Event::Fetched).await;
-        });
-    }
-
-    fn alarm(&mut self, alarm: Alarm) {
-        let (group, from) = (self.group.name(), self.node.region_name(self.peer));
-        let Some((action, origin, why)) = audit_fields(&alarm) else {
-            tracing::debug!(group, from, ?alarm, "the stream restarts");
-            return;
-        };
-        let now = Instant::now();
-        let last = self.recorded.insert((action.clone(), origin), now);
-        if let Some(last) = last.filter(|last| now.duration_since(*last) < ALARM_INTERVAL) {
-            self.recorded.insert((action, origin), last);
-            return;
-        }
-        let fault = if action == audit::Action::ClockQuarantine { "stamped in the future" } else { "rejected" };
-        tracing::warn!(group, from, why, "changes of {} are {fault}", self.node.region_name(origin.region));
-        let draft = AuditDraft {
-            refused: Some(why),
-            resource: Some(format!("regions/{}", self.node.region_name(origin.region))),
-            node: self.node.local.id,
-            ..AuditDraft::new(action)
-        };
-        let (node, group) = (Arc::clone(&self.node), self.group);
-        self.tasks.spawn(async move {
-            if let Err(failed) = node.propose(group, &Command::Audit(draft)).await {
-                let group = group.name();
-                tracing::error!(group, %failed, "an alarm of replication could not be recorded");
-            }
-        });
-    }
-
-    fn propose(&mut self, batch: u64, changes: Vec<Change>) {
-        let control = self.node.control();
-        let here = self.node.region.id;
-        let traces: Vec<_> = changes.iter().filter_map(|change| change.body()?.trace).collect();
-        // Pairs each change with whether this region may store its tenant's data.
-        let checked = changes.into_iter().map(|change| {
-            // The receiver enforces data residency too: content that should not have been sent is dropped unread.
-            match control.tenants.get(&change.header.tenant) {
-                Some(tenant) if !tenant.allows(here) => (change.withheld(), false),
-                // The change was made before this region lost its disks. No other region has ever had its content.
-                Some(tenant) if tenant.allowed_regions == [here] && change.body().is_none() => (change, false),
-                Some(_) => (change, true),
-                // The tenant is not known here yet, so the sender's decision counts.
-                None => {
-                    let has_content = matches!(change.content, Content::Body(_));
-                    (change, has_content)
-                }
-            }
-        });
-        let is_lagging = self.inbox.state() == State::Lagging;
-        let command = Command::Foreign { from: self.peer, changes: checked.collect() };
-        let (node, group, events) = (Arc::clone(&self.node), self.group, self.events.clone());
-        self.tasks.spawn(async move {
-            // The spans end when the changes are durable here.
-            let _followed: Vec<tracing::Span> = traces
-                .into_iter()
-                .map(|to| trace::followed(tracing::debug_span!("replicate", node = %node.local.name, %group), to))
-                .collect();
-            // While catching up, pauses after a batch if clients were served meanwhile: the audit log has grown.
-            let (served, proposing) = (|| node.data[&group].machine.audit_head().0, node.propose(group, &command));
-            if let Err(failed) =
-                if is_lagging { crate::replication::share::throttled(served, proposing).await } else { proposing.await }
-            {
-                tracing::debug!(%group, %failed, "foreign changes were not proposed");
-            }
-            let _ = events.send(Event::Settled { batch }).await;
-        });
-    }
-
-    /// Reads and writes a stream until it ends.
-    fn run_stream(&mut self, stream: Box<dyn FrameStream>) {
-        let (mut sink, source) = stream.split();
-        let (requests, mut waiting) = mpsc::channel::<Ask>(REQUESTS_MAX);
-        self.requests = Some(requests);
-        let (events, number) = (self.events.clone(), self.stream);
-        self.streams.spawn(async move {
-            let sending = async {
-                while let Some(request) = waiting.recv().await {
-                    if sink.send(request.encode().into()).await.is_err() {
-                        break;
-                    }
-                }
-            };
-            tokio::select! {
-                biased;
-                () = receive_all(source, &events, number) => {}
-                () = sending => {}
-            }
-            let _ = events.send(Event::Received { stream: number, response: None }).await;
-        });
-    }
-}
-
-/// Returns the action, the origin and the reason for the audit log, or `None` if an alarm is not recorded.
-fn audit_fields(alarm: &Alarm) -> Option<(audit::Action, Origin, String)> {
-    match alarm {
-        Alarm::FromTheFuture { origin, ahead_ms, .. } => {
-            Some((audit::Action::ClockQuarantine, *origin, format!("{ahead_ms} ms ahead of this region")))
-        }
-        Alarm::BrokenChain { origin, sequence } => {
-            Some((audit::Action::ReplicationRefused, *origin, format!("change {sequence} does not continue its chain")))
-        }
-        Alarm::BadChange { origin, sequence } => {
-            Some((audit::Action::ReplicationRefused, *origin, format!("change {sequence} breaks the rules of changes")))
-        }
-        // Requesting the changes again resolves these.
-        Alarm::Hole { .. } | Alarm::CreditExceeded | Alarm::NotCommitted => None,
-    }
-}
-
-async fn receive_all(mut source: Box<dyn FrameSource>, events: &mpsc::Sender<Event>, stream: u64) {
-    while let Ok(Some(frame)) = source.receive().await {
-        let Ok(response) = Answer::decode(&frame) else {
-            tracing::warn!("a region sent an invalid response");
-            return;
-        };
-        if events.send(Event::Received { stream, response: Some(response) }).await.is_err() {
-            return;
-        }
-    }
-}
-
-fn positions(node: &Node, group: GroupId) -> BTreeMap<(PartitionId, Origin), Position> {
-    let all = node.data[&group].machine.positions();
-    let flat = |(partition, origins): (PartitionId, BTreeMap<Origin, Position>)| {
-        origins.into_iter().map(move |(origin, position)| ((partition, origin), position))
+    let is_outdated = tokio::select! {
+        biased;
+        () = route.outdated(node, group, peer) => true,
+        _ = select_all(leading) => false,
     };
-    all.into_iter().flat_map(flat).collect()
+    for puller in &mut pullers {
+        puller.stop().await;
+    }
+    is_outdated
+}
+
+/// Everything that the pullers of a link are started with.
+#[derive(PartialEq)]
+struct Route {
+    /// The incarnation of the peer.
+    incarnation: u16,
+    /// The stream from the peer's same group, then those from its other groups.
+    streams: Vec<Config>,
+}
+
+impl Route {
+    /// Returns `None` if nothing may be pulled.
+    fn of(node: &Node, group: GroupId, peer: RegionId) -> Option<Self> {
+        let topology = node.topology();
+        if !topology.is_source(peer) || !topology.is_source(node.region.id) || topology.nodes_in(peer).is_empty() {
+            return None;
+        }
+        let known = topology.regions.keys().chain(topology.former_regions.keys());
+        let absent: BTreeSet<RegionId> = known.copied().filter(|region| !topology.is_source(*region)).collect();
+        let stream = |from: GroupId, partitions: Option<BTreeSet<PartitionId>>| {
+            // The nodes are tried round robin. Leaders of different groups begin with different nodes.
+            let (mut nodes, voters) = (topology.candidates(peer, from, from.get().into()), topology.voters(peer, from));
+            // Other nodes have the group only while it moves, and each refusal lengthens the pause.
+            if topology.running.is_none() && !voters.is_empty() {
+                nodes.truncate(voters.len());
+            }
+            Config { partitions, absent: absent.clone(), ..Config::new(from, node.region.origin(), peer, nodes) }
+        };
+        let incarnation = inherit::incarnation(node, peer);
+        if !topology.is_adopted() {
+            return Some(Self { incarnation, streams: vec![stream(group, None)] });
+        }
+        let all = (0..node.shape.partitions).map(PartitionId::new);
+        let owned: BTreeSet<PartitionId> = all.filter(|one| node.data[&group].machine.owns(*one)).collect();
+        let others = elsewhere(&topology, group, &owned);
+        let streams = [(group, owned)].into_iter().chain(others).map(|(from, wanted)| stream(from, Some(wanted)));
+        Some(Self { incarnation, streams: streams.collect() })
+    }
+
+    async fn outdated(&self, node: &Node, group: GroupId, peer: RegionId) {
+        let (mut epochs, mut applied) = (node.known.changes(), node.data[&group].machine.changes());
+        while Self::of(node, group, peer).as_ref() == Some(self) {
+            tokio::select! {
+                biased;
+                _ = epochs.changed() => {}
+                Ok(()) = applied.changed() => tokio::time::sleep(CHECK_INTERVAL).await,
+            }
+        }
+    }
+}
+
+/// Returns the other groups in which another region may have partitions that `group` has here.
+fn elsewhere(
+    topology: &Topology,
+    group: GroupId,
+    owned: &BTreeSet<PartitionId>,
+) -> BTreeMap<GroupId, BTreeSet<PartitionId>> {
+    let mut groups = BTreeMap::<GroupId, BTreeSet<PartitionId>>::new();
+    for partition in owned {
+        let former = topology.unsettled.get(partition).into_iter().flatten().copied();
+        for other in former.chain([topology.group_of(*partition)]).filter(|other| *other != group) {
+            groups.entry(other).or_default().insert(*partition);
+        }
+    }
+    groups
 }
 
 #[cfg(test)]
@@ -442,13 +170,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_clock_or_a_broken_chain_does_is_recorded_and_what_heals_is_not() {
-        let origin = Origin { region: RegionId::new(2), incarnation: 0 };
-        let action = |alarm: Alarm| audit_fields(&alarm).map(|(action, ..)| action);
-        let early = Alarm::FromTheFuture { origin, sequence: 7, ahead_ms: 90_000 };
-        assert_eq!(audit_fields(&early).unwrap().2, "90000 ms ahead of this region");
-        assert_eq!(action(early), Some(audit::Action::ClockQuarantine));
-        assert_eq!(action(Alarm::BrokenChain { origin, sequence: 7 }), Some(audit::Action::ReplicationRefused));
-        assert_eq!(action(Alarm::Hole { origin, expected: 1, found: 2 }), None);
+    fn a_moving_partition_is_pulled_from_both_of_its_groups() {
+        let (mut topology, partition) = (Topology::default(), PartitionId::new(0));
+        let (from, to, owned) = (GroupId::new(0), GroupId::new(1), BTreeSet::from([partition]));
+        assert!(elsewhere(&topology, from, &owned).is_empty());
+        topology.layout.moved.insert(partition, to);
+        topology.unsettled.insert(partition, [from].into());
+        assert_eq!(elsewhere(&topology, from, &owned), BTreeMap::from([(to, owned.clone())]));
+        assert_eq!(elsewhere(&topology, to, &owned), BTreeMap::from([(from, owned.clone())]));
     }
 }

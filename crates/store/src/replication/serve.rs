@@ -1,15 +1,19 @@
 //! Serves another region's pull: sends the missing changes within the receiver's credit, and stores acknowledgements.
+//!
+//! The `Defect` branch is a bug that tests plant.
 
+use super::residency;
 use machine::command::Command;
-use model::{GroupId, RegionId};
+use model::{Defect, GroupId, PartitionId, RegionId};
 use replica::Node;
-use replication::serve::{Next, Serve};
+use replication::serve::{Next, Serve, Supply};
 use replication::wire::{Answer, Ask, Vectors};
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use transport::{FrameStream, Peer};
+use transport::{FrameSink, FrameSource, FrameStream, Peer};
 
 /// The minimum interval between two messages that report this region's version vectors (heads) to the receiver.
 const HEADS_INTERVAL: Duration = Duration::from_millis(200);
@@ -17,32 +21,78 @@ const HEADS_INTERVAL: Duration = Duration::from_millis(200);
 const ACKS_MAX: usize = 64;
 /// The pause before a failed proposal of acknowledgements is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// The interval at which an idle stream checks that this node still holds its group.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Serves one stream until it ends.
 pub async fn serve(node: Arc<Node>, peer: Peer, stream: Box<dyn FrameStream>) {
-    let (mut sink, mut source) = stream.split();
+    let (sink, mut source) = stream.split();
     let mut serving = Serve::new(node.region.id, peer.region);
-    // The first message names the group. Any message may carry `durable`: an acknowledgement of stored changes.
-    let Ok(Some(first)) = source.receive().await else { return };
-    let Some(durable) = handle_request(&mut serving, &first) else { return };
-    let Some(group) = serving.group().filter(|group| node.data.contains_key(group)) else { return };
+    // The pull names the group. Any message may carry `durable`: an acknowledgement of stored changes.
+    let (group, durable) = loop {
+        let Ok(Some(frame)) = source.receive().await else { return };
+        let Some(durable) = handle_request(&mut serving, &frame) else { return };
+        if let Some(group) = serving.group() {
+            break (group, durable);
+        }
+    };
+    if !node.data.contains_key(&group) || !node.holds(group) {
+        return;
+    }
     let (acks, acknowledged) = mpsc::channel(ACKS_MAX);
     let storing = store_acks(Arc::clone(&node), group, peer.region, acknowledged);
-    let sending = async {
-        let machine = &node.data[&group].machine;
-        let (mut applied, mut control) = (machine.changes(), node.control.machine.changes());
+    let sending = Sending { node: &node, group, served: served(&node, group, &serving), serving, acks };
+    tokio::select! {
+        biased;
+        _ = sending.run(sink, source, durable) => {}
+        () = storing => {}
+    }
+}
+
+/// Returns the wanted partitions that a group has; `None` for all, until the cluster is adopted.
+fn served(node: &Node, group: GroupId, serving: &Serve) -> Option<BTreeSet<PartitionId>> {
+    let is_owned = |one: &PartitionId| one.get() < node.shape.partitions && node.data[&group].machine.owns(*one);
+    match serving.partitions() {
+        Some(wanted) => Some(wanted.iter().copied().filter(is_owned).collect()),
+        None => node.is_adopted().then(|| (0..node.shape.partitions).map(PartitionId::new).filter(is_owned).collect()),
+    }
+}
+
+/// The source's end of a stream.
+struct Sending<'a> {
+    node: &'a Node,
+    group: GroupId,
+    serving: Serve,
+    /// The partitions with which the stream began. It ends when they change: the next pull has the receiver's versions
+    /// of new ones.
+    served: Option<BTreeSet<PartitionId>>,
+    acks: mpsc::Sender<Vectors>,
+}
+
+impl Sending<'_> {
+    /// Sends until the stream has to end.
+    async fn run(
+        mut self,
+        mut sink: Box<dyn FrameSink>,
+        mut source: Box<dyn FrameSource>,
+        durable: Option<Vectors>,
+    ) -> Option<()> {
+        let (node, group) = (self.node, self.group);
+        let (mut applied, mut control) = (node.data[&group].machine.changes(), node.control.machine.changes());
         let mut sent_heads: Option<Vectors> = None;
         // After `Truncated` the receiver fetches a snapshot. Nothing is sent until its next request.
         let mut is_truncated = false;
         let mut heads_due = tokio::time::Instant::now();
-        if let Some(durable) = durable {
-            let _ = acks.send(durable).await;
-        }
+        self.acknowledge(durable).await?;
         // Each pass sends one response and the heads, if they are new and due. It then waits for a message, a commit, a
         // change of tenants or the heads' turn, but not if it has just sent a response: there may be more.
         loop {
-            let heads = Vectors::clone(&machine.vectors());
-            let next = if is_truncated { None } else { next(&node, group, &mut serving, &heads) };
+            let heads = self.heads();
+            let next = if is_truncated { None } else { next(node, group, &mut self.serving, &heads) };
+            // Checked after the read, because a partition or replica that is being deleted looks truncated.
+            if !self.is_current() {
+                return None;
+            }
             is_truncated |= matches!(next, Some(Next::Truncated { .. }));
             let response = match next {
                 Some(Next::Changes(changes)) => Some(Answer::Changes(changes)),
@@ -50,17 +100,13 @@ pub async fn serve(node: Arc<Node>, peer: Peer, stream: Box<dyn FrameStream>) {
                 Some(Next::Idle | Next::NoCredit) | None => None,
             };
             let is_idle = response.is_none();
-            if let Some(response) = response
-                && sink.send(response.encode().into()).await.is_err()
-            {
-                return;
+            if let Some(response) = response {
+                sink.send(response.encode().into()).await.ok()?;
             }
             let are_heads_sent = sent_heads.as_ref() == Some(&heads);
             if !are_heads_sent && tokio::time::Instant::now() >= heads_due {
                 heads_due = tokio::time::Instant::now() + HEADS_INTERVAL;
-                if sink.send(Answer::Heads(heads.clone()).encode().into()).await.is_err() {
-                    return;
-                }
+                sink.send(Answer::Heads(heads.clone()).encode().into()).await.ok()?;
                 sent_heads = Some(heads);
                 continue;
             }
@@ -68,26 +114,40 @@ pub async fn serve(node: Arc<Node>, peer: Peer, stream: Box<dyn FrameStream>) {
                 biased;
                 // Messages are read even while there are changes to send, so that acknowledgements do not have to wait.
                 frame = source.receive() => {
-                    let Ok(Some(frame)) = frame else { return };
-                    let Some(durable) = handle_request(&mut serving, &frame) else { return };
+                    let frame = frame.ok().flatten()?;
+                    let durable = handle_request(&mut self.serving, &frame)?;
                     is_truncated = false;
-                    if let Some(durable) = durable
-                        && acks.send(durable).await.is_err()
-                    {
-                        return;
-                    }
+                    self.acknowledge(durable).await?;
                 }
-                changed = applied.changed() => if changed.is_err() { return },
-                changed = control.changed() => if changed.is_err() { return },
+                changed = applied.changed() => changed.ok()?,
+                changed = control.changed() => changed.ok()?,
                 () = std::future::ready(()), if !is_idle => {}
                 () = tokio::time::sleep_until(heads_due), if !are_heads_sent => {}
+                () = tokio::time::sleep(CHECK_INTERVAL), if self.served.is_some() => {}
             }
         }
-    };
-    tokio::select! {
-        biased;
-        () = sending => {}
-        () = storing => {}
+    }
+
+    /// Returns the versions of the served partitions. Those without changes are listed too.
+    fn heads(&self) -> Vectors {
+        let all = self.node.data[&self.group].machine.vectors();
+        match &self.served {
+            Some(served) => served.iter().map(|one| (*one, all.get(one).cloned().unwrap_or_default())).collect(),
+            None => Vectors::clone(&all),
+        }
+    }
+
+    fn is_current(&self) -> bool {
+        let (node, peer) = (self.node, self.serving.peer());
+        node.known.with(|topology| topology.is_source(peer) && topology.is_source(node.region.id))
+            && node.holds(self.group)
+            && served(node, self.group, &self.serving) == self.served
+    }
+
+    async fn acknowledge(&self, durable: Option<Vectors>) -> Option<()> {
+        let Some(mut durable) = durable else { return Some(()) };
+        durable.retain(|partition, _| self.served.as_ref().is_none_or(|served| served.contains(partition)));
+        self.acks.send(durable).await.ok()
     }
 }
 
@@ -103,7 +163,7 @@ fn handle_request(serving: &mut Serve, frame: &[u8]) -> Option<Option<Vectors>> 
 fn next(node: &Node, group: GroupId, serving: &mut Serve, heads: &Vectors) -> Option<Next> {
     let machine = &node.data[&group].machine;
     let control = node.control();
-    let unknown = Cell::new(false);
+    let (unknown, topology, peer) = (Cell::new(false), &*control.topology, serving.peer());
     // Works on a copy, which is discarded if it meets an unknown tenant.
     let mut attempt = serving.clone();
     let next = attempt.next(
@@ -115,13 +175,14 @@ fn next(node: &Node, group: GroupId, serving: &mut Serve, heads: &Vectors) -> Op
                 None
             }
         },
-        |tenant, region| match control.tenants.get(&tenant) {
-            // If a tenant is allowed in one region only, its content was never here. A region that lost its disks then
-            // gets the changes without content.
-            Some(tenant) => tenant.allows(region) && tenant.allowed_regions.len() > 1,
+        |change| match control.tenants.get(&change.header.tenant) {
+            Some(_) if machine.has(Defect::LeaverSupplied) && residency::has_left(topology, change, peer) => {
+                Supply::Content
+            }
+            Some(tenant) => residency::supply(topology, tenant, change, node.region.id, peer),
             None => {
                 unknown.set(true);
-                false
+                Supply::Header
             }
         },
     );

@@ -31,7 +31,9 @@ pub async fn run(node: Arc<Node>, links: Arc<Links>) {
             silences.clear();
             continue;
         }
-        for peer in node.cluster().regions.iter().map(|region| region.id).filter(|id| *id != node.region.id) {
+        let peers = peers(&node);
+        silences.retain(|peer, _| peers.contains(peer));
+        for peer in peers {
             if links.views.lock().get(&(group_zero, peer)).is_some_and(|link| link.connected) {
                 silences.remove(&peer);
                 continue;
@@ -43,6 +45,13 @@ pub async fn run(node: Arc<Node>, links: Arc<Links>) {
             }
         }
     }
+}
+
+/// Returns the regions that are expected to have a link. A new one may not have been started yet.
+fn peers(node: &Node) -> Vec<RegionId> {
+    let (topology, here) = (node.topology(), node.region.id);
+    let regions = topology.cluster.regions.iter().map(|region| region.id);
+    regions.filter(|id| *id != here && topology.is_serving(*id) && topology.is_source(here)).collect()
 }
 
 async fn record(node: &Node, group: GroupId, peer: RegionId, silent: Duration) -> bool {

@@ -1,7 +1,8 @@
 //! Snapshot transfer between regions, for a region that lacks changes which were already purged from the change log:
 //! after a long outage, or after it lost all its disks.
 //!
-//! - The *receiver* is the leader of the partition's group in that region; the *source* is any node of another region.
+//! - The *receiver* is the leader of the partition's group in that region; the *source* is a node of another
+//!   region that has the partition.
 //! - A *piece* is a bounded part of the partition's state, with data of at most one tenant. A [`Cursor`] addresses it.
 //! - *Positions* name the last change of each origin that the source had applied when it sent the first piece.
 //! - To *join* a piece is to merge it with the local state. The receiver may have writes that the source lacks, so a
@@ -18,13 +19,13 @@
 //! 5. The receiver adopts the positions ([`adopt`]). If the source may not hold some of the receiver's tenants, this
 //!    waits for snapshots of regions that do. Replication then continues from the change log.
 
-use super::home::nodes_of;
-use super::inherit;
 use super::links::Links;
+use super::{inherit, moved};
 use bytes::Bytes;
 use machine::Defect;
 use machine::command::Command;
 use machine::compat::since;
+use machine::control::Control;
 use machine::snapshot::{
     Cursor, Ends, Piece, Positions, Scope, SnapshotCommand, Summary, Transfer, Unsound, adoptable,
 };
@@ -65,6 +66,9 @@ pub enum SnapshotFailed {
     /// The snapshot lacks tenants whose data is in other regions only.
     #[error("the rest is in regions that have sent no snapshot yet")]
     Incomplete,
+    /// The next attempt begins a new transfer.
+    #[error("the regions of a tenant have changed meanwhile")]
+    Outdated,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -82,6 +86,9 @@ enum RequestOption {
     Summary,
     /// Instead of a piece, the response names the [ends](inherit) of the receiver's incarnations before this one.
     Ends(u16),
+    /// Like `Summary`, in an adopted cluster. The source must have this epoch of the topology, so that both agree on
+    /// the regions of all tenants.
+    Epoch(u64),
 }
 
 fn vector(positions: &Positions) -> VersionVector {
@@ -96,27 +103,41 @@ pub async fn answer(node: &Arc<Node>, links: &Links, peer: &Peer, request: &[u8]
     if let Some(RequestOption::Ends(incarnation)) = option {
         return inherit::serve_end(node, links, Origin::new(peer.region, incarnation), partition).await;
     }
-    let machine = Arc::clone(&node.data.get(&node.group_of_partition(partition))?.machine);
-    if !machine.vector(partition).covers(&seen) {
+    let (control, group) = (node.control(), node.group_of_partition(partition));
+    let epoch = if let Some(RequestOption::Epoch(epoch)) = option { epoch } else { 0 };
+    let data = node.data.get(&group)?;
+    let scope = scope(node, &control, group, partition, peer.region)?;
+    // A tenant may be copied or erased here before this node's control plane shows it.
+    let is_whole = |tenant: &TenantId| {
+        !node.is_adopted() || data.machine.presence(*tenant).is_ok_and(|own| own.is_none_or(|own| own.role.is_whole()))
+    };
+    // Compared before and after the read: the receiver takes records that a piece lacks for deleted.
+    let tenure = || {
+        let is_here = node.holds(group) && data.machine.owns(partition) && scope.tenants.iter().all(is_whole);
+        is_here.then(|| (data.machine.generation(partition), data.group.deletions()))
+    };
+    let before = tenure()?;
+    if epoch != control.topology.epoch || !data.machine.vector(partition).covers(&seen) {
         return None;
     }
-    let scope = scope(node, partition, peer.region)?;
-    let piece = machine.piece(partition, &scope, &at);
+    let piece = data.machine.piece(partition, &scope, &at);
     let (piece, next, summary) =
         piece.inspect_err(|error| tracing::error!(%error, %partition, "a snapshot cannot be read")).ok()?;
+    if tenure() != Some(before) || node.topology().epoch != epoch {
+        return None;
+    }
     Some(Bytes::from(if option.is_some() { encode(&(piece, next, summary)) } else { encode(&(piece, next)) }))
 }
 
 /// Returns the tenants of a partition that a region may receive, or `None` while a tenant with records is unknown here.
-fn scope(node: &Node, partition: PartitionId, to: RegionId) -> Option<Scope> {
-    let control = node.control();
-    let machine = &node.data[&node.group_of_partition(partition)].machine;
+fn scope(node: &Node, control: &Control, group: GroupId, partition: PartitionId, to: RegionId) -> Option<Scope> {
+    let machine = &node.data[&group].machine;
     if !machine.tenants_with_records(partition).ok()?.iter().all(|tenant| control.tenants.contains_key(tenant)) {
         return None;
     }
+    let tenants = tenants_of(node, control, partition);
     let mut scope = Scope::default();
-    for tenant in tenants_of(node, partition).iter().filter(|tenant| tenant.allows(to) && tenant.allows(node.region.id))
-    {
+    for tenant in tenants.iter().filter(|tenant| tenant.allows(to) && tenant.allows(node.region.id)) {
         let fields = control.all_tables(tenant.id).flat_map(|table| {
             let details = control.details(tenant.id, table.id).unwrap_or_default();
             let rules =
@@ -135,30 +156,51 @@ fn scope(node: &Node, partition: PartitionId, to: RegionId) -> Option<Scope> {
     Some(scope)
 }
 
-fn tenants_of(node: &Node, partition: PartitionId) -> Vec<Arc<Tenant>> {
-    let control = node.control();
-    control.tenants.values().filter(|tenant| node.partition_of(tenant.id) == partition).cloned().collect()
+fn tenants_of<'a>(node: &Node, control: &'a Control, partition: PartitionId) -> Vec<&'a Tenant> {
+    control
+        .tenants
+        .values()
+        .map(|tenant| &**tenant)
+        .filter(|tenant| node.partition_of(tenant.id) == partition)
+        .collect()
 }
 
-/// Joins a snapshot of a partition from another region. Continues where an earlier attempt ended.
-pub async fn fetch(node: &Node, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
-    let stored = node.data[&node.group_of_partition(partition)].machine.transfers(partition)?.remove(&from);
+/// Returns the stored transfers, without those that began before a tenant of the partition got its present regions.
+fn transfers(
+    node: &Node,
+    control: &Control,
+    group: GroupId,
+    partition: PartitionId,
+) -> io::Result<BTreeMap<RegionId, Transfer>> {
+    let (mut all, tenants) = (node.data[&group].machine.transfers(partition)?, tenants_of(node, control, partition));
+    all.retain(|_, transfer| moved::is_current(&control.topology, &tenants, transfer));
+    Ok(all)
+}
+
+/// Joins a snapshot of a group's partition from another region. Continues where an earlier attempt ended.
+pub async fn fetch(node: &Node, group: GroupId, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
+    let stored = transfers(node, &node.control(), group, partition)?.remove(&from);
     // Skips the transfer if one is complete but not adopted yet: the rest then has to come from other regions.
-    if stored.is_none_or(|stored| stored.next.is_some() || has_reached(node, partition, &stored)) {
-        transfer(node, from, partition).await?;
+    if stored.is_none_or(|stored| stored.next.is_some() || has_reached(node, group, partition, &stored)) {
+        transfer(node, group, from, partition).await?;
     }
-    adopt(node, from, partition).await
+    adopt(node, group, from, partition).await
 }
 
 /// Joins the remaining pieces of a snapshot, or those of a new one.
-async fn transfer(node: &Node, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
-    let group = node.group_of_partition(partition);
-    let machine = &node.data[&group].machine;
-    let stored = machine.transfers(partition)?.remove(&from).filter(|stored| stored.next.is_some());
-    let mut transfer = stored.unwrap_or_else(|| Transfer::begin(machine.vector(partition)));
+async fn transfer(node: &Node, group: GroupId, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
+    let (machine, mut control) = (&node.data[&group].machine, node.control());
+    let stored = transfers(node, &control, group, partition)?.remove(&from).filter(|stored| stored.next.is_some());
+    let begin = || moved::begin(&control.topology, &tenants_of(node, &control, partition), machine.vector(partition));
+    let mut transfer = stored.unwrap_or_else(begin);
     while let Some(at) = transfer.next.clone() {
+        control = node.control();
+        if !moved::is_current(&control.topology, &tenants_of(node, &control, partition), &transfer) {
+            return Err(SnapshotFailed::Outdated);
+        }
         let is_first = at == Cursor::default();
-        let (mut piece, next) = pull(node, from, &Request { partition, at, seen: vector(&transfer.positions) }).await?;
+        let request = Request { partition, at, seen: vector(&transfer.positions) };
+        let (mut piece, next) = pull(node, &control, from, &request).await?;
         if is_first {
             transfer.positions.clone_from(&piece.positions);
         }
@@ -174,8 +216,8 @@ async fn transfer(node: &Node, from: RegionId, partition: PartitionId) -> Result
 
 /// Returns whether this region has reached a transfer's positions, so that nothing is left to adopt. Its own current
 /// origin always counts as reached.
-fn has_reached(node: &Node, partition: PartitionId, transfer: &Transfer) -> bool {
-    let known = node.data[&node.group_of_partition(partition)].machine.vector(partition);
+fn has_reached(node: &Node, group: GroupId, partition: PartitionId, transfer: &Transfer) -> bool {
+    let known = node.data[&group].machine.vector(partition);
     let is_known = |(origin, sequence)| origin == node.region.origin() || known.get(origin) >= sequence;
     vector(&transfer.positions).iter().all(is_known)
 }
@@ -197,17 +239,20 @@ async fn join(
 
 /// Advances the version vector as far as the joined snapshots allow, until it reaches the positions of `from`. Waits up
 /// to [`OTHERS_WAIT`] for the snapshots of other regions, and fetches one itself if their links make no progress.
-async fn adopt(node: &Node, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
-    let (group, here) = (node.group_of_partition(partition), node.region.id);
+async fn adopt(node: &Node, group: GroupId, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
+    let here = node.region.id;
     let (machine, until) = (&node.data[&group].machine, Instant::now() + OTHERS_WAIT);
     // `before` is the last seen state of transfers and version vector, and `changed` the time at which it changed.
     let (mut ends, mut before, mut changed) = (Ends::new(), (BTreeMap::new(), VersionVector::new()), Instant::now());
     loop {
-        let (tenants, transfers) = (tenants_of(node, partition), machine.transfers(partition)?);
-        let (tenants, known): (Vec<&Tenant>, _) =
-            (tenants.iter().map(Arc::as_ref).collect(), machine.vector(partition));
+        let control = node.control();
+        let (tenants, transfers) =
+            (tenants_of(node, &control, partition), transfers(node, &control, group, partition)?);
+        let known = machine.vector(partition);
         // The positions up to which every tenant's data is here. Past all ends, content may be lost: that is audited.
-        let positions = adoptable(&transfers, &tenants, here, &known, &ends);
+        let mut positions = adoptable(&transfers, &tenants, here, &known, &ends);
+        moved::limit(&control.topology, &tenants, here, &transfers, &mut positions);
+        positions.retain(|origin, position| position.sequence > known.get(*origin));
         if !positions.is_empty() {
             let beyond = inherit::beyond(&positions, &tenants, here, &ends);
             if !beyond.is_empty() {
@@ -216,7 +261,7 @@ async fn adopt(node: &Node, from: RegionId, partition: PartitionId) -> Result<()
             let command = SnapshotCommand::Adopt { partition, positions };
             node.propose_and_apply(group, &Command::Snapshot(command)).await?;
         }
-        let Some(joined) = transfers.get(&from).filter(|transfer| !has_reached(node, partition, transfer)) else {
+        let Some(joined) = transfers.get(&from).filter(|one| !has_reached(node, group, partition, one)) else {
             return Ok(());
         };
         if Instant::now() >= until {
@@ -225,39 +270,49 @@ async fn adopt(node: &Node, from: RegionId, partition: PartitionId) -> Result<()
         // Changes of this region's earlier incarnations are missing. The ends tell how many of them still exist.
         if inherit::lacks(node, &known, &vector(&joined.positions)) && node.control().edition >= since::INHERITANCE {
             let request = Request { partition, at: Cursor::default(), seen: VersionVector::new() };
-            inherit::ask_ends(
-                node,
-                &encode(&(request, RequestOption::Ends(node.region.incarnation))).into(),
-                &mut ends,
-            )
-            .await;
+            let request = Bytes::from(encode(&(request, RequestOption::Ends(node.region.incarnation))));
+            inherit::ask_ends(node, partition, &request, &mut ends).await;
         }
-        // A region that has changes of this region's earlier incarnations which no complete transfer from it covers.
-        let unjoined = ends.iter().find_map(|(region, end)| {
+        let covered = |region: &RegionId| {
             let whole = transfers.get(region).filter(|transfer| transfer.next.is_none());
             let mut covered = whole.map(|transfer| vector(&transfer.positions)).unwrap_or_default();
             covered.join(&known);
-            inherit::lacks(node, &covered, end).then_some(*region)
-        });
+            covered
+        };
+        // A region that has changes of this region's earlier incarnations which no complete transfer from it covers.
+        let unjoined = ends.iter().find(|(id, end)| inherit::lacks(node, &covered(id), end)).map(|(id, _)| *id);
+        // Or one that has a tenant which `from` has left. Its own link may never ask for a snapshot.
+        let (wanted, suppliers) =
+            (vector(&joined.positions), moved::suppliers(&control.topology, &tenants, here, from));
+        let unjoined = unjoined.or_else(|| suppliers.into_iter().find(|region| !covered(region).covers(&wanted)));
         if (&transfers, &known) != (&before.0, &before.1) {
             (before, changed) = ((transfers, known), Instant::now());
         } else if let Some(region) = unjoined.filter(|_| changed.elapsed() >= STALL_TIMEOUT) {
-            transfer(node, region, partition).await?;
+            transfer(node, group, region, partition).await?;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Asks the nodes of a region in turn for a piece, until one passes verification. Returns it with the next cursor.
-async fn pull(node: &Node, region: RegionId, request: &Request) -> Result<(Piece, Option<Cursor>), SnapshotFailed> {
-    let has_summary = node.control().edition >= since::INHERITANCE;
-    let bytes = Bytes::from(if has_summary { encode(&(request, RequestOption::Summary)) } else { encode(request) });
+async fn pull(
+    node: &Node,
+    control: &Control,
+    region: RegionId,
+    request: &Request,
+) -> Result<(Piece, Option<Cursor>), SnapshotFailed> {
+    let option = match control.topology.epoch {
+        0 => (control.edition >= since::INHERITANCE).then_some(RequestOption::Summary),
+        epoch => Some(RequestOption::Epoch(epoch)),
+    };
+    let has_summary = option.is_some();
+    let bytes = Bytes::from(option.map_or_else(|| encode(request), |option| encode(&(request, option))));
     let read = |response: &[u8]| match has_summary {
         true => decode::<(Piece, Option<Cursor>, Summary)>(response).map(|(piece, next, sum)| (piece, next, Some(sum))),
         false => decode(response).map(|(piece, next)| (piece, next, None)),
     };
     let mut failure = SnapshotFailed::Silent;
-    for to in nodes_of(node, region) {
+    for to in node.candidates(region, control.topology.group_of(request.partition)) {
         let response = node.world.link.call(to, Service::Pull, bytes.clone(), PIECE_WAIT).await;
         match response.and_then(|response| read(&response).map_err(|_| LinkError::Refused(to))) {
             Ok((piece, ..)) if !is_permitted(node, &piece, request.partition) => {

@@ -1,0 +1,474 @@
+//! Pulls the changes of one group of another region, while this node leads the group that takes them.
+//!
+//! The protocol is the state machine [`Inbox`]. A [`Puller`] feeds it inputs (responses, commits, ticks) and executes
+//! its effects (open a stream, send, propose, fetch a snapshot). A *position* is the last applied change of one origin
+//! in one partition. A region's *incarnation* rises when it is restored without its disks; the link then starts anew.
+
+use super::links::{LinkView, Links};
+use super::{inherit, receive, snapshot};
+use machine::command::Command;
+use machine::draft::AuditDraft;
+use model::{GroupId, Origin, PartitionId, RegionId};
+use parking_lot::Mutex;
+use replica::Node;
+use replica::telemetry::trace;
+use replication::inbox::{Alarm, Config, Effect, Inbox, Input, Now, State};
+use replication::wire::{Answer, Ask};
+use replication::{Change, Position};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use transport::{FrameSource, FrameStream, LinkError, Service};
+
+/// The maximum number of inputs waiting for the inbox. If there are more, the stream waits.
+const INPUTS_MAX: usize = 64;
+/// The maximum number of messages waiting to be sent on a stream.
+const REQUESTS_MAX: usize = 256;
+/// The minimum interval at which an alarm about the same origin is logged and recorded.
+const ALARM_INTERVAL: Duration = Duration::from_secs(15 * 60);
+/// The time for which a peer may be ahead in this region's own changes: a new leader may not have applied them yet.
+const LOSS_GRACE: Duration = Duration::from_secs(3);
+/// The pause before an interrupted snapshot is resumed.
+const FETCH_RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The interval at which other links are checked if nothing else happens.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The events that a link's tasks send to its [`Puller`]. Streams are numbered, so that late events of old streams are
+/// ignored. A `response` of `None` ends a stream, `Settled` a proposal, and `Fetched` a snapshot attempt.
+enum Event {
+    Opened { stream: u64, opened: Result<Box<dyn FrameStream>, LinkError> },
+    Received { stream: u64, response: Option<Answer> },
+    Settled { batch: u64 },
+    Fetched,
+}
+
+/// The partitions in which a link has not caught up yet. Its pullers share them.
+pub(super) type Pending = Arc<Mutex<BTreeSet<PartitionId>>>;
+
+pub(super) struct Puller {
+    node: Arc<Node>,
+    links: Arc<Links>,
+    group: GroupId,
+    peer: RegionId,
+    incarnation: u16,
+    /// Whether it pulls from the peer's same group. Only that puller publishes the state of the link.
+    is_main: bool,
+    /// The partitions that it pulls; `None` until the cluster is adopted.
+    partitions: Option<BTreeSet<PartitionId>>,
+    pending: Pending,
+    inbox: Inbox,
+    /// The committed positions that the inbox has been given.
+    known: BTreeMap<(PartitionId, Origin), Position>,
+    /// Whether this group has an open link to each third region.
+    reachable: BTreeMap<RegionId, bool>,
+    stream: u64,
+    requests: Option<mpsc::Sender<Ask>>,
+    events: mpsc::Sender<Event>,
+    receiver: Option<mpsc::Receiver<Event>>,
+    tasks: JoinSet<()>,
+    streams: JoinSet<()>,
+    /// The times at which alarms were last recorded.
+    recorded: BTreeMap<(audit::Action, Origin), Instant>,
+    /// The sequence number of the last of this region's own changes that the peer has, by partition.
+    peer_heads: BTreeMap<PartitionId, u64>,
+    /// The time since which the peer has more of them than this region.
+    behind_since: Option<Instant>,
+}
+
+impl Puller {
+    /// Creates a puller for a group here and an incarnation of the peer.
+    pub(super) fn new(
+        node: Arc<Node>,
+        links: Arc<Links>,
+        (group, incarnation): (GroupId, u16),
+        config: Config,
+        pending: Pending,
+    ) -> Self {
+        let (peer, is_main, partitions) = (config.peer, config.group == group, config.partitions.clone());
+        let known = positions(&node, group, partitions.as_ref());
+        let inbox =
+            Inbox::new(config, known.iter().map(|((partition, origin), position)| (*partition, *origin, *position)));
+        let (events, receiver) = mpsc::channel(INPUTS_MAX);
+        Self {
+            incarnation,
+            is_main,
+            partitions,
+            pending,
+            node,
+            links,
+            group,
+            peer,
+            inbox,
+            known,
+            reachable: BTreeMap::new(),
+            stream: 0,
+            requests: None,
+            events,
+            receiver: Some(receiver),
+            tasks: JoinSet::new(),
+            streams: JoinSet::new(),
+            recorded: BTreeMap::new(),
+            peer_heads: BTreeMap::new(),
+            behind_since: None,
+        }
+    }
+
+    fn now(&self) -> Now {
+        let clock = &self.node.world.clock;
+        Now { wall_ms: clock.wall_ms(), monotonic_ms: u64::try_from(clock.monotonic().as_millis()).unwrap_or(u64::MAX) }
+    }
+
+    /// Pulls until this node no longer leads the group, the peer has a new incarnation, or the cluster is adopted.
+    pub(super) async fn lead(&mut self) {
+        let data = &self.node.data[&self.group];
+        let (mut status, mut applied) = (data.group.changes(), data.machine.changes());
+        let mut receiver = self.receiver.take().expect("the receiver is taken once");
+        self.step(Input::Tick);
+        // The link's view must exist before any of its pullers proposes.
+        if self.partitions.is_some() {
+            self.sync_links();
+        }
+        while self.is_current() {
+            let pause = match self.inbox.next_deadline() {
+                Some(deadline) => {
+                    Duration::from_millis(deadline.saturating_sub(self.now().monotonic_ms)).min(POLL_INTERVAL)
+                }
+                None => POLL_INTERVAL,
+            };
+            tokio::select! {
+                biased;
+                changed = status.changed() => {
+                    if changed.is_err() || !self.node.data[&self.group].group.is_leader() {
+                        return;
+                    }
+                }
+                changed = applied.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                    self.feed_committed();
+                }
+                Some(event) = receiver.recv() => self.handle_event(event),
+                () = tokio::time::sleep(pause) => {
+                    self.detect_loss();
+                    self.step(Input::Tick);
+                }
+            }
+            self.sync_links();
+            while self.tasks.try_join_next().is_some() {}
+        }
+    }
+
+    fn is_current(&self) -> bool {
+        inherit::incarnation(&self.node, self.peer) == self.incarnation
+            && self.node.is_adopted() == self.partitions.is_some()
+    }
+
+    /// Ends its tasks. Whatever they have proposed is in the queue of the group then.
+    pub(super) async fn stop(&mut self) {
+        self.streams.abort_all();
+        self.tasks.shutdown().await;
+    }
+
+    fn handle_event(&mut self, event: Event) {
+        match event {
+            Event::Opened { stream, opened } if stream == self.stream => match opened {
+                Ok(opened) => {
+                    self.run_stream(opened);
+                    self.step(Input::Connected);
+                }
+                Err(_) => self.step(Input::Disconnected),
+            },
+            Event::Received { stream, response } if stream == self.stream => match response {
+                Some(response) => {
+                    if let Answer::Heads(heads) = &response {
+                        let own = self.node.region.origin();
+                        self.peer_heads.extend(heads.iter().map(|(partition, head)| (*partition, head.get(own))));
+                        self.detect_loss();
+                    }
+                    self.step(Input::Answer(response));
+                }
+                None => {
+                    self.requests = None;
+                    self.step(Input::Disconnected);
+                }
+            },
+            Event::Settled { batch } => {
+                self.feed_committed();
+                self.step(Input::Settled { batch });
+            }
+            Event::Fetched => {
+                self.feed_committed();
+                self.step(Input::BootstrapEnded);
+            }
+            Event::Opened { .. } | Event::Received { .. } => {}
+        }
+    }
+
+    /// Passes the positions that were committed since the last call to the inbox.
+    fn feed_committed(&mut self) {
+        let now = positions(&self.node, self.group, self.partitions.as_ref());
+        let moved: Vec<_> = now
+            .iter()
+            .filter(|(key, position)| self.known.get(*key) != Some(*position))
+            .map(|((partition, origin), position)| (*partition, *origin, *position))
+            .collect();
+        self.known = now;
+        if !moved.is_empty() {
+            self.step(Input::Committed(moved));
+        }
+    }
+
+    /// Reports to the inbox which third regions this group can reach directly, and publishes the state of this link.
+    fn sync_links(&mut self) {
+        let others: Vec<(RegionId, bool)> = {
+            let cluster = self.node.cluster();
+            let links = self.links.views.lock();
+            let regions = cluster.regions.iter().map(|region| region.id);
+            let third = regions.filter(|region| *region != self.peer && *region != self.node.region.id);
+            third.map(|region| (region, links.get(&(self.group, region)).is_some_and(|link| link.connected))).collect()
+        };
+        for (region, up) in others {
+            if self.reachable.insert(region, up) != Some(up) {
+                self.step(if up { Input::SourceUp(region) } else { Input::SourceDown(region) });
+            }
+        }
+        let is_level = self.has_caught_up();
+        if !self.is_main {
+            return;
+        }
+        let (state, connected, behind) = (self.inbox.state(), self.inbox.is_connected(), self.inbox.lag());
+        let mut links = self.links.views.lock();
+        let before = links.get(&(self.group, self.peer)).copied();
+        let since_ms = match before {
+            Some(view) if view.state == state => view.since_ms,
+            _ => self.node.world.clock.wall_ms(),
+        };
+        let has_caught_up = is_level || before.is_some_and(|view| view.has_caught_up);
+        let view = LinkView { state, connected, behind, has_caught_up, since_ms, incarnation: self.incarnation };
+        links.insert((self.group, self.peer), view);
+    }
+
+    /// Returns whether the link has caught up in all its partitions, whichever of the peer's groups has served them.
+    fn has_caught_up(&self) -> bool {
+        let (mut pending, is_level) = (self.pending.lock(), self.inbox.has_caught_up());
+        if is_level && !pending.is_empty() {
+            for partition in self.inbox.served() {
+                pending.remove(&partition);
+            }
+        }
+        is_level && pending.is_empty()
+    }
+
+    /// Detects that this region's disks were lost or restored from an old copy: another region then has more of this
+    /// region's changes than the region itself. New changes would reuse sequence numbers, and other regions would
+    /// ignore them without notice.
+    fn detect_loss(&mut self) {
+        let own = self.node.region.origin();
+        let has = |partition| self.known.get(&(partition, own)).map_or(0, |position| position.sequence);
+        // A partition that has moved to another group takes its positions along.
+        let is_owned = |partition| self.partitions.is_none() || self.node.data[&self.group].machine.owns(partition);
+        let lacks = self.peer_heads.iter().any(|(partition, head)| has(*partition) < *head && is_owned(*partition));
+        // Only a leader with a quorum can tell. After the grace period, setting `forgotten` stops the node.
+        if !lacks || !self.node.data[&self.group].group.is_led() {
+            self.behind_since = None;
+        } else if self.behind_since.get_or_insert_with(Instant::now).elapsed() >= LOSS_GRACE {
+            let _ = self.links.forgotten.set(self.node.region_name(self.peer));
+        }
+    }
+
+    fn step(&mut self, input: Input) {
+        let mut effects = Vec::new();
+        self.inbox.step(self.now(), input, &mut effects);
+        for effect in effects {
+            self.execute(effect);
+        }
+    }
+
+    fn execute(&mut self, effect: Effect) {
+        match effect {
+            Effect::Open(to) => {
+                self.stream += 1;
+                self.requests = None;
+                self.streams.abort_all();
+                let (link, events, stream) = (Arc::clone(&self.node.world.link), self.events.clone(), self.stream);
+                self.streams.spawn(async move {
+                    let opened = link.open(to, Service::Pull).await;
+                    let _ = events.send(Event::Opened { stream, opened }).await;
+                });
+            }
+            Effect::Close => {
+                self.stream += 1;
+                self.requests = None;
+                self.streams.abort_all();
+            }
+            Effect::Send(request) => {
+                // If the queue is full, nothing has been sent for a long time. The stream then ends by itself.
+                if self.requests.as_ref().is_none_or(|requests| requests.try_send(request).is_err()) {
+                    self.requests = None;
+                }
+            }
+            Effect::Propose { batch, changes } => self.propose(batch, changes),
+            Effect::FetchSnapshot(partition) => self.fetch(partition),
+            Effect::Alarm(alarm) => self.alarm(alarm),
+        }
+    }
+
+    /// Gets a snapshot of a partition whose missing changes the other region no longer has.
+    fn fetch(&mut self, partition: PartitionId) {
+        self.step(Input::BootstrapBegan);
+        let (node, group, from, events) = (Arc::clone(&self.node), self.group, self.peer, self.events.clone());
+        self.tasks.spawn(async move {
+            let name = node.region_name(from);
+            tracing::info!(%partition, from = name, "the missing changes were purged: fetching a snapshot");
+            match snapshot::fetch(&node, group, from, partition).await {
+                Ok(()) => tracing::info!(%partition, from = name, "the snapshot is merged"),
+                Err(error) => {
+                    tracing::warn!(%partition, from = name, %error, "the snapshot is incomplete; retrying");
+                    tokio::time::sleep(FETCH_RETRY_PAUSE).await;
+                }
+            }
+            let _ = events.send(Event::Fetched).await;
+        });
+    }
+
+    fn alarm(&mut self, alarm: Alarm) {
+        let (group, from) = (self.group.name(), self.node.region_name(self.peer));
+        let Some((action, origin, why)) = audit_fields(&alarm) else {
+            tracing::debug!(group, from, ?alarm, "the stream restarts");
+            return;
+        };
+        let now = Instant::now();
+        let last = self.recorded.insert((action.clone(), origin), now);
+        if let Some(last) = last.filter(|last| now.duration_since(*last) < ALARM_INTERVAL) {
+            self.recorded.insert((action, origin), last);
+            return;
+        }
+        let fault = if action == audit::Action::ClockQuarantine { "stamped in the future" } else { "rejected" };
+        tracing::warn!(group, from, why, "changes of {} are {fault}", self.node.region_name(origin.region));
+        let draft = AuditDraft {
+            refused: Some(why),
+            resource: Some(format!("regions/{}", self.node.region_name(origin.region))),
+            node: self.node.local.id,
+            ..AuditDraft::new(action)
+        };
+        let (node, group) = (Arc::clone(&self.node), self.group);
+        self.tasks.spawn(async move {
+            if let Err(failed) = node.propose(group, &Command::Audit(draft)).await {
+                let group = group.name();
+                tracing::error!(group, %failed, "an alarm of replication could not be recorded");
+            }
+        });
+    }
+
+    fn propose(&mut self, batch: u64, changes: Vec<Change>) {
+        let (control, from) = (self.node.control(), self.peer);
+        let traces: Vec<_> = changes.iter().filter_map(|change| change.body()?.trace).collect();
+        let is_lagging = self.inbox.state() == State::Lagging;
+        let (node, group, events) = (Arc::clone(&self.node), self.group, self.events.clone());
+        self.tasks.spawn(async move {
+            // The spans end when the changes are durable here.
+            let _followed: Vec<tracing::Span> = traces
+                .into_iter()
+                .map(|to| trace::followed(tracing::debug_span!("replicate", node = %node.local.name, %group), to))
+                .collect();
+            let Some(changes) = receive::checked(&node, control, changes).await else {
+                let _ = events.send(Event::Settled { batch }).await;
+                return;
+            };
+            let command = Command::Foreign { from, changes };
+            // While catching up, pauses after a batch if clients were served meanwhile: the audit log has grown.
+            let (served, proposing) = (|| node.data[&group].machine.audit_head().0, node.propose(group, &command));
+            if let Err(failed) =
+                if is_lagging { crate::replication::share::throttled(served, proposing).await } else { proposing.await }
+            {
+                tracing::debug!(%group, %failed, "foreign changes were not proposed");
+            }
+            let _ = events.send(Event::Settled { batch }).await;
+        });
+    }
+
+    /// Reads and writes a stream until it ends.
+    fn run_stream(&mut self, stream: Box<dyn FrameStream>) {
+        let (mut sink, source) = stream.split();
+        let (requests, mut waiting) = mpsc::channel::<Ask>(REQUESTS_MAX);
+        self.requests = Some(requests);
+        let (events, number) = (self.events.clone(), self.stream);
+        self.streams.spawn(async move {
+            let sending = async {
+                while let Some(request) = waiting.recv().await {
+                    if sink.send(request.encode().into()).await.is_err() {
+                        break;
+                    }
+                }
+            };
+            tokio::select! {
+                biased;
+                () = receive_all(source, &events, number) => {}
+                () = sending => {}
+            }
+            let _ = events.send(Event::Received { stream: number, response: None }).await;
+        });
+    }
+}
+
+/// Returns the action, the origin and the reason for the audit log, or `None` if an alarm is not recorded.
+fn audit_fields(alarm: &Alarm) -> Option<(audit::Action, Origin, String)> {
+    match alarm {
+        Alarm::FromTheFuture { origin, ahead_ms, .. } => {
+            Some((audit::Action::ClockQuarantine, *origin, format!("{ahead_ms} ms ahead of this region")))
+        }
+        Alarm::BrokenChain { origin, sequence } => {
+            Some((audit::Action::ReplicationRefused, *origin, format!("change {sequence} does not continue its chain")))
+        }
+        Alarm::BadChange { origin, sequence } => {
+            Some((audit::Action::ReplicationRefused, *origin, format!("change {sequence} breaks the rules of changes")))
+        }
+        // Requesting the changes again resolves these.
+        Alarm::Hole { .. } | Alarm::CreditExceeded | Alarm::NotCommitted => None,
+    }
+}
+
+async fn receive_all(mut source: Box<dyn FrameSource>, events: &mpsc::Sender<Event>, stream: u64) {
+    while let Ok(Some(frame)) = source.receive().await {
+        let Ok(response) = Answer::decode(&frame) else {
+            tracing::warn!("a region sent an invalid response");
+            return;
+        };
+        if events.send(Event::Received { stream, response: Some(response) }).await.is_err() {
+            return;
+        }
+    }
+}
+
+fn positions(
+    node: &Node,
+    group: GroupId,
+    only: Option<&BTreeSet<PartitionId>>,
+) -> BTreeMap<(PartitionId, Origin), Position> {
+    let mut all = node.data[&group].machine.positions();
+    all.retain(|partition, _| only.is_none_or(|only| only.contains(partition)));
+    let flat = |(partition, origins): (PartitionId, BTreeMap<Origin, Position>)| {
+        origins.into_iter().map(move |(origin, position)| ((partition, origin), position))
+    };
+    all.into_iter().flat_map(flat).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_clock_or_a_broken_chain_does_is_recorded_and_what_heals_is_not() {
+        let origin = Origin { region: RegionId::new(2), incarnation: 0 };
+        let action = |alarm: Alarm| audit_fields(&alarm).map(|(action, ..)| action);
+        let early = Alarm::FromTheFuture { origin, sequence: 7, ahead_ms: 90_000 };
+        assert_eq!(audit_fields(&early).unwrap().2, "90000 ms ahead of this region");
+        assert_eq!(action(early), Some(audit::Action::ClockQuarantine));
+        assert_eq!(action(Alarm::BrokenChain { origin, sequence: 7 }), Some(audit::Action::ReplicationRefused));
+        assert_eq!(action(Alarm::Hole { origin, expected: 1, found: 2 }), None);
+    }
+}

@@ -1,0 +1,43 @@
+//! Enforces data residency on the changes that a region has pulled, before it proposes them.
+//!
+//! The `Defect` branch is a bug that tests plant.
+
+use super::residency::{self, Intake};
+use machine::control::Control;
+use model::Defect;
+use replica::Node;
+use replication::Change;
+use std::sync::Arc;
+
+/// Pairs each change with whether this region needs its content. Returns `None` if that cannot be decided now.
+pub(super) async fn checked(
+    node: &Node,
+    mut control: Arc<Control>,
+    changes: Vec<Change>,
+) -> Option<Vec<(Change, bool)>> {
+    // Content that is passed over never comes again, so an outdated list of the tenant's regions must not decide that.
+    if node.is_adopted() && passes_over(node, &control, &changes) {
+        node.confirmed_now().await?;
+        control = node.control();
+    }
+    let paired = changes.into_iter().map(|change| match intake(node, &control, &change) {
+        Intake::Content => (change, true),
+        Intake::Dropped => (change.withheld(), false),
+        Intake::Header | Intake::Skipped => (change, false),
+    });
+    Some(paired.collect())
+}
+
+/// Returns whether this region would go on without content that was sent, or that another region has written for it.
+fn passes_over(node: &Node, control: &Control, changes: &[Change]) -> bool {
+    let mut foreign = changes.iter().filter(|change| change.header.origin.region != node.region.id);
+    foreign.any(|change| matches!(intake(node, control, change), Intake::Dropped | Intake::Skipped))
+}
+
+fn intake(node: &Node, control: &Control, change: &Change) -> Intake {
+    let (topology, here) = (&*control.topology, node.region.id);
+    if node.home().machine.has(Defect::LeaverSupplied) && residency::has_left(topology, change, here) {
+        return Intake::Content;
+    }
+    residency::intake(topology, control.tenants.get(&change.header.tenant).map(Arc::as_ref), change, here)
+}
