@@ -1,0 +1,90 @@
+//! The route that lists the known losses of fenced regions. They were recorded with each cut.
+
+use super::roster::fence_of;
+use super::standing::furthest;
+use crate::manager::Manager;
+use api::ApiResult;
+use api::extract::{NoQuery, State};
+use api::response::json;
+use api::types::{CutPosition, LossList, RegionLoss, TenantLoss, Who};
+use axum::response::Response;
+use http::StatusCode;
+use identity::Action;
+use machine::control::Control;
+use model::topology::{Cuts, Losses, MissingChanges};
+use model::{RegionId, TenantId};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+const RESOURCE: &str = "topology/losses";
+const NOTICE: &str = "This is a lower bound. A change that reached no other region leaves no trace, and a region that \
+                      is cut off goes on accepting writes.";
+
+pub(crate) fn router() -> OpenApiRouter<Arc<Manager>> {
+    OpenApiRouter::new().routes(routes!(list_losses))
+}
+
+/// List the known losses of regions
+///
+/// It has each region that is fenced or forgotten, or has returned. The losses are a lower bound.
+#[utoipa::path(get, path = "/v1/topology/losses", tag = "cluster", responses((status = 200, body = LossList)))]
+async fn list_losses(topic: State<Manager>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    topic.node.permit(&who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+    topic.node.viewed(&who, RESOURCE).await?;
+    json(StatusCode::OK, &list(&topic.node.control()))
+}
+
+pub(super) fn list(control: &Control) -> LossList {
+    let topology = &control.topology;
+    let fenced = topology.regions.keys().filter(|region| !topology.is_source(**region));
+    let forgotten = topology.former_regions.iter().filter(|(_, former)| former.cuts.is_some()).map(|(id, _)| id);
+    let regions: BTreeSet<RegionId> = fenced.chain(forgotten).chain(topology.losses.keys()).copied().collect();
+    LossList { regions: regions.into_iter().map(|region| of_region(control, region)).collect(), notice: NOTICE.into() }
+}
+
+fn of_region(control: &Control, region: RegionId) -> RegionLoss {
+    let topology = &control.topology;
+    let (fence, former) = (fence_of(topology, region), topology.former_regions.get(&region));
+    let fenced_ms = fence.map(|(at_ms, _)| at_ms).or(former.map(|former| former.at_ms)).unwrap_or(0);
+    let unknown = || Losses { fenced_ms, ..Losses::default() };
+    let mut losses = topology.losses.get(&region).cloned().unwrap_or_else(unknown);
+    let (state, cuts) = match (fence, former) {
+        (Some((_, cuts)), _) => (if cuts.is_empty() { "fencing" } else { "fenced" }, Some(cuts)),
+        (None, Some(former)) => ("forgotten", former.cuts.as_ref()),
+        (None, None) => ("unfenced", None),
+    };
+    if cuts.is_none() {
+        losses.missing.clear();
+        losses.only_there.clear();
+    }
+    let name = |id: &TenantId| control.tenants.get(id).map_or_else(|| id.to_string(), |tenant| tenant.name.clone());
+    let of_tenant = |(id, one): (&TenantId, &MissingChanges)| TenantLoss {
+        tenant: name(id),
+        changes: one.count,
+        first_ms: one.first_ms,
+        last_ms: one.last_ms,
+    };
+    RegionLoss {
+        region: topology.region_name(region),
+        state: state.into(),
+        fenced_ms: losses.fenced_ms,
+        forgotten_ms: former.map(|former| former.at_ms),
+        last_change_ms: losses.last_ms,
+        cut: cuts.map(positions).unwrap_or_default(),
+        missing: losses.missing.iter().map(of_tenant).collect(),
+        only_there: losses.only_there.iter().map(name).collect(),
+        late_changes: losses.late_changes,
+    }
+}
+
+fn positions(cuts: &Cuts) -> Vec<CutPosition> {
+    let mut positions = Vec::new();
+    for (partition, vector) in furthest(cuts.values()) {
+        for (origin, sequence) in vector.iter() {
+            positions.push(CutPosition { partition: partition.get(), incarnation: origin.incarnation, sequence });
+        }
+    }
+    positions
+}

@@ -1,0 +1,172 @@
+//! Removes a region that runs, or one that has never served.
+
+use super::cut::lagging;
+use super::roster::{self, name_of, names, other_fenced, others, residents, strike_region};
+use super::standing::{self, Awaited, require};
+use crate::manager::Manager;
+use crate::nodes::{set_state, strike_off};
+use crate::place::refill_control;
+use crate::plan::{Facts, Plan, Refusal, Step, group_waits};
+use futures::future::join_all;
+use machine::control::topology::Update;
+use model::topology::{NodeState, RegionState, Running};
+use model::{GroupId, NodeId, RegionId, Topology};
+use replica::Node;
+use replica::call::{Call, Calls};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use transport::Peer;
+
+/// The number of times that one round checks whether the other regions have reached the same goal. The region's own
+/// tasks go on writing, so a new goal each time might never be met.
+const CHECKS: usize = 10;
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Asks a node of a leaving region to store the reads and counts that only it has, while its groups have a quorum.
+#[derive(Serialize, Deserialize)]
+struct Flush;
+
+impl Call for Flush {
+    const NAME: &'static str = "regions.flush";
+    const TIMEOUT: Duration = Duration::from_secs(20);
+    const CROSSES_REGIONS: bool = true;
+    type Response = ();
+}
+
+pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, flush);
+}
+
+/// Refuses until this node knows that its region leaves, and so refuses writes.
+async fn flush(node: Arc<Node>, _: Peer, _: Flush) -> Option<()> {
+    let is_leaving = node.topology().regions.get(&node.region.id) == Some(&RegionState::Leaving);
+    if is_leaving {
+        crate::leave::flush(&node).await;
+    }
+    is_leaving.then_some(())
+}
+
+fn is_joining(topology: &Topology, region: RegionId) -> bool {
+    matches!(topology.regions.get(&region), Some(RegionState::Joining { .. }))
+}
+
+fn require_no_tenant(facts: Facts<'_>, region: RegionId) -> Result<(), Refusal> {
+    let name = facts.topology.region_name(region);
+    let refusal = |all| format!("these tenants have region {name}: {all}; move them, or wait until they are erased");
+    names(&residents(facts.control, region)).map_or(Ok(()), |all| Err(refusal(all)))
+}
+
+pub(super) fn plan(facts: Facts<'_>, region: RegionId) -> Result<Plan, Refusal> {
+    let (topology, name) = (facts.topology, name_of(facts.topology, region)?);
+    let mut plan = Plan::new(format!("remove region {name}"), topology.next());
+    if !topology.is_source(region) {
+        return Err(format!("region {name} is fenced: unfence it first, or forget it"));
+    }
+    if others(topology, region).is_empty() {
+        return Err(format!("{name} is the last region that serves"));
+    }
+    require_no_tenant(facts, region)?;
+    if is_joining(topology, region) {
+        for node in topology.nodes_in(region).into_iter().filter(|node| !facts.survey.is_reachable(*node)) {
+            plan.warnings.push(format!("{} does not respond, and cannot destroy its key", topology.node_name(node)));
+        }
+    } else {
+        if let Some(fenced) = other_fenced(topology, region).first() {
+            return Err(format!("region {} is fenced: unfence or forget it first", topology.region_name(*fenced)));
+        }
+        roster::require_all_nodes(facts, region)?;
+        plan.update.topology.regions.insert(region, RegionState::Leaving);
+        refill_control(&mut plan.update.topology, facts.survey, None);
+        plan.steps.push(format!("{name} refuses writes, and the other regions take its last changes"));
+        plan.warnings.push(format!(
+            "the audit logs and the archive of events of {name} go with it: export them first, or keep its backups"
+        ));
+    }
+    plan.steps.push(format!("the nodes of {name} destroy their keys and their data, and stop"));
+    plan.steps.push(format!("refuse {name} for good"));
+    Ok(plan)
+}
+
+/// Returns the nodes that have not reported their keys, once all of the region were told to destroy them.
+fn unreported(topology: &Topology, region: RegionId) -> Option<Vec<NodeId>> {
+    let mut nodes = topology.nodes_in(region);
+    let are_told = nodes.iter().all(|node| topology.state_of(*node) == Some(NodeState::Leaving));
+    nodes.retain(|node| topology.members.get(node).is_some_and(|member| member.destruction.is_none()));
+    are_told.then_some(nodes)
+}
+
+pub(super) async fn step(manager: &Manager, facts: Facts<'_>, region: RegionId) -> Awaited<Step> {
+    let topology = facts.topology;
+    if let Some(nodes) = unreported(topology, region) {
+        require(nodes.iter().map(|node| format!("{} destroys its key", topology.node_name(*node))).collect())?;
+        return Ok(Step::finish(strike_region(facts, region, None)));
+    }
+    if !is_joining(topology, region) {
+        // A tenant may have been created between the plan and its commit.
+        require_no_tenant(facts, region).map_err(|refusal| vec![refusal])?;
+        if let Some(probes) = facts.control.probe_tenant
+            && let Some(step) = crate::tenants::leave_step(manager, facts, probes, region).await
+        {
+            return Ok(step);
+        }
+        require(group_waits(facts, region, GroupId::CONTROL))?;
+        hand_over(manager, facts, region).await?;
+    }
+    let mut next = topology.next();
+    for node in topology.nodes_in(region) {
+        // A node of a new region may never have been started.
+        match is_joining(topology, region) && !facts.survey.is_reachable(node) {
+            true => strike_off(&mut next, node, facts.now_ms),
+            false => set_state(&mut next, node, NodeState::Leaving),
+        }
+    }
+    if next.nodes_in(region).is_empty() {
+        return Ok(Step::finish(strike_region(facts, region, None)));
+    }
+    Ok(Step::next_stage(next, format!("region {} has nothing that the others lack", topology.region_name(region))))
+}
+
+async fn flush_all(node: &Node, topology: &Topology, region: RegionId) -> Awaited<()> {
+    let (nodes, mut asked) = (topology.nodes_in(region), Vec::new());
+    for id in &nodes {
+        asked.push(node.call(*id, &Flush));
+    }
+    let responses = join_all(asked).await;
+    let unflushed = nodes.iter().zip(responses).filter(|(_, response)| response.is_err());
+    require(unflushed.map(|(id, _)| format!("{} stores its last reads", topology.node_name(*id))).collect())
+}
+
+/// Succeeds once the other regions have all that a region had after its nodes had stopped taking writes.
+async fn hand_over(manager: &Manager, facts: Facts<'_>, region: RegionId) -> Awaited<()> {
+    let topology = facts.topology;
+    flush_all(&manager.node, topology, region).await?;
+    let (goal, heirs) = (standing::of_region(manager, facts, region, None).await?, others(topology, region));
+    let mut waiting = Vec::new();
+    for _ in 0..CHECKS {
+        let has = standing::of_regions(manager, facts, &heirs, None).await?;
+        waiting = lagging(topology, region, &has, |_| goal.clone());
+        if waiting.is_empty() {
+            break;
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+    require(waiting)
+}
+
+pub(super) fn cancel(facts: Facts<'_>, running: &Running, region: RegionId) -> Result<Update, Refusal> {
+    if let Some(nodes) = unreported(facts.topology, region) {
+        if nodes.is_empty() || nodes.iter().any(|node| facts.survey.is_reachable(*node)) {
+            return Err(format!("the nodes of {} were told to destroy their keys", facts.topology.region_name(region)));
+        }
+        // A node that has died would block all further changes. Its record then says that its disk may be readable.
+        return Ok(strike_region(facts, region, None));
+    }
+    let mut next = facts.topology.next();
+    crate::tenants::abandon(&mut next);
+    if !is_joining(&next, region) {
+        next.regions.remove(&region);
+        next.layout.control.clone_from(&running.before.control);
+    }
+    Ok(next.into())
+}

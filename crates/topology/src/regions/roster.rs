@@ -1,0 +1,113 @@
+//! Questions about a region's nodes and tenants, and its removal from the topology. Nothing here does input or output.
+
+use crate::nodes::strike_off;
+use crate::plan::{Facts, Refusal};
+use machine::control::Control;
+use machine::control::erasure::Subject;
+use machine::control::topology::Update;
+use model::topology::{Cuts, FormerRegion, RegionState};
+use model::{NodeId, RegionId, Tenant, TenantId, Topology};
+use std::collections::BTreeMap;
+
+/// The number of tenants that a message names.
+const NAMES_MAX: usize = 20;
+
+/// Returns the name of a region that is in the cluster.
+pub(super) fn name_of(topology: &Topology, region: RegionId) -> Result<String, Refusal> {
+    let name = topology.region_name(region);
+    topology.cluster.region(region).map(|_| name.clone()).ok_or(format!("region {name} is not in the cluster"))
+}
+
+/// Returns the other regions that serve.
+pub(super) fn others(topology: &Topology, region: RegionId) -> Vec<RegionId> {
+    let all = topology.cluster.regions.iter().map(|other| other.id);
+    all.filter(|other| *other != region && topology.is_serving(*other)).collect()
+}
+
+/// Returns the other regions that are fenced.
+pub(super) fn other_fenced(topology: &Topology, region: RegionId) -> Vec<RegionId> {
+    topology.regions.keys().copied().filter(|other| *other != region && !topology.is_source(*other)).collect()
+}
+
+/// Returns the time of a region's fence, and its cuts. They are empty until the fence is complete.
+pub(super) fn fence_of(topology: &Topology, region: RegionId) -> Option<(u64, &Cuts)> {
+    match topology.regions.get(&region)? {
+        RegionState::Fenced { at_ms, cuts } => Some((*at_ms, cuts)),
+        RegionState::Joining { .. } | RegionState::Leaving => None,
+    }
+}
+
+/// Returns a node of a region that responds.
+pub(super) fn responding(facts: Facts<'_>, region: RegionId) -> Option<NodeId> {
+    facts.topology.nodes_in(region).into_iter().find(|node| facts.survey.is_reachable(*node))
+}
+
+pub(super) fn require_all_nodes(facts: Facts<'_>, region: RegionId) -> Result<(), Refusal> {
+    match facts.topology.nodes_in(region).into_iter().find(|node| !facts.survey.is_reachable(*node)) {
+        Some(node) => {
+            Err(format!("{} does not respond: start it, or remove it as dead", facts.topology.node_name(node)))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the nodes of other regions that respond and do not know the running change yet, in words.
+pub(super) fn unaware(facts: Facts<'_>, region: RegionId) -> Vec<String> {
+    let (topology, epoch) = (facts.topology, facts.topology.running.as_ref().map_or(0, |running| running.id));
+    let late = facts.survey.0.iter().filter(|(id, one)| one.epoch < epoch && topology.region_of(**id) != Some(region));
+    late.map(|(node, _)| format!("{} has not learnt of the change yet", topology.node_name(*node))).collect()
+}
+
+/// Returns the tenants with data in a region, except those of the platform and its probes.
+pub(super) fn residents(control: &Control, region: RegionId) -> Vec<&Tenant> {
+    let is_erased = |id: TenantId| {
+        let mut erasures = control.erasures.values();
+        erasures.any(|one| one.tenant == id && one.subject == Subject::Tenant && one.ended_ms.is_some())
+    };
+    let is_real = |id: TenantId| id != TenantId::PLATFORM && Some(id) != control.probe_tenant && !is_erased(id);
+    let tenants = control.tenants.values().map(|tenant| &**tenant);
+    tenants.filter(|tenant| tenant.allows(region) && is_real(tenant.id)).collect()
+}
+
+/// Returns the tenants whose only copy is in a region, and the others that have their home there.
+pub(super) fn dependants(control: &Control, region: RegionId) -> (Vec<&Tenant>, Vec<&Tenant>) {
+    let homed = residents(control, region).into_iter().filter(|one| one.allowed_regions.first() == Some(&region));
+    homed.partition(|tenant| tenant.allowed_regions.len() == 1)
+}
+
+/// Returns the names of tenants for a message, or `None` without any.
+pub(super) fn names(tenants: &[&Tenant]) -> Option<String> {
+    let named = tenants.iter().take(NAMES_MAX).map(|tenant| tenant.name.as_str()).collect::<Vec<_>>().join(", ");
+    match tenants.len() {
+        0 => None,
+        1..=NAMES_MAX => Some(named),
+        count => Some(format!("{named} and {} more", count - NAMES_MAX)),
+    }
+}
+
+/// Takes a region out of the cluster and of all tenants, and keeps its record. It has cuts if it is forgotten.
+pub(super) fn strike_region(facts: Facts<'_>, region: RegionId, cuts: Option<Cuts>) -> Update {
+    let (mut next, name) = (facts.topology.next(), facts.topology.region_name(region));
+    for node in facts.topology.nodes_in(region) {
+        strike_off(&mut next, node, facts.now_ms);
+    }
+    next.cluster.regions.retain(|other| other.id != region);
+    next.cluster.links.retain(|link| link.from != name && link.to != name);
+    next.layout.replicas.retain(|(of, _), _| *of != region);
+    next.regions.remove(&region);
+    next.losses.remove(&region);
+    next.former_regions.insert(region, FormerRegion { name, at_ms: facts.now_ms, cuts });
+    let mut tenants = BTreeMap::<TenantId, Vec<RegionId>>::new();
+    for tenant in facts.control.tenants.values().filter(|one| one.id != TenantId::PLATFORM && one.allows(region)) {
+        tenants.insert(tenant.id, tenant.allowed_regions.iter().copied().filter(|other| *other != region).collect());
+        let residence = next.residences.entry(tenant.id).or_default();
+        residence.epoch = next.epoch;
+        residence.former.insert(region);
+    }
+    for residence in next.residences.values_mut() {
+        residence.filling.remove(&region);
+        residence.leaving.remove(&region);
+        residence.added.remove(&region);
+    }
+    Update { tenants, ..Update::from(next) }
+}

@@ -1,0 +1,170 @@
+//! Asks the leaders of a region's groups which changes they have. Only numbers of changes cross regions here.
+
+use crate::manager::Manager;
+use crate::plan::Facts;
+use futures::future::join_all;
+use machine::command::Command;
+use model::topology::Cuts;
+use model::{GroupId, Origin, PartitionId, RegionId, VersionVector};
+use replica::call::{Call, Calls};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use transport::Peer;
+
+pub(super) type Vectors = BTreeMap<PartitionId, VersionVector>;
+
+/// A result, or the reasons to wait for it.
+pub(super) type Awaited<T> = Result<T, Vec<String>>;
+
+/// Asks the leader of a group for its [`Standing`]. Any other node refuses, and so does one before `epoch`.
+#[derive(Serialize, Deserialize)]
+struct Inquire {
+    group: GroupId,
+    epoch: u64,
+    /// A region of which the group must have applied all that it will ever pull.
+    fenced: Option<RegionId>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Standing {
+    /// The versions of all partitions that the group has, also of those without changes.
+    pub vectors: Vectors,
+    /// The regions of which it has all that they had when their link began.
+    pub caught_up: BTreeSet<RegionId>,
+}
+
+impl Call for Inquire {
+    const NAME: &'static str = "regions.standing";
+    const CROSSES_REGIONS: bool = true;
+    type Response = Standing;
+}
+
+pub(super) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
+    calls.on(manager, answer);
+}
+
+async fn answer(manager: Arc<Manager>, _: Peer, request: Inquire) -> Option<Standing> {
+    let (node, Inquire { group, epoch, fenced }) = (&manager.node, request);
+    let data = node.data.get(&group).filter(|data| data.group.is_leader() && node.topology().epoch >= epoch)?;
+    if let Some(region) = fenced {
+        let is_pulling = manager.links.views.lock().contains_key(&(group, region));
+        if is_pulling {
+            return None;
+        }
+        // This changes nothing, and is applied after all that the link has proposed.
+        let barrier = Command::Progress { region, vectors: Vectors::new() };
+        node.propose(group, &barrier).await.ok()?;
+    }
+    let index = data.group.read_index().await?;
+    replica::wait::reach(data, index).await.ok()?;
+    let mut vectors = Vectors::new();
+    for partition in (0..node.shape.partitions).map(PartitionId::new) {
+        // Read first: the group deletes a partition only after it has given it up.
+        let vector = data.machine.vector(partition);
+        vectors.extend(data.machine.owns(partition).then_some((partition, vector)));
+    }
+    let views = manager.links.views.lock().clone();
+    let caught_up = views.iter().filter(|((of, _), link)| *of == group && link.has_caught_up);
+    Some(Standing { vectors, caught_up: caught_up.map(|((_, from), _)| *from).collect() })
+}
+
+async fn of_group(manager: &Manager, facts: Facts<'_>, region: RegionId, request: Inquire) -> Result<Standing, String> {
+    let name = format!("group {} of {}", request.group.get(), facts.topology.region_name(region));
+    let leader = facts.survey.leader(facts.topology, region, request.group).map(|(leader, _)| leader);
+    let leader = leader.ok_or_else(|| format!("{name} has no leader with a majority"))?;
+    manager.node.call(leader, &request).await.map_err(|_| format!("{name} has not confirmed the change yet"))
+}
+
+/// Returns the standing of each group of a region.
+pub(super) async fn of_groups(
+    manager: &Manager,
+    facts: Facts<'_>,
+    region: RegionId,
+    fenced: Option<RegionId>,
+) -> Awaited<BTreeMap<GroupId, Standing>> {
+    let epoch = facts.topology.running.as_ref().map_or(0, |running| running.id);
+    let mut asked = Vec::new();
+    for group in 0..facts.topology.cluster.groups {
+        asked.push(of_group(manager, facts, region, Inquire { group: GroupId::new(group), epoch, fenced }));
+    }
+    let (responses, mut groups, mut waiting) = (join_all(asked).await, BTreeMap::new(), Vec::new());
+    for (group, response) in (0..).map(GroupId::new).zip(responses) {
+        match response {
+            Ok(standing) => drop(groups.insert(group, standing)),
+            Err(reason) => waiting.push(reason),
+        }
+    }
+    require(waiting).map(|()| groups)
+}
+
+/// Returns the versions of all partitions of a region.
+pub(super) async fn of_region(
+    manager: &Manager,
+    facts: Facts<'_>,
+    region: RegionId,
+    fenced: Option<RegionId>,
+) -> Awaited<Vectors> {
+    let groups = of_groups(manager, facts, region, fenced).await?;
+    let vectors = furthest(groups.values().map(|group| &group.vectors));
+    if vectors.len() < usize::from(facts.topology.cluster.partitions) {
+        return Err(vec![format!("region {} moves a partition", facts.topology.region_name(region))]);
+    }
+    Ok(vectors)
+}
+
+/// Returns the versions of several regions.
+pub(super) async fn of_regions(
+    manager: &Manager,
+    facts: Facts<'_>,
+    regions: &[RegionId],
+    fenced: Option<RegionId>,
+) -> Awaited<Cuts> {
+    let mut asked = Vec::new();
+    for region in regions {
+        asked.push(of_region(manager, facts, *region, fenced));
+    }
+    let (responses, mut all, mut waiting) = (join_all(asked).await, Cuts::new(), Vec::new());
+    for (region, response) in regions.iter().zip(responses) {
+        match response {
+            Ok(vectors) => drop(all.insert(*region, vectors)),
+            Err(reasons) => waiting.extend(reasons),
+        }
+    }
+    require(waiting).map(|()| all)
+}
+
+/// Succeeds if there is no reason to wait.
+pub(super) fn require(waiting: Vec<String>) -> Awaited<()> {
+    if waiting.is_empty() { Ok(()) } else { Err(waiting) }
+}
+
+/// Returns the changes that any of these versions has.
+pub(super) fn furthest<'a>(all: impl Iterator<Item = &'a Vectors>) -> Vectors {
+    let mut joined = Vectors::new();
+    for (partition, vector) in all.flatten() {
+        joined.entry(*partition).or_default().join(vector);
+    }
+    joined
+}
+
+/// Returns the last change of an origin in a partition.
+pub(super) fn last_of(vectors: &Vectors, partition: PartitionId, origin: Origin) -> u64 {
+    vectors.get(&partition).map_or(0, |vector| vector.get(origin))
+}
+
+/// Returns the number of changes of `goal` that `has` lacks.
+pub(super) fn behind(has: &Vectors, goal: &Vectors) -> u64 {
+    let lacks = |(partition, vector): (&PartitionId, &VersionVector)| -> u64 {
+        vector.iter().map(|(origin, last)| last.saturating_sub(last_of(has, *partition, origin))).sum()
+    };
+    goal.iter().map(lacks).sum()
+}
+
+/// Returns only the changes that one region has made, without partitions that have none.
+pub(super) fn made_by(vectors: &Vectors, region: RegionId) -> Vectors {
+    let own =
+        |vector: &VersionVector| -> VersionVector { vector.iter().filter(|(of, _)| of.region == region).collect() };
+    let all = vectors.iter().map(|(partition, vector)| (*partition, own(vector)));
+    all.filter(|(_, vector)| !vector.is_empty()).collect()
+}
