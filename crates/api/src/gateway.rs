@@ -2,9 +2,10 @@
 
 use crate::problem::ApiResult;
 use crate::relay::{Place, RelayFailed, RelayedRequest, RelayedResponse};
-use crate::types::{Caller, Who};
+use crate::types::{Caller, TraceParent, Who};
 use model::TenantId;
 use std::time::Duration;
+use tracing::Span;
 
 /// The clock, ids, metrics and sessions of a node. No method may block.
 #[async_trait::async_trait]
@@ -23,6 +24,16 @@ pub trait Gateway: Send + Sync + 'static {
     /// Returns whether this node is about to stop. If so, each connection closes after its next response, so that clients
     /// move to other nodes before the shutdown.
     fn is_leaving(&self) -> bool;
+
+    /// Starts the span of a request as a child of `parent`. Returns its context, or `None` without a collector.
+    fn start_span(&self, _span: &Span, _parent: Option<TraceParent>) -> Option<TraceParent> {
+        None
+    }
+
+    /// Returns the name of a tenant, for the span of a request.
+    fn tenant_name(&self, _tenant: TenantId) -> Option<String> {
+        None
+    }
 
     /// Returns the epoch of the topology. With 0, every node has every tenant, and the methods below are not called.
     fn epoch(&self) -> u64 {

@@ -1,5 +1,5 @@
-//! The middleware around every route: request id, CORS, caller, time limit, panics, problem documents, compression and
-//! metrics. It is one layer instead of several, because each layer slows down writes of records.
+//! The middleware around every route: request id, CORS, caller, time limit, panics, problem documents, compression,
+//! metrics and the trace span. It is one layer instead of several, because each layer slows down writes of records.
 
 use crate::coding::{accepts_gzip, compress};
 use crate::cors::Origins;
@@ -16,7 +16,7 @@ use axum::routing::Route;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Either};
 use http::header::{AUTHORIZATION, CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
-use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use model::id::Hex;
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -25,6 +25,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tower::Service;
+use tracing::Span;
+use tracing::field::Empty;
 
 pub(crate) struct Guard {
     pub(crate) gateway: Arc<dyn Gateway>,
@@ -54,6 +56,8 @@ pub(crate) enum NoPeer {
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("holdfast-request");
 
+const TRACE_PARENT: HeaderName = HeaderName::from_static("traceparent");
+
 /// The epoch of the topology. When it rises, clients ask for the nodes again.
 const TOPOLOGY: HeaderName = HeaderName::from_static("holdfast-topology");
 
@@ -79,6 +83,7 @@ impl Service<Request> for Guarded {
         let relayed = request.extensions().get::<Relayed>().map(|relayed| relayed.0);
         let id = relayed.unwrap_or_else(|| guard.gateway.request_id());
         let info = RequestInfo {
+            span: begin_span(&*guard.gateway, &mut request, id),
             started,
             id,
             epoch,
@@ -112,6 +117,8 @@ impl Service<Request> for Guarded {
 
 /// The facts about a request that its response needs.
 struct RequestInfo {
+    /// Ends when it is dropped, also if the client disconnects.
+    span: Span,
     started: Duration,
     id: u128,
     epoch: u64,
@@ -123,9 +130,9 @@ struct RequestInfo {
     traffic: Traffic,
 }
 
-/// Renders a problem, compresses the body, adds the common headers, and records the traffic and the metrics.
+/// Renders a problem, compresses the body, adds the common headers, and records traffic, metrics and span.
 async fn complete(guard: &Guard, info: RequestInfo, mut response: Response) -> Response {
-    let RequestInfo { started, id, epoch, is_relayed, method, route, origin, accepts_gzip, traffic } = info;
+    let RequestInfo { span, started, id, epoch, is_relayed, method, route, origin, accepts_gzip, traffic } = info;
     // An error arrives as an extension without a body, because its document needs the request's id.
     if let Some(problem) = response.extensions_mut().remove::<Problem>() {
         problem.write(&mut response, id);
@@ -135,8 +142,12 @@ async fn complete(guard: &Guard, info: RequestInfo, mut response: Response) -> R
     }
     traffic.add(response.body().size_hint().exact().unwrap_or(0));
     // The bytes of both bodies count for the quota of the session's tenant; `None` without a session.
-    if let Some((tenant, bytes)) = traffic.total() {
+    let total = traffic.total();
+    if let Some((tenant, bytes)) = total {
         guard.gateway.transferred(tenant, bytes);
+    }
+    if !span.is_disabled() {
+        record_outcome(&span, response.status(), total.and_then(|(tenant, _)| guard.gateway.tenant_name(tenant)));
     }
     let headers = response.headers_mut();
     guard.origins.add_headers(headers, origin);
@@ -147,12 +158,48 @@ async fn complete(guard: &Guard, info: RequestInfo, mut response: Response) -> R
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     let elapsed = guard.gateway.monotonic().saturating_sub(started);
-    let route = route.as_ref().map_or("unmatched", MatchedPath::as_str);
+    let route = route_name(route.as_ref());
     // The node at which a request has arrived counts it.
     if !is_relayed {
         guard.gateway.observe(method, route, response.status().as_u16(), elapsed);
     }
     response
+}
+
+/// Begins the span of a request, and names it in the request's `traceparent`. The spans of the handler and of a node to
+/// which the request is relayed take their parent from there, so no future has to enter the span.
+fn begin_span(gateway: &dyn Gateway, request: &mut Request, id: u128) -> Span {
+    let (method, route) = (|| method_name(request.method()), || route_name(request.extensions().get()));
+    // The fields are evaluated only if the span is enabled. Paths and queries have keys and values, and are left out.
+    let span = tracing::debug_span!(
+        parent: None,
+        "request",
+        otel.name = format!("{} {}", method(), route()),
+        otel.kind = "server",
+        otel.status_code = Empty,
+        http.request.method = method(),
+        http.route = route(),
+        http.response.status_code = Empty,
+        holdfast.request = format!("{id:032x}"),
+        holdfast.tenant = Empty,
+    );
+    if !span.is_disabled()
+        && let Some(own) = gateway.start_span(&span, parent_of(request.headers()))
+    {
+        let text = format!("00-{:032x}-{:016x}-{:02x}", own.trace, own.span, u8::from(own.sampled));
+        request.headers_mut().insert(TRACE_PARENT, HeaderValue::from_str(&text).expect("hex digits are visible ASCII"));
+    }
+    span
+}
+
+fn record_outcome(span: &Span, status: StatusCode, tenant: Option<String>) {
+    span.record("http.response.status_code", i64::from(status.as_u16()));
+    if status.is_server_error() {
+        span.record("otel.status_code", "error");
+    }
+    if let Some(tenant) = tenant {
+        span.record("holdfast.tenant", tenant.as_str());
+    }
 }
 
 /// Refuses writes in a region that is being removed, except those by which an operator goes on or cancels.
@@ -209,9 +256,13 @@ fn method_name(method: &Method) -> &'static str {
     KNOWN.into_iter().find(|known| *known == method.as_str()).unwrap_or("OTHER")
 }
 
+fn route_name(route: Option<&MatchedPath>) -> &str {
+    route.map_or("unmatched", MatchedPath::as_str)
+}
+
 fn caller(address: IpAddr, headers: &HeaderMap, info: &RequestInfo) -> Result<Caller, Problem> {
     let (bearer, recipient) = (bearer(headers)?, recipient(headers, info.route.as_ref())?);
-    let trace = headers.get("traceparent").and_then(|value| trace_parent(value.as_bytes()));
+    let trace = parent_of(headers);
     Ok(Caller { address, request: info.id, trace, bearer, recipient, traffic: info.traffic.clone() })
 }
 
@@ -237,6 +288,10 @@ fn bearer(headers: &HeaderMap) -> Result<Option<String>, Problem> {
     let text = value.to_str().map_err(|_| Problem::malformed("Authorization is not visible ASCII"))?;
     let (scheme, token) = text.split_once(' ').unwrap_or((text, ""));
     Ok(scheme.eq_ignore_ascii_case("bearer").then(|| token.trim().to_owned()))
+}
+
+fn parent_of(headers: &HeaderMap) -> Option<TraceParent> {
+    trace_parent(headers.get(TRACE_PARENT)?.as_bytes())
 }
 
 /// Reads a `traceparent` of version 00. Returns `None` for anything else, which starts a new trace.

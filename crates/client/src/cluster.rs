@@ -2,6 +2,7 @@
 
 use crate::answer::{Answer, Failure};
 use crate::connect::{addresses, connections};
+use crate::discover::Connections;
 use crate::error::{Error, Kind, Problem};
 use crate::nodes::Nodes;
 use crate::request::{Request, WITHIN};
@@ -27,8 +28,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(800);
 /// follow each other; tasks that run at the same time each take a [`Cluster::copy`].
 #[derive(Clone, Debug)]
 pub struct Cluster {
-    http: reqwest::Client,
+    connections: Arc<Connections>,
     nodes: Arc<Nodes>,
+    discovers: bool,
     token: Option<Arc<str>>,
     within: Duration,
     is_patient: bool,
@@ -57,7 +59,7 @@ impl Cluster {
     /// # Errors
     /// [`Error::Settings`] if an address or the file cannot be used.
     pub fn new(nodes: &str, ca: Option<&Path>) -> Result<Self, Error> {
-        Self::over(connections(ca)?, nodes)
+        Self::with(Connections::new(connections(ca, &[])?, Some(ca.map(Path::to_owned))), nodes)
     }
 
     /// Creates access over connections with settings of your own, such as a proxy.
@@ -65,8 +67,20 @@ impl Cluster {
     /// # Errors
     /// [`Error::Settings`] if an address cannot be used.
     pub fn over(http: reqwest::Client, nodes: &str) -> Result<Self, Error> {
-        let nodes = Arc::new(Nodes::new(addresses(nodes)?));
-        Ok(Self { http, nodes, token: None, within: WITHIN, is_patient: true, seen: Arc::default() })
+        Self::with(Connections::new(http, None), nodes)
+    }
+
+    fn with(connections: Connections, nodes: &str) -> Result<Self, Error> {
+        let (connections, nodes) = (Arc::new(connections), Arc::new(Nodes::new(addresses(nodes)?)));
+        Ok(Self {
+            connections,
+            nodes,
+            discovers: true,
+            token: None,
+            within: WITHIN,
+            is_patient: true,
+            seen: Arc::default(),
+        })
     }
 
     /// Returns access with the same session to other nodes.
@@ -99,6 +113,13 @@ impl Cluster {
     #[must_use]
     pub fn patient(&self, is_patient: bool) -> Self {
         Self { is_patient, ..self.clone() }
+    }
+
+    /// Returns access that also uses the nodes that the cluster names, as at first, or only those that it was given.
+    /// Turn it off behind a load balancer.
+    #[must_use]
+    pub fn discovering(&self, discovers: bool) -> Self {
+        Self { discovers, ..self.clone() }
     }
 
     /// Begins a session, and returns the access that it gives. `code` is the one-time code, if the user has a second
@@ -163,7 +184,7 @@ impl Cluster {
         loop {
             let mut is_distrusted = true;
             for region in self.nodes.order() {
-                for (place, node) in region.nodes {
+                for node in &region.nodes {
                     if course.tied_to.is_some_and(|tied| tied != region.place) || Instant::now() >= until {
                         continue;
                     }
@@ -171,10 +192,15 @@ impl Cluster {
                     if !request.is_read() && course.is_refused() && Instant::now() + REFUSAL > until {
                         return course.end();
                     }
-                    let result = request.attempt_within(&self.http, node, self.share(request, until)).await;
+                    let result =
+                        request.attempt_within(&self.connections.http(), node, self.share(request, until)).await;
+                    if let (Ok(answer), Some(token), true) = (&result, &self.token, self.discovers) {
+                        self.connections.follow(&self.nodes, (region.place, node), token, answer).await;
+                    }
+                    let has_left = self.nodes.has_left(region.place);
                     is_distrusted &= matches!(result, Err(Failure::NotSent { is_untrusted: true, .. }));
-                    if let Next::Done(answer) = course.judge(request, region.place, node, result)? {
-                        self.nodes.answered(region.place, place);
+                    if let Next::Done(answer) = course.judge(request, (region.place, has_left), node, result)? {
+                        self.nodes.answered(region.place, node);
                         return Ok(answer);
                     }
                 }
@@ -208,12 +234,15 @@ impl Course {
     fn judge(
         &mut self,
         request: &Request,
-        region: usize,
+        (region, has_left): (usize, bool),
         node: &str,
         result: Result<Answer, Failure>,
     ) -> Result<Next, Error> {
         let may_be_done = match result {
-            Ok(answer) if !is_passing(answer.status) => return Ok(Next::Done(answer)),
+            // A region that the tenant has left refuses it.
+            Ok(answer) if !(is_passing(answer.status) || has_left && answer.status == StatusCode::FORBIDDEN) => {
+                return Ok(Next::Done(answer));
+            }
             Ok(answer) => {
                 let problem = Problem::read(&answer);
                 self.why = format!("{node}: {problem}");
@@ -278,6 +307,7 @@ fn may_be_done(problem: &Problem) -> bool {
 ///
 /// `HOLDFAST_API` has the addresses of nodes, with commas inside a region and spaces between regions, the nearest region
 /// first; `HOLDFAST_CA` and `HOLDFAST_TOKEN` are as for the command line.
+/// `HOLDFAST_DISCOVER=no` turns [`Cluster::discovering`] off.
 ///
 /// # Errors
 /// [`Error::Settings`] if `HOLDFAST_API` is not set, or something cannot be used.
@@ -285,6 +315,7 @@ fn may_be_done(problem: &Problem) -> bool {
 pub fn connect() -> Result<Cluster, Error> {
     let named = std::env::var("HOLDFAST_API").map_err(|_| Error::Settings("HOLDFAST_API is not set".into()))?;
     let cluster = Cluster::new(&named, std::env::var_os("HOLDFAST_CA").as_deref().map(Path::new))?;
+    let cluster = cluster.discovering(std::env::var_os("HOLDFAST_DISCOVER").is_none_or(|value| value != "no"));
     Ok(match std::env::var("HOLDFAST_TOKEN") {
         Ok(token) => cluster.with_token(&token),
         Err(_) => cluster,

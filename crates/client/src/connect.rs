@@ -29,8 +29,8 @@ fn address(text: &str) -> Result<String, Error> {
     if is_one { Ok(text.trim_end_matches('/').to_owned()) } else { Err(wrong()) }
 }
 
-/// Creates connections that trust one authority, or those of the system.
-pub(crate) fn connections(ca: Option<&Path>) -> Result<reqwest::Client, Error> {
+/// Creates connections that trust the authorities in a file or those of the system, and `more` in PEM.
+pub(crate) fn connections(ca: Option<&Path>, more: &[String]) -> Result<reqwest::Client, Error> {
     let wrong = |error: String| Error::Settings(error);
     let mut roots = rustls::RootCertStore::empty();
     match ca {
@@ -45,6 +45,9 @@ pub(crate) fn connections(ca: Option<&Path>) -> Result<reqwest::Client, Error> {
             }
         }
     }
+    roots.add_parsable_certificates(
+        more.iter().flat_map(|pem| CertificateDer::pem_slice_iter(pem.as_bytes())).flatten(),
+    );
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let tls = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let mut tls = tls.map_err(|error| wrong(error.to_string()))?.with_root_certificates(roots).with_no_client_auth();

@@ -10,6 +10,7 @@
 mod answer;
 mod cluster;
 mod connect;
+mod discover;
 mod error;
 mod nodes;
 mod request;

@@ -44,7 +44,6 @@ pub(crate) struct Instance {
     pub applied: watch::Receiver<Option<u64>>,
     /// The last log index at the start of this node.
     pub last_at_start: Option<u64>,
-    pub pulse: watch::Receiver<Pulse>,
     /// Held while a snapshot is received, so that only one is received at a time.
     pub receiving: tokio::sync::Mutex<()>,
     pub tasks: Mutex<JoinSet<()>>,
@@ -116,7 +115,6 @@ impl Instance {
             commits,
             applied,
             last_at_start,
-            pulse,
             receiving: tokio::sync::Mutex::default(),
             tasks: Mutex::new(tasks),
         })

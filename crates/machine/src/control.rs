@@ -4,7 +4,6 @@
 //! the control group is unavailable. Start at [`ControlCommand`] and `ControlMachine::execute`, which dispatches to the
 //! submodules; each changes [`Control`] in memory and writes the same change as a row, which `load` reads back.
 
-pub mod topology;
 pub mod access;
 mod admission;
 mod begin;
@@ -26,6 +25,8 @@ pub mod register;
 mod register_tests;
 pub mod retention;
 pub mod rotation;
+mod secret_state;
+pub mod secrets;
 pub mod source;
 mod standing;
 mod state;
@@ -34,18 +35,19 @@ mod strict;
 mod strict_tests;
 pub mod table;
 pub mod timeline;
+pub mod topology;
 pub mod transfer;
 pub mod undo;
 mod user;
 #[cfg(test)]
 mod user_tests;
 
-use crate::known_topology::KnownTopology;
 use crate::compat::{Edition, edition, needs_marker, since, stored_edition};
 use crate::draft::AuditDraft;
 use crate::entry::{EFFECTS_BYTES_MAX, Effects, Entry, OUTDATED, WRITTEN};
 use crate::evaluate::{Prepare, Prepared};
 use crate::keys;
+use crate::known_topology::KnownTopology;
 use crate::log_writer::AuditLogWriter;
 use crate::view::{View, invalid};
 use admission::Admitted;
@@ -84,7 +86,7 @@ impl ControlMachine {
         let machine = Self {
             space,
             cluster,
-known: log_writer.topology().clone(),
+            known: log_writer.topology().clone(),
             log_writer: Mutex::new(log_writer),
             control: ArcSwap::default(),
             changed: watch::Sender::new(0),
@@ -243,7 +245,10 @@ known: log_writer.topology().clone(),
             ControlCommand::Audit(draft) => (ControlOutcome::Noted, draft),
             ControlCommand::Register { tenant, changes, draft } => {
                 let topology = Arc::clone(&control.topology);
-(register::change(control, view, &topology.cluster, (tenant, changes), (signatures, hlc.wall_ms())), draft)
+                (
+                    register::change(control, view, &topology.cluster, (tenant, changes), (signatures, hlc.wall_ms())),
+                    draft,
+                )
             }
             ControlCommand::CreateProbeTenant { draft } => (Self::create_probe_tenant(control, view), draft),
             ControlCommand::Retain { changes, draft } if destroy::is_late(control, &changes, hlc.wall_ms()) => {
@@ -269,6 +274,9 @@ known: log_writer.topology().clone(),
             ControlCommand::Topology { update, draft } => {
                 (topology::replace(control, view, *update, (edition, hlc.wall_ms())), draft)
             }
+            ControlCommand::Secrets { order, draft } => {
+                (secrets::change(control, view, order.change, (edition, hlc.wall_ms())), draft)
+            }
             ControlCommand::BeginAnew { region, described, draft } => {
                 (begin::begin_anew(control, view, region, described), draft)
             }
@@ -278,7 +286,7 @@ known: log_writer.topology().clone(),
     /// Creates the tenant of the probes, in all regions and in strict mode.
     fn create_probe_tenant(control: &mut Control, view: &mut View) -> ControlOutcome {
         let regions = control.topology.cluster.regions.iter().map(|region| region.id);
- let regions = regions.filter(|region| control.topology.is_serving(*region)).collect();
+        let regions = regions.filter(|region| control.topology.is_serving(*region)).collect();
         let outcome = Self::create_tenant(control, view, register::PROBE_TENANT.into(), regions, 3);
         if let ControlOutcome::Tenant(tenant) = &outcome {
             view.put(keys::DATA, b"i", encode(&tenant.id));
@@ -368,7 +376,7 @@ impl ControlMachine {
                 let entry = Entry::decode(committed.command).map_err(invalid)?;
                 let mut view = View::new(Arc::clone(&self.space));
                 log_writer.begin_replayed(entry.nonce);
- let outcomes = Self::execute_all(&entry, control, &mut view, &mut log_writer);
+                let outcomes = Self::execute_all(&entry, control, &mut view, &mut log_writer);
                 (view.take_batch(), encode(&outcomes).into())
             }
         };
@@ -395,7 +403,7 @@ impl Prepare for ControlMachine {
         let mut control = Control::clone(&self.control.load());
         let mut view = View::new(Arc::clone(&self.space));
         log_writer.begin(entry.nonce);
- let outcomes = Self::execute_all(&entry, &mut control, &mut view, &mut log_writer);
+        let outcomes = Self::execute_all(&entry, &mut control, &mut view, &mut log_writer);
         view.put(keys::META, keys::META_EDITION, encode(&entry.edition));
         // Nodes of older releases stop at this unknown row, instead of following rules that they lack.
         if needs_marker(control.edition, entry.edition) {

@@ -27,7 +27,7 @@ pub(super) struct Counters<'a> {
     pub(super) edition: Edition,
     pub(super) floors: &'a BTreeSet<FieldId>,
     /// `None` before feature version 3, in which stock does not move.
-    pub(super) holder: Option<Holder>,
+    pub(super) holder: Option<Holder<'a>>,
     /// Whether the rules before feature version 3 apply: an assignment is an increment by the difference to the local
     /// value, and a deletion ignores the stock of other regions.
     pub(super) is_blind: bool,

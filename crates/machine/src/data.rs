@@ -332,6 +332,9 @@ impl Step<'_> {
         if self.edition >= since::TOPOLOGY && !self.owns_subject(&command) {
             return Ok(Outcome::Moved);
         }
+        if let Some(deferred) = self.deferred_by_residence(&command)? {
+            return Ok(deferred);
+        }
         match command {
             Command::Transact(transact) => self.transact(transact, &Rules::default()),
             Command::Read(read) => self.read(read),

@@ -15,6 +15,7 @@ impl Step<'_> {
     pub(super) fn foreign(&mut self, changes: Vec<(Change, bool)>) -> io::Result<Outcome> {
         let (mut applied, mut refused) = (0, None);
         for (change, allowed_here) in changes {
+            let (change, allowed_here) = self.as_resident(change, allowed_here)?;
             let header = &change.header;
             if header.origin == self.machine.origin || change.check().is_err() {
                 refused = Some(format!("{} {}: not a sound change of another origin", header.origin, header.sequence));

@@ -118,6 +118,33 @@ pub fn parse_joined(key: &[u8]) -> Option<PartitionId> {
     Some(PartitionId::new(u16::from_be_bytes([p0, p1])))
 }
 
+/// `t` partition: the group's tenure of it, if it has ever taken part in a move.
+pub fn tenure(partition: PartitionId) -> Vec<u8> {
+    [b"t".as_slice(), &partition.get().to_be_bytes()].concat()
+}
+
+/// Parses a [`tenure`] key.
+pub fn parse_tenure(key: &[u8]) -> Option<PartitionId> {
+    let [b't', p0, p1] = *key else { return None };
+    Some(PartitionId::new(u16::from_be_bytes([p0, p1])))
+}
+
+/// `o` partition: the group that has it, in the home group.
+pub fn route(partition: PartitionId) -> Vec<u8> {
+    [b"o".as_slice(), &partition.get().to_be_bytes()].concat()
+}
+
+/// Parses a [`route`] key.
+pub fn parse_route(key: &[u8]) -> Option<PartitionId> {
+    let [b'o', p0, p1] = *key else { return None };
+    Some(PartitionId::new(u16::from_be_bytes([p0, p1])))
+}
+
+/// `u` partition sequence: a piece of an imported batch whose last piece has not arrived yet.
+pub fn import_piece(partition: PartitionId, sequence: u64) -> Vec<u8> {
+    [b"u".as_slice(), &partition.get().to_be_bytes(), &sequence.to_be_bytes()].concat()
+}
+
 /// The offset of the record's own key in a [`record`] key, after tenant (8) and table (4).
 pub const RECORD_KEY_AT: usize = 12;
 
@@ -231,6 +258,11 @@ pub fn index_entries(tenant: TenantId, table: TableId, index: u16) -> Vec<u8> {
 /// `w` tenant table: the fences of a table. Table 0 stands for the whole tenant.
 pub fn fences(tenant: TenantId, table: TableId) -> Vec<u8> {
     [b"w".as_slice(), &tenant.get().to_be_bytes(), &table.get().to_be_bytes()].concat()
+}
+
+/// `h` tenant: the state of a tenant whose regions were changed.
+pub fn presence(tenant: TenantId) -> Vec<u8> {
+    [b"h".as_slice(), &tenant.get().to_be_bytes()].concat()
 }
 
 /// `z` number: the changes of this region up to the one that deleted the records of an erasure.

@@ -8,9 +8,6 @@
 //! They are deterministic: no clock, no randomness, nothing outside the log entry and the group's own state store.
 //! Throughout the crate, `space` is that state store, and `edition` the group's feature version ([`compat`]).
 
-pub mod residence;
-pub mod tenure;
-pub mod known_topology;
 mod apply;
 pub mod command;
 pub mod compat;
@@ -35,6 +32,7 @@ pub mod history;
 pub mod index;
 pub mod keys;
 pub mod kinds;
+pub mod known_topology;
 mod lease;
 pub mod log_writer;
 pub mod mask;
@@ -45,9 +43,11 @@ mod read_audit;
 pub mod reader;
 pub mod reads;
 pub mod rebuild;
+pub mod residence;
 mod returning;
 pub mod snapshot;
 pub mod stock;
+pub mod tenure;
 mod ties;
 pub mod transact;
 mod unique;

@@ -1,15 +1,15 @@
 //! The audit log writer of a group. An entry is stored in the same batch as the operation that it describes.
 
-use model::NodeId;
-use crate::known_topology::KnownTopology;
 use crate::compat::{Edition, since};
 use crate::draft::AuditDraft;
 use crate::keys;
+use crate::known_topology::KnownTopology;
 use crate::values::frontier;
 use crate::view::{View, stored};
 use audit::event::{DetailDigest, Salt};
 use audit::merkle::leaf_hash;
 use audit::{Action, AuditEvent, Detail, Frontier, Outcome};
+use model::NodeId;
 use model::codec::encode;
 use model::{GroupId, Hlc};
 use replication::stamp;
@@ -33,7 +33,15 @@ pub struct AuditLogWriter {
 impl AuditLogWriter {
     /// Creates an empty log; [`AuditLogWriter::reload`] loads the stored state.
     pub fn new(topology: impl Into<KnownTopology>, region: impl Into<String>, group: GroupId) -> Self {
-        Self { topology: topology.into(), is_replayed: false, region: region.into(), group, frontier: Frontier::new(), hlc: Hlc::ZERO, nonce: [0; 16] }
+        Self {
+            topology: topology.into(),
+            is_replayed: false,
+            region: region.into(),
+            group,
+            frontier: Frontier::new(),
+            hlc: Hlc::ZERO,
+            nonce: [0; 16],
+        }
     }
 
     /// The number of data groups of a region.

@@ -211,12 +211,15 @@ impl DataMachine {
     /// of the kind `NotFound` if the read needs an index that is not there, or [`UNSORTABLE`].
     pub fn read_local(&self, tenant: TenantId, table: TableId, select: &Select) -> io::Result<Found> {
         let partition = tenant.partition(self.partitions);
-        if let Select::Key(key) = select {
+        if let Select::Key(key) = select
+            && self.owns(partition)
+        {
             // One row needs no snapshot, which would bypass the row cache, unless it has changed since the vector was read.
             let vector = self.vector(partition);
             let row = self.space.get(keys::DATA, &keys::record(tenant, table, key))?;
             let record: Option<Record> = row.as_deref().map(stored).transpose()?;
-            if record.as_ref().is_none_or(|record| is_within(record, &vector)) {
+            // A row is also missing if the partition has just moved away.
+            if record.as_ref().map_or_else(|| self.has_open(partition), |record| is_within(record, &vector)) {
                 let records = record.filter(Record::exists).map(|record| (key.clone(), record)).into_iter().collect();
                 return Ok(Found { records, more: None, vector });
             }

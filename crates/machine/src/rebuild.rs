@@ -324,6 +324,8 @@ pub fn finish(space: &dyn StateStore) -> io::Result<()> {
     batch.delete(keys::META, keys::META_BEGUN);
     // Drop the progress of snapshots from other regions: their sources may no longer have that data.
     batch.delete_range(keys::META, b"m", b"n");
+    // Drop the roles of moved tenants: the region finds out again whether it has to copy, serve or erase each.
+    batch.delete_range(keys::DUTY, b"h", b"i");
     // Groups are backed up one after another, so a route may be ahead of them. Its partition's group corrects it.
     for (partition, route) in Tenures::load(space)?.routes {
         batch.put(keys::META, keys::route(partition), encode(&Route { generation: 0, ..route }));

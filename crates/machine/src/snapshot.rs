@@ -36,6 +36,7 @@ use storage::Keyspace;
 impl DataMachine {
     /// Returns the tenants of a partition that have records here.
     pub fn tenants_with_records(&self, partition: PartitionId) -> io::Result<BTreeSet<TenantId>> {
+        self.require_open(&*self.space, partition)?;
         let (mut found, mut next) = (BTreeSet::new(), 0_u64);
         loop {
             let from = next.to_be_bytes();

@@ -14,8 +14,10 @@ mod lease;
 mod read_audit;
 mod reader;
 mod rebuild;
+mod residence;
 mod snapshot;
 mod stock;
+mod tenure;
 mod variant;
 
 use crate::command::{

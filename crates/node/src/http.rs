@@ -3,16 +3,18 @@
 use crate::topics::Topics;
 use crate::{cluster, keys};
 use api::relay::{Place, RelayFailed, RelayedRequest, RelayedResponse};
-use api::types::{Caller, Who};
+use api::types::{Caller, TraceParent, Who};
 use api::{ApiResult, Origins, Router, Routes};
 use model::TenantId;
 use model::topology::RegionState;
 use parking_lot::Mutex;
 use replica::Node;
+use replica::telemetry::trace;
 use siem::detection::pace::Pace;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
+use tracing::Span;
 
 /// The number of request ids that are generated with one system call.
 const ID_BATCH: usize = 32;
@@ -102,6 +104,14 @@ impl api::Gateway for Gateway {
         self.node.stopping.load(Ordering::Acquire)
     }
 
+    fn start_span(&self, span: &Span, parent: Option<TraceParent>) -> Option<TraceParent> {
+        trace::start(span, parent)
+    }
+
+    fn tenant_name(&self, tenant: TenantId) -> Option<String> {
+        self.node.tenant_name(tenant)
+    }
+
     fn epoch(&self) -> u64 {
         self.node.known.with(|topology| topology.epoch)
     }
@@ -118,6 +128,11 @@ impl api::Gateway for Gateway {
 
     async fn verify(&self, caller: &Caller) -> ApiResult<()> {
         self.node.verified(caller).await.map(drop)
+    }
+
+    async fn own_tenant(&self, caller: &Caller) -> Option<String> {
+        let session = self.node.verified(caller).await.ok()?;
+        self.node.tenant_name(session.tenant())
     }
 
     async fn relay(&self, tenant: &str, request: &RelayedRequest) -> Result<RelayedResponse, RelayFailed> {

@@ -214,6 +214,19 @@ impl Node {
         self.known.with(|topology| self.clocks.edition_in(topology, Some(self.region.id), self.local.id))
     }
 
+    /// Returns the key that signs this region's checkpoints now. Backups stay with `audit_key`: a restore has only that.
+    pub fn audit_signer(&self) -> SigningKey {
+        match self.control().secrets.audit.get(&self.region.id) {
+            Some(rotated) => self.derived_audit_key(&rotated.salt.0),
+            None => SigningKey::clone(&self.audit_key),
+        }
+    }
+
+    /// Returns the audit key that a rotation with this salt gives the region.
+    pub fn derived_audit_key(&self, salt: &str) -> SigningKey {
+        SigningKey::from_seed(self.audit_key.seed().derive(&format!("holdfast audit key 1 {salt}")))
+    }
+
     /// The secret that seals page tokens: the same on every node of the cluster, used for nothing else.
     pub fn page_secret(&self) -> [u8; 32] {
         // The oldest session key is the same on every node.

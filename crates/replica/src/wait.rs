@@ -16,8 +16,12 @@ pub const SEEN_WAIT: Duration = Duration::from_secs(2);
 impl Node {
     /// Waits at most `wait` until this node has the changes in `wanted`, and returns whether it has them.
     pub async fn has_seen(&self, tenant: TenantId, wanted: &VersionVector, wait: Duration) -> bool {
-        let (machine, partition) = (&self.data_of(tenant).machine, self.partition_of(tenant));
-        let mut seen = std::pin::pin!(until(machine, wait, || machine.vector(partition).covers(wanted)));
+        let (data, partition) = (self.data_of(tenant), self.partition_of(tenant));
+        let has_all = || data.machine.vector(partition).covers(wanted);
+        // Nothing arrives in a group that the partition has left.
+        let has_left = || !self.holds(data.group.id()) || !data.machine.owns(partition);
+        let mut seen =
+            std::pin::pin!(async { until(&data.machine, wait, || has_all() || has_left()).await && has_all() });
         tokio::select! {
             biased;
             seen = &mut seen => seen,

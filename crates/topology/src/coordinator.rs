@@ -93,6 +93,7 @@ pub(crate) fn cancel(facts: Facts<'_>, running: &Running) -> Result<Update, Refu
             next.into()
         }
     };
+    tenants::abandon(&mut update.topology);
     end(&mut update.topology, facts.now_ms, true);
     Ok(update)
 }
@@ -220,7 +221,7 @@ async fn round(manager: &Manager) -> ApiResult<Vec<String>> {
     if is_settled {
         update.topology.unsettled.clear();
     }
-    manager.commit(update, manager.system_draft(action, resource(running.id), &text)).await?;
+    manager.commit(update, manager.system_draft(action.clone(), resource(running.id), &text)).await?;
     tracing::info!(change = running.title, "{}: {text}", action.as_str());
     Ok(Vec::new())
 }

@@ -41,7 +41,7 @@ pub struct Applicant {
     pub from: IpAddr,
 }
 
-fn hash(secret: &[u8; 32]) -> [u8; 32] {
+pub(crate) fn hash(secret: &[u8; 32]) -> [u8; 32] {
     blake3::derive_key("holdfast join token 1", secret)
 }
 
@@ -127,7 +127,7 @@ impl Manager {
             is_within_limit.then_some(()).ok_or_else(|| Problem::conflict(format!("at most {TOKENS_MAX} tokens in an hour")))
         };
         self.update(vec![plan.title.clone()], draft, store).await?;
-        let text = crate::trust::token_text(&node.topology(), node.local.id, &secret);
+        let text = crate::trust::token_text(self, &secret);
         let (NewInvitation { name, region, .. }, plan) = (request, crate::view::plan(&topology, plan));
         Ok(InvitationView { name, region, expires_ms: token.expires_ms, token: Some(text), plan: Some(plan) })
     }

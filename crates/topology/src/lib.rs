@@ -11,6 +11,7 @@
 mod adopt;
 mod balance;
 mod coordinator;
+mod enrolment;
 pub mod follow;
 pub mod join;
 pub mod leave;
@@ -43,7 +44,7 @@ const ADMISSION_POLL: Duration = Duration::from_millis(100);
 
 /// Registers the handlers of the requests of other nodes.
 pub fn register(calls: &mut Calls, manager: &Arc<Manager>) {
-    survey::register(calls, &manager.node);
+    survey::register(calls, manager);
     reconcile::register(calls, &manager.node);
     release::register(calls, &manager.node);
     follow::register(calls, &manager.node);
@@ -53,6 +54,7 @@ pub fn register(calls: &mut Calls, manager: &Arc<Manager>) {
     leave::register(calls, manager);
     regions::register(calls, manager);
     trust::register(calls, manager);
+    enrolment::register(calls, &manager.node);
 }
 
 /// Runs the tasks that change the topology, until the node stops. They are idle until the cluster is adopted.
@@ -83,4 +85,10 @@ pub async fn admitted(node: &Node) {
     while node.is_adopted() && !is_admitted() {
         tokio::time::sleep(ADMISSION_POLL).await;
     }
+}
+
+/// Returns the things that the running change waits for, if it has stalled.
+pub async fn stalled(node: &Node) -> Option<Vec<String>> {
+    let progress = node.call(node.control.group.leader()?, &coordinator::Waiting).await.ok()?;
+    progress.is_stalled.then_some(progress.waiting)
 }

@@ -8,7 +8,7 @@ use model::Topology;
 use parking_lot::Mutex;
 use replica::Node;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use store::replication::links::Links;
 
 pub(crate) const RESOURCE: &str = "topology";
@@ -19,8 +19,12 @@ const ATTEMPTS: usize = 8;
 pub struct Manager {
     pub node: Arc<Node>,
     pub links: Arc<Links>,
+    /// Tells whether this node still lacks the archive of events. Unset where there is no archive.
+    pub lacks_archive: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     /// Kept while this node leads the control group.
     pub(crate) progress: Mutex<Progress>,
+    /// The certificates in use; none in the simulator.
+    pub(crate) certificates: Mutex<Option<model::topology::HeldCertificates>>,
 }
 
 /// The things that the coordinator waits for.
@@ -32,7 +36,7 @@ pub(crate) struct Progress {
 
 impl Manager {
     pub fn new(node: Arc<Node>, links: Arc<Links>) -> Self {
-        Self { node, links, progress: Mutex::default() }
+        Self { node, links, lacks_archive: OnceLock::new(), progress: Mutex::default(), certificates: Mutex::default() }
     }
 
     /// Commits the next topology. Returns `false` if another one was committed first.

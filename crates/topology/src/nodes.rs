@@ -152,6 +152,12 @@ pub(crate) fn step_remove(facts: Facts<'_>, running: &Running, node: NodeId, is_
         if let Step::Wait(waiting) = step_drain(facts, node) {
             return Step::Wait(waiting);
         }
+        // The node may have the only archive of events.
+        let others = facts.topology.region_of(node).map(|region| active_nodes(facts.topology, region)).unwrap_or_default();
+        let lacks = |other: &&NodeId| !is_dead && facts.survey.0.get(*other).is_some_and(|report| report.lacks_archive);
+        if let Some(other) = others.iter().find(lacks) {
+            return Step::Wait(vec![format!("{} copies the archive of events", facts.topology.node_name(*other))]);
+        }
         set_state(&mut next, node, NodeState::Leaving);
         return Step::next_stage(next, format!("{name} has no vote and no task any more"));
     }

@@ -26,6 +26,7 @@ pub fn router() -> OpenApiRouter<Arc<Manager>> {
         .routes(routes!(record_destruction))
         .merge(crate::regions::router())
         .merge(crate::trust::router())
+        .merge(crate::enrolment::router())
 }
 
 /// List the nodes for this session

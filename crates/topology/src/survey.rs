@@ -1,5 +1,6 @@
 //! Asks all nodes what they really have. Plans and progress go by this, never by the layout alone.
 
+use crate::manager::Manager;
 use futures::future::join_all;
 use model::{GroupId, NodeId, PartitionId, RegionId, Topology};
 use replica::Node;
@@ -28,6 +29,7 @@ pub(crate) struct Report {
     pub description: [u8; 32],
     pub free_bytes: Option<u64>,
     pub has_leases: bool,
+    pub lacks_archive: bool,
     /// The groups of which it has any state.
     pub replicas: BTreeMap<GroupId, Replica>,
 }
@@ -96,11 +98,12 @@ impl Survey {
     }
 }
 
-pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, _: Peer, Look(with_sizes)| async move { Some(report(&node, with_sizes)) });
+pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
+    calls.on(manager, |manager, _: Peer, Look(with_sizes)| async move { Some(report(&manager, with_sizes)) });
 }
 
-fn report(node: &Node, with_sizes: bool) -> Report {
+fn report(manager: &Manager, with_sizes: bool) -> Report {
+ let node = &manager.node;
     let (topology, control) = (node.topology(), node.control());
     let mut replicas = BTreeMap::new();
     for data in node.data.values().filter(|data| data.group.applied().is_some()) {
@@ -125,6 +128,7 @@ fn report(node: &Node, with_sizes: bool) -> Report {
         epoch: topology.epoch,
         description: description(&topology),
         free_bytes: (free_bytes > 0).then_some(free_bytes),
+        lacks_archive: manager.lacks_archive.get().is_some_and(|lacks| lacks()),
         has_leases: leases.values().any(|lease| lease.holder == node.local.id),
         replicas,
     }

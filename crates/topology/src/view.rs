@@ -38,6 +38,7 @@ impl Manager {
             stalled: is_stalled,
             finished: topology.finished.iter().rev().cloned().map(finished).collect(),
             invitations: open.cloned().map(invitation).collect(),
+            description: topology.cluster.to_toml(),
             removed_nodes: topology.former_nodes.values().cloned().map(removed).collect(),
         }
     }
@@ -51,7 +52,7 @@ impl Manager {
             tenant == TenantId::PLATFORM || control.tenants.get(&tenant).is_some_and(|tenant| tenant.allows(region.id))
         };
         let serves = |(region, node): &(&Region, &NodeConfig)| {
-            topology.is_serving(region.id) && has_tenant(region) && topology.state_of(node.id) == Some(NodeState::Active)
+            topology.is_serving(region.id) && !topology.trust.revoked.contains(&node.id) && has_tenant(region) && topology.state_of(node.id) == Some(NodeState::Active)
         };
         let mut nodes: Vec<_> = topology.cluster.nodes().filter(serves).collect();
         nodes.sort_by_key(|(region, _)| region.id != self.node.region.id);
@@ -61,7 +62,7 @@ impl Manager {
             url: format!("https://{}", node.api),
         };
         let authorities = crate::trust::authorities(topology);
-        NodeList { epoch: topology.epoch, nodes: nodes.into_iter().map(listed).collect(), authorities }
+        NodeList { epoch: topology.epoch, region: self.node.region.name.clone(), nodes: nodes.into_iter().map(listed).collect(), authorities }
     }
 }
 

@@ -39,7 +39,10 @@ pub struct ClusterStatus {
     #[serde(default)]
     #[schema(required = true)]
     pub nodes: Vec<NodeStatus>,
-    /// The Raft groups on this node; the control group's name is `control`.
+    /// The title of the change of the topology that is in progress, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub change: Option<String>,
+    /// The Raft groups of this node's region; the control group's name is `control`.
     pub groups: Vec<GroupStatus>,
     /// The holders of this region's leased tasks: each task runs on one node at a time.
     pub duties: Vec<DutyStatus>,
@@ -75,7 +78,8 @@ pub struct GroupStatus {
     pub group: String,
     /// The name of the leader's node, if known.
     pub leader: Option<String>,
-    /// The role of this node: `leader`, `follower`, `candidate`, `learner` or `stopped`.
+    /// The role of this node: `leader`, `follower`, `candidate`, `learner` or `stopped`. It is `none` if the node does
+    /// not hold the group; the other members are then those of a node that does.
     pub role: String,
     /// The Raft term.
     pub term: u64,
@@ -85,6 +89,9 @@ pub struct GroupStatus {
     pub applied: u64,
     /// The names of the voting nodes.
     pub voters: Vec<String>,
+    /// The names of the nodes that follow the group without a vote.
+    #[serde(default)]
+    pub learners: Vec<String>,
 }
 
 /// A leased task: work that one node of the region does at a time.

@@ -134,6 +134,8 @@ pub struct TopologyView {
     pub invitations: Vec<InvitationView>,
     /// The nodes that were removed.
     pub removed_nodes: Vec<RemovedNode>,
+    /// The present regions and nodes in the form of `cluster.toml`.
+    pub description: String,
 }
 
 /// A region in the topology.
@@ -258,6 +260,8 @@ pub struct InvitationView {
 pub struct NodeList {
     /// The epoch of the topology, as in the header `Holdfast-Topology`.
     pub epoch: u64,
+    /// The region of the responding node.
+    pub region: String,
     /// The active nodes in the regions of the session's tenant; those of the responding node's region first.
     pub nodes: Vec<ListedNode>,
     /// The certificates of the authorities that sign those of the nodes, as PEM.

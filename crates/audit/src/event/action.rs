@@ -383,6 +383,20 @@ actions! {
     NodeJoin = "node.join",
     /// A node has new addresses.
     NodeAddress = "node.address",
+    /// The topology gets the public key of a node.
+    NodePin = "node.pin",
+    /// The key of a node is revoked.
+    NodeRevoke = "node.revoke",
+    /// A node has renewed its own certificate.
+    CertificateRenew = "certificate.renew",
+    /// The first online authority is created.
+    AuthorityCreate = "authority.create",
+    /// A rotation of the online authority begins, or takes a step.
+    AuthorityRotate = "authority.rotate",
+    /// A rotation of the session key begins, or takes a step.
+    SessionKeyRotate = "session_key.rotate",
+    /// A region gets a new audit key.
+    AuditKeyRotate = "audit_key.rotate",
     /// The key or the disk of a removed node is destroyed.
     NodeDestroy = "node.destroy",
     /// A node deletes its replica of a group, which has moved.

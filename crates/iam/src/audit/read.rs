@@ -63,7 +63,7 @@ impl Auditor {
         self.may_audit_platform(who, "audit/logs").await?;
         let readers = self.audit_readers(None).await?;
         let view = |reader: LogReader| {
-            let signer = reader.signer(&self.node.audit_key)?;
+            let signer = reader.signer(&self.node.audit_signer())?;
             Ok(AuditLogView {
                 name: reader.name,
                 origin: reader.origin,
@@ -81,7 +81,7 @@ impl Auditor {
         self.may_audit_platform(who, "audit/files").await?;
         let reader = self.audit_readers(Some(log)).await?.pop().ok_or(Problem::not_found("log"))?;
         match file {
-            LogFile::Checkpoint => Ok(reader.signed(&self.node.audit_key)?.into()),
+            LogFile::Checkpoint => Ok(reader.signed(&self.node.audit_signer())?.into()),
             LogFile::Tile(tile) => {
                 let (first, width) = (tile.first(), usize::from(tile.width()));
                 let height = match tile.kind() {
@@ -125,7 +125,7 @@ impl Auditor {
         self.node.viewed_tenants(who, &what, BTreeSet::from_iter(event.tenant)).await?;
         gate.confirm().await?;
         let path = reader.inclusion(index).await?;
-        let signer = reader.signer(&self.node.audit_key)?;
+        let signer = reader.signer(&self.node.audit_signer())?;
         Ok(AuditProof {
             leaf: String::from_utf8_lossy(&leaf).into_owned(),
             index,

@@ -60,6 +60,11 @@ pub(super) fn admit(
         }
         draft.tenant = Some(name.clone());
     }
+    if matches!(command, ControlCommand::Topology { update, .. } if update.topology.epoch != control.topology.epoch + 1)
+    {
+        // It has lost a race, and is refused without a proposal.
+        return Ok(Admitted::default());
+    }
     if let Some(draft) = draft_of(command).cloned() {
         return admit_change(control, view, command, draft, now_ms);
     }

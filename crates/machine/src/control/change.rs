@@ -95,10 +95,18 @@ impl Change {
             }
             C::Retain { changes, .. } => retention(control, own, changes),
             C::Register { tenant, changes, .. } => return register(control, *tenant, changes),
+            C::Secrets { order, .. } => return in_words(control, &order.effects),
             C::CreateProbeTenant { .. } => {
                 let effects = vec!["create a tenant with accounts in which probes try violations".to_owned()];
                 let change = Self { tenant: TenantId::PLATFORM, effects, plan: Vec::new(), signers: None };
                 return control.is_set_up(TenantId::PLATFORM).then_some(change);
+            }
+            // The epoch and the moves differ from one repetition to the next, so the approval covers the words.
+            C::Topology { update, .. }
+                if control.controls_changes(TenantId::PLATFORM) && !update.effects.is_empty() =>
+            {
+                let effects = bounded(update.effects.clone());
+                return Some(Self { tenant: TenantId::PLATFORM, effects, plan: Vec::new(), signers: None });
             }
             _ => return None,
         };
@@ -107,6 +115,17 @@ impl Change {
         let is_controlled = control.controls_changes(tenant) && !effects.is_empty();
         is_controlled.then(|| Self { tenant, effects: bounded(effects), plan: encode(&plan), signers: None })
     }
+}
+
+/// Returns a change of the cluster whose command differs in each repetition, so that the approval covers its words alone.
+fn in_words(control: &Control, effects: &[String]) -> Option<Change> {
+    let (tenant, effects) = (TenantId::PLATFORM, effects.to_vec());
+    (control.controls_changes(tenant) && !effects.is_empty()).then(|| Change {
+        tenant,
+        effects,
+        plan: Vec::new(),
+        signers: None,
+    })
 }
 
 /// Returns the draft of a command that can be a change.
@@ -123,6 +142,8 @@ pub(super) const fn draft_of(command: &mut ControlCommand) -> Option<&mut AuditD
         | C::Rotate { draft, .. }
         | C::Retain { draft, .. }
         | C::Register { draft, .. }
+        | C::Topology { draft, .. }
+        | C::Secrets { draft, .. }
         | C::CreateProbeTenant { draft } => Some(draft),
         _ => None,
     }

@@ -172,4 +172,6 @@ pub enum ControlCommand {
     CreateProbeTenant { draft: AuditDraft },
     /// Replaces the topology, if nobody has changed it in the meantime. Since feature version 3.
     Topology { update: Box<super::topology::Update>, draft: AuditDraft },
+    /// Adds or rotates a secret. Since feature version 3.
+    Secrets { order: Box<super::secrets::Order>, draft: AuditDraft },
 }

@@ -98,6 +98,7 @@ impl Control {
                 let (id, rotation) = stored(value)?;
                 self.rotations.insert(id, rotation);
             }
+            Some(b'S') => self.secrets = Arc::new(stored(value)?),
             Some(b'T') => self.set_topology(stored(value)?),
             Some(b'n') => self.timeline = stored(value)?,
             Some(b'o') => self.cuts.extend([stored::<(u64, Cut)>(value)?]),

@@ -71,6 +71,8 @@ pub struct Control {
     pub probe_tenant: Option<TenantId>,
     /// The keys that sign sessions, the newest last.
     pub keys: Vec<SessionKey>,
+    /// The keys of online authorities, and the state of rotations of session keys and audit keys.
+    pub secrets: Arc<super::secret_state::Secrets>,
     /// The incarnations of regions that lost all their disks.
     pub incarnations: BTreeMap<RegionId, u16>,
     /// The indexes and retired fields of tables that were changed.

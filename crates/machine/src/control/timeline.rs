@@ -98,6 +98,7 @@ pub fn begin(space: &Arc<dyn StateStore>, cluster: &Cluster, beginning: &Beginni
     drop_copies(&mut control, &mut view);
     carry_holds(&mut control, &mut view, latest);
     strict::carry(&mut control, &mut view, latest);
+    super::secrets::carry(&control, &mut view, latest);
     super::register::carry(&mut control, &mut view, latest);
     carry_erasures(&mut control, &mut view, cluster, beginning);
     if control.topology.is_adopted() || latest.topology.is_adopted() {

@@ -45,7 +45,8 @@ pub(super) fn replace(
     // A tenant may have been created since the update was computed.
     let exists = |region: &RegionId| topology.cluster.region(*region).is_some();
     let is_stranded = |tenant: &&Arc<Tenant>| {
-        tenant.id != TenantId::PLATFORM && !tenants.get(&tenant.id).unwrap_or(&tenant.allowed_regions).iter().all(exists)
+        tenant.id != TenantId::PLATFORM
+            && !tenants.get(&tenant.id).unwrap_or(&tenant.allowed_regions).iter().all(exists)
     };
     if let Some(tenant) = control.tenants.values().find(is_stranded) {
         return ControlOutcome::Invalid(format!("tenant {} would be left in a region that is gone", tenant.name));
@@ -55,6 +56,7 @@ pub(super) fn replace(
             put_tenant(control, view, Tenant { allowed_regions, ..Tenant::clone(&old) });
         }
     }
+    super::rotation::exempt(control, view, &topology);
     view.put(keys::DATA, ROW, encode(&topology));
     control.set_topology(topology);
     erasure::end_complete(control, view, now_ms);

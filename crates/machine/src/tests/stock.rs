@@ -14,12 +14,21 @@ const HOME: RegionId = RegionId::new(1);
 pub(super) fn write(key: &str, change: OperationChange) -> Write {
     let tables = [(TABLE, KnownTable { version: 1, ..KnownTable::default() })].into();
     let transact = transact(TENANT, key, Condition::Nothing, change);
-    Write { transact, tables, home: HOME, has_asked: false, view: None }
+    Write { transact, tables, home: HOME, has_asked: false, view: None, residence: None }
 }
 
 pub(super) fn handover(to: RegionId, wants: Vec<Want>) -> Command {
     let draft = AuditDraft::new(audit::Action::StockMove);
-    Command::Handover(Handover { tenant: TENANT, to, home: HOME, regions: 3, wants, evolved: [].into(), draft })
+    Command::Handover(Handover {
+        tenant: TENANT,
+        to,
+        home: HOME,
+        regions: 3,
+        wants,
+        evolved: [].into(),
+        draft,
+        residence: None,
+    })
 }
 
 /// Gives every region the changes of all others.

@@ -8,6 +8,7 @@ mod change;
 mod layout;
 mod node;
 mod region;
+mod reseed;
 mod residence;
 mod trust;
 
@@ -47,6 +48,8 @@ pub struct Topology {
     pub finished: Vec<Finished>,
     pub former_nodes: BTreeMap<NodeId, FormerNode>,
     pub former_regions: BTreeMap<RegionId, FormerRegion>,
+    /// The known losses of the regions that were fenced, as of their last cut.
+    pub losses: BTreeMap<RegionId, Losses>,
 }
 
 impl Default for Topology {
@@ -76,6 +79,7 @@ impl Topology {
             finished: Vec::new(),
             former_nodes: BTreeMap::new(),
             former_regions: BTreeMap::new(),
+            losses: BTreeMap::new(),
         }
     }
 

@@ -72,3 +72,10 @@ impl KeyDestruction {
         }
     }
 }
+
+impl FormerNode {
+    /// Returns whether its disk is known to be unreadable.
+    pub fn is_unreadable(&self) -> bool {
+        self.destruction.as_ref().is_some_and(KeyDestruction::is_effective)
+    }
+}

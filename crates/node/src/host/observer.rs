@@ -5,7 +5,7 @@
 
 use super::certificates::{self, ApiCertificate};
 use super::{census, exposure, handshakes};
-use crate::config::{self, Config, Sockets};
+use crate::config::{Config, Sockets};
 use crate::keys::data_keys::blocking;
 use pipeline::topology::Topology;
 use replica::Node;
@@ -103,7 +103,6 @@ impl Observer {
 
     /// Runs a check and stores its finding. Returns whether it has passed.
     async fn observe(&self, check: Check) -> anyhow::Result<bool> {
-        let (tls, now_ms) = (&self.config.tls, self.node.world.clock.wall_ms());
         let finding = match check {
             Check::Encryption => self.encryption().await?,
             Check::Exposure => self.exposure(),
@@ -113,12 +112,13 @@ impl Observer {
                 refused(&accepted, "the API refused plain text, TLS 1.1, and ciphers without forward secrecy or AEAD")
             }
             Check::LinkTls => {
-                let (roots, clock) = (config::read(&tls.authority)?, Arc::clone(&self.node.world.clock));
+                let (_, _, roots) = certificates::link_files(&self.config, &self.node.topology())?;
+                let clock = Arc::clone(&self.node.world.clock);
                 let accepted = self.link.try_strangers(&roots, clock).await.map_err(anyhow::Error::msg)?;
                 let holds = "the link refused a client without a certificate, and both ends of another authority";
                 refused(&accepted, holds)
             }
-            Check::Certificates => certificates::finding(tls, &self.certificate, &self.node.local.api.host, now_ms),
+            Check::Certificates => certificates::finding(&self.config, &self.certificate, &self.node),
             Check::Algorithms => self.algorithms()?,
         };
         let is_passed = finding.is_ok();

@@ -135,6 +135,12 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle, detection
         error = membership::outdated(&link, &known, own), if has_lost_disk => return Err(error),
     };
     let (node, topics) = (Arc::clone(&running.node), Arc::clone(&running.topics));
+    let search = Arc::clone(&topics.search);
+    let lacks_archive = move || {
+        let opened = search.opened.get();
+        opened.is_none_or(|opened| opened.as_ref().is_some_and(|one| one.is_awaited.load(Ordering::Acquire)))
+    };
+    topics.topology.lacks_archive.get_or_init(|| Box::new(lacks_archive));
     let (manager, renewed) = (Arc::clone(&topics.topology), Arc::clone(&certificate));
     upkeep.spawn(certificates::watch(manager, Arc::clone(&link), renewed, config.clone())?);
     upkeep.spawn(tasks::measure_disk(Arc::clone(&node), config.data.clone()));

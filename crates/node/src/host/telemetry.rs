@@ -14,8 +14,10 @@ use opentelemetry_sdk::trace::{self, Sampler, SdkTracerProvider, SpanData};
 use pipeline::gate::{Gate, Passage};
 use pipeline::tls::ClientTls;
 use std::path::Path;
+use tracing::Subscriber;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
 
@@ -26,16 +28,23 @@ const CRATES: [&str; 5] = ["replica", "store", "iam", "siem", "backup"];
 /// collector pass through `gate`.
 pub fn start(config: &Telemetry, node: &str, gate: &Gate) -> anyhow::Result<Option<SdkTracerProvider>> {
     let logs = tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(std::io::stderr);
-    let logs = logs.with_filter(filter(config)?);
+    // A support bundle leaves out the text of most messages, and identifies them by their line.
+    let logs = logs.with_line_number(true).with_filter(filter(config)?);
     let provider = config.otlp.as_deref().map(|endpoint| provider(endpoint, config, node, gate)).transpose()?;
-    let traces = provider.as_ref().map(|provider| {
-        // Only spans of this program: those of libraries would record every packet.
-        tracing_opentelemetry::layer()
-            .with_tracer(provider.tracer("holdfast"))
-            .with_filter(EnvFilter::new(for_all_crates("off,node=debug")))
-    });
+    let traces = provider.as_ref().map(span_layer);
     tracing_subscriber::registry().with(logs).with(traces).try_init().context("logs are started once")?;
     Ok(provider)
+}
+
+/// Returns the layer that passes spans to a provider.
+pub(crate) fn span_layer<S>(provider: &SdkTracerProvider) -> impl Layer<S> + use<S>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+{
+    // Only spans of this program: those of libraries would record every packet.
+    tracing_opentelemetry::layer::<S>()
+        .with_tracer(provider.tracer("holdfast"))
+        .with_filter(EnvFilter::new(for_all_crates("off,node=debug,api::guard=debug")))
 }
 
 fn filter(config: &Telemetry) -> anyhow::Result<EnvFilter> {

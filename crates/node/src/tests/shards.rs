@@ -167,7 +167,7 @@ async fn how_a_shard_does_is_told_with_its_rules_on_trial_and_what_waits() {
     fixture.until(|fixture| !would_raise(&fixture.node, 0).unwrap().is_empty()).await;
     let examples = would_raise(&fixture.node, 0).unwrap();
     assert!(examples.len() == 1 && examples["knocks"][0].events == 1, "{examples:?}");
-    let (trial, told) = (on_trial(&fixture).unwrap(), fixture.topics.detection.detection_status().unwrap());
+    let (trial, told) = (on_trial(&fixture).unwrap(), fixture.topics.detection.whole_status().await.unwrap());
     assert_eq!((trial.is_foretold, trial.rules[0].rule.as_str(), trial.rules[0].allowed), (false, "knocks", None));
     let shard = &told.shards[0];
     assert_eq!((shard.node.as_deref(), shard.report.as_ref().unwrap().phase.as_str()), (Some("eu-1"), "shadow"));

@@ -24,7 +24,7 @@ async fn the_trial_fails_if_another_zone_gets_through() {
     let (guarded, open) = (router("data"), router(TRIAL_ZONE));
     assert_eq!(
         guarded.zones.trial(node, &guarded).await.unwrap(),
-        "a peer of another zone was refused by all 6 services"
+        "a peer of another zone was refused by all 8 services"
     );
     assert_eq!(open.zones.trial(node, &open).await.unwrap_err(), "a peer of another zone reached the service Raft");
 

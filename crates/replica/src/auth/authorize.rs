@@ -6,6 +6,8 @@
 
 use super::POLICY;
 use crate::node::Node;
+use crate::problems::failed;
+use crate::raft::batch::ProposeFailed;
 use api::ApiResult;
 use api::problem::{Problem, Unauthenticated};
 use api::types::Who;
@@ -96,7 +98,8 @@ impl Node {
         {
             return Some(Arc::clone(keys));
         }
-        let keys = Arc::new(SessionKeys::new(&control.keys).ok()?);
+        let announced = control.secrets.announced.as_ref().map(|(key, _)| key);
+        let keys = Arc::new(SessionKeys::new(&control.keys).ok()?.with_others(announced, &control.secrets.ended));
         *cache = Some((control.version, Arc::clone(&keys)));
         Some(keys)
     }
@@ -122,11 +125,20 @@ impl Node {
     /// Refuses access if the tenant's data must not be stored in this region.
     pub fn resident(&self, tenant: &Tenant) -> ApiResult<()> {
         if tenant.allows(self.region.id) {
-            return Ok(());
+            return self.has_arrived(tenant.id).then_some(()).ok_or_else(|| failed(ProposeFailed::Moved));
         }
         let allowed: Vec<String> = tenant.allowed_regions.iter().map(|region| self.region_name(*region)).collect();
         let detail = format!("this tenant's data is not in region {}; use {}", self.region.name, allowed.join(", "));
         Err(Problem::forbidden(detail))
+    }
+
+    /// Returns whether this node's copy of a moved tenant is complete. A node without one has no say.
+    fn has_arrived(&self, tenant: TenantId) -> bool {
+        let is_added =
+            self.known.with(|topology| Some(topology.residences.get(&tenant)?.added.contains(&self.region.id)));
+        let Some(is_added) = is_added.filter(|_| self.serves(tenant)) else { return true };
+        let presence = self.data_of(tenant).machine.presence(tenant);
+        presence.is_ok_and(|presence| presence.map_or(!is_added, |own| own.role.is_whole()))
     }
 
     /// Checks access to a table for an action, and returns the table as the session may see it.

@@ -9,40 +9,52 @@ use replication::Trace;
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
-fn remote_context(trace: u128, span: u64, sampled: bool) -> Context {
-    let flags = if sampled { TraceFlags::SAMPLED } else { TraceFlags::default() };
-    let remote = SpanContext::new(
-        TraceId::from_bytes(trace.to_be_bytes()),
-        SpanId::from_bytes(span.to_be_bytes()),
-        flags,
-        true, // is_remote
-        TraceState::default(),
-    );
-    Context::new().with_remote_span_context(remote)
+/// Starts the span of a request in the trace of its sender. Returns its context, or `None` without a collector.
+pub fn start(span: &Span, parent: Option<TraceParent>) -> Option<TraceParent> {
+    if let Some(parent) = parent {
+        set_parent(span, parent, true);
+    }
+    context_of(span)
 }
 
-/// Makes a span of a request continue the client's trace.
-pub fn continued(span: Span, parent: Option<TraceParent>) -> Span {
-    if let Some(parent) = parent {
-        // Without a collector this fails, and there is nothing to continue.
-        let _ = span.set_parent(remote_context(parent.trace, parent.span, parent.sampled));
+/// Makes a span of a handler a child of its request's span.
+pub fn continued(span: Span, request: Option<TraceParent>) -> Span {
+    if let Some(request) = request {
+        set_parent(&span, request, false);
     }
     span
 }
 
 /// Returns the current trace context, if it is recorded, for attaching it to a change.
 pub fn current() -> Option<Trace> {
-    let context = Span::current().context();
-    let span = context.span();
-    let here = span.span_context();
-    (here.is_valid() && here.is_sampled()).then(|| Trace {
-        trace: u128::from_be_bytes(here.trace_id().to_bytes()),
-        span: u64::from_be_bytes(here.span_id().to_bytes()),
-    })
+    context_of(&Span::current()).filter(|here| here.sampled).map(|here| Trace { trace: here.trace, span: here.span })
 }
 
 /// Makes a span continue the trace of a change from another region.
 pub fn followed(span: Span, trace: Trace) -> Span {
-    let _ = span.set_parent(remote_context(trace.trace, trace.span, true));
+    set_parent(&span, TraceParent { trace: trace.trace, span: trace.span, sampled: true }, true);
     span
+}
+
+fn set_parent(span: &Span, parent: TraceParent, is_remote: bool) {
+    let context = SpanContext::new(
+        TraceId::from_bytes(parent.trace.to_be_bytes()),
+        SpanId::from_bytes(parent.span.to_be_bytes()),
+        if parent.sampled { TraceFlags::SAMPLED } else { TraceFlags::default() },
+        is_remote,
+        TraceState::default(),
+    );
+    // Without a collector this fails, and there is nothing to continue.
+    let _ = span.set_parent(Context::new().with_remote_span_context(context));
+}
+
+fn context_of(span: &Span) -> Option<TraceParent> {
+    let context = span.context();
+    let span = context.span();
+    let here = span.span_context();
+    here.is_valid().then(|| TraceParent {
+        trace: u128::from_be_bytes(here.trace_id().to_bytes()),
+        span: u64::from_be_bytes(here.span_id().to_bytes()),
+        sampled: here.is_sampled(),
+    })
 }

@@ -26,7 +26,7 @@ impl Catalog {
         let resource = format!("tenants/{}", request.name);
         self.node.permit(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
         let allowed_regions = if request.allowed_regions.is_empty() {
-            self.node.cluster().regions.iter().map(|region| region.id).collect()
+            self.node.serving_regions()
         } else {
             let region = |name: &String| self.node.cluster().region_named(name).map(|region| region.id);
             let found: Option<Vec<_>> = request.allowed_regions.iter().map(region).collect();

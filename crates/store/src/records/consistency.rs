@@ -10,6 +10,7 @@ use model::{RegionId, Stamp, Tenant, TenantId, VersionVector};
 use replica::problems::{RETRY_AFTER, internal, starting};
 use replica::wait::{SEEN_WAIT, until};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The time that a write waits for other regions.
 const REMOTE_WAIT: Duration = Duration::from_secs(5);
@@ -33,8 +34,13 @@ impl Records {
     pub(super) async fn catch_up(&self, tenant: TenantId, token: Option<&str>) -> ApiResult<()> {
         let Some(token) = token else { return Ok(()) };
         let wanted = self.seen_by(tenant, token)?;
+        let (place, began) = (self.node.place(tenant), Instant::now());
         if self.node.has_seen(tenant, &wanted, SEEN_WAIT).await {
             return Ok(());
+        }
+        // The wait ends early only if the partition is not here, perhaps just for a moment.
+        if began.elapsed() < SEEN_WAIT || self.node.place(tenant) != place {
+            return Err(replica::problems::failed(replica::raft::batch::ProposeFailed::Moved));
         }
         Err(Problem::Behind { missing: self.missing(tenant, &wanted), retry_after: RETRY_AFTER })
     }
@@ -78,11 +84,11 @@ impl Records {
     /// Waits until the requested number of other regions has made a change durable.
     pub(super) async fn wait_durable(&self, tenant: &Tenant, stamp: Stamp, durability: Durability) -> Durable {
         let Durability::Remote(count) = durability else { return Durable::AsAsked };
-        let machine = &self.node.data_of(tenant.id).machine;
-        let partition = self.node.partition_of(tenant.id);
+        let (data, deadline) = (self.node.data_of(tenant.id), Instant::now() + REMOTE_WAIT);
+        let (machine, partition) = (&data.machine, self.node.partition_of(tenant.id));
         // The change may have been made in another region than this one.
         let others = || tenant.allowed_regions.iter().copied().filter(|region| *region != stamp.origin.region);
-        let reached = until(machine, REMOTE_WAIT, || {
+        let is_reached = || {
             let progress = machine.progress();
             let has = |region: &RegionId| {
                 if *region == self.node.region.id {
@@ -92,7 +98,13 @@ impl Records {
                 vector.is_some_and(|vector| vector.get(stamp.origin) >= stamp.sequence)
             };
             others().filter(has).count() >= usize::from(count)
-        });
-        if reached.await { Durable::AsAsked } else { Durable::Locally }
+        };
+        let has_left = || !self.node.holds(data.group.id()) || !machine.owns(partition);
+        let mut reached = until(machine, REMOTE_WAIT, || is_reached() || has_left()).await;
+        if reached && !is_reached() {
+            let wanted = (others().collect(), usize::from(count));
+            reached = Box::pin(crate::partitions::is_durable(&self.node, (partition, stamp), wanted, deadline)).await;
+        }
+        if reached { Durable::AsAsked } else { Durable::Locally }
     }
 }

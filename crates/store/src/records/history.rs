@@ -40,7 +40,10 @@ impl Records {
     /// Returns a snapshot of the tenant's partition.
     pub(super) fn reader(&self, tenant: TenantId) -> ApiResult<Reader> {
         let reader = self.node.data_of(tenant).machine.reader(self.node.partition_of(tenant));
-        reader.map_err(|error| internal("the state cannot be read", &error))
+        reader.map_err(|error| match error.kind() {
+            machine::tenure::MOVED => replica::problems::failed(replica::raft::batch::ProposeFailed::Moved),
+            _ => internal("the state cannot be read", &error),
+        })
     }
 
     pub(super) async fn count_records(

@@ -300,6 +300,7 @@ impl Records {
         let found = found.map_err(|error| match error.kind() {
             std::io::ErrorKind::NotFound => Problem::conflict("the required index has just been dropped"),
             UNSORTABLE => unsortable(),
+            machine::tenure::MOVED => failed(replica::raft::batch::ProposeFailed::Moved),
             _ => internal("a local read failed", &error),
         })?;
         let draft = with_results(draft, target, &select, &found);

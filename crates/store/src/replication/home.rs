@@ -15,7 +15,7 @@ use machine::fence::Fence;
 use machine::residence::KnownResidence;
 use machine::stock::{Handover, Want};
 use model::codec::{decode, encode};
-use model::{NodeId, RegionId, Tenant, TenantId, VersionVector};
+use model::{RegionId, Tenant, TenantId, VersionVector};
 use replica::Node;
 use replica::problems::{RETRY_AFTER, failed};
 use replica::raft::batch::ProposeFailed;
@@ -146,16 +146,6 @@ pub async fn forward(
         return Ok((request.command, outcome));
     }
     Err(HomeFailed::Unreachable)
-}
-
-/// Returns the nodes of a region, rotated by this node's own position to spread the load.
-pub(crate) fn nodes_of(node: &Node, region: RegionId) -> Vec<NodeId> {
-    let mut nodes: Vec<NodeId> =
-        node.cluster().region(region).into_iter().flat_map(|region| &region.nodes).map(|node| node.id).collect();
-    let own = node.region_nodes().iter().position(|other| other.id == node.local.id).unwrap_or(0);
-    let count = nodes.len().max(1);
-    nodes.rotate_left(own % count);
-    nodes
 }
 
 /// Serves a [`forward`] from another region. Returns `None` to refuse it.

@@ -11,6 +11,6 @@ mod puller;
 mod receive;
 mod residency;
 pub mod serve;
-mod share;
+pub(crate) mod share;
 pub mod silence;
 pub mod snapshot;

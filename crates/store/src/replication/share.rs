@@ -10,7 +10,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Runs a step, and pauses three times as long as it took if clients were served meanwhile. `served` counts their
 /// operations. Callers pass the size of the group's audit log, to which changes of other regions add nothing.
-pub(super) async fn throttled<T>(served: impl Fn() -> u64, step: impl Future<Output = T>) -> T {
+pub(crate) async fn throttled<T>(served: impl Fn() -> u64, step: impl Future<Output = T>) -> T {
     let (began, before) = (Instant::now(), served());
     let done = step.await;
     if served() > before {

@@ -136,6 +136,11 @@ fn scope(node: &Node, control: &Control, group: GroupId, partition: PartitionId,
         return None;
     }
     let tenants = tenants_of(node, control, partition);
+    // The records that an incomplete copy lacks would count as deleted.
+    let is_incomplete = |tenant: &&Tenant| tenant.allows(node.region.id) && node.resident(tenant).is_err();
+    if tenants.iter().any(is_incomplete) {
+        return None;
+    }
     let mut scope = Scope::default();
     for tenant in tenants.iter().filter(|tenant| tenant.allows(to) && tenant.allows(node.region.id)) {
         let fields = control.all_tables(tenant.id).flat_map(|table| {

@@ -114,7 +114,7 @@ impl Retention {
         // Regions may have come and gone since the end.
         let regions: Vec<RegionId> = match erasure.ended_ms.is_some() && control.topology.is_adopted() {
             true => erasure.regions.keys().copied().collect(),
-            false => owner.iter().flat_map(|owner| erasure.expected(owner, &all)).collect(),
+            false => owner.iter().flat_map(|owner| erasure.expected(owner, &control.topology, &all)).collect(),
         };
         let region = |region: RegionId| {
             let erased = erasure.regions.get(&region);

@@ -231,7 +231,9 @@ impl Work<'_> {
         let here = self.node.region.id;
         let is_leaving = self.residence().is_some_and(|of| of.former.contains(&here)) && !self.owner.allows(here);
         let has_leftovers = is_leaving && self.data.machine.has_records(self.owner.id)?;
-        Ok(!has_leftovers && Settled::of(self.node, self.data).has(self.partition()))
+        Ok(!has_leftovers
+            && !crate::residence::is_filling(self.node, self.owner.id)
+            && Settled::of(self.node, self.data).has(self.partition()))
     }
 
     /// Returns whether this region has never had records of an erased tenant. It may have joined after their deletion.

@@ -1,0 +1,227 @@
+//! Enforces the recovery point objective (RPO) for the loss of a region, for tenants that have chosen that.
+//!
+//! The *exposure* is the age of the tenant's oldest change of this region that none of its other regions has made
+//! durable. A write is checked before its proposal, so that a refusal has done nothing, and again before its response,
+//! because this node's state may have been stale and the commit slow. Both checks read only this region's state.
+
+use super::Records;
+use api::ApiResult;
+use api::problem::{Problem, Unavailable};
+use api::types::{Durable, Who};
+use audit::bia::{Bia, Class, Disruption};
+use machine::control::platform::CONTINUITY;
+use machine::draft::AuditDraft;
+use model::register::safeguard;
+use model::{RegionId, Stamp, Tenant, TenantId, VersionVector};
+use parking_lot::Mutex;
+use replica::Node;
+use replica::problems::RETRY_AFTER;
+use replica::wait::{SEEN_WAIT, until};
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The key of the applied business impact analysis in the platform's table of continuity.
+pub const ANALYSIS: &str = "analysis";
+
+/// The time that a write waits for other regions, in milliseconds.
+pub(super) const REMOTE_WAIT_MS: u64 = 5_000;
+/// The delay of a write just below the limit, in milliseconds. It is also at most a quarter of the limit.
+const DELAY_MS_MAX: u64 = 250;
+/// The number of other tenants' changes that one check passes over. Beyond it, theirs count until the next check.
+const SKIPS_MAX: usize = 256;
+
+const LAGGING: &str = "no other region of the tenant has confirmed its changes within the recovery point objective";
+const ALONE: &str = "the tenant enforces its recovery point, and has no other region that serves";
+
+/// The state of the enforcement on one node.
+pub(super) struct RecoveryPoints {
+    analysis: Mutex<Analysis>,
+    /// By tenant: the changes after `start` and up to `end` are all of other tenants of its partition.
+    skipped: Mutex<BTreeMap<TenantId, Range<u64>>>,
+}
+
+struct Analysis {
+    changes: watch::Receiver<()>,
+    text: String,
+    /// The RPO of each class. It is 0 until an analysis has reached this region.
+    limits_ms: [u64; Class::COUNT],
+}
+
+#[derive(Deserialize)]
+struct Applied {
+    text: String,
+}
+
+/// A tenant's choice, with its present limit.
+#[derive(Clone, Copy)]
+pub(super) struct Guard {
+    pub limit_ms: u64,
+    should_wait: bool,
+}
+
+impl RecoveryPoints {
+    pub(super) fn new(node: &Node) -> Self {
+        let mut changes = node.home().machine.platform_changes();
+        changes.mark_changed();
+        let analysis = Analysis { changes, text: String::new(), limits_ms: [0; Class::COUNT] };
+        Self { analysis: Mutex::new(analysis), skipped: Mutex::default() }
+    }
+}
+
+impl Analysis {
+    fn refresh(&mut self, node: &Node) {
+        if !self.changes.borrow_and_update().has_changed() {
+            return;
+        }
+        match node.json_record::<Applied>(CONTINUITY, ANALYSIS) {
+            Ok(Some((_, Applied { text }))) if text != self.text => {
+                let bia = Bia::parse(&text).inspect_err(|error| tracing::error!(%error, "the analysis cannot be read"));
+                let limit = |class| bia.as_ref().map_or(0, |bia| bia.target(class, Disruption::RegionDestroyed).rpo_ms);
+                self.limits_ms = Class::ALL.map(limit);
+                self.text = text;
+            }
+            Ok(_) => {}
+            Err(_) => self.changes.mark_changed(),
+        }
+    }
+}
+
+/// Returns the delay of a write. It grows from nothing at half of the limit.
+fn delay(exposure_ms: u64, limit_ms: u64) -> Duration {
+    let (half_ms, most_ms) = (limit_ms.div_ceil(2), DELAY_MS_MAX.min(limit_ms / 4));
+    Duration::from_millis(most_ms.saturating_mul(exposure_ms.min(limit_ms).saturating_sub(half_ms)) / half_ms)
+}
+
+impl Records {
+    /// Returns `None` for a tenant that has not chosen the enforcement.
+    pub(super) fn guard(&self, tenant: &Tenant) -> Option<Guard> {
+        let control = self.node.control();
+        let should_wait = control.safeguard(tenant.id, safeguard::RECOVERY_POINT)?.field("mode") == "wait";
+        let mut analysis = self.recovery_points.analysis.lock();
+        analysis.refresh(&self.node);
+        let limit_ms = analysis.limits_ms.get(usize::from(tenant.continuity_class)).copied().unwrap_or(0);
+        Some(Guard { limit_ms, should_wait })
+    }
+
+    /// Delays or refuses an authorised write that is about to be proposed in this region.
+    pub(super) async fn admit(&self, who: &Who, tenant: &Tenant, guard: Guard) -> ApiResult<()> {
+        // With an RPO of 0 each write waits afterwards. Once one has waited in vain, further ones would only pile up.
+        let limit_ms = if guard.limit_ms == 0 { REMOTE_WAIT_MS } else { guard.limit_ms };
+        let (machine, half_ms) = (&self.node.data_of(tenant.id).machine, limit_ms / 2);
+        let exposure_ms = || self.exposure_ms(tenant, self.last_change(tenant), half_ms);
+        let Some(first_ms) = exposure_ms() else { return Err(self.refuse_exposed(who, tenant, ALONE).await) };
+        if first_ms <= half_ms {
+            return Ok(());
+        }
+        let is_below = |bound_ms: u64| exposure_ms().is_some_and(|age_ms| age_ms < bound_ms);
+        if first_ms < limit_ms {
+            self.count_guarded("slowed");
+            until(machine, delay(first_ms, limit_ms), || is_below(half_ms)).await;
+        }
+        if guard.should_wait && !is_below(limit_ms) {
+            self.count_guarded("waited");
+            until(machine, Duration::from_millis(REMOTE_WAIT_MS), || is_below(limit_ms)).await;
+        }
+        if !is_below(limit_ms) {
+            return Err(self.refuse_exposed(who, tenant, LAGGING).await);
+        }
+        if self.is_unchanged(who, tenant).await? {
+            return Ok(());
+        }
+        let detail = "the account or the table changed while the write waited for another region; nothing was done";
+        Err(Problem::unavailable(Unavailable::RpoGuard, detail, RETRY_AFTER))
+    }
+
+    /// Waits until the loss of this region would take less than the limit's worth of changes, up to a committed one.
+    pub(super) async fn confirm_guarded(&self, tenant: &Tenant, stamp: Stamp, limit_ms: u64) -> Durable {
+        let is_within = || {
+            self.last_change(tenant) >= stamp.sequence
+                && self.exposure_ms(tenant, stamp.sequence, limit_ms).is_some_and(|age_ms| age_ms < limit_ms)
+        };
+        let mut written = VersionVector::new();
+        written.raise(stamp.origin, stamp.sequence);
+        // This makes a follower learn of the commit at once.
+        self.node.has_seen(tenant.id, &written, SEEN_WAIT).await;
+        if until(&self.node.data_of(tenant.id).machine, Duration::from_millis(REMOTE_WAIT_MS), is_within).await {
+            return Durable::AsAsked;
+        }
+        self.count_guarded("unconfirmed");
+        Durable::Locally
+    }
+
+    /// Returns the sequence number of this region's last change in the tenant's partition.
+    fn last_change(&self, tenant: &Tenant) -> u64 {
+        let machine = &self.node.data_of(tenant.id).machine;
+        machine.vector(self.node.partition_of(tenant.id)).get(self.node.region.origin())
+    }
+
+    /// Returns the last change of this region that another region of the tenant has made durable, or `None` if none
+    /// serves. Regions that get only headers, or are being filled, are not the tenant's; a fenced one counts as lost.
+    fn durable_elsewhere(&self, tenant: &Tenant) -> Option<u64> {
+        let (topology, progress) = (self.node.topology(), self.node.data_of(tenant.id).machine.progress());
+        let (partition, origin) = (self.node.partition_of(tenant.id), self.node.region.origin());
+        let durable = |region: RegionId| {
+            progress.get(&region).and_then(|partitions| partitions.get(&partition)).map_or(0, |acked| acked.get(origin))
+        };
+        self.node.other_regions(tenant).into_iter().filter(|region| topology.is_serving(*region)).map(durable).max()
+    }
+
+    /// Returns the exposure of the changes up to the sequence number `last`, or `None` if no other region serves the
+    /// tenant. It is never too low. A result below `harmless_ms` may be the age of another tenant's change.
+    fn exposure_ms(&self, tenant: &Tenant, last: u64, harmless_ms: u64) -> Option<u64> {
+        let (machine, partition) = (&self.node.data_of(tenant.id).machine, self.node.partition_of(tenant.id));
+        let (origin, durable) = (self.node.region.origin(), self.durable_elsewhere(tenant)?);
+        // The group's own time counts too, so that a node whose clock is behind does not take changes for younger.
+        let now_ms = self.node.world.clock.wall_ms().max(machine.hlc().wall_ms());
+        let known = self.recovery_points.skipped.lock().get(&tenant.id).cloned();
+        let mut after = known.filter(|known| known.start <= durable).map_or(durable, |known| known.end.max(durable));
+        let mut age_ms = 0;
+        for _ in 0..SKIPS_MAX {
+            if after >= last {
+                break;
+            }
+            let next = machine.changes_after(partition, origin, after, 1).ok().and_then(|mut changes| changes.pop());
+            // A change that was purged, or cannot be read, may be the tenant's and of any age.
+            let Some(next) = next.filter(|next| next.header.sequence == after + 1) else { return Some(u64::MAX) };
+            age_ms = now_ms.saturating_sub(next.header.hlc.wall_ms());
+            if next.header.tenant == tenant.id || age_ms < harmless_ms {
+                break;
+            }
+            after += 1;
+        }
+        if after > durable {
+            self.recovery_points.skipped.lock().insert(tenant.id, durable..after);
+        }
+        Some(if after >= last { 0 } else { age_ms })
+    }
+
+    async fn refuse_exposed(&self, who: &Who, tenant: &Tenant, why: &str) -> Problem {
+        self.count_guarded("refused");
+        let (refused, resource) = (Some(why.to_owned()), Some(format!("tenants/{}", tenant.name)));
+        let draft = AuditDraft { refused, resource, ..self.node.draft(who, audit::Action::ReplicationGuard) };
+        // An entry that fails is written later. Its error would tell the client that the outcome is unknown.
+        let _ = self.node.record_refusal(tenant.id, who.caller.address, Some(who.session.user()), draft).await;
+        let detail = format!("{why}; nothing was done: retry later, or in another region");
+        Problem::unavailable(Unavailable::RpoGuard, detail, RETRY_AFTER)
+    }
+
+    fn count_guarded(&self, what: &str) {
+        self.node.metrics.guarded_writes.with_label_values(&[what]).inc();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_delay_grows_from_half_of_the_limit_and_is_bounded() {
+        let of = |limit_ms, all: [u64; 4]| all.map(|exposure_ms| delay(exposure_ms, limit_ms).as_millis());
+        assert_eq!(of(5_000, [0, 2_500, 3_750, u64::MAX]), [0, 0, 125, 250]);
+        assert_eq!(of(200, [100, 150, 200, 300]), [0, 25, 50, 50]);
+        assert_eq!(of(1, [0, 1, 2, 3]), [0; 4]);
+    }
+}

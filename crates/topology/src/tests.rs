@@ -1,0 +1,130 @@
+//! Plans for nodes and placement, on a region of three nodes with 100 tenants of equal size.
+
+use crate::coordinator;
+use crate::join::{Addresses, register};
+use crate::plan::{Facts, Plan, Refusal};
+use crate::survey::{Replica, Report, Survey};
+use machine::control::Control;
+use model::cluster::Cluster;
+use model::topology::{Change, JoinToken};
+use model::{GroupId, NodeId, RegionId, TenantId, Topology};
+use std::collections::BTreeSet;
+
+const EU: RegionId = RegionId::new(1);
+const TENANT_BYTES: u64 = 10_000_000;
+
+struct Case {
+    topology: Topology,
+    down: BTreeSet<NodeId>,
+    free_bytes: Option<u64>,
+}
+
+impl Case {
+    fn with_nodes(count: u64) -> Self {
+        let node = "[[regions.nodes]]\nid = 1\nname = 'eu-1'\nlink = 'eu-1:1'\napi = 'eu-1:2'\nmetrics = 'eu-1:3'";
+        let text = format!("name = 'test'\nenvironment = 'qa'\n[[regions]]\nid = 1\nname = 'eu'\n{node}");
+        let topology = Topology::seed(&Cluster::parse(&text).unwrap()).next();
+        let mut case = Self { topology, down: BTreeSet::new(), free_bytes: None };
+        for number in 2..=count {
+            let id = case.join(&format!("eu-{number}")).unwrap();
+            case.apply(&Change::Admit(id));
+        }
+        case
+    }
+
+    fn join(&mut self, name: &str) -> Result<NodeId, Refusal> {
+        let address = |port: u16| format!("{name}:{port}").try_into().unwrap();
+        let (region, zone, by) = ("eu".into(), "protected".into(), String::new());
+        let token = JoinToken { name: name.into(), region, zone, rack: None, replaces: None, by, expires_ms: 0, used_by: None };
+        register(&mut self.topology, &token, Addresses { link: address(1), api: address(2), metrics: address(3) })
+    }
+
+    fn report(&self, node: NodeId) -> Report {
+        let mut report = Report { free_bytes: self.free_bytes, ..Report::default() };
+        for partition in (1..=100).map(|tenant| self.topology.cluster.partition(TenantId::new(tenant))) {
+            let group = self.topology.group_of(partition);
+            if self.topology.wanted_members(EU, group).contains(&node) {
+                let replica = report.replicas.entry(group).or_insert(Replica { is_held: true, ..Replica::default() });
+                replica.size_bytes += TENANT_BYTES;
+                *replica.partition_bytes.entry(partition).or_default() += TENANT_BYTES;
+            }
+        }
+        report
+    }
+
+    fn plan(&self, change: &Change) -> Result<Plan, Refusal> {
+        let up = self.topology.members.keys().filter(|node| !self.down.contains(node));
+        let survey = Survey(up.map(|node| (*node, self.report(*node))).collect());
+        coordinator::plan(Facts { control: &Control::default(), topology: &self.topology, survey: &survey, now_ms: 0 }, change)
+    }
+
+    fn apply(&mut self, change: &Change) {
+        self.topology = self.plan(change).unwrap().update.topology;
+    }
+
+    fn refusal(&self, change: &Change) -> Refusal {
+        self.plan(change).err().unwrap()
+    }
+}
+
+fn removal(node: u64, is_dead: bool, allows_fewer_copies: bool) -> Change {
+    Change::RemoveNode { node: NodeId::new(node), is_dead, allows_fewer_copies }
+}
+
+#[test]
+fn each_of_six_nodes_holds_at_most_60_percent_and_a_second_plan_is_empty() {
+    let mut case = Case::with_nodes(6);
+    case.apply(&Change::Rebalance);
+    for node in case.topology.members.keys() {
+        let held: u64 = case.report(*node).replicas.values().map(|replica| replica.size_bytes).sum();
+        assert!(held <= 60 * TENANT_BYTES, "{node}: {held}");
+    }
+    assert!(case.topology.layout.replicas.values().all(|voters| voters.iter().collect::<BTreeSet<_>>().len() == 3));
+    assert_eq!(case.plan(&Change::Rebalance).unwrap().steps, Vec::<String>::new());
+}
+
+#[test]
+fn the_copies_of_each_group_go_to_three_racks() {
+    let mut case = Case::with_nodes(6);
+    for node in 1..=6_u64 {
+        case.apply(&Change::SetRack(NodeId::new(node), Some(format!("r{}", node.div_ceil(2)))));
+    }
+    case.apply(&Change::Rebalance);
+    for group in (0..4).map(GroupId::new).chain([GroupId::CONTROL]) {
+        let racks: BTreeSet<_> = case.topology.voters(EU, group).iter().map(|node| node.get().div_ceil(2)).collect();
+        assert_eq!(racks.len(), 3, "{group}");
+    }
+}
+
+#[test]
+fn a_plan_that_loses_a_copy_or_a_quorum_or_fills_a_disk_is_refused() {
+    assert!(Case::with_nodes(1).refusal(&removal(1, false, true)).contains("the last copy"));
+    let mut case = Case::with_nodes(3);
+    assert!(case.refusal(&removal(3, false, false)).contains("2 copies instead of 3"));
+    assert!(case.refusal(&removal(3, true, true)).contains("eu-3 responds"));
+    case.down.insert(NodeId::new(2));
+    assert!(case.refusal(&removal(3, false, true)).contains("would have no majority: no response from eu-2"));
+    let mut case = Case::with_nodes(4);
+    case.free_bytes = Some(10 * TENANT_BYTES);
+    assert!(case.refusal(&removal(3, false, false)).starts_with("eu-4 would get"));
+}
+
+#[test]
+fn a_drained_node_keeps_only_the_votes_that_no_other_can_take() {
+    for (nodes, keeps) in [(3, true), (4, false)] {
+        let mut case = Case::with_nodes(nodes);
+        case.apply(&Change::Drain(NodeId::new(1)));
+        for group in (0..4).map(GroupId::new).chain([GroupId::CONTROL]) {
+            let voters = case.topology.voters(EU, group);
+            assert_eq!((voters.len(), voters.contains(&NodeId::new(1))), (3, keeps));
+        }
+    }
+}
+
+#[test]
+fn the_name_and_the_id_of_a_removed_node_are_not_used_again() {
+    let mut case = Case::with_nodes(4);
+    crate::nodes::strike_off(&mut case.topology, NodeId::new(4), 0);
+    assert!(case.join("eu-4").unwrap_err().contains("choose another"));
+    assert_eq!(case.join("eu-5"), Ok(NodeId::new(5)));
+}
