@@ -43,6 +43,8 @@ struct Course {
     /// The region that may have carried the request out. No other one may know of it yet.
     tied_to: Option<usize>,
     refusal: Option<Answer>,
+    /// The refusal of a region that does not have the tenant. It is the result only if no other node has answered.
+    elsewhere: Option<Answer>,
     why: String,
 }
 
@@ -182,27 +184,29 @@ impl Cluster {
         let until = Instant::now() + request.within.unwrap_or(self.within);
         let (mut course, mut pause) = (Course::default(), PAUSE);
         loop {
-            let mut is_distrusted = true;
-            for region in self.nodes.order() {
-                for node in &region.nodes {
-                    if course.tied_to.is_some_and(|tied| tied != region.place) || Instant::now() >= until {
-                        continue;
-                    }
-                    // Nothing was changed. After an attempt that ends too early, nobody could say so.
-                    if !request.is_read() && course.is_refused() && Instant::now() + REFUSAL > until {
-                        return course.end();
-                    }
-                    let result =
-                        request.attempt_within(&self.connections.http(), node, self.share(request, until)).await;
-                    if let (Ok(answer), Some(token), true) = (&result, &self.token, self.discovers) {
-                        self.connections.follow(&self.nodes, (region.place, node), token, answer).await;
-                    }
-                    let has_left = self.nodes.has_left(region.place);
-                    is_distrusted &= matches!(result, Err(Failure::NotSent { is_untrusted: true, .. }));
-                    if let Next::Done(answer) = course.judge(request, (region.place, has_left), node, result)? {
-                        self.nodes.answered(region.place, node);
-                        return Ok(answer);
-                    }
+            let (mut is_distrusted, mut asked) = (true, Vec::new());
+            // The order is read anew each time, because an answer may lead to other nodes.
+            while let Some((region, node)) = self.nodes.next(&asked) {
+                asked.push((region, node.clone()));
+                if course.tied_to.is_some_and(|tied| tied != region) || Instant::now() >= until {
+                    continue;
+                }
+                // Nothing was changed. After an attempt that ends too early, nobody could say so.
+                if !request.is_read() && course.is_refused() && Instant::now() + REFUSAL > until {
+                    return course.end();
+                }
+                let http = self.connections.http();
+                let result = request.attempt_within(&http, &node, self.share(request, until)).await;
+                is_distrusted &= matches!(result, Err(Failure::NotSent { is_untrusted: true, .. }));
+                if let (Ok(answer), Some(token), true) = (&result, &self.token, self.discovers)
+                    && self.connections.follow(&self.nodes, (region, node.as_str()), token, answer).await
+                {
+                    course.elsewhere = Some(answer.clone());
+                    continue;
+                }
+                if let Next::Done(answer) = course.judge(request, region, &node, result)? {
+                    self.nodes.answered(region, &node);
+                    return Ok(answer);
                 }
             }
             let is_over = Instant::now() + pause.max(course.wait()) >= until;
@@ -234,15 +238,12 @@ impl Course {
     fn judge(
         &mut self,
         request: &Request,
-        (region, has_left): (usize, bool),
+        region: usize,
         node: &str,
         result: Result<Answer, Failure>,
     ) -> Result<Next, Error> {
         let may_be_done = match result {
-            // A region that the tenant has left refuses it.
-            Ok(answer) if !(is_passing(answer.status) || has_left && answer.status == StatusCode::FORBIDDEN) => {
-                return Ok(Next::Done(answer));
-            }
+            Ok(answer) if !is_passing(answer.status) => return Ok(Next::Done(answer)),
             Ok(answer) => {
                 let problem = Problem::read(&answer);
                 self.why = format!("{node}: {problem}");
@@ -280,7 +281,7 @@ impl Course {
 
     /// Returns the result after the last attempt.
     fn end(self) -> Result<Answer, Error> {
-        match (self.tied_to, self.refusal) {
+        match (self.tied_to, self.refusal.or(self.elsewhere)) {
             (Some(_), _) => Err(Error::OutcomeUnknown(self.why)),
             (None, Some(refusal)) => Ok(refusal),
             (None, None) => Err(Error::Unavailable(self.why)),

@@ -2,13 +2,15 @@
 
 use crate::answer::Answer;
 use crate::connect::connections;
+use crate::error::{Kind, Problem};
 use crate::nodes::{NodeList, Nodes};
 use crate::request::Request;
-use http::Method;
+use http::StatusCode;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+/// The time limit of a request for the list. After a failure, the next answer leads to another one.
 const LIST_WITHIN: Duration = Duration::from_secs(2);
 
 /// The connections of a client, which are replaced when the cluster names other authorities.
@@ -41,17 +43,31 @@ impl Connections {
         }
     }
 
-    /// Asks a node for the list if its answer shows a later topology. After a failure, the next answer does so again.
-    pub(crate) async fn follow(&self, nodes: &Nodes, (place, node): (usize, &str), token: &str, answer: &Answer) {
-        let epoch = answer.header("holdfast-topology").and_then(|epoch| epoch.parse::<u64>().ok());
-        if epoch.is_none_or(|epoch| epoch <= nodes.epoch()) || answer.status == http::StatusCode::UNAUTHORIZED {
-            return;
+    /// Asks a node for the list if its answer shows a later topology, or may mean that the tenant is not in its region.
+    /// Returns whether it does mean that.
+    pub(crate) async fn follow(
+        &self,
+        nodes: &Nodes,
+        (place, node): (usize, &str),
+        token: &str,
+        answer: &Answer,
+    ) -> bool {
+        let Some(epoch) = answer.header("holdfast-topology").and_then(|epoch| epoch.parse::<u64>().ok()) else {
+            return false;
+        };
+        // The known list may be that of another tenant's session, and the header may be older than the refusal.
+        let is_forbidden = answer.status == StatusCode::FORBIDDEN && Problem::read(answer).kind == Kind::Forbidden;
+        if !is_forbidden && (epoch <= nodes.epoch() || answer.status == StatusCode::UNAUTHORIZED) {
+            return false;
         }
-        let request = Request::new(Method::GET, "/v1/nodes").bearer(token);
-        let listed = request.attempt_within(&self.http(), node, LIST_WITHIN).await.ok();
-        if let Some(list) = listed.and_then(|listed| listed.accepted().ok()?.json::<NodeList>().ok()) {
+        let (request, http) = (Request::get("/v1/nodes").bearer(token), self.http());
+        let listed = request.attempt_within(&http, node, LIST_WITHIN).await.ok();
+        let Some(list) = listed.and_then(|listed| listed.accepted().ok()?.json::<NodeList>().ok()) else {
+            return false;
+        };
+        if nodes.learn(place, &list) {
             self.trust(&list.authorities);
-            nodes.learn(place, &list);
         }
+        is_forbidden && list.is_elsewhere()
     }
 }

@@ -21,6 +21,13 @@ pub(crate) struct NodeList {
     pub(crate) authorities: Vec<String>,
 }
 
+impl NodeList {
+    /// Returns whether the tenant is served, but not by the region that has answered.
+    pub(crate) fn is_elsewhere(&self) -> bool {
+        !self.nodes.is_empty() && self.nodes.iter().all(|node| node.region != self.region)
+    }
+}
+
 #[derive(Debug, Deserialize)]
 struct ListedNode {
     region: String,
@@ -37,8 +44,10 @@ struct State {
     regions: Vec<Known>,
     /// The place of the region that is asked first, and the time since which it is.
     first: (usize, Instant),
-    /// The epoch of the last list, and its addresses.
-    listed: (u64, BTreeSet<String>),
+    /// The epoch of the last list.
+    epoch: u64,
+    /// The addresses that any list has had.
+    named: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -51,12 +60,6 @@ struct Known {
     has_left: bool,
 }
 
-/// A region with its nodes, in the order in which they are asked.
-pub(crate) struct Region {
-    pub(crate) place: usize,
-    pub(crate) nodes: Vec<String>,
-}
-
 impl Nodes {
     pub(crate) fn new(regions: Vec<Vec<String>>) -> Self {
         let known = |mut nodes: Vec<String>| {
@@ -66,22 +69,25 @@ impl Nodes {
             Known { name: None, nodes, has_left: false }
         };
         let regions = regions.into_iter().map(known).collect();
-        Self(Mutex::new(State { regions, first: (0, Instant::now()), listed: (0, BTreeSet::new()) }))
+        Self(Mutex::new(State { regions, first: (0, Instant::now()), epoch: 0, named: BTreeSet::new() }))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns all regions in the order in which they are asked. Those that have left come last.
-    pub(crate) fn order(&self) -> Vec<Region> {
+    /// Returns the first node that was not asked yet, with the place of its region. Regions that have left come last.
+    pub(crate) fn next(&self, asked: &[(usize, String)]) -> Option<(usize, String)> {
         let mut state = self.state();
         if state.first.1.elapsed() >= HOME_AFTER {
             state.first.0 = 0;
         }
         let mut places: Vec<usize> = (0..state.regions.len()).collect();
         places.sort_by_key(|place| (state.regions[*place].has_left, *place != state.first.0));
-        places.into_iter().map(|place| Region { place, nodes: state.regions[place].nodes.clone() }).collect()
+        places.into_iter().find_map(|place| {
+            let is_new = |node: &&String| !asked.iter().any(|(at, url)| *at == place && url == *node);
+            state.regions[place].nodes.iter().find(is_new).map(|node| (place, node.clone()))
+        })
     }
 
     /// Makes the node that answered the first choice.
@@ -100,45 +106,39 @@ impl Nodes {
     }
 
     pub(crate) fn epoch(&self) -> u64 {
-        self.state().listed.0
+        self.state().epoch
     }
 
-    /// Returns whether a region does not serve this client's tenant any more.
-    pub(crate) fn has_left(&self, region: usize) -> bool {
-        self.state().regions[region].has_left
-    }
-
-    /// Takes the list that a node of the region at `place` has sent, unless a later one is known. An address that the
-    /// cluster has never named stays, because it may be that of a load balancer.
-    pub(crate) fn learn(&self, place: usize, list: &NodeList) {
+    /// Takes the list that a node of the region at `place` has sent. Returns false if it is empty or outdated.
+    ///
+    /// An address that the cluster has never named stays, because it may be that of a load balancer.
+    pub(crate) fn learn(&self, place: usize, list: &NodeList) -> bool {
         let mut state = self.state();
-        let State { regions, listed, .. } = &mut *state;
+        let State { regions, epoch, named, .. } = &mut *state;
         let nodes: Vec<&ListedNode> = list.nodes.iter().filter(|node| node.url.starts_with("https://")).collect();
         regions[place].name.get_or_insert_with(|| list.region.clone());
-        if list.epoch < listed.0 || nodes.is_empty() {
-            return;
+        if list.epoch < *epoch || nodes.is_empty() {
+            return false;
         }
+        *epoch = list.epoch;
         for ListedNode { region: name, url } in &nodes {
-            let has = |known: &Known| known.nodes.contains(url);
-            match regions
-                .iter()
-                .position(has)
-                .or_else(|| regions.iter().position(|known| known.name.as_ref() == Some(name)))
-            {
-                Some(at) if has(&regions[at]) => drop(regions[at].name.get_or_insert_with(|| name.clone())),
-                Some(at) => regions[at].nodes.push(url.clone()),
-                None => regions.push(Known { name: Some(name.clone()), nodes: vec![url.clone()], has_left: false }),
+            named.insert(url.clone());
+            if let Some(known) = regions.iter_mut().find(|known| known.nodes.contains(url)) {
+                known.name.get_or_insert_with(|| name.clone());
+            } else if let Some(known) = regions.iter_mut().find(|known| known.name.as_ref() == Some(name)) {
+                known.nodes.push(url.clone());
+            } else {
+                regions.push(Known { name: Some(name.clone()), nodes: vec![url.clone()], has_left: false });
             }
         }
-        let urls: BTreeSet<String> = nodes.iter().map(|node| node.url.clone()).collect();
         for known in regions {
             known.has_left = known.name.as_ref().is_some_and(|name| nodes.iter().all(|node| node.region != *name));
             // A write whose outcome is unknown can only be repeated in its region, so that keeps its nodes.
             if !known.has_left {
-                known.nodes.retain(|url| urls.contains(url) || !listed.1.contains(url));
+                known.nodes.retain(|url| !named.contains(url) || nodes.iter().any(|node| node.url == *url));
             }
         }
-        *listed = (list.epoch, urls);
+        true
     }
 }
 
@@ -153,19 +153,25 @@ mod tests {
     }
 
     fn order(nodes: &Nodes) -> String {
-        let regions: Vec<String> = nodes.order().iter().map(|region| region.nodes.join(",")).collect();
-        regions.join(" ").replace("https://", "")
+        let mut asked = Vec::new();
+        while let Some(next) = nodes.next(&asked) {
+            asked.push(next);
+        }
+        let hosts: Vec<String> = asked.iter().map(|(place, url)| url.replace("https://", &place.to_string())).collect();
+        hosts.join(" ")
     }
 
     #[test]
     fn the_nodes_follow_the_cluster_and_a_balancer_stays() {
         let nodes = Nodes::new(vec![vec!["https://balancer".into()]]);
-        nodes.learn(0, &list(2, &[("eu", "a"), ("eu", "b"), ("us", "c")]));
-        assert_eq!(order(&nodes), "balancer,a,b c");
-        nodes.learn(0, &list(4, &[("eu", "b"), ("us", "c")]));
-        nodes.learn(0, &list(3, &[("eu", "a")]));
-        assert_eq!(order(&nodes), "balancer,b c");
-        nodes.learn(0, &list(5, &[("us", "c")]));
-        assert_eq!((order(&nodes).as_str(), nodes.has_left(0), nodes.has_left(1)), ("c balancer,b", true, false));
+        assert!(nodes.learn(0, &list(2, &[("eu", "a"), ("eu", "b"), ("us", "c")])));
+        assert_eq!(order(&nodes), "0balancer 0a 0b 1c");
+        assert!(nodes.learn(0, &list(4, &[("eu", "b"), ("us", "c")])));
+        assert!(!nodes.learn(0, &list(3, &[("eu", "a")])));
+        assert_eq!(order(&nodes), "0balancer 0b 1c");
+        assert!(nodes.learn(0, &list(5, &[("us", "c")])));
+        assert_eq!(order(&nodes), "1c 0balancer 0b");
+        assert!(nodes.learn(0, &list(6, &[("eu", "d"), ("us", "c")])));
+        assert_eq!(order(&nodes), "0balancer 0d 1c");
     }
 }
