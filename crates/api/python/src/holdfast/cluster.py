@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import http.client
 import json
 import os
@@ -13,19 +14,22 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode, urlsplit
 
+from holdfast.nodes import Nodes
 from holdfast.table import Table
 from holdfast.values import plain
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from holdfast.schema import NodeList
+
 CONNECT_SECONDS = 2.0
 """The time limit of a connection. A node that takes longer is passed over."""
 ROUND_PAUSE_SECONDS = 0.05
 """The pause after all nodes were tried. The next ones are twice as long each, up to the limit."""
 ROUND_PAUSE_SECONDS_MAX = 0.8
-HOME_SECONDS = 30.0
-"""The time after which the nearest region is tried again, if it did not answer."""
+LIST_SECONDS = 2.0
+"""The time limit of a request for the list of nodes. After a failure, the next answer leads to another one."""
 MIN_SECONDS = 0.5
 """The shortest time limit of an attempt."""
 REFUSAL_SECONDS = 3.0
@@ -166,7 +170,8 @@ class Cluster:
     """Access to a cluster, for one thread; `copy` it for others.
 
     `regions` has the addresses of each region's nodes, the nearest region first. `ca` is the file with the cluster's
-    authority.
+    authority. With `discover`, the client also uses the nodes that the cluster names; turn it off behind a load
+    balancer.
     """
 
     regions: Sequence[Sequence[str]]
@@ -175,22 +180,26 @@ class Cluster:
     seconds: float = 10.0
     seen: str | None = None
     """What this client has seen. Every answer is at least as new, in every region."""
-    _nodes: list[list[_Node]] = field(init=False, repr=False)
-    _first: list[_Node] = field(init=False, repr=False)
-    _away_since: float | None = field(init=False, repr=False, default=None)
+    discover: bool = True
+    _nodes: Nodes = field(init=False, repr=False, compare=False)
+    _connections: dict[str, _Node] = field(init=False, repr=False, compare=False, default_factory=dict)
+    _authorities: Sequence[str] = field(init=False, repr=False, compare=False, default=())
+    _tls: ssl.SSLContext = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         """Prepare the connections, which are made when they are needed."""
         if self.ca is not None and not Path(self.ca).is_file():
             message = f"{self.ca}: there is no such file; give the path of the cluster's ca.pem"
             raise FileNotFoundError(message)
-        tls = ssl.create_default_context(cafile=self.ca)
-        self._nodes = [[_Node(url, tls) for url in region] for region in self.regions]
-        self._first = self._nodes[0]
+        self._tls = ssl.create_default_context(cafile=self.ca)
+        self._nodes = Nodes.of(self.regions)
 
     def copy(self) -> Cluster:
-        """Return a client with connections of its own."""
-        return Cluster(self.regions, self.ca, self.token, self.seconds, self.seen)
+        """Return a client with connections of its own. It knows the nodes that this one has learnt."""
+        other = Cluster(self.regions, self.ca, self.token, self.seconds, self.seen, self.discover)
+        other._nodes = self._nodes.copy()
+        other._trust(self._authorities)
+        return other
 
     def login(self, login: str, password: str, code: str | None = None) -> None:
         """Begin a session. `code` is the one-time code, if the user has a second factor."""
@@ -241,19 +250,24 @@ class Cluster:
     def _deliver(self, request: _Request, seconds: float) -> Answer:
         """Try one node after the other, until one answers or the time is over."""
         until, pause = time.monotonic() + seconds, ROUND_PAUSE_SECONDS
-        refusal, why, doubt = None, "no node was tried", ""
+        refusal, elsewhere, why, doubt = None, None, "no node was tried", ""
         # The region that may have carried a write out. Another one may not know of it yet.
-        tied_to: list[_Node] | None = None
+        tied_to: int | None = None
         while time.monotonic() < until:
-            for region, node in self._order():
-                if tied_to is not None and tied_to is not region:
+            for region, url in self._nodes.walk():
+                left = until - time.monotonic()
+                if tied_to not in {None, region} or left <= 0:
                     continue
-                if refusal and not tied_to and not request.is_read and until - time.monotonic() < REFUSAL_SECONDS:
+                if refusal and tied_to is None and not request.is_read and left < REFUSAL_SECONDS:
                     # Nothing was changed. After an attempt that ends too early, nobody could say so.
                     return refusal
-                answer, is_final, may_be_done, why = node.attempt(request, until - time.monotonic())
+                node = self._connections.setdefault(url, _Node(url, self._tls))
+                answer, is_final, may_be_done, why = node.attempt(request, left)
+                if answer is not None and self._follow(region, node, answer):
+                    elsewhere = answer
+                    continue
                 if answer is not None and is_final:
-                    self._prefer(region, node)
+                    self._nodes.prefer(region, url)
                     return answer
                 refusal = answer or refusal
                 if may_be_done and not request.is_keyed:
@@ -264,22 +278,54 @@ class Cluster:
             pause = min(2 * pause, ROUND_PAUSE_SECONDS_MAX)
         if tied_to is not None:
             raise OutcomeUnknownError(doubt)
-        if refusal is not None:
-            return refusal
+        return _answered(refusal or elsewhere, why)
+
+    def _follow(self, region: int, node: _Node, answer: Answer) -> bool:
+        """Ask for the nodes if an answer shows a later topology, or may mean that the tenant is not in this region.
+
+        Return whether it does mean that.
+        """
+        epoch = answer.headers.get("holdfast-topology", "")
+        if not (self.discover and self.token and epoch.isdecimal()) or answer.status == http.client.UNAUTHORIZED:
+            return False
+        # The known list may be that of another tenant's session, and the header may be older than the refusal.
+        is_forbidden = answer.status == http.client.FORBIDDEN and HoldfastError.of(answer).kind == "forbidden"
+        if not is_forbidden and int(epoch) <= self._nodes.epoch:
+            return False
+        headers = {"accept": "application/json", "authorization": f"Bearer {self.token}"}
+        # The answer to the request itself must not be lost over an unreadable list.
+        with contextlib.suppress(_NotSentError, OSError, http.client.HTTPException, ValueError, KeyError, TypeError):
+            reply = node.send("GET", "/v1/nodes", headers, None, LIST_SECONDS)
+            if reply.status == http.client.OK:
+                listed: NodeList = reply.body
+                if self._nodes.learn(region, listed):
+                    self._close({url for _, url in self._nodes.walk()})
+                    self._trust(listed["authorities"])
+                serving = {one["region"] for one in listed["nodes"]}
+                return is_forbidden and bool(serving) and listed["region"] not in serving
+        return False
+
+    def _trust(self, authorities: Sequence[str]) -> None:
+        """Trust these authorities besides those of `ca`, instead of the ones that the cluster has named before."""
+        if tuple(authorities) != self._authorities:
+            tls = ssl.create_default_context(cafile=self.ca)
+            for pem in authorities:
+                tls.load_verify_locations(cadata=pem)
+            self._tls, self._authorities = tls, tuple(authorities)
+            self._close(set())
+
+    def _close(self, kept: set[str]) -> None:
+        """Close the connections to all nodes but these."""
+        for url in self._connections.keys() - kept:
+            if connection := self._connections.pop(url).connection:
+                connection.close()
+
+
+def _answered(refusal: Answer | None, why: str) -> Answer:
+    """Return the refusal with which a request ends, if any node has answered."""
+    if refusal is None:
         raise UnavailableError(why)
-
-    def _order(self) -> list[tuple[list[_Node], _Node]]:
-        """Return all nodes in the order in which they are asked."""
-        if self._away_since is not None and time.monotonic() - self._away_since > HOME_SECONDS:
-            self._away_since, self._first = None, self._nodes[0]
-        regions = sorted(self._nodes, key=lambda region: region is not self._first)
-        return [(region, node) for region in regions for node in region]
-
-    def _prefer(self, region: list[_Node], node: _Node) -> None:
-        """Begin the next request with the node that answered."""
-        region.sort(key=lambda other: other is not node)
-        if region is not self._first:
-            self._first, self._away_since = region, time.monotonic()
+    return refusal
 
 
 def _takes_key(path: str) -> bool:
@@ -298,10 +344,11 @@ def connect() -> Cluster:
     """Connect as the environment says.
 
     `HOLDFAST_API` has the addresses of nodes, with commas inside a region and spaces between regions; `HOLDFAST_CA` and
-    `HOLDFAST_TOKEN` are as for the command line.
+    `HOLDFAST_TOKEN` are as for the command line. `HOLDFAST_DISCOVER=no` keeps the client to these addresses.
     """
     regions = [region.split(",") for region in os.environ.get("HOLDFAST_API", "").split()]
     if not regions:
         message = "HOLDFAST_API is not set: set it to node addresses, such as https://eu-1.example.com:8443"
         raise ValueError(message)
-    return Cluster(regions, os.environ.get("HOLDFAST_CA"), os.environ.get("HOLDFAST_TOKEN"))
+    discover = os.environ.get("HOLDFAST_DISCOVER") != "no"
+    return Cluster(regions, os.environ.get("HOLDFAST_CA"), os.environ.get("HOLDFAST_TOKEN"), discover=discover)

@@ -1,0 +1,93 @@
+"""The order in which nodes are asked: the one that answered last first, and the nearest region again after a while.
+
+Nodes that the cluster names are added to those that the client was given. Regions keep their places.
+"""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from holdfast.schema import NodeList
+
+HOME_SECONDS = 30.0
+"""The time after which the nearest region is tried again, if it did not answer."""
+
+
+@dataclass
+class _Region:
+    urls: tuple[str, ...]
+    name: str | None = None
+    """The name, once the cluster has told it."""
+    has_left: bool = False
+    """Whether the last list has none of its nodes."""
+
+
+@dataclass
+class Nodes:
+    """The addresses of all nodes, by region, the nearest one first."""
+
+    regions: list[_Region]
+    epoch: int = 0
+    """The epoch of the last list."""
+    named: frozenset[str] = frozenset()
+    """The addresses that any list has had."""
+    first: tuple[int, float] = (0, 0.0)
+    """The place of the region that is asked first, and the time since which it is."""
+
+    @classmethod
+    def of(cls, regions: Sequence[Sequence[str]]) -> Nodes:
+        """Begin with the addresses that the client was given."""
+        return cls([_Region(tuple(url.rstrip("/") for url in urls)) for urls in regions])
+
+    def copy(self) -> Nodes:
+        """Return the same nodes, for another thread."""
+        return replace(self, regions=[replace(region) for region in self.regions])
+
+    def walk(self) -> Iterator[tuple[int, str]]:
+        """Yield each node once, with the place of its region; also those that are learnt meanwhile."""
+        asked: set[tuple[int, str]] = set()
+        while node := next((node for node in self._order() if node not in asked), None):
+            asked.add(node)
+            yield node
+
+    def _order(self) -> Iterator[tuple[int, str]]:
+        if time.monotonic() - self.first[1] > HOME_SECONDS:
+            self.first = (0, time.monotonic())
+        places = sorted(range(len(self.regions)), key=lambda at: (self.regions[at].has_left, at != self.first[0]))
+        return ((place, url) for place in places for url in self.regions[place].urls)
+
+    def prefer(self, place: int, url: str) -> None:
+        """Begin the next request with the node that answered."""
+        region = self.regions[place]
+        region.urls = tuple(sorted(region.urls, key=lambda other: other != url))
+        if place != self.first[0]:
+            self.first = (place, time.monotonic())
+
+    def learn(self, place: int, listed: NodeList) -> bool:
+        """Take the list that a node of the region at `place` has sent. Return false if it is empty or outdated.
+
+        An address that the cluster has never named stays, because it may be that of a load balancer.
+        """
+        names = {node["url"]: node["region"] for node in listed["nodes"] if str(node["url"]).startswith("https://")}
+        self.regions[place].name = self.regions[place].name or listed["region"]
+        if listed["epoch"] < self.epoch or not names:
+            return False
+        self.epoch, self.named = listed["epoch"], self.named.union(names)
+        for url, name in names.items():
+            if known := next((region for region in self.regions if url in region.urls), None):
+                known.name = known.name or name
+            elif known := next((region for region in self.regions if region.name == name), None):
+                known.urls += (url,)
+            else:
+                self.regions.append(_Region((url,), name))
+        for region in self.regions:
+            region.has_left = region.name is not None and region.name not in names.values()
+            # A write whose outcome is unknown can only be repeated in its region, so that keeps its nodes.
+            if not region.has_left:
+                region.urls = tuple(url for url in region.urls if url in names or url not in self.named)
+        return True

@@ -1,0 +1,104 @@
+"""The nodes that a client asks, and their order, while the topology changes. No test opens a connection."""
+
+from __future__ import annotations
+
+import os
+import unittest
+from typing import TYPE_CHECKING
+from unittest import mock
+
+import holdfast
+from holdfast.cluster import Answer
+from holdfast.nodes import Nodes
+
+if TYPE_CHECKING:
+    from holdfast.cluster import _Node
+    from holdfast.schema import NodeList
+
+RECORD = "/v1/tenants/acme/tables/contacts/records/anna"
+
+
+def listing(epoch: int, names: str, region: str = "e") -> NodeList:
+    """Return a list of nodes. The first letter of a name is its region."""
+    return {
+        "epoch": epoch,
+        "region": region,
+        "nodes": [{"name": name, "region": name[0], "url": f"https://{name}"} for name in names.split()],
+        "authorities": [],
+    }
+
+
+class Order(unittest.TestCase):
+    """The order alone."""
+
+    def test_the_nodes_follow_the_cluster_and_a_balancer_stays(self) -> None:
+        nodes = Nodes.of([["https://balancer", "https://e1/"]])
+        for epoch, names, order in [
+            (2, "e1 e2 u1", "balancer e1 e2 u1"),
+            (4, "e2 u1", "balancer e2 u1"),
+            (3, "e1", "balancer e2 u1"),
+            (5, "", "balancer e2 u1"),
+            (6, "u1", "u1 balancer e2"),
+            (7, "e3 u1", "balancer e3 u1"),
+        ]:
+            nodes.learn(0, listing(epoch, names))
+            self.assertEqual(" ".join(url.removeprefix("https://") for _, url in nodes.walk()), order, epoch)
+
+
+class Requests(unittest.TestCase):
+    """A client that was given one node."""
+
+    def setUp(self) -> None:
+        self.epoch, self.names = 1, "e1 e2"
+        self.refusals: dict[str, tuple[int, str]] = {}
+        self.asked: list[str] = []
+        self.enterContext(mock.patch("holdfast.cluster._Node.send", autospec=True, side_effect=self.respond))
+        self.cluster = holdfast.Cluster([["https://e1"]], token="secret")  # noqa: S106
+
+    def respond(self, node: _Node, _method: str, path: str, *_: object) -> Answer:
+        name, headers = node.url.removeprefix("https://"), {"holdfast-topology": str(self.epoch)}
+        self.asked.append(f"{name}?" if path == "/v1/nodes" else name)
+        if path == "/v1/nodes":
+            return Answer(200, headers, listing(self.epoch, self.names, name[0]))
+        status, kind = self.refusals.get(name, (200, ""))
+        return Answer(status, headers, {"type": f"https://holdfast.dev/problems/{kind}"})
+
+    def write(self, cluster: holdfast.Cluster) -> str:
+        """Return the nodes that a write asks; `?` marks a request for the list."""
+        self.asked.clear()
+        cluster.request("PUT", RECORD)
+        return " ".join(self.asked)
+
+    def test_the_list_is_asked_for_once_in_an_epoch_and_a_copy_has_it(self) -> None:
+        self.assertEqual([self.write(self.cluster), self.write(self.cluster)], ["e1 e1?", "e1"])
+        self.refusals["e1"] = (503, "no-quorum")
+        self.assertEqual(self.write(self.cluster.copy()), "e1 e2")
+
+    def test_a_request_follows_its_tenant_even_in_a_known_epoch(self) -> None:
+        self.write(self.cluster)
+        self.names, self.refusals["e1"] = "u1", (403, "forbidden")
+        self.assertEqual([self.write(self.cluster), self.write(self.cluster)], ["e1 e1? u1", "u1"])
+
+    def test_other_refusals_are_not_repeated(self) -> None:
+        for self.names, kind in [("e1 e2", "forbidden"), ("u1", "approval-required")]:
+            self.refusals["e1"] = (403, kind)
+            with self.assertRaisesRegex(holdfast.HoldfastError, kind):
+                self.write(holdfast.Cluster([["https://e1"]], token=self.cluster.token))
+            self.assertEqual(self.asked, ["e1", "e1?"])
+
+    def test_a_write_that_may_be_done_stays_in_the_region_that_has_left(self) -> None:
+        self.names, self.refusals = "u1", {"e1": (503, "timeout")}
+        with self.assertRaises(holdfast.OutcomeUnknownError), mock.patch("time.sleep") as pause:
+            # The second round ends the time.
+            self.enterContext(mock.patch("time.monotonic", side_effect=lambda: 6.0 * pause.call_count))
+            self.write(self.cluster)
+        self.assertEqual(self.asked, ["e1", "e1?", "e1"])
+
+    def test_the_environment_turns_discovery_off(self) -> None:
+        settings = {"HOLDFAST_API": "https://e1", "HOLDFAST_TOKEN": "secret", "HOLDFAST_DISCOVER": "no"}
+        with mock.patch.dict(os.environ, settings, clear=True):
+            self.assertEqual(self.write(holdfast.connect().copy()), "e1")
+
+
+if __name__ == "__main__":
+    unittest.main()
