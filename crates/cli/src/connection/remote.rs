@@ -43,9 +43,9 @@ pub struct Remote {
     /// The current one-time code.
     #[arg(long, value_name = "CODE", global = true, help_heading = HEADING)]
     pub totp: Option<String>,
-    /// Use only the nodes of --api, as behind a load balancer, and none that the cluster names.
-    #[arg(long, env = "HOLDFAST_NO_DISCOVERY", global = true, help_heading = HEADING)]
-    no_discovery: bool,
+    /// Whether to use the nodes that the cluster names, besides those of --api. Say no behind a load balancer.
+    #[arg(long, env = "HOLDFAST_DISCOVER", value_parser = ["yes", "no"], global = true, help_heading = HEADING)]
+    discover: Option<String>,
     /// Print JSON.
     #[arg(long, global = true)]
     pub json: bool,
@@ -71,7 +71,7 @@ impl Remote {
         // Authorities that were learnt through one CA do not count with another.
         let has_same_ca = |stored: &&Stored| stored.ca == ca.as_ref().and_then(|ca| std::path::absolute(ca).ok());
         let mut discovery = stored.as_ref().filter(has_same_ca).map(|one| one.discovery.clone()).unwrap_or_default();
-        discovery.is_off |= self.no_discovery;
+        discovery.is_off |= self.discover.as_deref() == Some("no");
         Ok((Client::knowing(api, ca.as_deref(), discovery)?, ca, stored))
     }
 
