@@ -3,6 +3,42 @@ import type { Schema } from "../src/api/client";
 import { card, expectAccessible, test } from "./fixtures/browser";
 import { CONTACTS } from "./fixtures/world";
 
+test("the nodes are listed, and a running change is followed", async ({ open, world: { ines } }) => {
+  const page = await open(ines, "cluster");
+  const nodes = card(page, /^Nodes/);
+  await expect(nodes.getByRole("rowheader")).toHaveText(["eu-1", "us-1", "ap-1"]);
+  await expect(nodes.getByRole("row", { name: "ap-1" })).toContainText(/ap.*active.*0, 1.*\d k?B/);
+  await expect(card(page, "Running change")).toBeHidden();
+
+  // The other tests need the cluster as it is, so the page gets a change in place of a real one.
+  const real = await ines.request<Schema<"TopologyView">>("GET", "/v1/topology");
+  const change = { id: 5, title: "remove node eu-2", by: "ines", began_ms: Date.now(), cancelled: false };
+  const removed = { region: "eu", removed_ms: change.began_ms, keys: [] };
+  let view: Schema<"TopologyView"> = { ...real, epoch: 5, running: change, waiting: ["eu-3 copies group 1"] };
+  await page.route("**/v1/topology", (route) => route.fulfill({ json: view }));
+  await page.reload();
+  await expect(card(page, "Running change")).toContainText(/running.*remove node eu-2.*ines.*eu-3 copies group 1/);
+
+  view = {
+    ...view,
+    stalled: true,
+    finished: [{ ...change, id: 4, title: "rebalance", ended_ms: change.began_ms + 3000, cancelled: true }],
+    removed_nodes: [
+      { ...removed, name: "eu-7" },
+      { ...removed, name: "eu-8", destroyed_ms: change.began_ms, keys: ["node.key"] },
+      { ...removed, name: "eu-9", destroyed_ms: change.began_ms, attested_by: "sam", evidence: "certificate 114" },
+    ],
+  };
+  await expect(card(page, "Running change")).toContainText("stalled");
+  await expect(card(page, "Ended changes")).toContainText(/rebalance.*3 s.*cancelled/);
+  await expect(card(page, "Removed nodes").locator("tbody tr")).toHaveText([
+    /eu-7.*not destroyed/,
+    /eu-8.*destroyed.*node\.key/,
+    /eu-9.*attested.*sam: certificate 114/,
+  ]);
+  await expectAccessible(page);
+});
+
 test("a region is seen to die, to put data at risk, and to return", async ({ open, world }) => {
   const { cluster, ines, ann } = world;
   const page = await open(ines, "cluster");

@@ -27,6 +27,12 @@ export function duration(ms: number): string {
   return `${Math.floor(ms / HOUR_MS)} h${minutes ? ` ${minutes} min` : ""}`;
 }
 
+export function bytes(value: number): string {
+  const units = ["B", "kB", "MB", "GB", "TB"];
+  const power = units.findLastIndex((_, power) => !power || value >= 1000 ** power);
+  return `${number(value / 1000 ** power)} ${units[power]}`;
+}
+
 export const words = (name: string) => name.replaceAll("_", " ");
 
 export const shortId = (id: string) => id.slice(0, 8);

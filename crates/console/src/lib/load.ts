@@ -12,8 +12,12 @@ export interface Load<T> {
   reload: () => void;
 }
 
-/** Calls `load` when `inputs` change, and `everyMs` after each response. */
-export function useLoad<T>(load: (signal: AbortSignal) => Promise<T>, inputs: unknown[], everyMs?: number): Load<T> {
+/** Calls `load` when `inputs` change, and `everyMs` after each response. A function for it must be a constant. */
+export function useLoad<T>(
+  load: (signal: AbortSignal) => Promise<T>,
+  inputs: unknown[],
+  everyMs?: number | ((data?: T) => number),
+): Load<T> {
   const key = JSON.stringify(inputs);
   const [state, setState] = useState<{ key: string; data?: T; error?: Error }>({ key });
   const again = useRef(() => {});
@@ -40,7 +44,7 @@ export function useLoad<T>(load: (signal: AbortSignal) => Promise<T>, inputs: un
       const isOutdated = requests > 1;
       requests = 0;
       if (isOutdated) run();
-      else if (everyMs) schedule(everyMs);
+      else if (everyMs) schedule(typeof everyMs === "number" ? everyMs : everyMs(data));
     }
 
     function schedule(afterMs: number) {

@@ -9,6 +9,7 @@ import { Ago } from "../../ui/time";
 import { isOverTarget, Links } from "./links";
 import { ClusterMap } from "./map";
 import { Metrics } from "./metrics";
+import { RunningChange, Topology, useTopology } from "./topology";
 
 type Status = Schema<"ClusterStatus">;
 
@@ -17,6 +18,7 @@ const STATUS_MS = 300;
 
 export function Cluster({ params }: { params: Params }) {
   const load = useLoad(() => body(api.GET("/v1/cluster/status")), [], STATUS_MS);
+  const topology = useTopology(load.data);
   return (
     <Loaded load={load}>
       {(status) => (
@@ -34,10 +36,12 @@ export function Cluster({ params }: { params: Params }) {
             </Card>
             <div class="stack">
               <Stuck stuck={status.stuck} />
+              {topology.data && <RunningChange view={topology.data} />}
               <Links links={status.region_links} />
             </div>
           </div>
           <Metrics params={params} />
+          <Loaded load={topology}>{(view) => <Topology view={view} />}</Loaded>
           <div class="halves">
             <Groups status={status} />
             <Tasks status={status} />
