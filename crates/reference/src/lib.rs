@@ -11,6 +11,7 @@ mod model;
 mod random;
 mod route;
 mod swarm;
+pub mod topology;
 mod workload;
 
 pub use cluster::{Administrator, Cluster, Node, Request, Response, Sent};
@@ -50,6 +51,8 @@ pub enum Check {
     Backups,
     /// A request gets a response that the documentation allows, and a healthy cluster serves.
     Service,
+    /// A change of the topology ends once the faults have, and tenants are served meanwhile.
+    Progress,
 }
 
 impl Check {

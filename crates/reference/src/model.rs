@@ -56,6 +56,26 @@ impl Model {
         }
     }
 
+    pub const fn is_moving(&self) -> bool {
+        self.moves % 2 == 1
+    }
+
+    /// Records that the tenant's regions begin to change. A write that is on its way to `home` may reach another one.
+    pub fn begin_move(&mut self, home: usize) {
+        self.moves += 1;
+        for write in self.writes.iter_mut().filter(|write| write.acknowledged.is_none() && write.region == Some(home)) {
+            (write.region, write.saw) = (None, Seen::default());
+        }
+    }
+
+    /// Records that the change has ended, and that these regions do not have the tenant.
+    pub fn end_move(&mut self, gone: &[usize]) {
+        self.moves += 1;
+        self.left.extend(gone);
+        self.applied.retain(|region, _| !gone.contains(region));
+        self.shown.retain(|region, _| !gone.contains(region));
+    }
+
     /// Returns the writes that every region must have once all have caught up.
     pub fn durable(&self) -> Seen {
         let writes = self.writes.iter().enumerate();

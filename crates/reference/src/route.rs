@@ -62,6 +62,16 @@ routes! {
     BackUp = "POST" "/v1/backups",
     Retention = "GET" "/v1/retention",
     Convergence = "GET" "/v1/cluster/convergence",
+    Nodes = "GET" "/v1/nodes",
+    Tenants = "GET" "/v1/tenants",
+    Topology = "GET" "/v1/topology",
+    Adopt = "POST" "/v1/topology/adoption",
+    PlanChange = "POST" "/v1/topology/plans",
+    BeginChange = "POST" "/v1/topology/changes",
+    CancelChange = "POST" "/v1/topology/cancellation",
+    Invite = "POST" "/v1/topology/tokens",
+    Attest = "POST" "/v1/topology/destructions",
+    Losses = "GET" "/v1/topology/losses",
 }
 
 /// A request to a route.
@@ -72,6 +82,11 @@ pub struct Call {
 }
 
 impl Route {
+    /// Returns whether only runs that change the topology use the route. Those routes come last.
+    pub fn is_of_topology(self) -> bool {
+        self >= Self::Nodes
+    }
+
     /// Returns a request with these values for the parameters of the path, in order.
     pub(crate) fn call(self, values: &[&str]) -> Call {
         let ((method, template), mut values) = (self.operation(), values.iter());

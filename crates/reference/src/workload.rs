@@ -1,7 +1,7 @@
 //! The workload: clients and administrators of two tenants, who judge each response by the model.
 //!
 //! Read `client` first; most other files add methods to its `Client`. `write` enters writes in the model, `judge`
-//! checks reads against it, and `verify` checks the cluster at the end.
+//! checks reads against it, and `verify` checks the cluster at the end. `operator` changes the topology meanwhile.
 
 mod admin;
 mod backups;
@@ -11,21 +11,28 @@ mod draw;
 mod follow;
 mod history;
 mod judge;
+mod operations;
+mod operator;
 mod pages;
 mod run;
 mod secrets;
 mod setup;
+mod steady;
 mod verify;
+mod view;
 mod write;
 
 pub use run::{Report, Settings};
 
+use crate::topology::{Course, Machines};
 use crate::{Administrator, Cluster, Feature, Random, Swarm};
 use client::Client;
+use operator::Operator;
 use parking_lot::Mutex;
-use run::Run;
+use run::{Region, Run};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -47,8 +54,9 @@ impl Workload {
         settings: Settings,
     ) -> Result<Self, String> {
         cluster.note(&format!("features {:?}", swarm.features));
+        let region = |(name, nodes): (String, usize)| Region { name, nodes: (0..nodes).collect(), serves: true };
         let mut run = Run {
-            regions: cluster.regions(),
+            regions: Mutex::new(cluster.regions().into_iter().map(region).collect()),
             cluster,
             swarm,
             settings,
@@ -60,6 +68,7 @@ impl Workload {
             points: Mutex::default(),
             restores: 0,
             is_over: AtomicBool::new(false),
+            is_elastic: AtomicBool::new(false),
             report: Mutex::default(),
         };
         setup::accounts(&mut run).await?;
@@ -99,6 +108,24 @@ impl Workload {
             let mut client = || Client::new(run, 0, Random::new(random.next_u64(), 0));
             tasks.spawn(client().request_backups());
             tasks.spawn(client().note_points());
+        }
+    }
+
+    /// Changes the topology while the clients work, until the course is over or the run has failed. No tenant may go
+    /// unserved for `outage_max`.
+    pub async fn operate(&self, machines: Arc<dyn Machines>, course: Course, outage_max: Duration) {
+        let (run, mut operator) = (&self.run, Operator::new(&self.run, machines));
+        run.is_elastic.store(true, Ordering::Relaxed);
+        operator.note(&format!("{course:?}"));
+        tokio::select! {
+            biased;
+            taken = Box::pin(operator.take(course)) => {
+                if let Err((check, why)) = taken {
+                    run.violation(check, &why);
+                }
+            }
+            () = steady::insist(run, 0, outage_max) => {}
+            () = steady::insist(run, 1, outage_max) => {}
         }
     }
 

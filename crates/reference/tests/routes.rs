@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("says whether a node runs", &["GET /healthz", "GET /readyz", "GET /v1/endpoints", "GET /v1/openapi.json"]),
     ("shows the state of nodes and links", &["GET /v1/cluster/metrics", "GET /v1/cluster/status"]),
-    ("shows settings", &["GET /v1/tenants", "GET /v1/tenants/{tenant}"]),
+    ("shows settings", &["GET /v1/tenants/{tenant}"]),
     ("acts only in the tenant of the probes", &["POST /v1/controls/setup", "POST /v1/controls/probes"]),
     ("shows the state of the measures", &["GET /v1/controls", "GET /v1/controls/{id}"]),
     (
@@ -45,6 +45,17 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
             "GET /v1/bia/drills",
             "POST /v1/bia/drills",
             "GET /v1/bia/firewalls",
+        ],
+    ),
+    ("exchanges certificates, which the simulator lacks; it redeems the tokens directly", &["POST /v1/join"]),
+    (
+        "is about the keys and authorities of nodes",
+        &[
+            "GET /v1/trust",
+            "POST /v1/trust/audit-keys",
+            "POST /v1/trust/authorities",
+            "POST /v1/trust/revocations",
+            "POST /v1/trust/session-keys",
         ],
     ),
     ("replaces the keys of a node's files", &["GET /v1/keys/rotations", "POST /v1/keys/rotations"]),

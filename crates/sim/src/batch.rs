@@ -1,5 +1,7 @@
 //! Runs many seeds, each in a process of its own.
 
+use clap::ValueEnum as _;
+use sim::scenario::Scenario;
 use sim::trial::Trial;
 use sim::{Load, Options};
 use std::collections::VecDeque;
@@ -20,14 +22,30 @@ impl Job {
 
     /// Returns the command line that asks for this run.
     pub fn arguments(&self) -> Vec<String> {
-        let load = match self.load {
-            Load::Model => None,
-            Load::Logs => Some("--logs".to_owned()),
-            Load::Hunt(kills) => Some(format!("--hunt={kills}")),
+        let mut arguments = match self.load {
+            Load::Model => Vec::new(),
+            Load::Logs => vec!["--logs".to_owned()],
+            Load::Hunt(kills) => vec![format!("--hunt={kills}")],
+            Load::Topology(scenario) => scenario_arguments(scenario),
+            Load::Scale { regions, nodes } => {
+                return vec!["scale".to_owned(), format!("--regions={regions}"), format!("--nodes={nodes}")];
+            }
         };
-        let plant = self.trial.map(|trial| format!("--plant={}", trial.name));
-        [Some(format!("--seed={}", self.seed)), load, plant].into_iter().flatten().collect()
+        arguments.push(format!("--seed={}", self.seed));
+        arguments.extend(self.trial.map(|trial| format!("--plant={}", trial.name)));
+        arguments
     }
+}
+
+fn scenario_arguments(scenario: Scenario) -> Vec<String> {
+    let mut arguments = vec!["topology".to_owned()];
+    arguments.extend(scenario.script.to_possible_value().map(|script| format!("--script={}", script.get_name())));
+    arguments.extend((!scenario.has_faults).then(|| "--no-faults".to_owned()));
+    if scenario.only != u32::MAX {
+        let names: Vec<&str> = scenario.operations().into_iter().map(|(_, name)| name).collect();
+        arguments.push(format!("--only={}", names.join(",")));
+    }
+    arguments
 }
 
 /// The amount of repeated work to do: all of it, or as much as fits into a given time, but never less than `least`.

@@ -5,8 +5,11 @@
 pub mod audit;
 pub mod events;
 pub mod evidence;
+pub mod groups;
 pub mod indexes;
+pub mod layout;
 pub mod records;
+pub mod residency;
 pub mod state;
 
 use crate::world::World;

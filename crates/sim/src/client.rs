@@ -6,7 +6,7 @@ use crate::plot::Signal;
 use crate::random::Random;
 use crate::setup::{ANALYST, CALLS, METERS, PASSWORD, TENANTS, address};
 use crate::trace::Trace;
-use crate::world::{NodeHandle, NodeHandles, region_of};
+use crate::world::{NodeHandle, NodeHandles};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::{
@@ -55,7 +55,7 @@ impl ClientPool {
     pub fn handle(&self, region: usize, random: &mut Random) -> Option<NodeHandle> {
         let handles = self.handles.lock();
         let here: Vec<&NodeHandle> =
-            handles.iter().filter(|(id, _)| region_of(**id) == region).map(|(_, handle)| handle).collect();
+            handles.values().filter(|handle| crate::setup::position(handle.topics.node.region.id) == region).collect();
         random.pick(&here).map(|handle| (*handle).clone())
     }
 

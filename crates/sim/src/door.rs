@@ -3,6 +3,8 @@
 //!
 //! Without a planted bug they pass everything on unchanged.
 
+use crate::logging;
+use crate::monitor::Monitor;
 use crate::plant::Plant;
 use crate::trace::Trace;
 use async_trait::async_trait;
@@ -44,12 +46,28 @@ pub struct Watch {
     pub is_forbidden: bool,
     /// The changes that the node's region has removed from its log, for the checks.
     pub removed: Removed,
+    pub monitor: Option<Arc<Monitor>>,
 }
 
 /// Rows of change logs that were removed, by key.
 pub type Removed = Arc<Mutex<BTreeMap<Vec<u8>, Vec<u8>>>>;
 
 impl Watch {
+    /// Shows a message to the monitor. The node that has begun the call or the stream does that for both directions.
+    fn passed(&self, from: NodeId, to: NodeId, bytes: &[u8]) {
+        self.monitor.iter().for_each(|monitor| monitor.message(from, to, bytes));
+    }
+
+    fn sent_frame(&self, peer: NodeId, frame: &[u8]) {
+        self.trace.event("send", &[self.node.get()], frame);
+        self.passed(self.node, peer, frame);
+    }
+
+    fn received_frame(&self, peer: NodeId, frame: Option<&[u8]>) {
+        self.arrived("frame", frame.unwrap_or_default());
+        frame.into_iter().for_each(|frame| self.passed(peer, self.node, frame));
+    }
+
     fn arrived(&self, what: &str, bytes: &[u8]) {
         self.trace.event(what, &[self.node.get()], bytes);
         if self.is_forbidden && bytes.windows(PINNED_MARK.len()).any(|window| window == PINNED_MARK) {
@@ -253,6 +271,11 @@ impl StateStore for WatchedSpace {
                 let rows = self.inner.scan(keyspace, range.0, range.1, false, usize::MAX)?;
                 self.watch.removed.lock().extend(rows);
             }
+            if let (true, keys::CHANGE, Update::Put(row), Some(monitor)) =
+                (self.has_data, keyspace, update, &self.watch.monitor)
+            {
+                monitor.numbers_are_issued_once(self.watch.node, row);
+            }
             hasher.update(&[keyspace.0, kind]);
             hasher.update(&(key.len() as u64).to_le_bytes());
             hasher.update(key);
@@ -295,7 +318,9 @@ impl WatchedLink {
 impl Link for WatchedLink {
     async fn call(&self, to: NodeId, service: Service, request: Bytes, deadline: Duration) -> Result<Bytes, LinkError> {
         self.watch.trace.event("call", &[self.watch.node.get(), to.get(), service as u64], &request);
+        self.watch.passed(self.watch.node, to, &request);
         let answer = self.inner.call(to, service, request, deadline).await;
+        answer.iter().for_each(|bytes| self.watch.passed(to, self.watch.node, bytes));
         match &answer {
             Ok(bytes) => self.watch.arrived("answer", bytes),
             Err(error) => self.watch.arrived("no answer", error.to_string().as_bytes()),
@@ -305,7 +330,7 @@ impl Link for WatchedLink {
     async fn open(&self, to: NodeId, service: Service) -> Result<Box<dyn FrameStream>, LinkError> {
         let stream = self.inner.open(to, service).await?;
         self.watch.trace.event("open", &[self.watch.node.get(), to.get(), service as u64], &[]);
-        Ok(Box::new(WatchedStream { inner: stream, watch: self.watch.clone() }))
+        Ok(Box::new(WatchedStream { inner: stream, peer: to, watch: self.watch.clone() }))
     }
     fn serve(&self, handler: Arc<dyn Handler>) {
         self.inner.serve(Arc::new(WatchedHandler {
@@ -329,7 +354,11 @@ struct WatchedHandler {
 #[async_trait]
 impl Handler for WatchedHandler {
     async fn call(&self, from: &Peer, service: Service, request: Bytes) -> Option<Bytes> {
-        let answer = self.inner.call(from, service, request.clone()).await?;
+        let Watch { node, monitor, .. } = &self.watch;
+        if service == Service::Raft && monitor.as_ref().is_some_and(|monitor| monitor.withholds(*node, &request)) {
+            return None;
+        }
+        let answer = logging::on(*node, self.inner.call(from, service, request.clone())).await?;
         if service == Service::Raft
             && let Some(what) = consensus::broken_promise(&request, &answer, &*self.log)
         {
@@ -338,47 +367,53 @@ impl Handler for WatchedHandler {
         Some(answer)
     }
     async fn stream(&self, from: &Peer, service: Service, stream: Box<dyn FrameStream>) {
-        self.inner.stream(from, service, stream).await;
+        logging::on(self.watch.node, self.inner.stream(from, service, stream)).await;
     }
 }
 
 struct WatchedStream {
     inner: Box<dyn FrameStream>,
+    peer: NodeId,
     watch: Watch,
 }
 
 struct WatchedSink {
     inner: Box<dyn FrameSink>,
+    peer: NodeId,
     watch: Watch,
 }
 
 struct WatchedSource {
     inner: Box<dyn FrameSource>,
+    peer: NodeId,
     watch: Watch,
 }
 
 #[async_trait]
 impl FrameStream for WatchedStream {
     async fn send(&mut self, frame: Bytes) -> Result<(), LinkError> {
-        self.watch.trace.event("send", &[self.watch.node.get()], &frame);
+        self.watch.sent_frame(self.peer, &frame);
         self.inner.send(frame).await
     }
     async fn receive(&mut self) -> Result<Option<Bytes>, LinkError> {
         let frame = self.inner.receive().await?;
-        self.watch.arrived("frame", frame.as_deref().unwrap_or_default());
+        self.watch.received_frame(self.peer, frame.as_deref());
         Ok(frame)
     }
     fn split(self: Box<Self>) -> (Box<dyn FrameSink>, Box<dyn FrameSource>) {
         let (sink, source) = self.inner.split();
-        let watch = self.watch;
-        (Box::new(WatchedSink { inner: sink, watch: watch.clone() }), Box::new(WatchedSource { inner: source, watch }))
+        let (peer, watch) = (self.peer, self.watch);
+        (
+            Box::new(WatchedSink { inner: sink, peer, watch: watch.clone() }),
+            Box::new(WatchedSource { inner: source, peer, watch }),
+        )
     }
 }
 
 #[async_trait]
 impl FrameSink for WatchedSink {
     async fn send(&mut self, frame: Bytes) -> Result<(), LinkError> {
-        self.watch.trace.event("send", &[self.watch.node.get()], &frame);
+        self.watch.sent_frame(self.peer, &frame);
         self.inner.send(frame).await
     }
 }
@@ -387,7 +422,7 @@ impl FrameSink for WatchedSink {
 impl FrameSource for WatchedSource {
     async fn receive(&mut self) -> Result<Option<Bytes>, LinkError> {
         let frame = self.inner.receive().await?;
-        self.watch.arrived("frame", frame.as_deref().unwrap_or_default());
+        self.watch.received_frame(self.peer, frame.as_deref());
         Ok(frame)
     }
 }

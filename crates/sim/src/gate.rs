@@ -4,6 +4,7 @@
 use crate::batch::{Budget, Job, Output, run_all};
 use reference::Route;
 use sim::Load;
+use sim::scenario::{Scenario, Script};
 use sim::trial::{TRIALS, Trial};
 use std::collections::BTreeSet;
 
@@ -23,7 +24,9 @@ fn jobs(load: Load, from: u64, count: u64) -> impl Iterator<Item = Job> {
 /// Runs seeds and returns their traces if all are good.
 pub fn seeds(load: Load, from: u64, count: u64, budget: &Budget) -> anyhow::Result<Option<Vec<String>>> {
     let (mut traces, mut failed, mut virtual_ms, mut operations) = (Vec::new(), Vec::new(), 0, 0);
-    let mut unused: BTreeSet<String> = Route::ALL.iter().map(|route| format!("{route:?}")).collect();
+    let is_of_topology = load == Load::Topology(Scenario::of(Script::Drawn));
+    let routes = Route::ALL.iter().filter(|route| route.is_of_topology() == is_of_topology);
+    let mut unused: BTreeSet<String> = routes.map(|route| format!("{route:?}")).collect();
     run_all(jobs(load, from, count), |job, output| {
         if output.is_good {
             println!("seed {}", output.line("seed ").unwrap_or_default());
@@ -42,7 +45,8 @@ pub fn seeds(load: Load, from: u64, count: u64, budget: &Budget) -> anyhow::Resu
         "{} of {count} seeds, {operations} operations, {hours:.2} virtual hours, failed: {failed:?}",
         traces.len()
     );
-    let lacks_routes = load == Load::Model && traces.len() >= ALL_ROUTES_WITHIN && !unused.is_empty();
+    let lacks_routes =
+        (load == Load::Model || is_of_topology) && traces.len() >= ALL_ROUTES_WITHIN && !unused.is_empty();
     if lacks_routes {
         println!("no request succeeded on these routes: {unused:?}");
     }
@@ -121,7 +125,7 @@ fn is_caught(job: Job, output: &Output) -> bool {
     let Some(what) = output.line(&format!("VIOLATION {check}: ")) else { return false };
     let mut passes = false;
     // Only runs of the model are repeated without the bug: the gate runs the other loads without it anyway.
-    let baseline = (job.load == Load::Model).then_some(Job { trial: None, ..job });
+    let baseline = matches!(job.load, Load::Model | Load::Topology(_)).then_some(Job { trial: None, ..job });
     let ran = run_all(baseline.into_iter(), |_, output| {
         passes = output.is_good;
         true
@@ -151,6 +155,10 @@ pub fn all(count: u64, seconds: Option<u64>) -> anyhow::Result<bool> {
             is_good &= is_same;
             true
         })?;
+    }
+    let walk = Scenario { has_faults: false, ..Scenario::of(Script::Walk) };
+    for (scenario, count) in [(walk, 1), (Scenario::of(Script::Drawn), if is_short { logs } else { 2 * logs })] {
+        is_good &= seeds(Load::Topology(scenario), 1, count, &Budget::new(0, None))?.is_some();
     }
     let mut checks = BTreeSet::new();
     let trials = TRIALS.iter().filter(|trial| !is_short || trial.load.is_some() && checks.insert(trial.check));

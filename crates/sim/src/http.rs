@@ -1,10 +1,12 @@
 //! The simulated cluster as the reference workload sees it. Requests pass the router of the API, without a socket.
 
 use crate::clock::EPOCH_MS;
+use crate::conditions::Conditions;
+use crate::logging;
 use crate::plant::Plant;
-use crate::setup::{self, address};
+use crate::setup::address;
 use crate::trace::Trace;
-use crate::world::{Conditions, NodeHandles, World};
+use crate::world::{NodeHandles, World};
 use async_trait::async_trait;
 use http_body_util::BodyExt as _;
 use identity::totp::TotpSecret;
@@ -61,11 +63,12 @@ impl reference::Cluster for Endpoints {
     }
 
     async fn send(&self, node: Node, request: &Request) -> Sent {
-        let id = setup::node_id(node.region, node.index as u64);
+        // No node has the id 0, which stands for one that has not joined yet.
+        let id = self.conditions.id_of(node).unwrap_or_default();
         tokio::time::sleep(LATENCY + self.conditions.stall_left(id)).await;
         let Some(mut handle) = self.handles.lock().get(&id).cloned() else { return Sent::NotSent };
         let router = handle.router.get_or_init(|| node::http::router(&handle.topics, api::Origins::default()).0);
-        let responding = router.clone().oneshot(self.encode(request));
+        let responding = logging::on(id, router.clone().oneshot(self.encode(request)));
         let response = tokio::select! {
             biased;
             _ = handle.ended.wait_for(|ended| *ended) => None,

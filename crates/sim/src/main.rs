@@ -6,9 +6,10 @@ mod gate;
 use batch::{Budget, Job};
 use clap::{Parser, Subcommand};
 use node::host::data_folder::StartFlags;
+use sim::scenario::{Scenario, Script};
 use sim::trace::Verbosity;
 use sim::trial::Trial;
-use sim::{Load, Options, Report, run};
+use sim::{Load, Options, Report, logging, run};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,6 +18,8 @@ use std::time::Duration;
 const REAL_TIME_MAX: Duration = Duration::from_secs(600);
 /// The number of lines of a failed run that are printed.
 const TAIL: usize = 60;
+/// The most seeds that are run within a given time.
+const TIMED_SEEDS_MAX: u64 = 100_000;
 
 /// Runs the whole cluster on one thread from one seed.
 #[derive(Parser)]
@@ -35,10 +38,14 @@ struct Arguments {
     #[arg(long, value_parser = Trial::named)]
     plant: Option<Trial>,
     /// Prints what happens as it happens; given twice, each request and the nodes' logs too.
-    #[arg(long, short, action = clap::ArgAction::Count)]
+    #[arg(long, short, global = true, action = clap::ArgAction::Count)]
     verbose: u8,
+    /// Prints the nodes' logs with the virtual time and the node, without the requests. A filter is as in RUST_LOG.
+    #[arg(long, global = true, value_name = "FILTER", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = logging::FILTER)]
+    tracing: Option<String>,
     /// Prints every event of the trace, to find where two runs diverge.
-    #[arg(long)]
+    #[arg(long, global = true)]
     dump: bool,
     #[command(subcommand)]
     command: Option<Task>,
@@ -66,6 +73,16 @@ enum Task {
         #[arg(long)]
         seconds: Option<u64>,
     },
+    /// Runs the reference model while nodes, regions, partitions and tenants come, move and go.
+    Topology(Changes),
+    /// Grows a large cluster, and prints the messages and the memory of its idle nodes.
+    Scale {
+        #[arg(long, default_value_t = 5)]
+        regions: usize,
+        /// The number of nodes in each region.
+        #[arg(long, default_value_t = 20)]
+        nodes: usize,
+    },
     /// Shows that a planted bug is caught by the check that it names.
     Plant {
         /// The bug's name, or `all` for each of them.
@@ -76,7 +93,8 @@ enum Task {
     },
     /// Runs everything that must pass: seeds, reproducible traces, planted bugs.
     Gate {
-        /// The number of seeds of the reference model. A tenth as many count the entries of logs.
+        /// The number of seeds of the reference model. A tenth as many count the entries of logs, and a fifth
+        /// as many change the topology.
         #[arg(long, default_value_t = 90)]
         seeds: u64,
         /// The number of seconds after which a third of the seeds is enough. With it, a third of the seeds that count
@@ -87,6 +105,46 @@ enum Task {
     /// Runs a real node as `holdfast start` does, with a planted bug: for `chaos model --plant`.
     #[command(hide = true)]
     Start(Host),
+}
+
+#[derive(clap::Args)]
+struct Changes {
+    /// The seed, or the first one.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Runs this many seeds, each in a process of its own.
+    #[arg(long, conflicts_with = "plant")]
+    seeds: Option<u64>,
+    /// Runs seeds for this many seconds.
+    #[arg(long, conflicts_with = "plant")]
+    seconds: Option<u64>,
+    /// Plants this bug, and by default runs the script that provokes it.
+    #[arg(long, value_parser = Trial::named)]
+    plant: Option<Trial>,
+    #[arg(long, value_enum)]
+    script: Option<Script>,
+    /// Short for `--script walk`.
+    #[arg(long, conflicts_with = "script")]
+    walk: bool,
+    /// Injects no faults. Operations still destroy the machines that they remove as dead.
+    #[arg(long)]
+    no_faults: bool,
+    /// Draws only these operations, separated by commas.
+    #[arg(long, value_name = "OPERATIONS", value_parser = Scenario::parse_only, conflicts_with = "walk")]
+    only: Option<u32>,
+}
+
+impl Changes {
+    fn job(&self) -> Job {
+        let default = match self.plant.and_then(|trial| trial.load) {
+            _ if self.walk => Script::Walk,
+            Some(Load::Topology(scenario)) if self.only.is_none() => scenario.script,
+            _ => Script::Drawn,
+        };
+        let (script, only) = (self.script.unwrap_or(default), self.only.unwrap_or(u32::MAX));
+        let scenario = Scenario { script, has_faults: !self.no_faults, only };
+        Job { seed: self.seed, load: Load::Topology(scenario), trial: self.plant }
+    }
 }
 
 #[derive(clap::Args)]
@@ -106,7 +164,23 @@ struct Host {
 fn main() -> anyhow::Result<ExitCode> {
     let arguments = Arguments::parse();
     let load = arguments.hunt.map_or(if arguments.logs { Load::Logs } else { Load::Model }, Load::Hunt);
+    let verbosity = match arguments.verbose {
+        _ if arguments.dump => Verbosity::Events,
+        0 if arguments.tracing.is_none() => Verbosity::Quiet,
+        0 | 1 => Verbosity::Lines,
+        _ => Verbosity::Requests,
+    };
+    let filter = arguments.tracing.as_deref().or((verbosity == Verbosity::Requests).then_some(logging::FILTER));
+    let one = |job| run_one(job, verbosity, filter);
     let is_good = match (arguments.command, arguments.seed) {
+        (Some(Task::Topology(changes)), _) if changes.seeds.or(changes.seconds).is_none() => one(changes.job()),
+        (Some(Task::Topology(changes)), _) => {
+            let (count, budget) = (changes.seeds.unwrap_or(TIMED_SEEDS_MAX), Budget::new(1, changes.seconds));
+            gate::seeds(changes.job().load, changes.seed, count, &budget)?.is_some()
+        }
+        (Some(Task::Scale { regions, nodes }), _) => {
+            one(Job { seed: 1, load: Load::Scale { regions, nodes }, trial: None })
+        }
         (Some(Task::Seeds { from, count }), _) => gate::seeds(load, from, count, &Budget::new(count, None))?.is_some(),
         (Some(Task::Takeovers { kills, from, seconds }), _) => {
             gate::takeovers(from, kills, &Budget::new(kills / 2, seconds))?
@@ -114,16 +188,8 @@ fn main() -> anyhow::Result<ExitCode> {
         (Some(Task::Plant { name, seeds }), _) => gate::plants(&name, seeds)?,
         (Some(Task::Gate { seeds, seconds }), _) => gate::all(seeds, seconds)?,
         (Some(Task::Start(options)), _) => host(&options).map(|()| true)?,
-        (None, Some(seed)) => {
-            let verbosity = match arguments.verbose {
-                _ if arguments.dump => Verbosity::Events,
-                0 => Verbosity::Quiet,
-                1 => Verbosity::Lines,
-                _ => Verbosity::Requests,
-            };
-            run_one(Job { seed, load, trial: arguments.plant }, verbosity)
-        }
-        (None, None) => anyhow::bail!("say --seed N, or `seeds`, `plant` or `gate` (see --help)"),
+        (None, Some(seed)) => one(Job { seed, load, trial: arguments.plant }),
+        (None, None) => anyhow::bail!("say --seed N, or `seeds`, `topology`, `plant` or `gate` (see --help)"),
     };
     Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -145,21 +211,19 @@ fn start_watchdog(seed: u64) {
     });
 }
 
-fn run_one(job: Job, verbosity: Verbosity) -> bool {
-    start_watchdog(job.seed);
-    if verbosity == Verbosity::Requests {
-        tracing_subscriber::fmt()
-            .without_time()
-            .with_ansi(false)
-            .with_env_filter("node=debug,replica=debug,store=debug,iam=debug,siem=debug,backup=debug")
-            .init();
+/// Runs a seed, and prints the nodes' logs that `filter` selects.
+fn run_one(job: Job, verbosity: Verbosity, filter: Option<&str>) -> bool {
+    if !matches!(job.load, Load::Scale { .. }) {
+        start_watchdog(job.seed);
     }
+    filter.into_iter().for_each(logging::print);
     let report = run(Options { verbosity, ..job.options() });
     let is_good = report.findings.is_empty();
     if !is_good && verbosity == Verbosity::Quiet {
         let skipped = report.lines.len().saturating_sub(TAIL);
         report.lines[skipped..].iter().for_each(|line| println!("{line}"));
     }
+    report.notes.iter().for_each(|line| println!("{line}"));
     for finding in &report.findings {
         println!("VIOLATION {finding}");
     }

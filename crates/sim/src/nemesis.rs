@@ -4,10 +4,12 @@
 //! Each `step` injects one fault. Later steps restart crashed nodes (`restarts`) and repair the network (`heal_at`);
 //! `heal` ends all faults. `Sever`, `LostDisk` and `LostRegion` occur at most once in a run.
 
+pub mod storm;
+
 use crate::random::Random;
-use crate::setup::REGIONS;
-use crate::world::{World, region_of};
+use crate::world::World;
 use model::{GroupId, NodeId};
+use reference::topology::region_name;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -195,7 +197,7 @@ impl Nemesis {
         self.faults.retain(|other| *other != fault);
         self.heal(world).await;
         let node = self.pick_node(world);
-        let (region, all) = (region_of(node), world.of_region(region_of(node)));
+        let (region, all) = (world.region_of(node), world.of_region(world.region_of(node)));
         let lost = if fault == Fault::LostRegion { all.clone() } else { vec![node] };
         // Cut the region off first, so that it has writes that no other region gets.
         if lost == all {
@@ -221,7 +223,7 @@ impl Nemesis {
 
     fn sever(&self, world: &World) {
         if let Some((region, _)) = self.severed {
-            world.trace.log(format!("{} stays cut off", REGIONS[region]));
+            world.trace.log(format!("{} stays cut off", region_name(region)));
             world.network.partition(&world.of_region(region), &others(world, &world.of_region(region)));
         }
     }
@@ -244,12 +246,12 @@ impl Nemesis {
     }
 
     /// Picks a region. After a long cut begins, the first pick is the region that is cut off.
-    fn pick_region(&mut self) -> usize {
-        self.target.take().unwrap_or_else(|| self.random.index(REGIONS.len()))
+    fn pick_region(&mut self, world: &World) -> usize {
+        self.target.take().unwrap_or_else(|| *self.random.pick(&world.regions()).expect("a cluster has regions"))
     }
 
     fn pick_node(&mut self, world: &World) -> NodeId {
-        let nodes = world.of_region(self.pick_region());
+        let nodes = world.of_region(self.pick_region(world));
         *self.random.pick(&nodes).expect("a region has nodes")
     }
 
@@ -262,8 +264,8 @@ impl Nemesis {
                 self.crash(world, &[node], 200, 8_000).await;
             }
             Fault::Region | Fault::Flicker => {
-                let region = self.pick_region();
-                world.trace.log(format!("power fails in {} ({fault:?})", REGIONS[region]));
+                let region = self.pick_region(world);
+                world.trace.log(format!("power fails in {} ({fault:?})", region_name(region)));
                 let (from, to) = if fault == Fault::Region { (1_000, 6_000) } else { (0, 40) };
                 self.crash(world, &world.of_region(region), from, to).await;
                 world.cut_power(&world.of_region(region));
@@ -274,7 +276,7 @@ impl Nemesis {
                 world.cut_power(&world.all());
             }
             Fault::OneWay => {
-                let nodes = world.of_region(self.pick_region());
+                let nodes = world.of_region(self.pick_region(world));
                 let (from, to) = (self.random.pick(&nodes).copied(), self.random.pick(&nodes).copied());
                 if let (Some(from), Some(to)) = (from, to)
                     && from != to
@@ -291,15 +293,15 @@ impl Nemesis {
                 self.cut(world, &[node], &others(world, &[node]), direction);
             }
             Fault::Divide => {
-                let region = self.pick_region();
+                let region = self.pick_region(world);
                 let inside = world.of_region(region);
                 let direction = self.random.below(3);
-                world.trace.log(format!("{} is cut off ({direction})", REGIONS[region]));
+                world.trace.log(format!("{} is cut off ({direction})", region_name(region)));
                 self.cut(world, &inside, &others(world, &inside), direction);
             }
             Fault::Sever => {
                 self.faults.retain(|other| *other != Fault::Sever);
-                self.target = Some(self.pick_region());
+                self.target = Some(self.pick_region(world));
                 self.severed = self.target.map(|region| (region, Instant::now() + self.random.millis(3_000, 12_000)));
                 self.sever(world);
             }
@@ -364,7 +366,7 @@ impl Nemesis {
 
     /// Crashes or cuts off a leaseholder. The region keeps its quorum, so another node can take over.
     async fn hunt(&mut self, world: &mut World) {
-        let region = self.pick_region();
+        let region = self.pick_region(world);
         if self.weakened == Some(region) || world.of_region(region).into_iter().any(|node| !world.is_up(node)) {
             return;
         }
@@ -387,7 +389,7 @@ impl Nemesis {
     async fn bounce(&mut self, world: &mut World) {
         let groups = world.cluster.groups;
         let is_control = self.random.percent(10);
-        let region = self.pick_region();
+        let region = self.pick_region(world);
         let group = GroupId::new(u16::try_from(self.random.below(u64::from(groups))).unwrap_or(0));
         let leader = if is_control { world.leader(None, GroupId::CONTROL) } else { world.leader(Some(region), group) };
         let Some(leader) = leader else { return };

@@ -1,16 +1,21 @@
 //! One run: sets up a cluster, injects faults under load, repairs everything and checks the invariants.
 
+mod changes;
+mod fleet;
 mod logs;
 mod model;
 pub mod options;
+mod scale;
 mod settle;
 
 use crate::check::events;
+use crate::logging;
 use crate::trace::Trace;
 use crate::world::{World, groups_of};
 pub use model::nodes_of;
 use options::{Load, Options, Report};
 use parking_lot::Mutex;
+use reference::topology::Course;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -24,7 +29,9 @@ static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 pub fn run(options: Options) -> Report {
     // A panic in a task of the node would end only that task. Here it is a finding.
     std::panic::set_hook(Box::new(|panic| PANICS.lock().push(panic.to_string())));
-    let runtime = tokio::runtime::Builder::new_current_thread()
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    logging::follow_tasks(&mut builder);
+    let runtime = builder
         .enable_time()
         .start_paused(true)
         .rng_seed(tokio::runtime::RngSeed::from_bytes(&options.seed.to_le_bytes()))
@@ -41,13 +48,26 @@ pub fn run(options: Options) -> Report {
 /// Runs inside the runtime, where the virtual clocks start.
 async fn perform(options: Options) -> Report {
     let (trace, mut report) = (Arc::new(Trace::new(options.verbosity)), Report::default());
-    let shape = if options.load == Load::Model { model::shape(&options.swarm()) } else { logs::shape(options.seed) };
+    logging::begin();
+    let (shape, empty_kib) = match options.load {
+        Load::Model => (model::shape(&options.swarm()), None),
+        Load::Logs | Load::Hunt(_) => (logs::shape(options.seed), None),
+        Load::Topology(scenario) => (changes::shape(&options, scenario), None),
+        Load::Scale { regions, nodes } => (scale::shape(&options, regions, nodes), scale::resident_kib()),
+    };
+    if shape.is_elastic {
+        trace.log(format!("{} regions at first", shape.regions));
+    }
     trace.log(format!("{} nodes in a region, {} groups; {}", shape.nodes, shape.groups, options.nemesis().describe()));
     let mut world = World::new(options.seed, shape, options.plant, Arc::clone(&trace));
     let outcome = match (bootstrap(&mut world).await, options.load) {
         (Err(why), _) => Err(why),
         (Ok(()), Load::Model) => model::play(options, &mut world, &mut report).await,
-        (Ok(()), _) => logs::play(options, &mut world, &mut report).await,
+        (Ok(()), Load::Topology(scenario)) => Box::pin(changes::play(options, scenario, &mut world, &mut report)).await,
+        (Ok(()), Load::Scale { regions, nodes }) => {
+            Box::pin(scale::play(options, Course::Grow { regions, nodes }, empty_kib, &mut world, &mut report)).await
+        }
+        (Ok(()), Load::Logs | Load::Hunt(_)) => logs::play(options, &mut world, &mut report).await,
     };
     outcome.unwrap_or_else(|finding| trace.finding(finding));
     let alerts = world.any_node().map(|node| events::stored(&node)).unwrap_or_default();

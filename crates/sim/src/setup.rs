@@ -8,13 +8,15 @@ use identity::password::{Cost, PasswordHash};
 use identity::token::KeyId;
 use identity::totp::TotpSecret;
 use identity::{Account, Grant, Login, Role, SessionKey};
+use model::address::Address;
 use model::cluster::{Cluster, Environment, Node, Region};
 use model::{NodeId, RegionId, TenantId, UserId};
+use reference::topology::region_name;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-/// The regions, in order of their ids.
+/// The regions of a cluster that does not change, in order of their ids.
 pub const REGIONS: [&str; 3] = ["eu", "us", "ap"];
-/// The highest number of nodes in a region.
+/// The highest number of nodes in each of them.
 pub const NODES: u64 = 3;
 /// The number of partitions of the tenants' data.
 const PARTITIONS: u16 = 8;
@@ -88,37 +90,41 @@ pub fn rules() -> detection::rules::RuleSet {
     rules
 }
 
-pub const fn node_id(region: usize, index: u64) -> NodeId {
-    NodeId::new(region as u64 * NODES + index + 1)
+/// Returns the id of the region at a position. Regions that are added get the next one.
+pub fn region_id(position: usize) -> RegionId {
+    RegionId::new(u16::try_from(position + 1).unwrap_or(u16::MAX))
+}
+
+pub fn position(region: RegionId) -> usize {
+    usize::from(region.get()) - 1
+}
+
+/// Returns the addresses of a machine for links, clients and metrics. Nothing listens on them.
+pub fn addresses(number: u64) -> [Address; 3] {
+    let port = |offset: u64| u16::try_from(1000 + number * 3 + offset).unwrap_or(u16::MAX);
+    [0, 1, 2].map(|offset| SocketAddr::from(([127, 0, 0, 1], port(offset))).into())
 }
 
 /// Returns the description of a cluster with this many nodes in each region.
-pub fn cluster(nodes: u64, groups: u16) -> Cluster {
-    let address = |port: u64| SocketAddr::from(([127, 0, 0, 1], u16::try_from(port).unwrap_or(u16::MAX))).into();
+pub fn cluster(regions: usize, nodes: u64, groups: u16) -> Cluster {
     let node = |region: usize, index: u64| {
-        let id = node_id(region, index).get();
-        Node {
-            id: NodeId::new(id),
-            name: format!("{}-{}", REGIONS[region], index + 1),
-            zone: "protected".into(),
-            link: address(1000 + id * 3),
-            api: address(1001 + id * 3),
-            metrics: address(1002 + id * 3),
-        }
+        let id = region as u64 * nodes.max(NODES) + index + 1;
+        let ([link, api, metrics], name) = (addresses(id), format!("{}-{}", region_name(region), index + 1));
+        Node { id: NodeId::new(id), name, zone: "protected".into(), link, api, metrics }
     };
-    let region = |(position, name): (usize, &&str)| Region {
-        id: RegionId::new(u16::try_from(position + 1).unwrap_or(u16::MAX)),
-        name: (*name).into(),
+    let region = |position: usize| Region {
+        id: region_id(position),
+        name: region_name(position),
         incarnation: 0,
         nodes: (0..nodes).map(|index| node(position, index)).collect(),
     };
     Cluster {
         name: "sim".into(),
         environment: Environment::Development,
-        partitions: PARTITIONS,
+        partitions: PARTITIONS.max(groups),
         groups,
         detection_shards: DETECTION_SHARDS,
-        regions: REGIONS.iter().enumerate().map(region).collect(),
+        regions: (0..regions).map(region).collect(),
         links: Vec::new(),
     }
 }

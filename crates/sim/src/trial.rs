@@ -4,6 +4,7 @@ use crate::nemesis::Fault;
 use crate::plant::Plant;
 use crate::run::nodes_of;
 use crate::run::options::{Load, Options};
+use crate::scenario::{Scenario, Script};
 use machine::Defect;
 use reference::{Feature, Swarm};
 
@@ -44,6 +45,11 @@ pub(crate) const fn logs(name: &'static str, plant: Plant, check: &'static str) 
 /// A bug that shows when leaseholders are killed.
 pub(crate) const fn hunt(name: &'static str, plant: Plant, check: &'static str) -> Trial {
     Trial { load: Some(Load::Hunt(20)), ..model(name, plant, check, &[]) }
+}
+
+/// A bug in a change of the topology, with the script that provokes it.
+const fn change(name: &'static str, defect: Defect, check: &'static str, script: Script) -> Trial {
+    Trial { load: Some(Load::Topology(Scenario::of(script))), ..model(name, Plant::Inside(defect), check, &[]) }
 }
 
 /// Every planted bug.
@@ -103,6 +109,11 @@ pub const TRIALS: &[Trial] = {
         hunt("cursor-apart", Plant::CursorApart, "alerts"),
         hunt("delivery-forgotten", Inside(D::DeliveryForgotten), "events"),
         hunt("tuple-lost", Inside(D::TupleLost), "alerts"),
+        change("seal-ignored", D::SealIgnored, "ownership", Script::Seals),
+        change("promoted-early", D::PromotedEarly, "copies", Script::Learners),
+        change("deleted-early", D::DeletedEarly, "deletion", Script::Learners),
+        change("leaver-supplied", D::LeaverSupplied, "residency", Script::Leaver),
+        change("seal-abandoned", D::SealAbandoned, "progress", Script::Seals),
     ]
 };
 

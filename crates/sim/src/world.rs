@@ -3,11 +3,15 @@
 //! A crashed node sends nothing more. Its disk keeps everything that was synced, and as many of the queued writes as
 //! the caller says.
 
+mod elastic;
 mod restore;
 
 use crate::backups::Vault;
 use crate::clock::SimulatedClock;
+use crate::conditions::Conditions;
 use crate::door::{Removed, Watch, WatchedEngine, WatchedLink};
+use crate::logging;
+use crate::monitor::Monitor;
 use crate::plant::Plant;
 use crate::random::{Random, SeededEntropy};
 use crate::setup;
@@ -16,73 +20,29 @@ use crate::trace::Trace;
 use backup::schedule::destination::Destination;
 use consensus::{Group, Timing};
 use keyring::SigningKey;
+use machine::known_topology::KnownTopology;
 use model::cluster::Cluster;
-use model::{GroupId, NodeId};
+use model::{GroupId, NodeId, Topology};
 use node::{Running, Settings, Start, Topics, start};
 use parking_lot::Mutex;
 use replica::Node;
 use replica::audit_log::journal::MemoryJournals;
 use replica::world::World as Interfaces;
 use siem::rules::snapshot::RuleSnapshot;
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage::{Engine as _, MemoryEngine};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use transport::{Leg, MemoryNetwork, Peer};
+use transport::{MemoryNetwork, Peer};
 
 /// The time that a crashed group has to end its tasks.
 const END_WAIT: Duration = Duration::from_secs(1);
 /// The time that nodes without disks have to come back, in an otherwise healthy cluster.
 const BACK_WITHIN: Duration = Duration::from_secs(90);
-
-/// The network's conditions, which may change during a run.
-#[derive(Default)]
-pub struct Conditions {
-    /// The number of messages lost in a million.
-    pub loss_ppm: AtomicU32,
-    /// The most that is added to each delay at random, in microseconds. It makes messages overtake each other.
-    pub jitter_us: AtomicU64,
-    /// The time that is added to every delay, in microseconds.
-    pub delay_us: AtomicU64,
-    /// The times until which nodes send, receive and write nothing. Their timers go on.
-    stalls: Mutex<BTreeMap<NodeId, Instant>>,
-}
-
-impl Conditions {
-    fn leg(&self, from: NodeId, to: NodeId) -> Leg {
-        let is_near = region_of(from) == region_of(to);
-        let (least, spread) = if is_near { (200, 800) } else { (20_000, 40_000) };
-        Leg {
-            delay: Duration::from_micros(least + self.delay_us.load(Ordering::Relaxed))
-                + self.stall_left(from).max(self.stall_left(to)),
-            jitter: Duration::from_micros(spread + self.jitter_us.load(Ordering::Relaxed)),
-            loss_ppm: self.loss_ppm.load(Ordering::Relaxed),
-        }
-    }
-    /// Holds up everything that a node sends, receives and writes.
-    pub fn stall(&self, node: NodeId, time: Duration) {
-        self.stalls.lock().insert(node, Instant::now() + time);
-    }
-    /// Returns the time until a node's stall ends.
-    pub fn stall_left(&self, node: NodeId) -> Duration {
-        self.stalls.lock().get(&node).map_or(Duration::ZERO, |until| until.duration_since(Instant::now()))
-    }
-    /// Resets the network to its normal conditions.
-    pub fn clear(&self) {
-        self.loss_ppm.store(0, Ordering::Relaxed);
-        self.jitter_us.store(0, Ordering::Relaxed);
-        self.delay_us.store(0, Ordering::Relaxed);
-    }
-}
-
-/// Returns the position of a node's region.
-pub fn region_of(node: NodeId) -> usize {
-    usize::try_from((node.get() - 1) / setup::NODES).unwrap_or(usize::MAX)
-}
 
 /// The handle by which clients reach a running node.
 #[derive(Clone)]
@@ -99,7 +59,11 @@ pub type NodeHandles = Arc<Mutex<BTreeMap<NodeId, NodeHandle>>>;
 
 /// A running node: everything that a crash destroys.
 struct Process {
-    running: Running,
+    /// None if the node was new at its start: one of `tasks` then has it, to wait for its admission.
+    running: Option<Running>,
+    node: Arc<Node>,
+    /// Whether the node has been told to leave the cluster, and is ready to.
+    is_due: Arc<AtomicBool>,
     engine: MemoryEngine,
     /// The disk's syncs, and the wait for recovery.
     tasks: JoinSet<()>,
@@ -117,10 +81,41 @@ struct Machine {
     boots: u64,
     /// The incarnation of its region.
     incarnation: u16,
+    /// The topology that its last process knew.
+    known: Option<KnownTopology>,
+    /// Whether it joins the cluster, and has not been admitted yet.
+    is_new: Arc<AtomicBool>,
+}
+
+impl Machine {
+    fn new(began: Instant) -> Self {
+        Self {
+            clock: Arc::new(SimulatedClock::new(began)),
+            slow_until: Arc::default(),
+            disk: None,
+            journals: MemoryJournals::default(),
+            boots: 0,
+            incarnation: 0,
+            known: None,
+            is_new: Arc::default(),
+        }
+    }
+
+    /// Returns the description and the topology for its next start: those that it knew, or else the first ones.
+    fn recall(&mut self, id: NodeId, first: &Cluster) -> (Arc<Cluster>, KnownTopology) {
+        let stored = self.known.as_ref().map(KnownTopology::get).filter(|stored| stored.is_adopted());
+        let mut cluster = stored.as_ref().map_or(first, |stored| &stored.cluster).clone();
+        let own = cluster.regions.iter_mut().filter(|region| region.nodes.iter().any(|node| node.id == id));
+        own.for_each(|region| region.incarnation = self.incarnation);
+        let known = KnownTopology::new(stored.map_or_else(|| Topology::seed(&cluster), Arc::unwrap_or_clone));
+        self.known = Some(known.clone());
+        (Arc::new(cluster), known)
+    }
 }
 
 /// The size of a cluster, and what its nodes start with.
 pub struct Shape {
+    pub regions: usize,
     /// The number of nodes in each region.
     pub nodes: u64,
     pub groups: u16,
@@ -130,9 +125,12 @@ pub struct Shape {
     /// The first session key and account.
     pub bootstrap: (identity::SessionKey, identity::Account),
     pub has_backups: bool,
+    /// Whether the topology changes. Nodes then also run the tasks that a real host has for that.
+    pub is_elastic: bool,
 }
 
 pub struct World {
+    /// The description with which the cluster was founded, or is restored.
     pub cluster: Arc<Cluster>,
     pub trace: Arc<Trace>,
     pub network: MemoryNetwork,
@@ -143,6 +141,13 @@ pub struct World {
     pub outside: Arc<ExternalSink>,
     /// The changes that each region has removed from its log.
     pub removed: Vec<Removed>,
+    /// Present if the topology changes.
+    pub monitor: Option<Arc<Monitor>>,
+    /// The number of times that nodes have lost their disks.
+    pub lost_disks: u64,
+    /// The nodes that have left, and report their destroyed keys.
+    reporters: JoinSet<()>,
+    began: Instant,
     seed: u64,
     shape: Shape,
     vault: Vault,
@@ -158,21 +163,19 @@ impl World {
     /// Creates an environment without running nodes.
     pub fn new(seed: u64, shape: Shape, plant: Option<Plant>, trace: Arc<Trace>) -> Self {
         consensus::seed(seed);
-        let cluster = Arc::new(setup::cluster(shape.nodes, shape.groups));
+        let cluster = Arc::new(setup::cluster(shape.regions, shape.nodes, shape.groups));
         let network = MemoryNetwork::new(seed);
         let conditions = Arc::new(Conditions::default());
         let seen = Arc::clone(&conditions);
         network.set_conditions(move |from, to| seen.leg(from, to));
-        let start = Instant::now();
-        let machine = || Machine {
-            clock: Arc::new(SimulatedClock::new(start)),
-            slow_until: Arc::default(),
-            disk: None,
-            journals: MemoryJournals::default(),
-            boots: 0,
-            incarnation: 0,
-        };
-        let machines = cluster.nodes().map(|(_, node)| (node.id, machine())).collect();
+        let (began, mut machines) = (Instant::now(), BTreeMap::new());
+        for (region, described) in cluster.regions.iter().enumerate() {
+            for (index, node) in described.nodes.iter().enumerate() {
+                conditions.place(node.id, reference::Node { region, index });
+                machines.insert(node.id, Machine::new(began));
+            }
+        }
+        let monitor = shape.is_elastic.then(|| Arc::new(Monitor::new(Arc::clone(&conditions), Arc::clone(&trace))));
         Self {
             cluster,
             trace,
@@ -182,6 +185,10 @@ impl World {
             plant,
             outside: Arc::new(ExternalSink::new(seed)),
             removed: setup::REGIONS.iter().map(|_| Removed::default()).collect(),
+            monitor,
+            lost_disks: 0,
+            reporters: JoinSet::new(),
+            began,
             seed,
             shape,
             vault: Vault::default(),
@@ -194,11 +201,15 @@ impl World {
 
     /// Starts a node from its disk. `first` says that the cluster is new.
     pub async fn start(&mut self, id: NodeId, first: bool) {
-        if self.processes.contains_key(&id) {
+        let Some(machine) = self.machines.get(&id).filter(|_| !self.is_up(id)) else { return };
+        let is_new = first || machine.is_new.load(Ordering::Relaxed);
+        if machine.known.as_ref().is_some_and(|known| known.get().former_nodes.contains_key(&id)) {
+            self.trace.log(format!("{id} knows that it was removed, and deletes its data"));
+            self.machines.remove(&id);
             return;
         }
-        let (start, engine, tasks) = self.prepare(id, if first { start::Disk::New } else { start::Disk::Kept });
-        match Running::start(start).await {
+        let (start, engine, tasks) = self.prepare(id, if is_new { start::Disk::New } else { start::Disk::Kept });
+        match logging::on(id, Running::start(start)).await {
             Ok(running) => self.serve(running, engine, tasks),
             Err(error) => {
                 self.trace.finding(format!("restart: {id} does not start again: {error}"));
@@ -210,6 +221,7 @@ impl World {
 
     /// Gives crashed nodes empty disks, and waits until they have come back.
     pub async fn replace(&mut self, nodes: &[NodeId]) {
+        self.lost_disks += 1;
         nodes.iter().for_each(|id| self.machine(*id).disk = None);
         self.rejoin(nodes.iter().map(|id| (*id, start::Disk::Lost(Box::new(|_| Ok(())), None))).collect()).await;
     }
@@ -221,8 +233,8 @@ impl World {
             self.machine(id).journals.clear();
             let (start, engine, tasks) = self.prepare(id, disk);
             returning.spawn(tokio::time::timeout(BACK_WITHIN, async move {
-                let mut running = Running::start(start).await?;
-                running.finish_rejoin().await;
+                let mut running = logging::on(id, Running::start(start)).await?;
+                logging::on(id, running.finish_rejoin()).await;
                 anyhow::Ok((running, engine, tasks))
             }));
         }
@@ -244,14 +256,16 @@ impl World {
     fn prepare(&mut self, id: NodeId, disk: start::Disk) -> (Start, MemoryEngine, JoinSet<()>) {
         let machine = self.machines.get_mut(&id).expect("machines are those of the description");
         machine.boots += 1;
-        let mut cluster = Cluster::clone(&self.cluster);
-        cluster.regions[region_of(id)].incarnation = machine.incarnation;
-        let (region, member) = self.cluster.node(id).expect("machines are those of the description");
-        let engine = machine.disk.take().unwrap_or_default();
+        let (cluster, known) = machine.recall(id, &self.cluster);
+        let (region, member) = cluster.node(id).expect("a node that was removed does not start");
+        let (engine, position) = (machine.disk.take().unwrap_or_default(), setup::position(region.id));
+        logging::name(id, &member.name);
         // One tenant is pinned to two regions; `Watch` reports its data if it arrives in the third.
-        let is_forbidden = setup::TENANTS.iter().any(|plan| !plan.regions.contains(&region_of(id)));
-        let removed = Arc::clone(&self.removed[region_of(id)]);
-        let watch = Watch { node: id, trace: Arc::clone(&self.trace), plant: self.plant, is_forbidden, removed };
+        let is_forbidden =
+            !self.shape.is_elastic && setup::TENANTS.iter().any(|plan| !plan.regions.contains(&position));
+        let (removed, monitor) = (self.removed.get(position).cloned().unwrap_or_default(), self.monitor.clone());
+        let watch =
+            Watch { node: id, trace: Arc::clone(&self.trace), plant: self.plant, is_forbidden, removed, monitor };
         let (queued, mut tasks) = (Arc::new(Notify::new()), JoinSet::new());
         // Each boot of each node has its own random streams.
         let purpose = id.get() * 1_000 + machine.boots;
@@ -274,8 +288,10 @@ impl World {
             background: tokio::runtime::Handle::current(),
             detection: tokio::runtime::Handle::current(),
         };
+        let is_founder = matches!(disk, start::Disk::New) && !known.get().is_adopted();
         let start = Start {
-            cluster: Arc::new(cluster),
+            cluster: Arc::clone(&cluster),
+            topology: known,
             name: member.name.clone(),
             world: interfaces,
             timing: Timing::default(),
@@ -291,7 +307,7 @@ impl World {
                 blocks: Default::default(),
             },
             journals: Arc::new(machine.journals.clone()),
-            bootstrap: matches!(disk, start::Disk::New).then(|| self.shape.bootstrap.clone()),
+            bootstrap: is_founder.then(|| self.shape.bootstrap.clone()),
             disk,
             defect: self.plant.and_then(Plant::defect).into(),
             sizes: self.shape.sizes,
@@ -299,18 +315,45 @@ impl World {
         (start, engine, tasks)
     }
 
-    /// Registers a started node. Clients reach it once it has recovered, as in the real program.
-    fn serve(&mut self, running: Running, engine: MemoryEngine, mut tasks: JoinSet<()>) {
-        let (topics, handles) = (Arc::clone(&running.topics), Arc::clone(&self.handles));
-        let (id, (ended_sender, ended)) = (running.node.local.id, watch::channel(false));
-        self.machine(id).incarnation = running.node.region.incarnation;
+    /// Registers a started node. Clients reach it once it is admitted and has recovered, as in the real program.
+    fn serve(&mut self, mut running: Running, engine: MemoryEngine, mut tasks: JoinSet<()>) {
+        let (topics, handles, own) =
+            (Arc::clone(&running.topics), Arc::clone(&self.handles), Arc::clone(&running.node));
+        let (id, (ended_sender, ended), is_elastic) = (own.local.id, watch::channel(false), self.shape.is_elastic);
+        self.machine(id).incarnation = own.region.incarnation;
         // Backups wait to learn whether the node has an archive of events. A simulated node has none.
         topics.backups.events.get_or_init(|| None);
-        tasks.spawn(async move {
+        let opening = async move {
             node::host::recover(&topics.node).await;
-            handles.lock().insert(id, NodeHandle { topics, router: Arc::default(), ended });
-        });
-        self.processes.insert(id, Process { running, engine, tasks, ended: ended_sender });
+            // A node refuses relayed requests until it has its router.
+            let router = match is_elastic {
+                true => OnceLock::from(node::http::router(&topics, api::Origins::default()).0),
+                false => OnceLock::new(),
+            };
+            handles.lock().insert(id, NodeHandle { topics, router: Arc::new(router), ended });
+        };
+        let (is_new, is_due) = (Arc::clone(&self.machine(id).is_new), Arc::new(AtomicBool::new(false)));
+        let running = if is_new.load(Ordering::Relaxed) {
+            tasks.spawn(logging::on(id, async move {
+                running.finish_rejoin().await;
+                is_new.store(false, Ordering::Relaxed);
+                opening.await;
+                std::future::pending::<()>().await;
+            }));
+            None
+        } else {
+            tasks.spawn(opening);
+            Some(running)
+        };
+        if is_elastic {
+            let (leaver, is_due) = (Arc::clone(&own), Arc::clone(&is_due));
+            tasks.spawn(logging::on(id, topology::follow::run(Arc::clone(&own))));
+            tasks.spawn(logging::on(id, async move {
+                topology::leave::due(&leaver).await;
+                is_due.store(true, Ordering::Relaxed);
+            }));
+        }
+        self.processes.insert(id, Process { running, node: own, is_due, engine, tasks, ended: ended_sender });
     }
 
     /// Crashes a node. The first `kept` queued writes reached the disk, though they were never acknowledged.
@@ -323,7 +366,8 @@ impl World {
         let disk = process.engine.crash_keeping(kept);
         drop(process.tasks);
         process.ended.send_replace(true);
-        let groups = groups_of(&process.running.node);
+        let groups = groups_of(&process.node);
+        drop(process.node);
         drop(process.running);
         for group in groups {
             let _ = tokio::time::timeout(END_WAIT, group.shutdown()).await;
@@ -338,7 +382,7 @@ impl World {
     /// Turns the crash of nodes into a power cut: their journals of reads, which survive a crash, are lost too.
     pub fn cut_power(&mut self, nodes: &[NodeId]) {
         for id in nodes {
-            self.power_cuts.push((region_of(*id), self.trace.now_us()));
+            self.power_cuts.push((self.conditions.region_of(*id), self.trace.now_us()));
             self.machines.get(id).expect("machines are those of the description").journals.clear();
         }
     }
@@ -347,20 +391,28 @@ impl World {
     pub fn all(&self) -> Vec<NodeId> {
         self.machines.keys().copied().collect()
     }
+    /// Returns the position of a node's region.
+    pub fn region_of(&self, id: NodeId) -> usize {
+        self.conditions.region_of(id)
+    }
+    /// Returns the positions of the regions that have machines.
+    pub fn regions(&self) -> Vec<usize> {
+        self.machines.keys().map(|id| self.region_of(*id)).collect::<BTreeSet<_>>().into_iter().collect()
+    }
     /// Returns the nodes of a region, by its position.
     pub fn of_region(&self, region: usize) -> Vec<NodeId> {
-        self.machines.keys().copied().filter(|node| region_of(*node) == region).collect()
+        self.machines.keys().copied().filter(|node| self.region_of(*node) == region).collect()
     }
     pub fn is_up(&self, id: NodeId) -> bool {
         self.processes.contains_key(&id)
     }
     pub fn nodes(&self) -> impl Iterator<Item = Arc<Node>> + '_ {
-        self.processes.values().map(|process| Arc::clone(&process.running.node))
+        self.processes.values().map(|process| Arc::clone(&process.node))
     }
     /// Returns a running node of a region.
     pub fn node_in(&self, region: usize) -> Option<Arc<Node>> {
-        let mut processes = self.processes.iter().filter(|(id, _)| region_of(**id) == region);
-        processes.next().map(|(_, process)| Arc::clone(&process.running.node))
+        let mut processes = self.processes.iter().filter(|(id, _)| self.region_of(**id) == region);
+        processes.next().map(|(_, process)| Arc::clone(&process.node))
     }
     pub fn any_node(&self) -> Option<Arc<Node>> {
         self.nodes().next()
@@ -379,9 +431,9 @@ impl World {
     }
     /// Returns the leader of a group. If several nodes believe they lead, the one with the highest term counts.
     pub fn leader(&self, region: Option<usize>, group: GroupId) -> Option<NodeId> {
-        let of_region = |id: &NodeId| region.is_none_or(|region| region_of(*id) == region);
+        let of_region = |id: &NodeId| region.is_none_or(|region| self.region_of(*id) == region);
         let groups = self.processes.iter().filter(|(id, _)| of_region(id)).filter_map(|(id, process)| {
-            let node = &process.running.node;
+            let node = &process.node;
             let group = if group == GroupId::CONTROL { &node.control.group } else { &node.data.get(&group)?.group };
             group.is_leader().then(|| (group.status().term, *id))
         });
@@ -390,7 +442,7 @@ impl World {
     /// Returns why the disk or a group of a running node has stopped, if one has.
     pub fn fault(&self) -> Option<String> {
         self.processes.values().find_map(|process| {
-            let node = &process.running.node;
+            let node = &process.node;
             let group = groups_of(node).into_iter().find_map(|group| group.status().fault);
             process.engine.failed().or(group).map(|why| format!("stop: {} stopped by itself: {why}", node.local.name))
         })

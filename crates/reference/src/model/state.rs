@@ -59,6 +59,10 @@ pub struct Model {
     pub losses: u64,
     /// Whether a region has lost its disks, and with them its versions and its audit log.
     pub has_lost_past: bool,
+    /// The number of times that a change of the tenant's regions has begun or ended. It is odd during one.
+    pub moves: u64,
+    /// The regions that the tenant has ever left, which erased its past.
+    pub left: BTreeSet<usize>,
     /// The most by which the time of the cluster may differ from the true one.
     pub skew: Duration,
     /// For each exclusive thing, such as a seat: the write that got it, and whether the constraint held before it.

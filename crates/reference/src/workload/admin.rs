@@ -31,6 +31,8 @@ impl Client {
         let call = self.as_admin(self.call(Route::Table, table, ""));
         match self.run.send(node, &call).await {
             Outcome::Done(response) => {
+                // A relayed request is served by any node.
+                let before = before.filter(|_| !self.run.is_elastic());
                 if let Some(later) = self.model().tables[table].describe(node, &response.body, before) {
                     let (node, name, version) =
                         (self.run.name(node), &response.body["name"], &response.body["version"]);
@@ -57,7 +59,7 @@ impl Client {
     /// Waits until every node of the tenant has the newest description of a table, with all its indexes.
     pub async fn await_table(&mut self, table: usize) -> Result<(), String> {
         let until = tokio::time::Instant::now() + self.run.settings.patience;
-        for node in self.run.nodes(self.tenant().regions.clone()) {
+        for node in self.run.nodes(self.tenant().regions()) {
             loop {
                 let view = self.describe(node, table).await.unwrap_or_default();
                 let is_ready =
@@ -173,15 +175,20 @@ impl Client {
             if !self.has(Feature::Copies) || !self.pause(500, 3_000).await {
                 return;
             }
+            if self.yields_to_move() {
+                continue;
+            }
             let bank = self.table(Role::Bank).filter(|_| self.random.percent(70));
             let Some(table) = bank.or_else(|| self.table(Role::Notes)) else { continue };
             let (name, tenant, node) = (format!("copy{number}"), self.tenant().name, self.node());
             self.session = None;
-            let moment = self.moment(node, table, Some(self.tenant().regions[0])).applied_only().unsettled();
+            let moment = self.moment(node, table, Some(self.tenant().home())).applied_only().unsettled();
             self.model().tables[table].is_copied = true;
             let call = self.as_admin(self.call(Route::CopyTable, table, "")).json(json!({"name": name}));
             let Outcome::Done(_) = self.run.send(node, &call).await else { continue };
             let Some(records) = self.read_copy(&name).await else { continue };
+            let is_in_place = moment.is_in_place(&self.model());
+            let moment = if is_in_place { moment } else { self.anywhere(moment) };
             for record in &records {
                 self.judge_record(&moment, record["key"].as_str().unwrap_or_default(), Some(record));
             }
@@ -225,6 +232,9 @@ impl Client {
         while self.has(Feature::Erasures) && self.pause(500, 4_000).await {
             self.switch_region();
             self.note_erasures().await;
+            if self.yields_to_move() {
+                continue;
+            }
             let stock = self.table(Role::Stock).filter(|_| self.random.percent(15));
             let stock = stock.filter(|table| self.model().tables[*table].constraint == Constraint::Holds);
             let Some(table) = stock.or_else(|| self.table(Role::Notes)) else { continue };
@@ -252,9 +262,10 @@ impl Client {
                     model.erasures[index].number = response.body["id"].as_u64();
                     model.erasures[index].pending.extend(self.run.positions(&response.body["pending_regions"]));
                     // If no region is pending, and none was lost meanwhile, every region must show the erasure.
-                    if model.erasures[index].pending.is_empty() && moment.is_lossless(&model) {
+                    let is_certain = moment.is_lossless(&model) && moment.is_in_place(&model);
+                    if model.erasures[index].pending.is_empty() && is_certain {
                         self.tenant()
-                            .regions
+                            .regions()
                             .iter()
                             .for_each(|region| model.apply(*region, &[write].into_iter().collect()));
                     }

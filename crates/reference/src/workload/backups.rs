@@ -9,7 +9,7 @@ use super::verify::{self, Verdict, no_service};
 use super::{Workload, setup};
 use crate::model::rewind::{Catalog, Expected, Window};
 use crate::model::table::Role;
-use crate::{Check, Node, Random, Route};
+use crate::{Check, Random, Route};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,12 +20,12 @@ impl Run {
 
     /// Requests a backup of a region, and waits for it.
     async fn back_up(&self, region: usize) -> Result<(), String> {
-        let (node, status) = (Node { region, index: 0 }, Route::Backups.call(&[]).bearer(&self.admin));
+        let (node, status) = (self.first_node(region), Route::Backups.call(&[]).bearer(&self.admin));
         let before = self.must_send(node, &Route::BackUp.call(&[]).bearer(&self.admin)).await?.body;
         let is_made = async || {
             let now = self.attempt(node, &status).await?.body;
             let is_later = now["last"]["moment_ms"].as_u64() >= before["requested_ms"].as_u64();
-            is_later.then_some(()).ok_or_else(|| format!("{} is not backed up: {now}", self.regions[region].0))
+            is_later.then_some(()).ok_or_else(|| format!("{} is not backed up: {now}", self.region_name(region)))
         };
         self.retry(&is_made).await
     }
@@ -80,9 +80,9 @@ impl Client {
     /// Reads the versions and the audit log of some records in each region.
     async fn judge_restored_past(&mut self) -> Verdict {
         verify::replicate(self).await.map_err(no_service)?;
-        for region in self.tenant().regions.clone() {
+        for region in self.tenant().regions() {
             for _ in 0..4 {
-                let (node, key) = (Node { region, index: 0 }, note_key(self.random.below(NOTE_KEYS)));
+                let (node, key) = (self.run.first_node(region), note_key(self.random.below(NOTE_KEYS)));
                 let Some(table) = self.table(Role::Notes) else { return Ok(()) };
                 self.versions(node, table, &key).await;
                 self.audited(node, table, &key).await;
@@ -97,7 +97,7 @@ impl Workload {
     pub async fn back_up(&self) {
         // Wait until the time has passed that a fast clock may have given to earlier backups.
         tokio::time::sleep(self.run.settings.skew).await;
-        for region in 0..self.run.regions.len() {
+        for region in self.run.serving() {
             if let Err(why) = self.run.back_up(region).await {
                 return self.run.violation(Check::Backups, &why);
             }

@@ -45,6 +45,7 @@ pub struct Moment {
     /// The presence of the tenant and of the table.
     presence: [Presence; 2],
     losses: u64,
+    moves: u64,
 }
 
 impl Moment {
@@ -70,6 +71,11 @@ impl Moment {
     /// Returns whether no region was lost meanwhile.
     pub fn is_lossless(&self, model: &Model) -> bool {
         model.losses == self.losses
+    }
+
+    /// Returns whether the tenant had the same regions and the same home all the time.
+    pub fn is_in_place(&self, model: &Model) -> bool {
+        model.moves == self.moves && !model.is_moving()
     }
 
     /// Returns whether the node had the table's present description all the time.
@@ -103,19 +109,26 @@ impl Client {
     }
 
     pub fn switch_region(&mut self) {
-        let regions = &self.run.tenants[self.tenant].regions;
+        let regions = self.tenant().regions();
         self.region = regions[self.random.index(regions.len())];
     }
 
     /// Returns any node of the client's region.
     pub fn node(&mut self) -> Node {
-        Node { region: self.region, index: self.random.index(self.run.regions[self.region].1) }
+        let nodes = self.run.nodes([self.region]);
+        nodes[self.random.index(nodes.len())]
     }
 
     /// Waits between these numbers of milliseconds. Returns whether the run goes on.
     pub async fn pause(&mut self, from_ms: u64, to_ms: u64) -> bool {
         tokio::time::sleep(self.random.millis(from_ms, to_ms)).await;
         !self.run.is_over()
+    }
+
+    /// Returns whether to skip an erasure or a copy. A move of the tenant waits for them, so they are rare during one.
+    pub fn yields_to_move(&mut self) -> bool {
+        let is_moving = self.model().is_moving();
+        is_moving && self.random.percent(85)
     }
 
     /// Returns any table with a role that is not known to be gone.
@@ -154,7 +167,15 @@ impl Client {
         let mut seen = applied.clone();
         region.and_then(|region| model.shown.get(&region)).into_iter().for_each(|shown| seen.join(shown));
         let (settled, presence) = (model.tables[table].settled(node), [model.presence, model.tables[table].presence]);
-        Moment { node, table, region, applied, seen, settled, presence, losses: model.losses }
+        // The node that has shown a changed table may not be the one that serves the next relayed request.
+        let settled = settled.filter(|_| !self.run.is_elastic() || model.tables[table].changed_from == 0);
+        Moment { node, table, region, applied, seen, settled, presence, losses: model.losses, moves: model.moves }
+    }
+
+    /// Returns the moment of a request that an unknown region has served, and that must see only the session's writes.
+    pub fn anywhere(&self, moment: Moment) -> Moment {
+        let applied = self.session.as_ref().map(|(_, seen)| seen.clone()).unwrap_or_default();
+        Moment { region: None, seen: applied.clone(), applied, ..moment }
     }
 
     pub fn level(&mut self) -> Level {
@@ -173,7 +194,7 @@ impl Client {
     ) -> Option<(Moment, Response)> {
         let region = match level.unwrap_or(Level::Linearizable) {
             Level::Linearizable => Some(node.region),
-            Level::Home => Some(self.tenant().regions[0]),
+            Level::Home => Some(self.tenant().home()),
             Level::Session | Level::Local => None,
         };
         let moment = self.moment(node, table, region);
@@ -182,7 +203,10 @@ impl Client {
             level.map(|level| if level == Level::Session && self.session.is_none() { Level::Local } else { level });
         let call = level.into_iter().fold(call, |call, level| call.query("level", format!("{level:?}").to_lowercase()));
         let call = self.as_agent(call);
-        match self.run.send(node, &call).await {
+        let outcome = self.run.send(node, &call).await;
+        let is_home_unknown = level == Some(Level::Home) && !moment.is_in_place(&self.model());
+        let moment = if is_home_unknown { self.anywhere(moment) } else { moment };
+        match outcome {
             Outcome::Done(response) => {
                 self.update_session(&moment, &moment.applied, &response);
                 Some((moment, response))
@@ -278,11 +302,14 @@ impl Client {
 
     /// Requests the records of the other tenant, or in a region that may not store them. That must fail.
     async fn probe_isolation(&mut self) {
-        let (other, nodes) = (&self.run.tenants[1 - self.tenant], self.run.nodes(0..self.run.regions.len()));
+        let (other, nodes) = (&self.run.tenants[1 - self.tenant], self.run.nodes(self.run.serving()));
         let node = nodes[self.random.index(nodes.len())];
-        let owner = if self.tenant().regions.contains(&node.region) { other } else { self.tenant() };
+        let owner = if self.tenant().regions().contains(&node.region) { other } else { self.tenant() };
+        let moves = self.model().moves;
         let call = Route::List.call(&[owner.name, "notes"]).bearer(&self.tenant().agent);
-        if let Outcome::Done(_) = self.run.send(node, &call).await {
+        let is_shown = matches!(self.run.send(node, &call).await, Outcome::Done(_));
+        // The tenant may have moved to the region meanwhile.
+        if is_shown && (owner.name == other.name || self.model().moves == moves) {
             let (node, by) = (self.run.name(node), self.tenant().name);
             self.run.violation(Check::Access, &format!("{node} shows the records of {} to {by}", owner.name));
         }

@@ -30,6 +30,9 @@ impl Client {
         let mut may_hold = self.has(Feature::Holds);
         while self.pause(200, 2_500).await && !self.model().presence.is_in_doubt {
             self.switch_region();
+            if self.has(Feature::Holds) && self.model().is_moving() {
+                self.lift_hold().await;
+            }
             match self.random.below(5) {
                 0 if may_hold => may_hold = self.toggle_hold().await,
                 1 | 2 if self.has(Feature::Leavers) && self.may_leave() => self.discard_restore(None, &mut false).await,
@@ -58,7 +61,7 @@ impl Client {
             .call(&[])
             .bearer(&self.run.admin)
             .json(json!({"logs": {"missing-changes": setup::KEPT_LONG_S}}));
-        let (nodes, mut attempts) = (self.run.nodes(0..self.run.regions.len()), 0);
+        let (nodes, mut attempts) = (self.run.nodes(self.run.serving()), 0);
         let send = || {
             attempts += 1;
             self.run.attempt(nodes[attempts % nodes.len()], &call)
@@ -74,9 +77,19 @@ impl Client {
         Route::Retain.call(&[]).bearer(&self.run.admin).json(body)
     }
 
+    /// Asks once for the end of any hold, because no region may leave a tenant that has one.
+    async fn lift_hold(&mut self) {
+        let (node, now) = (self.node(), self.run.now());
+        self.model().holds.iter_mut().for_each(|(_, ended)| *ended = ended.or(Some(now)));
+        self.run.send(node, &self.hold(None)).await;
+    }
+
     /// Places a hold, or ends the one in force. Returns false after an unknown outcome, when no hold is certain any
     /// more.
     async fn toggle_hold(&mut self) -> bool {
+        if self.model().is_moving() {
+            return true;
+        }
         let (node, now) = (self.node(), self.run.now());
         // `Some` if a hold is in force: it stops being certain before the request to end it is sent.
         let ends =

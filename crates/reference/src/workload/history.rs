@@ -88,6 +88,7 @@ impl Client {
         // while clients wrote (`is_late`): such a table keeps versions only once its regions know that it does.
         let is_kept =
             moment.can_judge(&model) && !is_erased && !model.has_lost_past && !model.tables[moment.table].is_late;
+        let is_kept = is_kept && !model.left.contains(&moment.node.region);
         let is_here =
             |write| is_kept && moment.applied.has(write) && model.writes[write].region == Some(moment.node.region);
         let missing =

@@ -55,18 +55,51 @@ pub(super) enum Outcome {
 /// A tenant, and the tokens of those who work with it.
 pub(super) struct Tenant {
     pub(super) name: &'static str,
-    /// The positions of its regions, the home region first.
-    pub(super) regions: Vec<usize>,
+    /// The positions of its regions, the home region first. During a move, the new ones follow the old ones.
+    pub(super) regions: Mutex<Vec<usize>>,
     pub(super) admin: String,
     pub(super) agent: String,
     pub(super) auditor: String,
     pub(super) model: Mutex<Model>,
 }
 
+impl Tenant {
+    pub(super) fn regions(&self) -> Vec<usize> {
+        self.regions.lock().clone()
+    }
+
+    pub(super) fn home(&self) -> usize {
+        self.regions.lock()[0]
+    }
+
+    /// Lets the clients use the old and the new regions, none of which may give a wrong response.
+    pub(super) fn begin_move(&self, new: &[usize]) {
+        let (old, mut model) = (self.regions(), self.model.lock());
+        model.begin_move(old[0]);
+        model.left.extend(old.iter().filter(|region| !new.contains(region)));
+        self.regions.lock().extend(new.iter().filter(|region| !old.contains(region)));
+    }
+
+    pub(super) fn end_move(&self, regions: &[usize]) {
+        let mut gone = std::mem::replace(&mut *self.regions.lock(), regions.to_vec());
+        gone.retain(|region| !regions.contains(region));
+        self.model.lock().end_move(&gone);
+    }
+}
+
+/// A region that the cluster has or had.
+pub(super) struct Region {
+    pub(super) name: String,
+    /// The positions of the nodes that clients use. There is always one.
+    pub(super) nodes: Vec<usize>,
+    /// Whether it is in the cluster, and neither joins, leaves nor is fenced.
+    pub(super) serves: bool,
+}
+
 /// The state that all tasks of a run share.
 pub(super) struct Run {
     pub(super) cluster: Arc<dyn Cluster>,
-    pub(super) regions: Vec<(String, usize)>,
+    pub(super) regions: Mutex<Vec<Region>>,
     pub(super) swarm: Swarm,
     pub(super) settings: Settings,
     pub(super) began: Instant,
@@ -80,6 +113,8 @@ pub(super) struct Run {
     pub(super) points: Mutex<Vec<Point>>,
     pub(super) restores: u64,
     pub(super) is_over: AtomicBool,
+    /// Whether the topology changes. A node may then relay a request to any other node of its region.
+    pub(super) is_elastic: AtomicBool,
     pub(super) report: Mutex<Report>,
 }
 
@@ -103,24 +138,57 @@ impl Run {
         violations.extend((violations.len() < VIOLATIONS_MAX).then_some(line));
     }
 
+    pub(super) fn is_elastic(&self) -> bool {
+        self.is_elastic.load(Ordering::Relaxed)
+    }
+
     pub(super) fn nodes(&self, regions: impl IntoIterator<Item = usize>) -> Vec<Node> {
-        let of = |region: usize| (0..self.regions[region].1).map(move |index| Node { region, index });
-        regions.into_iter().flat_map(of).collect()
+        let (all, mut nodes) = (self.regions.lock(), Vec::new());
+        for region in regions {
+            nodes.extend(all[region].nodes.iter().map(|index| Node { region, index: *index }));
+        }
+        nodes
+    }
+
+    pub(super) fn first_node(&self, region: usize) -> Node {
+        Node { region, index: self.regions.lock()[region].nodes[0] }
+    }
+
+    /// Returns the positions of the regions that serve.
+    pub(super) fn serving(&self) -> Vec<usize> {
+        let regions = self.regions.lock();
+        (0..regions.len()).filter(|region| regions[*region].serves).collect()
+    }
+
+    pub(super) fn region_name(&self, region: usize) -> String {
+        self.regions.lock()[region].name.clone()
     }
 
     pub(super) fn name(&self, node: Node) -> String {
-        format!("{}-{}", self.regions[node.region].0, node.index + 1)
+        format!("{}-{}", self.region_name(node.region), node.index + 1)
+    }
+
+    pub(super) fn node_named(&self, name: &str) -> Option<Node> {
+        let (region, number) = name.rsplit_once('-')?;
+        Some(Node { region: self.position(region)?, index: number.parse::<usize>().ok()?.checked_sub(1)? })
+    }
+
+    pub(super) fn position(&self, name: &str) -> Option<usize> {
+        self.regions.lock().iter().position(|region| region.name == name)
     }
 
     /// Returns the positions of the regions in a list of names.
     pub(super) fn positions(&self, names: &serde_json::Value) -> BTreeSet<usize> {
-        let is_named = |name: &String| names.as_array().into_iter().flatten().any(|named| named == name);
-        (0..self.regions.len()).filter(|region| is_named(&self.regions[*region].0)).collect()
+        names.as_array().into_iter().flatten().filter_map(|name| self.position(name.as_str()?)).collect()
     }
 
     /// Sends a request once.
     pub(super) async fn send(&self, node: Node, call: &Call) -> Outcome {
         let sent = self.cluster.send(node, &call.request).await;
+        self.outcome(node, call, sent)
+    }
+
+    fn outcome(&self, node: Node, call: &Call, sent: Sent) -> Outcome {
         let mut report = self.report.lock();
         report.requests += 1;
         let response = match sent {
@@ -129,6 +197,7 @@ impl Run {
             Sent::Lost => return Outcome::Unknown,
         };
         let is = |kind: &str| response.body["type"].as_str().is_some_and(|found| found.ends_with(kind));
+        let says = |text: &str| self.is_elastic() && response.body.to_string().contains(text);
         match response.status {
             200..300 => {
                 report.successes += 1;
@@ -139,6 +208,9 @@ impl Run {
             425 | 429 | 503 => Outcome::Unavailable,
             // A region that is cut off for long refuses the sessions of others.
             401 if is("session-expired") => Outcome::Unavailable,
+            // The node knows other regions of the tenant than the client does.
+            403 if says("data is not in region") => Outcome::Unavailable,
+            422 if says("other regions only") => Outcome::Unavailable,
             400..500 => Outcome::Refused(response),
             _ => {
                 drop(report);
@@ -169,11 +241,16 @@ impl Run {
 
     /// Sends a request once, and returns why it did not succeed.
     pub(super) async fn attempt(&self, node: Node, call: &Call) -> Result<Response, String> {
-        let why = match self.send(node, call).await {
-            Outcome::Done(response) => return Ok(response),
-            Outcome::Refused(response) => response.body.to_string(),
-            Outcome::Unavailable | Outcome::Unknown => "no service".into(),
+        let sent = self.cluster.send(node, &call.request).await;
+        let why = match &sent {
+            Sent::Answered(response) if response.status < 300 => String::new(),
+            Sent::Answered(response) => response.body.to_string(),
+            Sent::NotSent => "no connection".into(),
+            Sent::Lost => "no response".into(),
         };
+        if let Outcome::Done(response) = self.outcome(node, call, sent) {
+            return Ok(response);
+        }
         Err(format!("{}: {} {}: {why}", self.name(node), call.request.method, call.request.path))
     }
 

@@ -29,7 +29,7 @@ impl Client {
             let secret = created.body["secret"].as_str().unwrap_or_default();
             // Watch only nodes that have accepted the secret: others may refuse it because they are behind.
             let mut accepting = Vec::new();
-            for node in self.run.nodes(self.tenant().regions.clone()) {
+            for node in self.run.nodes(self.tenant().regions()) {
                 accepting.extend((self.try_secret(node, secret).await == Some(true)).then_some(node));
             }
             let call = self.as_admin(Route::ChangeProgram.call(&[&name])).json(json!({"disabled": true}));

@@ -61,7 +61,7 @@ async fn person(run: &Run, by: &str, tenant: &str, role: &str) -> Result<String,
     token
 }
 
-/// Creates a tenant in all regions, and one whose home is the second region and that may not be in the third.
+/// Creates a tenant in all regions, and one in the first two at most, whose home is the last of those.
 pub async fn accounts(run: &mut Run) -> Result<(), String> {
     let first = run.first.clone();
     let mut device = Totp { secret: Some(first.totp.clone()), used: 0 };
@@ -74,8 +74,10 @@ pub async fn accounts(run: &mut Run) -> Result<(), String> {
         "missing-changes": if run.swarm.has(Feature::Snapshots) { random.between(1, 3) } else { KEPT_LONG_S },
         "deletions": 2, "events": 2, "dropped-tables": discarded, "deleted-tenants": discarded,
     });
-    for (name, regions) in [("acme", (0..run.regions.len()).collect()), ("globex", vec![1, 0])] {
-        let names: Vec<&str> = regions.iter().map(|region: &usize| run.regions[*region].0.as_str()).collect();
+    let all = run.serving();
+    let pinned: Vec<usize> = all.iter().copied().take(2).rev().collect();
+    for (name, regions) in [("acme", all), ("globex", pinned)] {
+        let names: Vec<String> = regions.iter().map(|region| run.region_name(*region)).collect();
         let body = json!({"name": name, "allowed_regions": names});
         run.must_send(FIRST, &Route::CreateTenant.call(&[]).bearer(&run.admin).json(body)).await?;
         let admin = person(run, &run.admin, name, "tenant-admin").await?;
@@ -84,7 +86,7 @@ pub async fn accounts(run: &mut Run) -> Result<(), String> {
         let program = run.must_send(FIRST, &Route::CreateProgram.call(&[]).bearer(&admin).json(body)).await?;
         let auditor = program.body["secret"].as_str().unwrap_or_default().to_owned();
         let model = Mutex::new(Model { skew: run.settings.skew, ..Model::default() });
-        run.tenants.push(Tenant { name, regions, admin, agent, auditor, model });
+        run.tenants.push(Tenant { name, regions: Mutex::new(regions), admin, agent, auditor, model });
     }
     run.must_send(FIRST, &Route::Retain.call(&[]).bearer(&run.admin).json(json!({"logs": logs}))).await.map(drop)
 }

@@ -56,15 +56,19 @@ pub async fn replicate(client: &mut Client) -> Result<(), String> {
     let (run, tenant, durable) = (&client.run, client.tenant(), client.model().acknowledged_writes());
     let put = json!({"op": "put", "table": "marks", "key": "mark", "fields": {"n": 1}, "overwrite": true});
     let call = Route::Transact.call(&[tenant.name]).bearer(&tenant.agent).json(json!({"operations": [put]}));
-    let call = call.header("holdfast-durability", format_args!("remote:{}", tenant.regions.len() - 1));
-    for region in &tenant.regions {
-        let write = async || match run.attempt(Node { region: *region, index: 0 }, &call).await?.status {
+    let regions = tenant.regions();
+    let call = match regions.len() - 1 {
+        0 => call,
+        others => call.header("holdfast-durability", format_args!("remote:{others}")),
+    };
+    for region in &regions {
+        let write = async || match run.attempt(run.first_node(*region), &call).await?.status {
             200 => Ok(()),
-            _ => Err(format!("a write of {} in {} reaches no other regions", tenant.name, run.regions[*region].0)),
+            _ => Err(format!("a write of {} in {} reaches no other regions", tenant.name, run.region_name(*region))),
         };
         run.retry(&write).await?;
     }
-    tenant.regions.iter().for_each(|region| client.model().apply(*region, &durable));
+    regions.iter().for_each(|region| client.model().apply(*region, &durable));
     Ok(())
 }
 
@@ -73,7 +77,7 @@ async fn await_tenant_erasure(client: &Client) -> Verdict {
     let (run, name) = (&client.run, client.tenant().name);
     let call = Route::Erasures.call(&[]).bearer(&run.admin);
     let has_ended = async || {
-        let list = run.attempt(Node { region: 0, index: 0 }, &call).await?;
+        let list = run.attempt(run.first_node(run.serving()[0]), &call).await?;
         let erasure = items(&list, "erasures").iter().find(|one| one["tenant"] == name && one["whole"] == true);
         erasure
             .filter(|erasure| !erasure["ended_ms"].is_null())
@@ -91,12 +95,12 @@ async fn await_tenant_erasure(client: &Client) -> Verdict {
 /// Checks that all regions report the same state of each partition that they hold completely.
 async fn compare(run: &Run) -> Result<(), String> {
     let mut known: BTreeMap<String, Value> = BTreeMap::new();
-    for region in 0..run.regions.len() {
-        let hashes = run.attempt(Node { region, index: 0 }, &Route::Convergence.call(&[]).bearer(&run.admin)).await?;
+    for region in run.serving() {
+        let hashes = run.attempt(run.first_node(region), &Route::Convergence.call(&[]).bearer(&run.admin)).await?;
         for partition in items(&hashes, "partitions").iter().filter(|partition| partition["whole"] == true) {
             let first = known.entry(partition["partition"].to_string()).or_insert_with(|| partition.clone());
             if first != partition {
-                return Err(format!("{} has {partition}, another region {first}", run.regions[region].0));
+                return Err(format!("{} has {partition}, another region {first}", run.region_name(region)));
             }
         }
     }
@@ -147,10 +151,10 @@ impl Client {
             (known.role, known.lifetime.is_some())
         };
         let mut records = Vec::new();
-        for node in self.run.nodes(self.tenant().regions.clone()) {
+        for node in self.run.nodes(self.tenant().regions()) {
             records = self.list(node, table, Query::Prefix("")).await?;
             match role {
-                Role::Notes if node.index == 0 => {
+                Role::Notes if node == self.run.first_node(node.region) => {
                     self.list(node, table, Query::Group(GROUPS[node.region % GROUPS.len()])).await?;
                     self.list(node, table, Query::Rank(0, false)).await?;
                 }
@@ -213,7 +217,7 @@ impl Client {
         }
         // Collect for each erased record the `tag` values, unique to each write, that must be gone.
         let (durable, mut erased) = (self.model().durable(), Vec::new());
-        self.tenant().regions.iter().for_each(|region| self.model().apply(*region, &durable));
+        self.tenant().regions().iter().for_each(|region| self.model().apply(*region, &durable));
         {
             let model = self.model();
             for erasure in model.erasures.iter().filter(|erasure| !model.tables[erasure.table].presence.is_in_doubt) {
@@ -228,8 +232,8 @@ impl Client {
         }
         // A later erasure of a record takes all that an earlier one takes.
         let erased: BTreeMap<_, _> = erased.into_iter().map(|(table, key, tags)| ((table, key), tags)).collect();
-        for region in self.tenant().regions.clone().into_iter().filter(|_| !erased.is_empty()) {
-            let node = Node { region, index: 0 };
+        for region in self.tenant().regions().into_iter().filter(|_| !erased.is_empty()) {
+            let node = self.run.first_node(region);
             self.region = region;
             let mut left = self.conflicts(node).await.unwrap_or_default();
             for (table, key) in erased.keys() {

@@ -134,7 +134,8 @@ impl Client {
     }
 
     fn begin(&mut self, mut operations: Vec<Operation>) -> PendingWrite {
-        let (node, regions) = (self.node(), self.tenant().regions.clone());
+        let (node, regions) = (self.node(), self.tenant().regions());
+        let is_moving = self.model().is_moving();
         let strong: Vec<Constraint> = {
             let model = self.model();
             let tables = operations.iter().map(|operation| &model.tables[operation.table]);
@@ -142,12 +143,13 @@ impl Client {
         };
         // A write of a strong table takes effect in the home region; while it becomes strong, the region is unknown.
         let region = match () {
+            () if is_moving && strong.iter().any(|constraint| *constraint != Constraint::Absent) => None,
             () if strong.contains(&Constraint::Holds) || node.region == regions[0] => Some(regions[0]),
             () if strong.contains(&Constraint::Requested) => None,
             () => Some(node.region),
         };
         let moments: Vec<Moment> = operations.iter().map(|one| self.moment(node, one.table, region)).collect();
-        let waits = self.has(Feature::Durability) && self.random.percent(20);
+        let waits = self.has(Feature::Durability) && self.random.percent(20) && regions.len() > 1 && !is_moving;
         let remote = if waits { 1 + self.random.index(regions.len() - 1) } else { 0 };
         let (mut model, sent) = (self.model(), self.run.now());
         let id = model.writes.len();
@@ -193,18 +195,18 @@ impl Client {
         }
     }
 
-    /// Returns the moment of a write. If its table may have become strong meanwhile, the write may have gone to the
-    /// home region, and then needs to see only the writes of its session.
+    /// Returns the moment of a write. If its table may have become strong meanwhile, or the home may have moved, the
+    /// write may have gone to another region, and then needs to see only the writes of its session.
     fn effective(&self, sending: &PendingWrite) -> Moment {
         let (mut model, mut moment) = (self.model(), sending.moments[0].clone());
-        let is_changing = |one: &Operation| {
+        let (is_in_place, is_at_home) = (moment.is_in_place(&model), moment.region == Some(self.tenant().home()));
+        let may_be_elsewhere = |one: &Operation| {
             let table = &model.tables[one.table];
-            table.role != Role::Stock && table.constraint != Constraint::Absent && !one.is_constrained
+            let may_be_strong = table.role != Role::Stock && table.constraint != Constraint::Absent;
+            may_be_strong && (!is_in_place || !is_at_home && !one.is_constrained)
         };
-        if moment.region != Some(self.tenant().regions[0]) && sending.operations.iter().any(is_changing) {
-            moment.region = None;
-            moment.applied = self.session.as_ref().map(|(_, seen)| seen.clone()).unwrap_or_default();
-            moment.seen = moment.applied.clone();
+        if sending.operations.iter().any(may_be_elsewhere) {
+            moment = self.anywhere(moment);
             (model.writes[sending.id].region, model.writes[sending.id].saw) = (None, moment.seen.clone());
         }
         moment
@@ -227,11 +229,10 @@ impl Client {
         // Other regions confirmed it (202 says they did not). Which ones is known only if it waited for all.
         if sending.remote > 0 && response.status != 202 && moment.is_lossless(&model) {
             model.writes[sending.id].is_remote = true;
-            let regions = &self.tenant().regions;
-            regions
-                .iter()
-                .filter(|_| sending.remote + 1 == regions.len())
-                .for_each(|one| model.apply(*one, &moment.applied));
+            let regions = self.tenant().regions();
+            if sending.remote + 1 == regions.len() && moment.is_in_place(&model) {
+                regions.into_iter().for_each(|one| model.apply(one, &moment.applied));
+            }
         }
         drop(model);
         self.update_session(&moment, &moment.applied, response);

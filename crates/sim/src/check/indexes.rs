@@ -16,7 +16,7 @@ pub fn unready(node: &Node) -> Option<String> {
     let mut tables = control.table_details.iter();
     tables.find_map(|((tenant, table), details)| {
         let is_here = control.tenants.get(tenant).is_some_and(|tenant| tenant.allows(node.region.id));
-        let is_here = is_here && !control.is_deleted(*tenant);
+        let is_here = is_here && !control.is_deleted(*tenant) && node.serves(*tenant);
         let states = node.data_of(*tenant).machine.indexes(*tenant, *table).unwrap_or_default();
         let ready = states.iter().filter(|state| state.phase == Phase::Ready).count();
         // Every index of the table must be ready, and the node must have no other.
@@ -29,7 +29,7 @@ pub fn unready(node: &Node) -> Option<String> {
 pub fn they_hold_what_records_hold(world: &World, findings: &mut Findings) {
     for node in world.nodes() {
         let control = node.control();
-        for (group, data) in &node.data {
+        for (group, data) in node.data.iter().filter(|(group, _)| node.holds(**group)) {
             let space = data.machine.read_space();
             let (records, stored) = (rows(&*space, keys::DATA), rows(&*space, keys::DUTY));
             // The keys of index entries begin with `y`, see `keys::index_entries`.

@@ -5,21 +5,22 @@
 
 use super::evidence::{Evidence, Findings, rows};
 use crate::door::PINNED_MARK;
-use crate::setup::{REGIONS, TENANTS};
-use crate::world::{World, region_of};
+use crate::setup::TENANTS;
+use crate::world::World;
 use machine::keys::{self, KEYSPACES};
 use machine::kinds;
 use model::codec::decode;
-use model::{GroupId, PartitionId, Record, TenantId};
+use model::{GroupId, PartitionId, Record, Tenant, TenantId};
 use replication::{Change, Digest};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use storage::Keyspace;
 
 /// Checks that nodes of a region with the same applied index hold the same bytes.
 pub fn replicas_are_equal(world: &World, findings: &mut Findings) {
     let mut first: BTreeMap<(usize, GroupId), (Option<u64>, String, blake3::Hash)> = BTreeMap::new();
     for node in world.nodes() {
-        for (group, data) in &node.data {
+        for (group, data) in node.data.iter().filter(|(group, _)| node.holds(**group)) {
             let space = data.machine.read_space();
             let mut hasher = blake3::Hasher::new();
             // Keyspace 0, `meta`, is left out.
@@ -29,7 +30,7 @@ pub fn replicas_are_equal(world: &World, findings: &mut Findings) {
                 }
             }
             let (applied, hash) = (data.group.applied(), hasher.finalize());
-            let at = (region_of(node.local.id), *group);
+            let at = (world.region_of(node.local.id), *group);
             let known = first.entry(at).or_insert_with(|| (applied, node.local.name.clone(), hash));
             if known.0 == applied && known.2 != hash {
                 findings.push(format!(
@@ -45,12 +46,17 @@ pub fn replicas_are_equal(world: &World, findings: &mut Findings) {
 /// load.
 pub fn equal_vectors_mean_equal_digests(world: &World, findings: &mut Findings) {
     let mut known: BTreeMap<(PartitionId, Vec<(model::Origin, u64)>), (String, [u8; 32])> = BTreeMap::new();
-    let pinned: Vec<PartitionId> = pinned_partitions(world);
+    let Some(control) = world.newest().map(|node| node.control()) else { return };
     for node in world.nodes() {
-        let is_allowed = TENANTS.iter().all(|plan| plan.regions.contains(&region_of(node.local.id)));
-        for data in node.data.values() {
+        // A tenant that comes or goes changes the digest, and not the vector.
+        let is_partial = |tenant: &&Arc<Tenant>| {
+            !tenant.allows(node.region.id) || control.topology.residences.contains_key(&tenant.id)
+        };
+        let partial: Vec<PartitionId> =
+            control.tenants.values().filter(is_partial).map(|tenant| node.partition_of(tenant.id)).collect();
+        for data in node.held() {
             for (partition, vector, digest) in data.machine.digests().unwrap_or_default() {
-                if pinned.contains(&partition) && !is_allowed {
+                if partial.contains(&partition) {
                     continue;
                 }
                 let key = (partition, vector.iter().collect());
@@ -64,13 +70,6 @@ pub fn equal_vectors_mean_equal_digests(world: &World, findings: &mut Findings) 
             }
         }
     }
-}
-
-fn pinned_partitions(world: &World) -> Vec<PartitionId> {
-    let Some(node) = world.any_node() else { return Vec::new() };
-    let control = node.control();
-    let pinned = control.tenants.values().filter(|tenant| tenant.allowed_regions.len() < REGIONS.len());
-    pinned.map(|tenant| world.cluster.partition(tenant.id)).collect()
 }
 
 /// Checks that every region at rest holds the same records of the tenants whose data may be there.
@@ -170,7 +169,8 @@ pub fn logs_are_sound(evidence: &Evidence, findings: &mut Findings) {
 /// Checks that a tenant's values, which contain `NAME~`, are stored under its own keys only, and never in regions that
 /// its data may not enter.
 pub fn tenants_are_apart(world: &World, findings: &mut Findings) {
-    for node in (0..REGIONS.len()).filter_map(|region| world.node_in(region)) {
+    let is_first = |id| world.of_region(world.region_of(id)).first() == Some(&id);
+    for node in world.nodes().filter(|node| node.is_adopted() || is_first(node.local.id)) {
         let control = node.control();
         let marks =
             TENANTS.map(|plan| (control.tenant_ids.get(plan.name).map(|id| id.get()), format!("{}~", plan.name)));
@@ -182,7 +182,9 @@ pub fn tenants_are_apart(world: &World, findings: &mut Findings) {
             }
         }
     }
-    let forbidden = world.nodes().filter(|node| !TENANTS[1].regions.contains(&region_of(node.local.id)));
+    // In an adopted cluster, `residency` goes by the tenant's present regions.
+    let is_forbidden = |id| !TENANTS[1].regions.contains(&world.region_of(id));
+    let forbidden = world.nodes().filter(|node| !node.is_adopted() && is_forbidden(node.local.id));
     for node in forbidden {
         for data in node.data.values() {
             let space = data.machine.read_space();
@@ -216,9 +218,12 @@ pub fn nothing_is_left(world: &World, erased: &[String], findings: &mut Findings
 
 /// Checks that every stored row is of a kind for which it is decided how it is backed up and erased.
 pub fn all_kinds_are_decided(world: &World, findings: &mut Findings) {
-    let Some(node) = world.any_node() else { return };
-    let data = node.data.values().map(|data| (false, data.machine.read_space()));
-    for (is_control, space) in data.chain([(true, node.control.machine.read_space())]) {
+    let Some(first) = world.any_node() else { return };
+    let mut spaces = vec![(true, first.control.machine.read_space())];
+    for node in world.nodes().filter(|node| node.is_adopted() || node.local.id == first.local.id) {
+        spaces.extend(node.held().map(|data| (false, data.machine.read_space())));
+    }
+    for (is_control, space) in spaces {
         for (keyspace, name) in (0..).map(Keyspace).zip(KEYSPACES) {
             let unknown =
                 rows(&*space, keyspace).into_iter().find(|(key, _)| kinds::of(is_control, keyspace, key).is_none());

@@ -29,6 +29,8 @@ const WINDOWS_CLOSE: Duration = Duration::from_secs(60 + 30 + 60 + 10);
 
 pub(super) fn shape(seed: u64) -> Shape {
     Shape {
+        regions: REGIONS.len(),
+        is_elastic: false,
         nodes: NODES,
         groups: 1 + u16::from(Random::new(seed, 0x57a9e).percent(50)),
         rules: RuleSnapshot::of(setup::rules()),

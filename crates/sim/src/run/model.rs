@@ -8,7 +8,7 @@ use crate::http::Endpoints;
 use crate::nemesis::Nemesis;
 use crate::plant::Plant;
 use crate::random::Random;
-use crate::setup::{self, ANALYST, NODES, PASSWORD};
+use crate::setup::{self, ANALYST, NODES, PASSWORD, REGIONS};
 use crate::world::{Shape, World};
 use reference::{Administrator, Feature, Settings, Swarm, Workload};
 use siem::rules::snapshot::RuleSnapshot;
@@ -21,7 +21,7 @@ const PIECE_BYTES: usize = 2_048;
 /// The number of times that a cluster with backups is destroyed and restored.
 const RESTORES: u32 = 2;
 /// The time that a healthy cluster has for anything that the workload waits for.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Returns the number of nodes in each region of a seed. Regions of one node take a third of the time, and show the
 /// same bugs between regions.
@@ -32,6 +32,8 @@ pub fn nodes_of(seed: u64) -> u64 {
 pub(super) fn shape(swarm: &Swarm) -> Shape {
     let seed = swarm.seed;
     Shape {
+        regions: REGIONS.len(),
+        is_elastic: false,
         nodes: nodes_of(seed),
         groups: 1 + u16::from(Random::new(seed, 0x57a9e).percent(30)),
         rules: RuleSnapshot::of(detection::rules::RuleSet::default()),
@@ -41,18 +43,28 @@ pub(super) fn shape(swarm: &Swarm) -> Shape {
     }
 }
 
+/// Creates the tenants and starts their clients, which pause for `pause` on average.
+pub(super) async fn start(
+    options: Options,
+    world: &World,
+    skew: Duration,
+    pause: Duration,
+) -> Result<Workload, String> {
+    let totp = setup::bootstrap(options.seed, true).1.totp.map(|secret| secret.base32()).unwrap_or_default();
+    let first = Administrator { login: ANALYST.into(), password: PASSWORD.into(), totp };
+    let settings = Settings { skew, pause, large_bytes: 3 * PIECE_BYTES / 2, patience: PATIENCE };
+    let started = Workload::start(Arc::new(Endpoints::of(world)), &first, options.swarm(), settings).await;
+    started.map_err(|why| format!("setup: {why}"))
+}
+
 /// Runs the workload under faults; with backups, restores the cluster and repeats that; then checks the stored state.
 /// Violations go to the trace. An error is one more finding, which ends the run.
 pub(super) async fn play(options: Options, world: &mut World, report: &mut Report) -> Result<(), String> {
     let (mut nemesis, swarm) = (options.nemesis(), options.swarm());
     let restores = if swarm.has(Feature::Backups) { RESTORES } else { 0 };
     let erases = swarm.has(Feature::Erasures) || swarm.has(Feature::Leavers);
-    let totp = setup::bootstrap(options.seed, true).1.totp.map(|secret| secret.base32()).unwrap_or_default();
-    let first = Administrator { login: ANALYST.into(), password: PASSWORD.into(), totp };
     let pause = Random::new(options.seed, 0x9ace).millis(40, 120);
-    let settings = Settings { skew: nemesis.skew_max(), pause, large_bytes: 3 * PIECE_BYTES / 2, patience: PATIENCE };
-    let started = Workload::start(Arc::new(Endpoints::of(world)), &first, swarm, settings).await;
-    let mut workload = started.map_err(|why| format!("setup: {why}"))?;
+    let mut workload = start(options, world, nemesis.skew_max(), pause).await?;
     nemesis.skew(world);
     world.lie(options.plant == Some(Plant::LyingFsync));
     disturb(world, &mut nemesis, &mut workload, options.duration()).await;

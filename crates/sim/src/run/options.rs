@@ -3,6 +3,7 @@
 use crate::nemesis::Nemesis;
 use crate::plant::Plant;
 use crate::random::Random;
+use crate::scenario::{Scenario, Script};
 use crate::trace::Verbosity;
 use reference::{Feature, Swarm};
 use std::collections::BTreeSet;
@@ -21,6 +22,10 @@ pub enum Load {
     Logs,
     /// The same with many more events. This many nodes that hold leases are killed, and no other faults occur.
     Hunt(u64),
+    /// The workload of the reference model, while the topology changes.
+    Topology(Scenario),
+    /// The same while the cluster grows to this many regions of this many nodes, and then none.
+    Scale { regions: usize, nodes: usize },
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -39,12 +44,21 @@ impl Options {
             Load::Model => Nemesis::new(self.seed),
             Load::Logs => Nemesis::new(self.seed).keeping_disks(),
             Load::Hunt(_) => Nemesis::hunter(self.seed),
+            Load::Topology(_) | Load::Scale { .. } => Nemesis::new(self.seed).for_changes(),
         }
     }
 
     /// Returns the features of the run. The search for a planted bug saves the time for backups unless it needs them.
     pub fn swarm(&self) -> Swarm {
         let swarm = Swarm::new(self.seed);
+        let swarm = match self.load {
+            Load::Model | Load::Logs | Load::Hunt(_) => swarm,
+            // A deleted tenant cannot move, and the check of secrets relies on the node that a request is sent to.
+            Load::Topology(Scenario { script: Script::Drawn | Script::Walk, .. }) => {
+                swarm.without(Feature::Leavers).without(Feature::Secrets)
+            }
+            Load::Topology(_) | Load::Scale { .. } => Swarm { features: Vec::new(), ..swarm },
+        };
         if self.plant.is_none_or(Plant::needs_backups) { swarm } else { swarm.without(Feature::Backups) }
     }
 
@@ -74,4 +88,6 @@ pub struct Report {
     pub virtual_ms: u64,
     /// The newest lines for a reader.
     pub lines: Vec<String>,
+    /// The figures of a measurement, or the state of the topology and of each node after a finding.
+    pub notes: Vec<String>,
 }

@@ -1,0 +1,252 @@
+//! An operator who takes one change of the topology at a time through the API: plan, begin, follow.
+//!
+//! Faults last for a few seconds of each change. It then has to end, and every node has to learn of that.
+
+use super::run::{Run, items};
+use super::steady;
+use super::verify::Verdict;
+use super::view::View;
+use crate::route::Call;
+use crate::topology::{Faults, Machines};
+use crate::{Check, Node, Random, Response, Route};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The pause before the next look at the topology, or the next attempt.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The time after which no leader of the control group believes in a lost majority any more.
+const CONTROL_LOST_AFTER: Duration = Duration::from_secs(6);
+/// The time that a region has for a write while it reaches no other.
+const ALONE_WITHIN: Duration = Duration::from_secs(10);
+
+/// An event in the middle of the next change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Twist {
+    Cancel,
+    Divide,
+}
+
+pub struct Operator {
+    pub(super) run: Arc<Run>,
+    machines: Arc<dyn Machines>,
+    pub random: Random,
+    pub view: View,
+    pub twist: Option<Twist>,
+    /// The number of nodes that each region has ever had.
+    pub sizes: Vec<usize>,
+    destroyed: BTreeSet<Node>,
+    /// The epoch of the list of nodes that the clients use.
+    listed_epoch: u64,
+}
+
+impl Operator {
+    pub(super) fn new(run: &Arc<Run>, machines: Arc<dyn Machines>) -> Self {
+        let sizes = run.regions.lock().iter().map(|region| region.nodes.len()).collect();
+        Self {
+            run: Arc::clone(run),
+            machines,
+            random: Random::new(run.swarm.seed, 0x70b1),
+            view: View::default(),
+            twist: None,
+            sizes,
+            destroyed: BTreeSet::new(),
+            listed_epoch: 0,
+        }
+    }
+
+    pub fn note(&self, line: &str) {
+        self.run.cluster.note(&format!("operator: {line}"));
+    }
+
+    pub fn deadline(&self) -> Instant {
+        Instant::now() + self.run.settings.patience
+    }
+
+    /// Waits before the next attempt, or gives up with the reason why the last one failed.
+    pub async fn pause(&self, until: Instant, why: String) -> Verdict {
+        if Instant::now() >= until {
+            return Err((Check::Progress, why));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        Ok(())
+    }
+
+    /// Returns any node that serves.
+    pub fn node(&mut self) -> Node {
+        let nodes = self.view.nodes(|member| member.is_active && !self.destroyed.contains(&member.node));
+        self.random.pick(&nodes).copied().unwrap_or(Node { region: 0, index: 0 })
+    }
+
+    pub async fn ask(&self, node: Node, call: Call) -> Result<Response, String> {
+        self.run.attempt(node, &call.bearer(&self.run.admin)).await
+    }
+
+    /// Sends a request to any nodes until it succeeds.
+    pub async fn must(&mut self, call: Call) -> Verdict<Response> {
+        let until = self.deadline();
+        loop {
+            let node = self.node();
+            match self.ask(node, call.clone()).await {
+                Ok(response) => return Ok(response),
+                Err(why) => self.pause(until, why).await?,
+            }
+        }
+    }
+
+    /// Takes a topology, unless a later one is known.
+    pub fn learn(&mut self, response: Response) {
+        let view = View::of(&self.run, response.body);
+        if view.epoch >= self.view.epoch {
+            let serving = view.regions();
+            for (position, region) in self.run.regions.lock().iter_mut().enumerate() {
+                region.serves = serving.contains(&position);
+            }
+            self.view = view;
+        }
+    }
+
+    /// Gives the clients the nodes that one lists, and returns its epoch. A region of which none is listed keeps its
+    /// nodes, as it does for clients that have not asked again.
+    async fn list_nodes(&mut self, node: Node) -> Result<u64, String> {
+        let list = self.ask(node, Route::Nodes.call(&[])).await?;
+        let epoch = list.body["epoch"].as_u64().unwrap_or(0);
+        if epoch >= self.listed_epoch {
+            self.listed_epoch = epoch;
+            let names = items(&list, "nodes").iter().filter_map(|listed| listed["name"].as_str());
+            let nodes: Vec<Node> = names.filter_map(|name| self.run.node_named(name)).collect();
+            for (position, region) in self.run.regions.lock().iter_mut().enumerate() {
+                if nodes.iter().any(|node| node.region == position) {
+                    region.nodes = nodes.iter().filter(|node| node.region == position).map(|node| node.index).collect();
+                }
+            }
+        }
+        Ok(epoch)
+    }
+
+    async fn look(&mut self, node: Node) -> Result<(), String> {
+        self.list_nodes(node).await?;
+        let view = self.ask(node, Route::Topology.call(&[])).await?;
+        self.learn(view);
+        Ok(())
+    }
+
+    /// Makes a change. Returns whether it was carried out, and not cancelled.
+    pub async fn change(&mut self, change: Value) -> Verdict<bool> {
+        self.note(&format!("asks for {change}"));
+        let (from, twist) = (self.view.epoch, self.twist.take());
+        self.machines.allow(if twist == Some(Twist::Divide) { Faults::None } else { Faults::Any }).await;
+        let (until, mut is_repeated) = (self.deadline(), false);
+        while let Err(why) = self.begin(&change, from, is_repeated).await {
+            is_repeated = true;
+            self.pause(until, format!("{change} does not begin: {why}")).await?;
+        }
+        match twist {
+            Some(Twist::Cancel) => self.cancel().await,
+            Some(Twist::Divide) => self.divide().await?,
+            None => {}
+        }
+        self.follow(from).await
+    }
+
+    /// Plans and begins a change, unless an earlier attempt has begun one after the epoch `from`.
+    async fn begin(&mut self, change: &Value, from: u64, is_repeated: bool) -> Result<(), String> {
+        let node = self.node();
+        // A plan brings its node up to date, so the look comes after it.
+        let planned = self.ask(node, Route::PlanChange.call(&[]).json(change.clone())).await;
+        if is_repeated {
+            self.look(node).await?;
+            if self.view.running() > Some(from) || self.view.ended_after(from).is_some() {
+                return Ok(());
+            }
+        }
+        let plan = planned?.body;
+        self.note(&format!("begins {} with the steps {}", plan["title"], plan["steps"]));
+        let body = json!({"epoch": plan["epoch"], "change": change});
+        let begun = self.ask(node, Route::BeginChange.call(&[]).json(body)).await?;
+        self.learn(begun);
+        Ok(())
+    }
+
+    /// Tries once to cancel the running change. It may be too late for that.
+    async fn cancel(&mut self) {
+        tokio::time::sleep(self.random.millis(0, 300)).await;
+        let (node, Some(id)) = (self.node(), self.view.running()) else { return };
+        let cancelled = self.ask(node, Route::CancelChange.call(&[]).json(json!({"id": id}))).await;
+        self.note(&format!("cancels change {id}: {}", cancelled.err().unwrap_or_else(|| "done".into())));
+    }
+
+    /// Checks that each region serves its tenants while it reaches no other one.
+    async fn divide(&mut self) -> Verdict {
+        self.machines.allow(Faults::Divided).await;
+        tokio::time::sleep(CONTROL_LOST_AFTER).await;
+        for (number, tenant) in self.run.tenants.iter().enumerate() {
+            for region in tenant.regions() {
+                let served = steady::serve(&self.run, number, Some(region), &mut self.random, ALONE_WITHIN).await;
+                served.map_err(|why| (Check::Progress, format!("without the other regions, {why}")))?;
+            }
+        }
+        self.machines.allow(Faults::None).await;
+        Ok(())
+    }
+
+    /// Waits for the end of the change after the epoch `from`. Returns whether it was carried out.
+    async fn follow(&mut self, from: u64) -> Verdict<bool> {
+        let (until, mut noted) = (self.deadline(), String::new());
+        let is_cancelled = loop {
+            let node = self.node();
+            let failure = self.look(node).await.err().map(|why| format!("; {why}")).unwrap_or_default();
+            if let Some(ended) = self.view.ended_after(from) {
+                self.note(&format!("{} has ended, cancelled: {}", ended["title"], ended["cancelled"]));
+                break ended["cancelled"] == true;
+            }
+            if noted != self.view.progress() {
+                noted = self.view.progress();
+                self.note(&noted);
+            }
+            self.pause(until, format!("the change does not end: {noted}{failure}")).await?;
+        };
+        self.spread().await.map(|()| !is_cancelled)
+    }
+
+    /// Ends all faults, and waits until every node serves and has the present topology.
+    pub async fn spread(&mut self) -> Verdict {
+        self.machines.allow(Faults::None).await;
+        let (epoch, until) = (self.view.epoch, self.deadline());
+        for node in self.view.nodes(|member| !self.destroyed.contains(&member.node)) {
+            loop {
+                let why = match self.list_nodes(node).await {
+                    Ok(known) if known >= epoch => break,
+                    Ok(known) => format!("{} stays at epoch {known} of {epoch}", self.run.name(node)),
+                    Err(why) => format!("a node of epoch {epoch} does not serve: {why}"),
+                };
+                self.pause(until, why).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a node, and waits until it serves.
+    pub async fn add_node(&mut self, region: usize, replaces: Option<Node>) -> Verdict {
+        let (node, from) = (Node { region, index: self.sizes[region] }, self.view.epoch);
+        self.sizes[region] += 1;
+        let rack = self.random.percent(50).then(|| format!("rack{}", self.random.below(3)));
+        let (name, replaces) = (self.run.name(node), replaces.map(|old| self.run.name(old)));
+        let body = json!({"name": name, "region": self.run.region_name(region), "rack": rack, "replaces": replaces});
+        self.note(&format!("invites {body}"));
+        self.machines.allow(Faults::Any).await;
+        let invitation = self.must(Route::Invite.call(&[]).json(body)).await?.body;
+        let until = self.deadline();
+        while let Err(why) = self.machines.provide(node, invitation["token"].as_str().unwrap_or_default()).await {
+            self.pause(until, format!("{name} cannot join: {why}")).await?;
+        }
+        self.follow(from).await.map(drop)
+    }
+
+    pub async fn destroy(&mut self, nodes: &[Node]) {
+        self.destroyed.extend(nodes);
+        self.machines.destroy(nodes).await;
+    }
+}

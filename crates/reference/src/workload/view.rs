@@ -1,0 +1,78 @@
+//! The topology as `GET /v1/topology` has shown it.
+
+use super::run::Run;
+use crate::Node;
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+/// A node of a region that serves.
+pub struct Member {
+    pub node: Node,
+    pub is_active: bool,
+    pub votes_in_control: bool,
+    /// The data groups in which it shall vote.
+    pub groups: Vec<u64>,
+}
+
+#[derive(Default)]
+pub struct View {
+    pub epoch: u64,
+    /// The nodes that are active or drained.
+    pub members: Vec<Member>,
+    body: Value,
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+impl View {
+    pub(super) fn of(run: &Run, body: Value) -> Self {
+        let member = |node: &Value| {
+            (node["state"] == "active" || node["state"] == "draining").then_some(())?;
+            Some(Member {
+                node: run.node_named(node["name"].as_str()?)?,
+                is_active: node["state"] == "active",
+                votes_in_control: node["votes_in_control"] == true,
+                groups: list(&node["groups"]).iter().filter_map(Value::as_u64).collect(),
+            })
+        };
+        let serving = list(&body["regions"]).iter().filter(|region| region["state"] == "serving");
+        let members = serving.flat_map(|region| list(&region["nodes"])).filter_map(member).collect();
+        Self { epoch: body["epoch"].as_u64().unwrap_or(0), members, body }
+    }
+
+    /// Returns the regions that serve.
+    pub fn regions(&self) -> Vec<usize> {
+        self.members.iter().map(|member| member.node.region).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    pub fn nodes(&self, is_wanted: impl Fn(&Member) -> bool) -> Vec<Node> {
+        self.members.iter().filter(|member| is_wanted(member)).map(|member| member.node).collect()
+    }
+
+    pub fn active(&self, region: usize) -> Vec<Node> {
+        self.nodes(|member| member.is_active && member.node.region == region)
+    }
+
+    /// Returns the number of data groups in each region.
+    pub fn groups(&self) -> u64 {
+        self.members.iter().flat_map(|member| &member.groups).max().map_or(1, |last| last + 1)
+    }
+
+    /// Returns the number of the running change.
+    pub fn running(&self) -> Option<u64> {
+        self.body["running"]["id"].as_u64()
+    }
+
+    /// Returns the change that has begun after an epoch, once it has ended.
+    pub fn ended_after(&self, epoch: u64) -> Option<&Value> {
+        list(&self.body["finished"]).iter().find(|change| change["id"].as_u64() > Some(epoch))
+    }
+
+    /// Describes the running change and the things that it waits for.
+    pub fn progress(&self) -> String {
+        let title = self.body["running"]["title"].as_str().unwrap_or("no change");
+        format!("'{title}' at epoch {} waits for {}", self.epoch, self.body["waiting"])
+    }
+}

@@ -1,0 +1,78 @@
+//! Checks that a tenant's values are only in its regions, while those change.
+
+use super::evidence::{Findings, rows};
+use crate::monitor::{Stay, has_value_of};
+use crate::setup::{self, TENANTS};
+use crate::world::World;
+use machine::keys::{self, KEYSPACES};
+use model::{RegionId, Topology};
+use replica::Node;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use storage::Keyspace;
+use tokio::time::Instant;
+
+/// The time for which a message may be on its way, after all nodes have learned that a region has left.
+pub const IN_FLIGHT_MAX: Duration = Duration::from_secs(4);
+
+#[derive(Default)]
+pub struct Residency {
+    /// The regions that were ever permitted to have a tenant.
+    permitted: BTreeSet<Stay>,
+}
+
+/// Returns whether a region has a tenant, copies it or still has to erase it, as far as a node knows.
+fn is_permitted(node: &Node, tenant: &str, region: RegionId) -> bool {
+    let control = node.control();
+    let Some(tenant) = control.tenant(tenant) else { return false };
+    let is_moving = |topology: &Topology| {
+        let residence = topology.residences.get(&tenant.id);
+        residence.is_some_and(|moving| moving.filling.contains(&region) || moving.leaving.contains(&region))
+    };
+    tenant.allows(region) || is_moving(&control.topology) || is_moving(&node.topology())
+}
+
+impl Residency {
+    /// Tells the monitor which values to look for, and judges those that it has found in messages.
+    pub fn content_reaches_only_permitted_regions(&mut self, world: &World, findings: &mut Findings) {
+        let Some(monitor) = &world.monitor else { return };
+        let (mut forbidden, are_all_up) = (monitor.forbidden.lock(), world.nodes().count() == world.all().len());
+        for stay in world.regions().into_iter().flat_map(|region| TENANTS.map(|tenant| (region, tenant.name))) {
+            if world.nodes().any(|node| is_permitted(&node, stay.1, setup::region_id(stay.0))) {
+                forbidden.remove(&stay);
+                self.permitted.insert(stay);
+            } else if are_all_up {
+                let grace = if self.permitted.contains(&stay) { IN_FLIGHT_MAX } else { Duration::ZERO };
+                forbidden.entry(stay).or_insert(Instant::now() + grace);
+            }
+        }
+        for (stay, (from, to)) in std::mem::take(&mut *monitor.suspects.lock()) {
+            if forbidden.contains_key(&stay) {
+                let (tenant, region) = (stay.1, reference::topology::region_name(stay.0));
+                findings
+                    .push(format!("residency: {from} has sent values of {tenant} to {to}, and {region} may have none"));
+            }
+        }
+    }
+
+    /// Checks that no node of another region stores a tenant's values. One that it has left keeps its audit log.
+    pub fn nothing_stays_behind(&self, world: &World, findings: &mut Findings) {
+        for (node, tenant) in world.nodes().flat_map(|node| TENANTS.map(|tenant| (node.clone(), tenant.name))) {
+            if node.control().tenant(tenant).is_some_and(|tenant| tenant.allows(node.region.id)) {
+                continue;
+            }
+            let has_left = self.permitted.contains(&(setup::position(node.region.id), tenant));
+            let keyspaces = (0..).map(Keyspace).zip(KEYSPACES);
+            for (keyspace, name) in keyspaces.filter(|(keyspace, _)| !has_left || *keyspace != keys::AUDIT_DETAIL) {
+                for (group, data) in &node.data {
+                    let all = rows(&*data.machine.read_space(), keyspace);
+                    if let Some((key, _)) = all.iter().find(|(_, value)| has_value_of(tenant, value)) {
+                        let (node, key) = (&node.local.name, key.escape_ascii());
+                        findings
+                            .push(format!("residency: {node} has a value of {tenant} in {group} '{name}' under {key}"));
+                    }
+                }
+            }
+        }
+    }
+}

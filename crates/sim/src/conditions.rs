@@ -1,0 +1,62 @@
+//! The places of nodes, and the state of the network between them.
+
+use model::NodeId;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::time::Instant;
+use transport::Leg;
+
+/// The network's conditions, which may change during a run.
+#[derive(Default)]
+pub struct Conditions {
+    /// The number of messages lost in a million.
+    pub loss_ppm: AtomicU32,
+    /// The most that is added to each delay at random, in microseconds. It makes messages overtake each other.
+    pub jitter_us: AtomicU64,
+    /// The time that is added to every delay, in microseconds.
+    pub delay_us: AtomicU64,
+    /// The times until which nodes send, receive and write nothing. Their timers go on.
+    stalls: Mutex<BTreeMap<NodeId, Instant>>,
+    /// Every node that the cluster has ever had.
+    places: Mutex<BTreeMap<NodeId, reference::Node>>,
+}
+
+impl Conditions {
+    pub(crate) fn leg(&self, from: NodeId, to: NodeId) -> Leg {
+        let is_near = self.region_of(from) == self.region_of(to);
+        let (least, spread) = if is_near { (200, 800) } else { (20_000, 40_000) };
+        Leg {
+            delay: Duration::from_micros(least + self.delay_us.load(Ordering::Relaxed))
+                + self.stall_left(from).max(self.stall_left(to)),
+            jitter: Duration::from_micros(spread + self.jitter_us.load(Ordering::Relaxed)),
+            loss_ppm: self.loss_ppm.load(Ordering::Relaxed),
+        }
+    }
+    pub(crate) fn place(&self, id: NodeId, node: reference::Node) {
+        self.places.lock().insert(id, node);
+    }
+    /// Returns the position of a node's region.
+    pub fn region_of(&self, id: NodeId) -> usize {
+        self.places.lock().get(&id).map_or(usize::MAX, |node| node.region)
+    }
+    /// Returns the id of a node as the workload names it.
+    pub fn id_of(&self, node: reference::Node) -> Option<NodeId> {
+        self.places.lock().iter().find(|(_, place)| **place == node).map(|(id, _)| *id)
+    }
+    /// Holds up everything that a node sends, receives and writes.
+    pub fn stall(&self, node: NodeId, time: Duration) {
+        self.stalls.lock().insert(node, Instant::now() + time);
+    }
+    /// Returns the time until a node's stall ends.
+    pub fn stall_left(&self, node: NodeId) -> Duration {
+        self.stalls.lock().get(&node).map_or(Duration::ZERO, |until| until.duration_since(Instant::now()))
+    }
+    /// Resets the network to its normal conditions.
+    pub fn clear(&self) {
+        self.loss_ppm.store(0, Ordering::Relaxed);
+        self.jitter_us.store(0, Ordering::Relaxed);
+        self.delay_us.store(0, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,86 @@
+//! Prints the logs of the nodes, each line with the virtual time and its node. It never influences a run.
+//!
+//! All nodes share one thread, so a task belongs to the node for which it was spawned.
+
+use model::NodeId;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use tokio::runtime::Builder;
+use tokio::time::Instant;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::FormatTime;
+
+/// The logs that are printed unless others are asked for.
+pub const FILTER: &str = "warn,openraft=off,consensus=info,node=debug,replica=debug,store=debug,topology=debug,\
+                          iam=debug,siem=debug,backup=debug";
+
+thread_local! {
+    static IS_ON: Cell<bool> = const { Cell::new(false) };
+    static START: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// The node whose code runs now.
+    static CURRENT: Cell<Option<NodeId>> = const { Cell::new(None) };
+    static OWNERS: RefCell<BTreeMap<tokio::task::Id, NodeId>> = const { RefCell::new(BTreeMap::new()) };
+    static NAMES: RefCell<BTreeMap<NodeId, String>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+struct Prefix;
+
+impl FormatTime for Prefix {
+    fn format_time(&self, writer: &mut Writer<'_>) -> fmt::Result {
+        let seconds = START.get().map_or(0.0, |start| start.elapsed().as_secs_f64());
+        let name = CURRENT.get().and_then(|id| NAMES.with_borrow(|names| Some(format!("{} {id}", names.get(&id)?))));
+        write!(writer, "{seconds:>10.3} s    [{}]", name.unwrap_or_default())
+    }
+}
+
+/// Prints the logs of the next run on this thread. `filter` has the syntax of `RUST_LOG`.
+pub fn print(filter: &str) {
+    IS_ON.set(true);
+    tracing_subscriber::fmt().with_timer(Prefix).with_ansi(false).with_env_filter(filter).init();
+}
+
+/// Makes a runtime keep track of the node of each task, if logs are printed.
+pub(crate) fn follow_tasks(builder: &mut Builder) {
+    if IS_ON.get() {
+        builder
+            .on_task_spawn(|task| OWNERS.with_borrow_mut(|all| all.extend(CURRENT.get().map(|id| (task.id(), id)))))
+            .on_task_terminate(|task| {
+                OWNERS.with_borrow_mut(|all| all.remove(&task.id()));
+            })
+            .on_before_task_poll(|task| CURRENT.set(OWNERS.with_borrow(|all| all.get(&task.id()).copied())))
+            .on_after_task_poll(|_| CURRENT.set(None));
+    }
+}
+
+/// Counts the time from now on.
+pub(crate) fn begin() {
+    START.set(Some(Instant::now()));
+}
+
+pub(crate) fn name(id: NodeId, name: &str) {
+    NAMES.with_borrow_mut(|names| names.insert(id, name.to_owned()));
+}
+
+/// Runs a future as the code of a node.
+pub(crate) fn on<F: Future>(id: NodeId, future: F) -> OnNode<F> {
+    OnNode { id, future: Box::pin(future) }
+}
+
+pub(crate) struct OnNode<F> {
+    id: NodeId,
+    future: Pin<Box<F>>,
+}
+
+impl<F: Future> Future for OnNode<F> {
+    type Output = F::Output;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+        let before = CURRENT.replace(Some(self.id));
+        let polled = self.future.as_mut().poll(context);
+        CURRENT.set(before);
+        polled
+    }
+}

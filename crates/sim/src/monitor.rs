@@ -1,0 +1,90 @@
+//! Observes the messages and writes of all nodes while the topology changes, and withholds groups from some.
+
+use crate::conditions::Conditions;
+use crate::trace::Trace;
+use model::codec::decode;
+use model::{GroupId, NodeId, Origin, PartitionId};
+use parking_lot::Mutex;
+use replication::{Change, Digest};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// The position of a region, and the name of a tenant.
+pub type Stay = (usize, &'static str);
+
+/// The messages that a node has sent and received.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Traffic {
+    pub messages: u64,
+    pub bytes: u64,
+}
+
+pub struct Monitor {
+    conditions: Arc<Conditions>,
+    trace: Arc<Trace>,
+    pub traffic: Mutex<BTreeMap<NodeId, Traffic>>,
+    /// The times from which a tenant's values must not be sent to a region.
+    pub forbidden: Mutex<BTreeMap<Stay, Instant>>,
+    /// A sender and a receiver of such values. The caller judges them, because `forbidden` may have been outdated.
+    pub suspects: Mutex<BTreeMap<Stay, (NodeId, NodeId)>>,
+    /// The replicas that get no messages of their groups.
+    pub withheld: Mutex<BTreeSet<(NodeId, GroupId)>>,
+    /// The hash of each change that any node has stored, with the first such node.
+    chains: Mutex<BTreeMap<(PartitionId, Origin, u64), (Digest, NodeId)>>,
+}
+
+impl Monitor {
+    pub fn new(conditions: Arc<Conditions>, trace: Arc<Trace>) -> Self {
+        Self {
+            conditions,
+            trace,
+            traffic: Mutex::default(),
+            forbidden: Mutex::default(),
+            suspects: Mutex::default(),
+            withheld: Mutex::default(),
+            chains: Mutex::default(),
+        }
+    }
+
+    /// Counts a message, and looks for tenants' values in it if it crosses regions.
+    pub fn message(&self, from: NodeId, to: NodeId, bytes: &[u8]) {
+        for node in [from, to] {
+            let mut all = self.traffic.lock();
+            let traffic = all.entry(node).or_default();
+            traffic.messages += 1;
+            traffic.bytes += bytes.len() as u64;
+        }
+        let region = self.conditions.region_of(to);
+        if region == self.conditions.region_of(from) {
+            return;
+        }
+        for (stay, since) in self.forbidden.lock().iter() {
+            if stay.0 == region && *since <= Instant::now() && has_value_of(stay.1, bytes) {
+                self.suspects.lock().insert(*stay, (from, to));
+            }
+        }
+    }
+
+    /// Checks a row of a change log: no sequence number is issued twice.
+    pub fn numbers_are_issued_once(&self, node: NodeId, row: &[u8]) {
+        let Ok(Change { header, chain, .. }) = decode::<Change>(row) else { return };
+        let (partition, origin, sequence) = (header.partition, header.origin, header.sequence);
+        let (known, first) = *self.chains.lock().entry((partition, origin, sequence)).or_insert((chain, node));
+        if known != chain {
+            let change = format!("{partition} {origin} {sequence}");
+            self.trace.finding(format!("ownership: {first} and {node} have stored different changes as {change}"));
+        }
+    }
+
+    /// Returns whether a node must not get a Raft message.
+    pub fn withholds(&self, node: NodeId, request: &[u8]) -> bool {
+        let withheld = self.withheld.lock();
+        !withheld.is_empty() && consensus::group_of(request).is_some_and(|group| withheld.contains(&(node, group)))
+    }
+}
+
+/// Returns whether bytes have a value that the workload wrote for a tenant: its name and `~`.
+pub fn has_value_of(tenant: &str, bytes: &[u8]) -> bool {
+    bytes.windows(tenant.len() + 1).any(|window| window[tenant.len()] == b'~' && window.starts_with(tenant.as_bytes()))
+}

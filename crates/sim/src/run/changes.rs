@@ -1,0 +1,93 @@
+//! A run of the reference model's workload in which the topology changes.
+
+use super::fleet::Fleet;
+use super::model;
+use super::options::{HEAL_WITHIN, Options, Report};
+use crate::check::residency::IN_FLIGHT_MAX;
+use crate::check::{self, layout, state};
+use crate::nemesis::storm::Storm;
+use crate::scenario::{Scenario, Script};
+use crate::world::{Shape, World};
+use reference::Feature;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The time for which a tenant may go unserved in a run without faults.
+const OUTAGE_MAX: Duration = Duration::from_secs(15);
+/// The mean pause of a client. A change takes longer than a run of the model, so its clients are slower.
+const PAUSE: Duration = Duration::from_millis(120);
+
+pub(super) fn shape(options: &Options, scenario: Scenario) -> Shape {
+    let (regions, nodes, groups) = scenario.size(options.seed);
+    Shape { regions, nodes, groups, is_elastic: true, ..model::shape(&options.swarm()) }
+}
+
+/// Plays a scenario. After a finding, the report describes the topology and each node.
+pub(super) async fn play(
+    options: Options,
+    scenario: Scenario,
+    world: &mut World,
+    report: &mut Report,
+) -> Result<(), String> {
+    let played = change_and_check(options, scenario, world, report).await;
+    if played.is_err() || !world.trace.findings().is_empty() {
+        let lines = world.trace.lines();
+        report.notes.extend(lines.into_iter().rfind(|line| line.contains(" waits for [")));
+        report.notes.extend(layout::describe(world));
+    }
+    played
+}
+
+async fn change_and_check(
+    options: Options,
+    scenario: Scenario,
+    world: &mut World,
+    report: &mut Report,
+) -> Result<(), String> {
+    let (nemesis, has_backups) = (options.nemesis(), options.swarm().has(Feature::Backups));
+    let mut workload = model::start(options, world, nemesis.skew_max(), PAUSE).await?;
+    let (mut fleet, machines) = Fleet::new(world, Storm::new(nemesis, scenario.aim()), true);
+    let outage_max = if scenario.has_faults { model::PATIENCE } else { OUTAGE_MAX };
+    let work = async {
+        workload.operate(machines, scenario.course(options.seed), outage_max).await;
+        if scenario.script == Script::Leaver && !workload.has_failed() {
+            tokio::time::sleep(IN_FLIGHT_MAX + Duration::from_secs(1)).await;
+        }
+        workload.rest().await;
+        if has_backups && !workload.has_failed() {
+            workload.back_up().await;
+        }
+    };
+    fleet.during(world, Box::pin(work)).await;
+    let result = workload.report();
+    (report.operations, report.acknowledged, report.routes) = (result.requests, result.successes, result.routes);
+    result.violations.into_iter().chain(world.fault()).for_each(|finding| world.trace.finding(finding));
+    settle(world, &mut fleet, &result.erased).await?;
+    if let Some(topology) = world.topology().filter(|_| has_backups && world.trace.findings().is_empty()) {
+        world.cluster = Arc::new(topology.cluster.clone());
+        world.rebuild(None)?;
+    }
+    Ok(())
+}
+
+/// Waits until the nodes are as the topology says, and their stored state passes all checks.
+async fn settle(world: &mut World, fleet: &mut Fleet, erased: &[String]) -> Result<(), String> {
+    let (until, mut pause) = (Instant::now() + HEAL_WITHIN, Duration::from_millis(200));
+    while world.trace.findings().is_empty() {
+        let unsettled = layout::every_change_ends(world).or_else(|| {
+            // A region that a tenant has left may have erased the values in its audit log.
+            let mut findings = check::stored(world, &|event| event.tenant.is_some());
+            state::nothing_is_left(world, erased, &mut findings);
+            fleet.residency.nothing_stays_behind(world, &mut findings);
+            findings.into_iter().next()
+        });
+        let Some(why) = unsettled else { break };
+        if Instant::now() >= until {
+            return Err(why);
+        }
+        fleet.during(world, tokio::time::sleep(pause)).await;
+        pause = (pause * 2).min(Duration::from_secs(4));
+    }
+    Ok(())
+}

@@ -1,0 +1,179 @@
+//! Provides machines and faults at the workload's request, and checks the invariants of moves meanwhile.
+
+use crate::check::evidence::Findings;
+use crate::check::groups::Groups;
+use crate::check::residency::Residency;
+use crate::check::state;
+use crate::nemesis::storm::Storm;
+use crate::world::{NodeHandles, World};
+use crate::{logging, setup};
+use async_trait::async_trait;
+use model::{NodeId, Topology};
+use reference::Node;
+use reference::topology::{Faults, Machines};
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+use topology::join::{Addresses, Applicant};
+
+/// The interval between two looks at the cluster, and that while a partition may be sealed.
+const TICK: Duration = Duration::from_millis(25);
+const ALERT_TICK: Duration = Duration::from_millis(1);
+/// The interval between two comparisons of digests.
+const DIGESTS_INTERVAL: Duration = Duration::from_secs(1);
+/// The time for which machines are cut off before their destruction, so that they have writes that no other has.
+const DOOMED_FOR: Duration = Duration::from_millis(500);
+const REDEEM_TIMEOUT: Duration = Duration::from_secs(10);
+
+enum Order {
+    Install(NodeId, Node, Arc<Topology>),
+    CutOff(Vec<Node>),
+    Destroy(Vec<Node>),
+    Allow(Faults),
+}
+
+/// The workload's side. It sends one order at a time, and waits for its end.
+struct Provider {
+    orders: mpsc::Sender<(Order, oneshot::Sender<()>)>,
+    handles: NodeHandles,
+    attempts: AtomicUsize,
+}
+
+impl Provider {
+    async fn order(&self, order: Order) {
+        let (done, ended) = oneshot::channel();
+        let _ = self.orders.send((order, done)).await;
+        let _ = ended.await;
+    }
+}
+
+#[async_trait]
+impl Machines for Provider {
+    /// The node that redeems the token is called directly, because the simulator has no certificates.
+    async fn provide(&self, node: Node, token: &str) -> Result<(), String> {
+        let secret = topology::trust::secret_of(token).ok_or("the token cannot be read")?;
+        let number = 1_000 + 256 * node.region as u64 + node.index as u64;
+        let [link, api, metrics] = setup::addresses(number);
+        let (key, addresses) = (blake3::hash(&number.to_le_bytes()).into(), Addresses { link, api, metrics });
+        let applicant = Applicant { secret, key, addresses, from: setup::address() };
+        let all: Vec<_> = self.handles.lock().values().cloned().collect();
+        let turn = self.attempts.fetch_add(1, Ordering::Relaxed) % all.len().max(1);
+        let topics = &all.get(turn).ok_or("no node serves")?.topics;
+        let redeeming = logging::on(topics.node.local.id, topics.topology.redeem(&applicant));
+        let redeemed = tokio::time::timeout(REDEEM_TIMEOUT, redeeming).await.map_err(|_| "no response")?;
+        let (id, latest) = redeemed.map_err(|problem| format!("{}: {problem}", topics.node.local.name))?;
+        self.order(Order::Install(id, node, latest)).await;
+        Ok(())
+    }
+
+    async fn destroy(&self, nodes: &[Node]) {
+        self.order(Order::CutOff(nodes.to_vec())).await;
+        tokio::time::sleep(DOOMED_FOR).await;
+        self.order(Order::Destroy(nodes.to_vec())).await;
+    }
+
+    async fn allow(&self, faults: Faults) {
+        self.order(Order::Allow(faults)).await;
+    }
+}
+
+/// The world's side.
+pub(super) struct Fleet {
+    orders: mpsc::Receiver<(Order, oneshot::Sender<()>)>,
+    storm: Storm,
+    /// Whether the invariants are checked.
+    is_checked: bool,
+    groups: Groups,
+    pub(super) residency: Residency,
+    looked_at: Instant,
+    digests_at: Instant,
+}
+
+impl Fleet {
+    pub(super) fn new(world: &World, storm: Storm, is_checked: bool) -> (Self, Arc<dyn Machines>) {
+        let (sender, orders) = mpsc::channel(1);
+        let provider = Provider { orders: sender, handles: Arc::clone(&world.handles), attempts: AtomicUsize::new(0) };
+        let (groups, residency, now) = (Groups::default(), Residency::default(), Instant::now());
+        (Self { orders, storm, is_checked, groups, residency, looked_at: now, digests_at: now }, Arc::new(provider))
+    }
+
+    /// Looks after the cluster until some work is done, or until the first finding.
+    pub(super) async fn during(&mut self, world: &mut World, work: impl Future<Output = ()>) {
+        let is_done = Cell::new(false);
+        // A tick is never interrupted, because it may be in the middle of a crash.
+        let working = async {
+            work.await;
+            is_done.set(true);
+            std::future::pending::<()>().await;
+        };
+        let ticking = async {
+            while !is_done.get() && world.trace.findings().is_empty() {
+                self.tick(world).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = ticking => {}
+            () = working => {}
+        }
+    }
+
+    async fn tick(&mut self, world: &mut World) {
+        tokio::time::sleep(if self.storm.is_alert() { ALERT_TICK } else { TICK }).await;
+        let is_due = self.is_checked && (!self.storm.is_alert() || self.is_worth_a_look(world));
+        if is_due && let Some(finding) = self.check(world).into_iter().next() {
+            return world.trace.finding(finding);
+        }
+        match self.orders.try_recv() {
+            Ok((order, done)) => {
+                self.carry_out(world, order).await;
+                let _ = done.send(());
+            }
+            Err(_) if is_due => self.storm.poll(world).await,
+            Err(_) => {}
+        }
+        world.let_leave().await;
+    }
+
+    /// Returns whether a short tick needs a look: if a partition is on its way, and else as often as in long ticks.
+    fn is_worth_a_look(&self, world: &World) -> bool {
+        let is_moving = |node: Arc<replica::Node>| node.data.values().any(|data| !data.machine.moving().is_empty());
+        self.looked_at.elapsed() >= TICK || world.nodes().any(is_moving)
+    }
+
+    fn check(&mut self, world: &World) -> Findings {
+        self.looked_at = Instant::now();
+        let mut findings = Findings::new();
+        self.groups.look(world, self.storm.calm_since(), &mut findings);
+        self.residency.content_reaches_only_permitted_regions(world, &mut findings);
+        if self.digests_at.elapsed() >= DIGESTS_INTERVAL {
+            self.digests_at = Instant::now();
+            findings.extend(world.fault());
+            state::equal_vectors_mean_equal_digests(world, &mut findings);
+        }
+        findings
+    }
+
+    async fn carry_out(&mut self, world: &mut World, order: Order) {
+        let conditions = Arc::clone(&world.conditions);
+        let ids = |nodes: Vec<Node>| nodes.into_iter().filter_map(|node| conditions.id_of(node)).collect::<Vec<_>>();
+        match order {
+            Order::Install(id, node, latest) => world.install(id, node, &latest).await,
+            Order::CutOff(nodes) => {
+                let doomed = ids(nodes);
+                let others: Vec<NodeId> = world.all().into_iter().filter(|id| !doomed.contains(id)).collect();
+                world.network.partition(&doomed, &others);
+            }
+            Order::Destroy(nodes) => {
+                for id in ids(nodes) {
+                    world.trace.log(format!("{id} is destroyed"));
+                    world.destroy(id).await;
+                }
+            }
+            Order::Allow(faults) => self.storm.allow(world, faults).await,
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Grows a large cluster node by node, rebalances it, and measures its nodes while they are idle.
+//!
+//! The tasks of a real host do not run, and the memory includes the simulated disks.
+
+use super::fleet::Fleet;
+use super::model;
+use super::options::{Options, Report};
+use crate::check::layout;
+use crate::monitor::Traffic;
+use crate::nemesis::storm::{Aim, Storm};
+use crate::world::{Shape, World};
+use ::model::topology::COPIES;
+use reference::topology::Course;
+use std::time::Duration;
+
+/// The mean pause of a client while the cluster grows.
+const PAUSE: Duration = Duration::from_secs(2);
+/// The time in which the last work of the clients ends, and the time that is measured then.
+const COOLING: Duration = Duration::from_secs(15);
+const MEASURED: Duration = Duration::from_secs(30);
+
+/// Returns the founders, with so many groups that each node gets one besides the home group.
+pub(super) fn shape(options: &Options, regions: usize, nodes: usize) -> Shape {
+    let groups = u16::try_from(nodes.div_ceil(COPIES) + 1).unwrap_or(u16::MAX);
+    Shape { regions, nodes: nodes.min(COPIES) as u64, groups, is_elastic: true, ..model::shape(&options.swarm()) }
+}
+
+/// Returns the resident memory of this process without its files, in KiB.
+pub(super) fn resident_kib() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?.split_whitespace().next()?.parse().ok()
+}
+
+/// Adds the figures to the report's notes. `empty_kib` is the resident memory before the first node started.
+pub(super) async fn play(
+    options: Options,
+    course: Course,
+    empty_kib: Option<u64>,
+    world: &mut World,
+    report: &mut Report,
+) -> Result<(), String> {
+    let nemesis = options.nemesis();
+    let mut workload = model::start(options, world, nemesis.skew_max(), PAUSE).await?;
+    let (mut fleet, machines) = Fleet::new(world, Storm::new(nemesis, Aim::Nothing), false);
+    let work = async {
+        workload.operate(machines, course, model::PATIENCE).await;
+        workload.rest().await;
+        tokio::time::sleep(COOLING).await;
+    };
+    fleet.during(world, Box::pin(work)).await;
+    let failure = workload.report().violations.into_iter().next().or_else(|| layout::every_change_ends(world));
+    if let Some(why) = failure {
+        report.notes = layout::describe(world);
+        return Err(why);
+    }
+    let (monitor, topology) = world.monitor.as_ref().zip(world.topology()).ok_or("setup: no node runs")?;
+    monitor.traffic.lock().clear();
+    tokio::time::sleep(MEASURED).await;
+    let mut nodes: Vec<_> = monitor.traffic.lock().clone().into_iter().collect();
+    let (regions, count, groups) = (topology.cluster.regions.len(), topology.members.len(), topology.cluster.groups);
+    report
+        .notes
+        .push(format!("{regions} regions, {count} nodes, {groups} groups in each region, idle for {MEASURED:?}"));
+    let measures: [(&str, fn(&Traffic) -> u64); 2] = [("messages", |one| one.messages), ("bytes", |one| one.bytes)];
+    for (unit, measure) in measures {
+        nodes.sort_by_key(|(_, traffic)| measure(traffic));
+        for (which, found) in [("median", nodes.get(nodes.len() / 2)), ("busiest", nodes.last())] {
+            let Some((id, traffic)) = found else { continue };
+            let (rate, name) = (measure(traffic) / MEASURED.as_secs(), topology.node_name(*id));
+            report.notes.push(format!("{which} node ({name}): {rate} {unit} a second, sent and received"));
+        }
+    }
+    let grown = resident_kib().zip(empty_kib).map(|(now, empty)| now.saturating_sub(empty) as f64 / 1_024.0);
+    report.notes.extend(grown.map(|mib| format!("memory: {:.1} MiB for each node, with its disk", mib / count as f64)));
+    Ok(())
+}

@@ -1,0 +1,82 @@
+//! The kinds of runs that change the topology.
+
+use crate::nemesis::storm::Aim;
+use crate::random::Random;
+use reference::topology::{Course, OPERATIONS, Operation};
+
+/// The changes of a run, and its faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Script {
+    /// The seed chooses the cluster, the operations and the faults.
+    Drawn,
+    /// One node becomes three and then five, two regions join, the tenants move, and the first region is removed.
+    Walk,
+    /// Partitions move, and a leader crashes as soon as it has sealed one.
+    Seals,
+    /// A node is drained, and for a while its successor gets no messages of the groups.
+    Learners,
+    /// A tenant leaves one of three regions, and goes on writing.
+    Leaver,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Scenario {
+    pub script: Script,
+    pub has_faults: bool,
+    /// The operations that may be drawn, with one bit for each of [`OPERATIONS`].
+    pub only: u32,
+}
+
+impl Scenario {
+    pub const fn of(script: Script) -> Self {
+        Self { script, has_faults: true, only: u32::MAX }
+    }
+
+    /// Returns the value of `only` for names that are separated by commas.
+    ///
+    /// # Errors
+    /// The names that there are.
+    pub fn parse_only(names: &str) -> Result<u32, String> {
+        let known = || format!("the operations are {}", OPERATIONS.map(|(_, name)| name).join(", "));
+        let position = |name: &str| OPERATIONS.iter().position(|(_, known)| *known == name).ok_or_else(known);
+        names.split(',').try_fold(0_u32, |only, name| position(name).map(|at| only | (1_u32 << at)))
+    }
+
+    /// Returns the operations that may be drawn, with their names.
+    pub fn operations(&self) -> Vec<(Operation, &'static str)> {
+        (0..OPERATIONS.len()).filter(|at| (self.only >> at) & 1 == 1).map(|at| OPERATIONS[at]).collect()
+    }
+
+    /// Returns the numbers of regions, of nodes in each, and of groups, with which the cluster begins.
+    pub(crate) fn size(&self, seed: u64) -> (usize, u64, u16) {
+        let sizes = [(1, 1), (1, 3), (1, 4), (2, 1), (2, 3), (3, 1), (3, 1), (3, 3)];
+        let mut random = Random::new(seed, 0x512e);
+        let ((regions, nodes), groups) = (sizes[random.index(sizes.len())], 2 + u16::from(random.percent(50)));
+        match self.script {
+            Script::Drawn => (regions, nodes, groups),
+            Script::Walk => (1, 1, 3),
+            Script::Seals | Script::Learners => (1, 3, 2),
+            Script::Leaver => (3, 1, 2),
+        }
+    }
+
+    pub(crate) fn course(&self, seed: u64) -> Course {
+        match self.script {
+            Script::Drawn => Course::draw(seed, &self.operations().into_iter().map(|(one, _)| one).collect::<Vec<_>>()),
+            Script::Walk => Course::Walk,
+            Script::Seals => Course::Operations(vec![Operation::MovePartition; 2]),
+            Script::Learners => Course::Operations(vec![Operation::AddNode, Operation::Drain]),
+            Script::Leaver => Course::Operations(vec![Operation::ShrinkTenant]),
+        }
+    }
+
+    pub(crate) const fn aim(&self) -> Aim {
+        match self.script {
+            _ if !self.has_faults => Aim::Nothing,
+            Script::Drawn | Script::Walk => Aim::Anything,
+            Script::Seals => Aim::Seals,
+            Script::Learners => Aim::Learners,
+            Script::Leaver => Aim::Nothing,
+        }
+    }
+}

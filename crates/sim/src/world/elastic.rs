@@ -1,0 +1,71 @@
+//! Machines that join a cluster, leave it, or are destroyed.
+
+use super::{Machine, World};
+use crate::logging;
+use machine::known_topology::KnownTopology;
+use model::{NodeId, Topology};
+use replica::Node;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use transport::Peer;
+
+/// The pause between two reports of a destroyed key.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+
+impl World {
+    /// Returns the running node with the newest topology in its control plane.
+    pub fn newest(&self) -> Option<Arc<Node>> {
+        self.nodes().min_by_key(|node| std::cmp::Reverse(node.control().topology.epoch))
+    }
+
+    /// Returns the newest topology that a running node knows.
+    pub fn topology(&self) -> Option<Arc<Topology>> {
+        self.nodes().map(|node| node.topology()).max_by_key(|topology| topology.epoch)
+    }
+
+    /// Returns whether a node takes the requests of clients.
+    pub fn is_serving(&self, id: NodeId) -> bool {
+        self.handles.lock().contains_key(&id)
+    }
+
+    /// Starts a machine that has redeemed its token for this id and this topology.
+    pub async fn install(&mut self, id: NodeId, place: reference::Node, topology: &Topology) {
+        self.trace.log(format!("{} joins as {id}", topology.node_name(id)));
+        self.conditions.place(id, place);
+        let known = Some(KnownTopology::new(topology.clone()));
+        self.machines
+            .insert(id, Machine { known, is_new: Arc::new(AtomicBool::new(true)), ..Machine::new(self.began) });
+        self.start(id, false).await;
+    }
+
+    /// Destroys a machine with its disk.
+    pub async fn destroy(&mut self, id: NodeId) {
+        self.crash(id, 0).await;
+        self.machines.remove(&id);
+    }
+
+    /// Destroys the machines whose nodes have to leave, and lets them report that.
+    pub async fn let_leave(&mut self) {
+        let due = self.processes.values().filter(|process| process.is_due.load(Ordering::Relaxed));
+        let due: Vec<Arc<Node>> = due.map(|process| Arc::clone(&process.node)).collect();
+        for node in due {
+            let (id, known) = (node.local.id, node.known.clone());
+            self.trace.log(format!("{} destroys its key, and stops", node.local.name));
+            self.destroy(id).await;
+            let link = self.network.join(Peer { node: id, region: node.region.id, zone: node.local.zone.clone() });
+            self.reporters.spawn(logging::on(id, async move {
+                let keys = [format!("store key of {id}")];
+                loop {
+                    let latest = known.get();
+                    let is_recorded = latest.members.get(&id).is_none_or(|member| member.destruction.is_some());
+                    if is_recorded || topology::leave::report(&*link, &latest, id, &keys).await {
+                        return;
+                    }
+                    tokio::time::sleep(REPORT_INTERVAL).await;
+                    topology::follow::fetch(&*link, &known, id).await;
+                }
+            }));
+        }
+    }
+}
