@@ -204,9 +204,10 @@ class Company:
         return "each region is backed up, and was restored for a test; incidents page somebody"
 
     def keys(self) -> str:
-        """Replace the nodes' keys, as after an erasure."""
+        """Let certificates renew themselves, and replace the nodes' keys, as after an erasure."""
+        self.it("cluster", "adopt", "--yes")
         self.it.with_approval(self.people["sample-cto"], "keys", "destroy")
-        return "each node destroyed the keys that open deleted data"
+        return "certificates renew themselves; each node destroyed the keys that open deleted data"
 
     def probes(self) -> str:
         """Create the tenant of the probes, and run them in each region."""

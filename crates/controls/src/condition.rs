@@ -4,7 +4,9 @@
 
 use api::types::CheckState;
 use machine::control::Control;
-use model::Tenant;
+use model::cluster::{Node as NodeConfig, Region};
+use model::topology::{NodeState, RegionState};
+use model::{Tenant, Topology};
 use replica::Node;
 
 pub struct Condition {
@@ -55,4 +57,17 @@ impl Finding {
     pub fn failed(detail: impl Into<String>) -> Self {
         Self { state: CheckState::Failed, detail: detail.into() }
     }
+}
+
+/// Returns the nodes that owe evidence: all but those that join or leave. A node that is down or fenced counts.
+pub(crate) fn established_nodes(topology: &Topology) -> Vec<&NodeConfig> {
+    let nodes = established_regions(topology).into_iter().flat_map(|region| &region.nodes);
+    nodes.filter(|node| !matches!(topology.state_of(node.id), Some(NodeState::Joining | NodeState::Leaving))).collect()
+}
+
+/// Returns the regions that neither join nor leave.
+pub(crate) fn established_regions(topology: &Topology) -> Vec<&Region> {
+    let is_established =
+        |region: &&Region| matches!(topology.regions.get(&region.id), None | Some(RegionState::Fenced { .. }));
+    topology.cluster.regions.iter().filter(is_established).collect()
 }

@@ -49,6 +49,8 @@ pub mod safeguard {
     pub const DEVICES: &str = "devices";
     /// Of the platform: sinks and backups must name a registered recipient.
     pub const RECIPIENTS: &str = "recipients";
+    /// Writes keep the recovery point of the tenant's class; the field `mode` is `wait` or `refuse`.
+    pub const RECOVERY_POINT: &str = "recovery-point";
     /// Of the platform: the members of the field `group` sign releases off, and nodes start no other program.
     pub const RELEASES: &str = "releases";
 }

@@ -96,6 +96,10 @@ async fn another_tenants_names_are_not_there() {
         let text = who.get(list).await.is(200).text;
         assert!(!text.contains("acme"), "{list}: {text}");
     }
+    // The topology and its losses name tenants.
+    for path in ["/v1/topology", "/v1/topology/losses", "/v1/trust"] {
+        bolt.admin.get(path).await.problem(403, "forbidden");
+    }
     // Tokens and names of acme do not work at bolt either.
     let at_bolt = bolt.agent.ask(Method::GET, &format!("{}?level=session", record("bolt", "k")));
     at_bolt.header("holdfast-session", &acme_seen).send().await.problem(422, "invalid");

@@ -12,8 +12,9 @@ use std::time::SystemTime;
 use tokio::task::JoinSet;
 
 /// Operations that end this test's sessions or begin others, that would remove its table or have its requests refused.
-/// Wrong passwords would also lock the account. The last ones need a permissions concept, a program or a password.
-const LEFT_OUT: [&str; 21] = [
+/// Wrong passwords would also lock the account, and some would change the cluster or its keys. The last ones need a
+/// token, a permissions concept, a program or a password.
+const LEFT_OUT: [&str; 29] = [
     "change_strict_mode",
     "propose_release",
     "apply_bia",
@@ -28,6 +29,14 @@ const LEFT_OUT: [&str; 21] = [
     "drop_table",
     "change_tenant",
     "delete_tenant",
+    "adopt_topology",
+    "begin_topology_change",
+    "invite_node",
+    "revoke_node",
+    "rotate_authority",
+    "rotate_session_key",
+    "rotate_audit_key",
+    "join_cluster",
     "set_access_concept",
     "request_access",
     "sign_log_review",

@@ -161,11 +161,10 @@ fn drills(facts: &Facts<'_>, bia: &Bia) -> ApiResult<Finding> {
 }
 
 fn protected_zone(facts: &Facts<'_>) -> Finding {
-    match facts.node.cluster().nodes().find(|(_, node)| node.zone != PROTECTED_ZONE) {
+    let cluster = facts.node.cluster();
+    match cluster.nodes().find(|(_, node)| node.zone != PROTECTED_ZONE) {
         Some((_, node)) => Finding::failed(format!("node {} holds data in the zone {}", node.name, node.zone)),
-        None => {
-            Finding::passed(format!("all {} nodes are in the protected zone", facts.node.cluster().nodes().count()))
-        }
+        None => Finding::passed(format!("all {} nodes are in the protected zone", cluster.nodes().count())),
     }
 }
 

@@ -1,7 +1,8 @@
 //! Continuity: the cluster's business impact analysis, its comparison with what runs, the plan, and the drills.
 //!
-//! The rules of an analysis are in `audit::bia`. Applying one changes no behaviour: a node takes its recovery points
-//! from its own configuration, and reports them here.
+//! The rules of an analysis are in `audit::bia`. The applied one limits the writes of tenants that have chosen that
+//! (`store::records::recovery_point`). For backups, a node takes the recovery points from its own configuration, and
+//! reports them here.
 
 mod comparison;
 pub(crate) mod conditions;
@@ -12,7 +13,7 @@ mod stored;
 
 pub use api::types::DrillReport;
 pub use drill::parse_drill_report;
-pub use stored::{check_plan, is_wanted, lint, publish};
+pub use stored::{check_entry, is_wanted, lint, publish};
 
 use replica::Node;
 use std::sync::Arc;

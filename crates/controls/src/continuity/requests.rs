@@ -1,6 +1,6 @@
 //! Requests about the business impact analysis and its drills. Only the platform's staff may make them.
 
-use super::stored::{self, ANALYSIS, Applied, DRILLS};
+use super::stored::{self, Applied, DRILLS};
 use super::{Continuity, comparison, drill};
 use crate::permission::require_upgraded;
 use api::ApiResult;
@@ -16,6 +16,7 @@ use model::duration::HOUR_MS;
 use model::limit::VALUE_BYTES_MAX;
 use replica::platform::{put, word};
 use std::collections::{BTreeMap, BTreeSet};
+use store::records::recovery_point::ANALYSIS;
 
 /// The number of faults in a refusal. `holdfast bia lint` lists all.
 const FAULTS_MAX: usize = 100;

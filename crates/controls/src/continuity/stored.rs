@@ -1,6 +1,7 @@
 //! The records of continuity: the applied analysis, the report of each node, and the latest drill of each scenario.
 
 use crate::catalogue;
+use crate::condition::established_nodes;
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::DrillReport;
@@ -10,14 +11,14 @@ use machine::control::platform::CONTINUITY;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::duration::DAY_MS;
-use model::register::{Content, kind};
+use model::register::{Content, kind, safeguard};
 use replica::Node;
 use replica::audit_log::record::draft;
 use replica::observation::REFRESH_MS;
 use replica::problems::internal;
 use serde::{Deserialize, Serialize};
+use store::records::recovery_point::ANALYSIS;
 
-pub(super) const ANALYSIS: &str = "analysis";
 pub(super) const DRILLS: &str = "drills/";
 /// The age from which a node's report no longer counts.
 const REPORT_MS_MAX: u64 = DAY_MS;
@@ -61,8 +62,12 @@ pub(super) fn plans(node: &Node, bia: &Bia, now_ms: u64) -> Vec<String> {
     based.map(|plan| plan.content.id.clone()).collect()
 }
 
-/// Refuses a plan that does not name the applied analysis. Entries of other kinds pass.
-pub fn check_plan(node: &Node, content: &Content) -> ApiResult<()> {
+/// Refuses a plan that does not name the applied analysis, and a recovery point without one. Other entries pass.
+pub fn check_entry(node: &Node, content: &Content) -> ApiResult<()> {
+    if content.kind == kind::SAFEGUARD && content.id == safeguard::RECOVERY_POINT && applied(node)?.is_none() {
+        let why = "the limit comes from a business impact analysis: the platform runs `holdfast bia apply FILE` first";
+        return Err(Problem::invalid("id", why));
+    }
     if content.kind != kind::PLAN {
         return Ok(());
     }
@@ -79,10 +84,10 @@ pub(super) fn drills(node: &Node) -> ApiResult<Vec<DrillReport>> {
     Ok(node.json_records::<DrillReport>(CONTINUITY, DRILLS)?.into_iter().map(|(_, _, report)| report).collect())
 }
 
-/// Returns the name of each node, with its report if that is young enough.
+/// Returns the name of each node that neither joins nor leaves, with its report if that is young enough.
 pub(super) fn reports(node: &Node, now_ms: u64) -> ApiResult<Vec<(String, Option<NodeReport>)>> {
     let mut all = Vec::new();
-    for (_, member) in node.cluster().nodes() {
+    for member in established_nodes(&node.topology()) {
         let report = report_of(node, &member.name)?;
         all.push((member.name.clone(), report.filter(|report| now_ms.saturating_sub(report.at_ms) < REPORT_MS_MAX)));
     }

@@ -2,7 +2,7 @@
 //!
 //! Findings count accounts and never name one, because the platform's staff and its customers read each other's.
 
-use crate::condition::{Condition, Facts, Finding, Test};
+use crate::condition::{Condition, Facts, Finding, Test, established_regions};
 use identity::Account;
 use identity::access::LogKind;
 use identity::profile::CRITICAL_PASSWORD_MS_MAX;
@@ -179,7 +179,8 @@ fn grants_reviewed(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
 }
 
 fn platform_log_reviewed(facts: &Facts<'_>, kind: LogKind) -> Finding {
-    let regions: Vec<_> = facts.node.cluster().regions.iter().map(|region| (region.id, region.name.as_str())).collect();
+    let regions = established_regions(&facts.control.topology);
+    let regions: Vec<_> = regions.into_iter().map(|region| (region.id, region.name.as_str())).collect();
     log_reviewed(facts.control, kind, &regions, facts.now_ms)
 }
 

@@ -318,7 +318,9 @@ impl Fixture<'_> {
 
     fn register(&self) -> Option<Mend> {
         let tenant = &self.cast.tenant;
-        let regions: Vec<String> = tenant.allowed_regions.iter().map(|id| self.node.region_name(*id)).collect();
+        // The agreement names all regions, so that the tenant can be moved to a new one.
+        let cluster = &self.cast.control.topology.cluster;
+        let regions: Vec<&str> = cluster.regions.iter().map(|region| region.name.as_str()).collect();
         let changes = Some(entries::changes(&self.cast, &regions.join(","))).filter(|changes| !changes.is_empty())?;
         let command = |draft| ControlCommand::Register { tenant: tenant.id, changes, draft };
         Some(self.mend(Action::RegisterPut, "registers".into(), command))

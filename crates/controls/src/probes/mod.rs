@@ -15,6 +15,7 @@ pub mod routes;
 mod task;
 
 pub use probe::{Probe, all, find};
+pub(crate) use requests::unprobed;
 pub use task::tasks;
 
 use api::{ApiResult, Router};

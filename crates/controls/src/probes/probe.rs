@@ -20,7 +20,8 @@ const FILES: &[(&str, &str)] = files![
     "changes",
     "instructions",
     "continuity",
-    "subjects"
+    "subjects",
+    "topology"
 ];
 
 /// The placeholders that every step may use, beside `login:ACTOR` and `password:ACTOR`.

@@ -11,7 +11,7 @@ use api::types::{CheckState, ProbeNames, ProbeResult, ProbeRun, ProbeTenant, Who
 use api::{ApiResult, Problem, Router};
 use identity::Action;
 use machine::control::register::PROBE_TENANT;
-use machine::control::{ControlCommand, ControlOutcome};
+use machine::control::{Control, ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::TenantId;
 use std::collections::BTreeSet;
@@ -79,7 +79,12 @@ impl Prober {
     /// Brings the tenant into the state that probes expect, and returns the router for them.
     pub(super) async fn prepare(&self) -> ApiResult<Router> {
         let router = self.router()?;
+        // This comes first also in a region without the tenant: it extends the agreement, which a move needs.
         keep_up(&self.node).await?;
+        let control = self.node.control();
+        if !control.tenant(PROBE_TENANT).is_some_and(|tenant| tenant.allows(self.node.region.id)) {
+            return Err(Problem::conflict(unprobed(&control).unwrap_or_else(|| "this region does not serve".into())));
+        }
         Attempt::new(&self.node, router.clone()).write_records().await;
         Ok(router)
     }
@@ -101,6 +106,19 @@ impl Prober {
         let finding = tokio::time::timeout(PROBE_TIME_MAX, Attempt::new(&self.node, router).run(probe)).await;
         finding.unwrap_or_else(|_| Finding::missing(format!("it took more than {} s", PROBE_TIME_MAX.as_secs())))
     }
+}
+
+/// Returns the reason and the remedy, if a region that serves cannot run probes because it lacks their tenant.
+pub(crate) fn unprobed(control: &Control) -> Option<String> {
+    let (tenant, topology) = (control.tenants.get(&control.probe_tenant?)?, &control.topology);
+    let serving = || topology.cluster.regions.iter().filter(|region| topology.is_serving(region.id));
+    let lacking = serving().find(|region| !tenant.allows(region.id))?;
+    let all: Vec<&str> = serving().map(|region| region.name.as_str()).collect();
+    Some(format!(
+        "region {} lacks the tenant of the probes: run `holdfast tenants move {PROBE_TENANT} --regions {}`",
+        lacking.name,
+        all.join(",")
+    ))
 }
 
 /// Returns the name under which a probe's results are stored.

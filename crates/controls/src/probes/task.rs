@@ -44,7 +44,8 @@ impl LeasedTask for Prober {
 impl Prober {
     /// Runs the probes without a recent result in this region. Returns whether all have one now.
     async fn run_due(&self) -> ApiResult<bool> {
-        let due = if self.node.is_observed() { self.due()? } else { Vec::new() };
+        let is_serving = self.node.topology().is_serving(self.node.region.id);
+        let due = if self.node.is_observed() && is_serving { self.due()? } else { Vec::new() };
         if due.is_empty() {
             return Ok(true);
         }

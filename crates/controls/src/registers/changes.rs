@@ -31,7 +31,7 @@ impl Registers {
         };
         for change in &changes {
             if let RegisterChange::Put(content) = change {
-                crate::continuity::check_plan(&self.node, content)?;
+                crate::continuity::check_entry(&self.node, content)?;
             }
         }
         let (kind, id) = first.key();

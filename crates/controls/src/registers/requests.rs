@@ -158,9 +158,9 @@ impl Registers {
         Ok(counts)
     }
 
-    fn context<'a>(&'a self, control: &'a Control, who: &'a Who, tenant: TenantId) -> Context<'a> {
+    fn context<'a>(&self, control: &'a Control, who: &'a Who, tenant: TenantId) -> Context<'a> {
         let (author, now_ms) = (who.session.account().login.as_str(), self.node.world.clock.wall_ms());
-        Context { control, cluster: &self.node.cluster(), tenant, author, now_ms, order: None }
+        Context { control, tenant, author, now_ms, order: None }
     }
 
     fn find(&self, tenant: TenantId, kind: &Kind, id: &str) -> Option<Arc<Entry>> {

@@ -115,11 +115,30 @@ fn safeguard(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
     if is_of_platform && ctx.tenant != TenantId::PLATFORM {
         return Err(wrong("id", format!("only the platform has the safeguard {}", content.id)));
     }
+    if content.id == safeguard::RECOVERY_POINT {
+        recovery_point(ctx, content)?;
+    } else if !field(content, "mode").is_empty() {
+        return Err(wrong("mode", "only the safeguard recovery-point has a mode"));
+    }
     match (content.id == safeguard::RELEASES, field(content, "group").is_empty()) {
         (true, true) => Err(wrong("group", "name the group of the access policy whose members sign releases off")),
         (false, false) => Err(wrong("group", "only the safeguard releases has a group")),
         _ => Ok(()),
     }
+}
+
+fn recovery_point(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
+    if ctx.tenant == TenantId::PLATFORM {
+        return Err(wrong("id", "the platform's own records never wait for another region"));
+    }
+    let regions = ctx.control.tenants.get(&ctx.tenant).into_iter().flat_map(|tenant| &tenant.allowed_regions);
+    if regions.filter(|region| ctx.control.topology.is_serving(**region)).count() < 2 {
+        return Err(wrong(
+            "id",
+            "the tenant has only one region that serves: add another with `holdfast tenants move`",
+        ));
+    }
+    if field(content, "mode").is_empty() { Err(wrong("mode", "give one of wait, refuse")) } else { Ok(()) }
 }
 
 fn sensor(content: &Content) -> Result<(), Violation> {

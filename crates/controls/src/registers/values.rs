@@ -7,7 +7,6 @@ use api::types::DateOrder;
 use identity::Account;
 use machine::control::Control;
 use model::TenantId;
-use model::cluster::Cluster;
 use model::register::Entry;
 
 pub const TEXT_CHARACTERS_MAX: usize = 2_000;
@@ -17,7 +16,6 @@ const QUOTED_CHARACTERS_MAX: usize = 70;
 /// The state against which input is checked.
 pub struct Context<'a> {
     pub control: &'a Control,
-    pub cluster: &'a Cluster,
     pub tenant: TenantId,
     /// The login of the account that writes.
     pub author: &'a str,
@@ -26,6 +24,17 @@ pub struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
+    /// Removed regions and nodes count, so that the entries which name them can still be changed.
+    fn is_region(&self, name: &str) -> bool {
+        let topology = &self.control.topology;
+        topology.cluster.region_named(name).is_some() || topology.former_regions.values().any(|one| one.name == name)
+    }
+
+    fn is_node(&self, name: &str) -> bool {
+        let topology = &self.control.topology;
+        topology.cluster.node_named(name).is_some() || topology.former_nodes.values().any(|one| one.name == name)
+    }
+
     /// Returns an entry, even a closed one.
     pub fn stored(&self, kind: &str, id: &str) -> Option<&'a Entry> {
         self.control.register(self.tenant).get(kind, id).map(|entry| &**entry)
@@ -127,8 +136,8 @@ fn typed(ctx: &Context<'_>, form: Form, text: &str) -> Result<String, String> {
             let is_group = ctx.control.access.concept(ctx.tenant).groups.contains_key(text);
             checked(is_group, text, "a group of the access policy")
         }
-        Form::Region => checked(ctx.cluster.region_named(&lower).is_some(), &lower, "a region of the cluster"),
-        Form::Node => checked(ctx.cluster.node_named(&lower).is_some(), &lower, "a node of the cluster"),
+        Form::Region => checked(ctx.is_region(&lower), &lower, "a region of the cluster"),
+        Form::Node => checked(ctx.is_node(&lower), &lower, "a node of the cluster"),
         Form::Site => checked(ctx.stored("site", text).is_some(), text, "a registered site"),
     }
 }

@@ -4,7 +4,7 @@ use super::absence::Absences;
 use super::review::reviewed_until;
 use super::roster::{self, BADGE, Roster, SERVER_PURPOSES, SITE, is_server};
 use super::{ledger, watch};
-use crate::condition::{Condition, Facts, Finding, Test};
+use crate::condition::{Condition, Facts, Finding, Test, established_nodes};
 use api::ApiResult;
 use api::types::{CheckState, SiteDevice, SiteDeviceState};
 use model::TenantId;
@@ -132,7 +132,7 @@ fn worst(objections: impl IntoIterator<Item = Finding>) -> Option<Finding> {
 
 fn regions(facts: &Facts<'_>) -> Finding {
     let sites = || register(facts).open(SITE).filter(|site| is_server(site) && site.is_valid(facts.now_ms));
-    let names = facts.node.cluster().regions.iter().map(|region| region.name.as_str());
+    let names = facts.control.topology.cluster.regions.iter().map(|region| region.name.as_str());
     let lacking: Vec<&str> =
         names.filter(|name| !sites().any(|site| site.list("regions").any(|at| at == *name))).collect();
     match lacking.is_empty() {
@@ -238,7 +238,7 @@ fn disposal(facts: &Facts<'_>) -> Finding {
             server.content.id
         ));
     }
-    let mut nodes = facts.node.cluster().regions.iter().flat_map(|region| &region.nodes);
+    let mut nodes = facts.control.topology.cluster.regions.iter().flat_map(|region| &region.nodes);
     match nodes.find(|node| register(facts).open("server").all(|server| server.field("node") != node.name)) {
         Some(node) => Finding::missing(format!("the node {} is no registered server", node.name)),
         None => Finding::passed(format!("{} servers were disposed of, each with evidence", closed.len())),
@@ -254,7 +254,7 @@ fn erased_keys(facts: &Facts<'_>) -> Finding {
     let Some(rotation) = control.rotations.values().rfind(|rotation| rotation.destroys) else {
         return Finding::missing("no keys have been destroyed yet");
     };
-    let mut nodes = facts.node.cluster().regions.iter().flat_map(|region| &region.nodes);
+    let mut nodes = established_nodes(&control.topology).into_iter();
     match nodes.find(|node| rotation.nodes.get(&node.id).is_none_or(|replaced| replaced.key.is_none())) {
         None => Finding::passed("every node has reported the last destruction of keys"),
         Some(node) if rotation.nodes.contains_key(&node.id) => {

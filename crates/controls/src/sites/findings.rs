@@ -114,7 +114,8 @@ impl<'a> Findings<'a> {
     /// Reports the deadlines that have passed, and deletes old records. All events up to now must be stored.
     pub fn check_deadlines(&mut self) -> ApiResult<()> {
         let (node, register) = (self.batch.node, self.roster.register());
-        let rank = node.cluster().regions.iter().position(|region| region.id == node.region.id).unwrap_or(0);
+        let serving = node.serving_regions();
+        let rank = serving.iter().position(|region| *region == node.region.id).unwrap_or(serving.len());
         let turn_ms = self.now_ms.saturating_sub(rank as u64 * STAGGER_MS);
         for site in register.open(SITE) {
             self.check_silence(site, turn_ms)?;

@@ -37,7 +37,7 @@ pub(crate) const ALL: &[Condition] = &[
     Condition {
         name: "several-regions",
         holds: "Each tenant's data is in at least two regions, each of which accepts writes.",
-        next: "Create tenants with two or more regions. For one that must stay in one, register an exception.",
+        next: "Add a region with `holdfast tenants move`. For a tenant that must stay in one, register an exception.",
         test: Test::Tenant(|_, tenant| match tenant.allowed_regions.len() {
             0 | 1 => Finding::failed("the data is in one region only"),
             count => Finding::passed(format!("the data is in {count} regions")),

@@ -8,6 +8,7 @@ mod changes;
 pub(crate) mod conditions;
 mod entries;
 mod gaps;
+mod groups;
 mod heartbeat;
 mod history;
 mod outcome;
@@ -18,9 +19,11 @@ pub mod routes;
 pub mod task;
 #[cfg(test)]
 mod tests;
+mod topology;
 
 use backup::schedule::Scheduler;
 pub(crate) use gaps::NOT_ASSESSED;
+pub use groups::register;
 use replica::Node;
 use siem::detection::Detection;
 use siem::incidents::Incidents;

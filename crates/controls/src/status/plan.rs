@@ -6,8 +6,9 @@ use model::duration::DAY_MS;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-pub(super) const CONDITIONS: [&[Condition]; 9] = [
+pub(super) const CONDITIONS: [&[Condition]; 10] = [
     super::conditions::ALL,
+    super::topology::ALL,
     crate::continuity::conditions::ALL,
     crate::probes::conditions::ALL,
     crate::processing::conditions::ALL,

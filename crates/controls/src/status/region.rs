@@ -4,12 +4,14 @@
 //! changes, so it has no number that changes often.
 
 use super::Assessor;
+use super::groups::{self, GroupHealth};
 use super::outcome::date;
 use api::ApiResult;
 use backup::Catalog;
 use backup::rehearsal::{Outcome, Rehearsal};
 use backup::schedule::destination::Destination;
 use backup::schedule::status::Status;
+use model::GroupId;
 use model::duration::{DAY_MS, HOUR_MS, MINUTE_MS};
 use replica::Node;
 use replica::problems::internal;
@@ -51,10 +53,12 @@ impl Assessor {
         let now_ms = node.world.clock.wall_ms();
         let configured = to.ok_or_else(|| NO_BACKUPS.to_owned());
         let overdue = self.incidents.overdue_reports(now_ms).await?;
+        let detection = self.detection_progress().await?;
+        let groups = groups::all(node).await;
         let mut found = vec![
-            ("quorum", quorum(node)),
-            ("replication", replication(node)),
-            ("detection", self.detection_progress()?),
+            ("quorum", quorum(node, &groups)),
+            ("replication", replication(node, &groups)),
+            ("detection", detection),
             ("detection-rules", self.incidents.check_rules(&RULES)),
             ("escalation", self.incidents.check_escalation()?),
             ("reporting-deadlines", deadlines(overdue)),
@@ -73,8 +77,11 @@ impl Assessor {
         Ok(())
     }
 
-    fn detection_progress(&self) -> ApiResult<Found> {
-        let shards = self.detection.detection_status()?.shards;
+    async fn detection_progress(&self) -> ApiResult<Found> {
+        let shards = match self.detection.whole_status().await {
+            Err(api::Problem::Unavailable { .. }) => return Ok(Err("an audit log cannot be reached".into())),
+            status => status?.shards,
+        };
         let has_rules = shards.iter().filter_map(|shard| shard.report.as_ref()).any(|report| report.rules > 0);
         let lag_ms = shards.iter().flat_map(|shard| &shard.streams).filter_map(|stream| stream.behind_ms).max();
         Ok(if !has_rules || shards.iter().any(|shard| shard.report.is_none()) {
@@ -87,19 +94,22 @@ impl Assessor {
     }
 }
 
-fn quorum(node: &Node) -> Found {
-    let mut groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
-    match groups.find(|group| !group.is_led()) {
-        Some(group) => Err(format!("the group {} has no leader with a majority", group.id().name())),
+fn quorum(node: &Node, groups: &[(GroupId, Option<GroupHealth>)]) -> Found {
+    let data = groups.iter().map(|(group, health)| (*group, health.as_ref().is_some_and(|health| health.is_led)));
+    match data.chain([(GroupId::CONTROL, node.control.group.is_led())]).find(|(_, is_led)| !is_led) {
+        Some((group, _)) => Err(format!("the group {} has no leader with a majority", group.name())),
         None => Ok(format!("each group has a leader with a majority; nodes: {}", node.region_nodes().len())),
     }
 }
 
-fn replication(node: &Node) -> Found {
-    let mut exposures = node.data.values().flat_map(|data| node.exposure_ms(data));
+fn replication(node: &Node, groups: &[(GroupId, Option<GroupHealth>)]) -> Found {
+    if let Some((group, _)) = groups.iter().find(|(_, health)| health.is_none()) {
+        return Err(format!("no node that holds the group {} responds", group.name()));
+    }
+    let mut exposures = groups.iter().filter_map(|(_, health)| health.as_ref()).flat_map(|health| &health.exposed_ms);
     match exposures.find(|(_, age_ms)| *age_ms > REPLICATION_LAG_MS_MAX) {
-        Some((region, _)) => Err(format!("{} lacks changes that are older than a minute", node.region_name(region))),
-        None if node.cluster().regions.len() < 2 => Err("the cluster has only one region".into()),
+        Some((region, _)) => Err(format!("{} lacks changes that are older than a minute", node.region_name(*region))),
+        None if node.serving_regions().len() < 2 => Err("the cluster has only one region".into()),
         None => Ok("the other regions have confirmed all changes that are older than a minute".into()),
     }
 }

@@ -5,7 +5,8 @@ use super::entries::Demand;
 use super::outcome::{Outcome, Tally, date};
 use super::plan::Item;
 use crate::catalogue::{Check, Measure, Subject};
-use crate::condition::{Facts, Finding, Test};
+use crate::condition::{Facts, Finding, Test, established_nodes, established_regions};
+use crate::probes::unprobed;
 use api::ApiResult;
 use api::types::{CheckState, MeasureState};
 use identity::Account;
@@ -41,7 +42,7 @@ impl<'a> Round<'a> {
     /// Runs the part of a check that is the same for all tenants.
     pub fn shared(&self, item: &Item) -> Option<Outcome> {
         item.is_shared().then(|| match (item.check, item.test()) {
-            (Check::Probe { probe }, _) => self.observed(&format!("probe.{probe}"), Subject::Region, item.freshness_ms),
+            (Check::Probe { probe }, _) => self.probed(probe, item.freshness_ms),
             (Check::Observed { observed, per, .. }, _) => self.observed(observed, *per, item.freshness_ms),
             (_, Some(Test::Cluster(test))) => test(&self.facts).into(),
             (_, Some(Test::Provider(test))) => Outcome::from(test(&self.facts)).of_provider(),
@@ -113,12 +114,25 @@ impl<'a> Round<'a> {
         all.get(&tenant).map(Vec::as_slice).unwrap_or_default()
     }
 
+    /// Returns the worst result of a probe, with the remedy if a region cannot run it.
+    fn probed(&self, probe: &str, freshness_ms: u64) -> Outcome {
+        let outcome = self.observed(&format!("probe.{probe}"), Subject::Region, freshness_ms);
+        match (outcome.state == CheckState::Missing).then(|| unprobed(self.facts.control)).flatten() {
+            Some(reason) => Finding::missing(reason).into(),
+            None => outcome,
+        }
+    }
+
     /// Returns the worst observation. Each subject of the cluster needs one, so a silent node or region shows.
     fn observed(&self, name: &str, per: Subject, freshness_ms: u64) -> Outcome {
-        let cluster = &self.facts.node.cluster();
+        let topology = &self.facts.control.topology;
         let (things, subjects): (&str, Vec<&str>) = match per {
-            Subject::Node => ("nodes", cluster.nodes().map(|(_, node)| node.name.as_str()).collect()),
-            Subject::Region => ("regions", cluster.regions.iter().map(|region| region.name.as_str()).collect()),
+            Subject::Node => {
+                ("nodes", established_nodes(topology).into_iter().map(|node| node.name.as_str()).collect())
+            }
+            Subject::Region => {
+                ("regions", established_regions(topology).into_iter().map(|region| region.name.as_str()).collect())
+            }
             Subject::Cluster => return self.observation(name, "cluster", freshness_ms),
         };
         let (mut tally, mut first) = (Tally::default(), None);

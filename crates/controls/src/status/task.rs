@@ -1,4 +1,4 @@
-//! The leased task: observes its region every minute, and in the first region also assesses all measures.
+//! The leased task: observes its region every minute, and in the first region that serves also assesses all measures.
 //!
 //! It writes nothing before the probes are set up.
 
@@ -65,7 +65,6 @@ impl LeasedTask for Assessing {
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
         let node = Arc::clone(&lease.node);
-        let is_first = node.cluster().regions.first().is_some_and(|first| first.id == node.region.id);
         let (gauge, mut known) = (Gauge(&node), None);
         loop {
             tokio::time::sleep(node.world.until_beat(INTERVAL)).await;
@@ -75,7 +74,10 @@ impl LeasedTask for Assessing {
             if let Err(error) = self.0.observe_region().await {
                 tracing::warn!(%error, "the observations of the region were not stored; retrying");
             }
-            if !is_first {
+            if node.serving_regions().first() != Some(&node.region.id) {
+                // Another region assesses, so the marks and counts of this one would grow old.
+                known = None;
+                node.metrics.measures.reset();
                 continue;
             }
             match assess(&mut lease, known.take()).await {

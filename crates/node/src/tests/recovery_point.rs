@@ -39,7 +39,8 @@ async fn control(machines: &Machines, command: ControlCommand) {
 
 async fn create_tenant(machines: &Machines, name: &str) -> TenantId {
     let allowed_regions = vec![RegionId::new(1), RegionId::new(2)];
-    let create = ControlCommand::CreateTenant { name: name.into(), allowed_regions, continuity_class: 0, draft: draft() };
+    let create =
+        ControlCommand::CreateTenant { name: name.into(), allowed_regions, continuity_class: 0, draft: draft() };
     control(machines, create).await;
     machines.node(1).control().tenant(name).unwrap().id
 }
@@ -63,8 +64,9 @@ impl Bolt {
             until("the regions replicate", async || is_linked().await.then_some(())).await;
         }
         bolt.apply(BIA).await;
-        let (kind, id, fields) = (kind::SAFEGUARD.into(), safeguard::RECOVERY_POINT, [("mode".into(), mode.into())]);
-        let content = Content { kind, id: id.into(), fields: fields.into(), ..Content::default() };
+        let (id, fields) = (safeguard::RECOVERY_POINT, [("mode".to_owned(), mode.to_owned())]);
+        let content =
+            Content { kind: kind::SAFEGUARD.into(), id: id.into(), fields: fields.into(), ..Content::default() };
         let changes = vec![RegisterChange::Put(content)];
         control(&bolt.machines, ControlCommand::Register { tenant, changes, draft: draft() }).await;
         until("the choice is known", async || bolt.machines.node(2).control().safeguard(tenant, id).map(drop)).await;

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 const CASES: u32 = 400;
 
-const PLACES: [(&str, &str); 28] = [
+const PLACES: [(&str, &str); 35] = [
     ("POST", "/v1/sessions"),
     ("PUT", "/v1/me/password"),
     ("POST", "/v1/tenants"),
@@ -37,6 +37,13 @@ const PLACES: [(&str, &str); 28] = [
     ("GET", "/v1/notices/refused"),
     ("POST", "/v1/notices/refused/replay"),
     ("POST", "/v1/notices/refused/drop"),
+    ("POST", "/v1/join"),
+    ("POST", "/v1/topology/plans"),
+    ("POST", "/v1/topology/changes"),
+    ("POST", "/v1/topology/cancellation"),
+    ("POST", "/v1/topology/tokens"),
+    ("POST", "/v1/topology/destructions"),
+    ("POST", "/v1/trust/revocations"),
     ("GET", "/v1/audit/entries"),
     ("GET", "/v1/audit/logs/eu-0/tile/0/000"),
 ];

@@ -31,6 +31,7 @@ const EXCEPTIONS: &[(&str, Option<&str>, &str)] = &[
     ("/v1/controls/exports/", None, "has keys and signatures that differ in each cluster, and no values"),
     ("/readyz", None, "has no caller"),
     ("/v1/endpoints", None, "has no caller"),
+    ("/v1/join", None, "has no caller"),
     ("/v1/openapi.json", None, "has no caller"),
     ("/v1/sessions", None, "begins or ends a session, with random challenges and tokens"),
     ("/v1/me/", None, "is about the caller's own credentials, with random challenges and secrets"),
@@ -55,6 +56,8 @@ const OF_OTHER_ROLES: &[&str] = &[
     "/v1/retention",
     "/v1/sites",
     "/v1/tickets",
+    "/v1/topology",
+    "/v1/trust",
 ];
 
 /// A linear congruential generator.

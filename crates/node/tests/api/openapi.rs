@@ -5,12 +5,13 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The operations that need no session. Each entry is a deliberate decision.
-const OPEN: [(&str, &str); 10] = [
+const OPEN: [(&str, &str); 11] = [
     ("get", "/healthz"),
     ("get", "/readyz"),
     ("get", "/v1/endpoints"),
     ("get", "/v1/openapi.json"),
     ("get", "/v1/sessions/oidc/providers"),
+    ("post", "/v1/join"),
     ("post", "/v1/sessions"),
     ("post", "/v1/sessions/oidc"),
     ("post", "/v1/sessions/oidc/options"),

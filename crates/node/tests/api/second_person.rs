@@ -5,6 +5,7 @@
 
 mod accounts;
 mod moves;
+mod topology;
 
 use crate::fixture::{Answer, DOCUMENT, runtime};
 use crate::globex::{ACCESSES, Globex, MARKER, STRICT};
@@ -48,6 +49,8 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("exports only with the caller's own right to records, and gives no right", &["/v1/subject-requests"]),
     ("signs a program off, and gives no right", &["/v1/releases"]),
     ("makes a node write files, which no route returns", &["/v1/backups", "/v1/keys/"]),
+    ("gives data to a machine, not a right to an account: see `topology`", &["/v1/join", "/v1/topology/"]),
+    ("replaces or revokes keys, which no route returns", &["/v1/trust/"]),
     ("acts only in the tenant of the probes", &["/v1/controls/setup", "/v1/controls/probes"]),
     ("decides which granted roles count, and grants none", &["/v1/registers/"]),
     ("stores an analysis or a report, and gives no right", &["/v1/bia"]),

@@ -39,6 +39,7 @@ pack![
     "registers.yml",
     "sip-logins.yml",
     "sites.yml",
+    "topology.yml",
     "transfers.yml"
 ];
 
@@ -78,6 +79,9 @@ runbooks!(
     "mass_deletion",
     "mass_deletion_by_service",
     "measure_broken",
+    "node_disk_readable",
+    "node_invited",
+    "node_join_refused",
     "notices_not_delivered",
     "one_ring_call_returned",
     "one_ring_calls",
@@ -92,6 +96,9 @@ runbooks!(
     "program_secret_ends",
     "reads_combined",
     "reads_outside_purpose",
+    "recovery_point_reached",
+    "region_fenced",
+    "region_forgotten",
     "register_due_soon",
     "register_overdue",
     "replication_refused",
@@ -132,6 +139,7 @@ runbooks!(
     "toll_fraud_tenant_cost",
     "toll_fraud_tenant_minutes",
     "toll_fraud_volume",
+    "topology_stalled",
     "transfer_refused",
     "workflow_bypassed"
 );

@@ -2,6 +2,7 @@
 
 use super::Records;
 use super::cursor::TABLE_SEPARATOR;
+use super::recovery_point::REMOTE_WAIT_MS;
 use api::ApiResult;
 use api::problem::{Missing, Problem};
 use api::types::{Durability, Durable, Who};
@@ -13,7 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The time that a write waits for other regions.
-const REMOTE_WAIT: Duration = Duration::from_secs(5);
+const REMOTE_WAIT: Duration = Duration::from_millis(REMOTE_WAIT_MS);
 
 impl Records {
     pub fn sign(&self, tenant: TenantId, vector: VersionVector) -> ApiResult<String> {
@@ -54,9 +55,14 @@ impl Records {
             return Ok(());
         }
         Box::pin(self.catch_up(tenant.id, Some(token))).await?;
-        let is_same = Box::pin(self.node.verified(&who.caller)).await?.account() == who.session.account()
-            && self.node.control().tenants.get(&tenant.id).is_some_and(|now| now.tables == tenant.tables);
+        let is_same = self.is_unchanged(who, tenant).await?;
         if is_same { Ok(()) } else { Err(Problem::Behind { missing, retry_after: RETRY_AFTER }) }
+    }
+
+    /// Returns whether the account and the tenant's tables are still those with which a write was authorised.
+    pub(super) async fn is_unchanged(&self, who: &Who, tenant: &Tenant) -> ApiResult<bool> {
+        Ok(Box::pin(self.node.verified(&who.caller)).await?.account() == who.session.account()
+            && self.node.control().tenants.get(&tenant.id).is_some_and(|now| now.tables == tenant.tables))
     }
 
     /// Returns the origins for which this node has fewer changes than `wanted`.
@@ -81,9 +87,23 @@ impl Records {
         }
     }
 
-    /// Waits until the requested number of other regions has made a change durable.
+    /// Waits until the requested number of other regions has made a change durable, or the tenant's recovery point
+    /// is kept.
     pub(super) async fn wait_durable(&self, tenant: &Tenant, stamp: Stamp, durability: Durability) -> Durable {
-        let Durability::Remote(count) = durability else { return Durable::AsAsked };
+        let count = match durability {
+            Durability::Remote(count) => count,
+            Durability::Region => {
+                let Some(guard) = self.guard(tenant) else { return Durable::AsAsked };
+                // Only the region that has made a change knows its exposure. Elsewhere one more copy is waited for.
+                if guard.limit_ms > 0
+                    && stamp.origin == self.node.region.origin()
+                    && let Some(durable) = Box::pin(self.confirm_guarded(tenant, stamp, guard.limit_ms)).await
+                {
+                    return durable;
+                }
+                1
+            }
+        };
         let (data, deadline) = (self.node.data_of(tenant.id), Instant::now() + REMOTE_WAIT);
         let (machine, partition) = (&data.machine, self.node.partition_of(tenant.id));
         // The change may have been made in another region than this one.

@@ -136,7 +136,10 @@ impl Records {
     }
 
     /// Waits until the loss of this region would take less than the limit's worth of changes, up to a committed one.
-    pub(super) async fn confirm_guarded(&self, tenant: &Tenant, stamp: Stamp, limit_ms: u64) -> Durable {
+    /// Returns `None` if the partition has left this node meanwhile.
+    pub(super) async fn confirm_guarded(&self, tenant: &Tenant, stamp: Stamp, limit_ms: u64) -> Option<Durable> {
+        let (machine, group) = (&self.node.data_of(tenant.id).machine, self.node.group_of(tenant.id));
+        let has_left = || !self.node.serves(tenant.id) || self.node.group_of(tenant.id) != group;
         let is_within = || {
             self.last_change(tenant) >= stamp.sequence
                 && self.exposure_ms(tenant, stamp.sequence, limit_ms).is_some_and(|age_ms| age_ms < limit_ms)
@@ -145,11 +148,11 @@ impl Records {
         written.raise(stamp.origin, stamp.sequence);
         // This makes a follower learn of the commit at once.
         self.node.has_seen(tenant.id, &written, SEEN_WAIT).await;
-        if until(&self.node.data_of(tenant.id).machine, Duration::from_millis(REMOTE_WAIT_MS), is_within).await {
-            return Durable::AsAsked;
+        if until(machine, Duration::from_millis(REMOTE_WAIT_MS), || has_left() || is_within()).await {
+            return (!has_left()).then_some(Durable::AsAsked);
         }
         self.count_guarded("unconfirmed");
-        Durable::Locally
+        Some(Durable::Locally)
     }
 
     /// Returns the sequence number of this region's last change in the tenant's partition.

@@ -1,0 +1,165 @@
+//! Conditions on the topology: copies, running changes, removed nodes and certificates.
+
+use super::outcome::date;
+use crate::condition::{Condition, Facts, Finding, Test};
+use model::duration::DAY_MS;
+use model::register::safeguard;
+use model::topology::{COPIES, KeyDestruction, NodeState, RegionState};
+use model::{NodeId, Tenant, Topology};
+use std::collections::BTreeSet;
+
+/// The time that a change may take. One that makes no progress raises an alert much earlier.
+const CHANGE_MS_MAX: u64 = DAY_MS;
+/// The time within which the disk of a node that could not destroy its key has to be destroyed.
+const DISPOSAL_MS_MAX: u64 = 30 * DAY_MS;
+
+pub(crate) const ALL: &[Condition] = &[
+    Condition {
+        name: "copies",
+        holds: "The layout gives each group three copies in different racks, as far as its region has nodes and racks.",
+        next: "Run `holdfast cluster rebalance`.",
+        test: Test::Cluster(|facts| copies(&facts.control.topology)),
+    },
+    Condition {
+        name: "topology-settled",
+        holds: "No change of the topology has run for more than a day, and no region is fenced.",
+        next: "See what `holdfast cluster nodes` waits for, and mend it or cancel the change. Unfence or forget a \
+               fenced region.",
+        test: Test::Cluster(|facts| settled(&facts.control.topology, facts.now_ms)),
+    },
+    Condition {
+        name: "removed-nodes",
+        holds: "Every removed node has destroyed its key, or a person has recorded the destruction of its disk.",
+        next: "Destroy the disk, and run `holdfast cluster record-destruction NODE --evidence TEXT`.",
+        test: Test::Cluster(|facts| removed_nodes(&facts.control.topology, facts.now_ms)),
+    },
+    Condition {
+        name: "certificates-renew",
+        holds: "The cluster has an authority that renews the nodes' certificates, and knows the key of each node.",
+        next: "Run `holdfast cluster adopt`, and start the nodes that are down.",
+        test: Test::Cluster(|facts| renewal(&facts.control.topology)),
+    },
+    Condition {
+        name: "recovery-point",
+        holds: "A tenant that has chosen to enforce its recovery point has two regions that serve.",
+        next: "Give the tenant another region with `holdfast tenants move`: until then its writes are refused.",
+        test: Test::Tenant(recovery_point),
+    },
+];
+
+/// Returns the number of failure domains of some nodes. A node without a rack is one of its own.
+fn domains(topology: &Topology, nodes: &[NodeId]) -> usize {
+    let racks: Vec<&String> = nodes.iter().filter_map(|node| topology.members.get(node)?.rack.as_ref()).collect();
+    nodes.len() - racks.len() + racks.iter().collect::<BTreeSet<_>>().len()
+}
+
+fn copies(topology: &Topology) -> Finding {
+    let mut least = None;
+    for ((region, group), voters) in topology.layout.replicas.iter().filter(|((of, _), _)| topology.is_serving(*of)) {
+        let mut active = topology.nodes_in(*region);
+        active.retain(|node| topology.state_of(*node) == Some(NodeState::Active));
+        let name = || format!("group {} of {}", group.get(), topology.region_name(*region));
+        if voters.len() < active.len().min(COPIES) {
+            return Finding::failed(format!("{} has {} copies", name(), voters.len()));
+        }
+        if domains(topology, voters) < domains(topology, &active).min(COPIES) {
+            return Finding::failed(format!("copies of {} share a rack", name()));
+        }
+        least = least.into_iter().chain([voters.len()]).min();
+    }
+    match least {
+        Some(count) => Finding::passed(format!("copies of each group in each region: at least {count}")),
+        None => Finding::missing("no region serves"),
+    }
+}
+
+fn settled(topology: &Topology, now_ms: u64) -> Finding {
+    let mut states = topology.regions.iter();
+    if let Some((region, _)) = states.find(|(_, state)| matches!(state, RegionState::Fenced { .. })) {
+        return Finding::failed(format!("region {} is fenced", topology.region_name(*region)));
+    }
+    // The title of a change may name a tenant.
+    match topology.running.as_ref().filter(|running| now_ms.saturating_sub(running.began_ms) > CHANGE_MS_MAX) {
+        Some(running) => Finding::failed(format!("change {} has run since {}", running.id, date(running.began_ms))),
+        None => Finding::passed("no change is overdue, and no region is fenced"),
+    }
+}
+
+fn removed_nodes(topology: &Topology, now_ms: u64) -> Finding {
+    let all = &topology.former_nodes;
+    let readable = all.values().filter(|node| !node.destruction.as_ref().is_some_and(KeyDestruction::is_effective));
+    let Some(oldest) = readable.min_by_key(|node| node.removed_ms) else {
+        return Finding::passed(format!("removed nodes: {}, none without a record of destruction", all.len()));
+    };
+    let detail = format!("{} was removed on {}, and its disk may be readable", oldest.name, date(oldest.removed_ms));
+    let is_overdue = now_ms.saturating_sub(oldest.removed_ms) > DISPOSAL_MS_MAX;
+    if is_overdue { Finding::failed(detail) } else { Finding::missing(detail) }
+}
+
+fn renewal(topology: &Topology) -> Finding {
+    let trust = &topology.trust;
+    if trust.online.is_empty() {
+        return Finding::missing("the cluster has no online authority, so certificates are renewed by hand");
+    }
+    match topology.members.keys().find(|node| !trust.keys.contains_key(node) && !trust.revoked.contains(node)) {
+        Some(node) => Finding::missing(format!("the key of {} is not known yet", topology.node_name(*node))),
+        None => Finding::passed("the cluster has an online authority, and the key of each node"),
+    }
+}
+
+fn recovery_point(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
+    let Some(choice) = facts.control.safeguard(tenant.id, safeguard::RECOVERY_POINT) else {
+        return Finding::passed("not chosen: writes go on however far the other regions lag");
+    };
+    match tenant.allowed_regions.iter().filter(|region| facts.control.topology.is_serving(**region)).count() {
+        0 | 1 => Finding::failed("no second region serves, so writes are refused"),
+        _ => Finding::passed(format!("enforced, in the mode `{}`", choice.field("mode"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use api::types::CheckState::{Failed, Missing, Passed};
+    use model::cluster::Cluster;
+    use model::topology::FormerNode;
+
+    fn four_nodes() -> Topology {
+        let head = "name = 'test'\nenvironment = 'development'\npartitions = 1\ngroups = 1\ndetection_shards = 1\n\
+                    [[regions]]\nid = 1\nname = 'eu'\n";
+        let node = |id: u64| {
+            let addresses = format!("link = 'n{id}:1'\napi = 'n{id}:2'\nmetrics = 'n{id}:3'");
+            format!("[[regions.nodes]]\nid = {id}\nname = 'n{id}'\n{addresses}\n")
+        };
+        Topology::seed(&Cluster::parse(&[head.to_owned(), [1, 2, 3, 4].map(node).concat()].concat()).unwrap())
+    }
+
+    #[test]
+    fn too_few_copies_fail_and_so_does_a_shared_rack_while_another_is_free() {
+        let state = |racks: [&str; 4], voters: &[u64]| {
+            let mut topology = four_nodes();
+            for (member, rack) in topology.members.values_mut().zip(racks) {
+                member.rack = Some(rack.to_owned()).filter(|rack| !rack.is_empty());
+            }
+            *topology.layout.replicas.values_mut().next().unwrap() = voters.iter().copied().map(NodeId::new).collect();
+            copies(&topology).state
+        };
+        assert_eq!([state([""; 4], &[1, 2, 3]), state([""; 4], &[1, 2])], [Passed, Failed]);
+        let three = ["a", "a", "b", "c"];
+        assert_eq!([state(three, &[1, 3, 4]), state(three, &[1, 2, 3])], [Passed, Failed]);
+        assert_eq!(state(["a", "a", "b", "b"], &[1, 2, 3]), Passed);
+    }
+
+    #[test]
+    fn a_removed_node_needs_a_destroyed_key_or_disk() {
+        let state = |destruction, now_ms| {
+            let mut topology = four_nodes();
+            let former = FormerNode { name: "n9".into(), region: "eu".into(), removed_ms: 0, destruction };
+            topology.former_nodes.insert(NodeId::new(9), former);
+            removed_nodes(&topology, now_ms).state
+        };
+        let reported = |keys: Vec<String>| Some(KeyDestruction::Reported { at_ms: 0, keys });
+        assert_eq!([state(None, DAY_MS), state(None, 31 * DAY_MS)], [Missing, Failed]);
+        assert_eq!([state(reported(vec!["k".into()]), 0), state(reported(Vec::new()), 0)], [Passed, Missing]);
+    }
+}
