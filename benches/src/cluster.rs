@@ -45,10 +45,22 @@ pub struct Lab {
 impl Lab {
     /// Creates a cluster in `folder`, without starting it.
     pub fn init(binary: &Path, folder: &Path, regions: &str, nodes: u16, rules: Option<&Path>) -> Result<Self> {
+        Self::with_groups(binary, folder, regions, nodes, rules, GROUPS)
+    }
+
+    /// Like [`Lab::init`], with another number of Raft groups.
+    pub fn with_groups(
+        binary: &Path,
+        folder: &Path,
+        regions: &str,
+        nodes: u16,
+        rules: Option<&Path>,
+        groups: u16,
+    ) -> Result<Self> {
         let mut init = Command::new(binary);
         init.arg("init").arg(folder).args(["--name", "bench", "--environment", "development", "--base-port", "0"]);
         init.args(["--regions", regions, "--nodes", &nodes.to_string()]);
-        init.args(["--groups", &GROUPS.to_string(), "--partitions", &PARTITIONS.to_string(), "--json"]);
+        init.args(["--groups", &groups.to_string(), "--partitions", &PARTITIONS.to_string(), "--json"]);
         match rules {
             Some(rules) => init.arg("--rules").arg(rules),
             None => init.arg("--no-rules"),
@@ -129,7 +141,30 @@ impl Lab {
         self.ready().await
     }
 
-    async fn ready(&mut self) -> Result<()> {
+    /// Writes the folder of a new node with its token, and starts it.
+    pub fn join(&mut self, name: &str, token: &str) -> Result<()> {
+        let (folder, mut join) = (self.folder_of(name), Command::new(&self.binary));
+        join.args(["join", token, "--folder"]).arg(&folder).arg("--like").arg(self.first("node.toml"));
+        let joined = join.output().with_context(|| self.binary.display().to_string())?;
+        ensure!(joined.status.success(), "holdfast join: {}", String::from_utf8_lossy(&joined.stderr));
+        self.description = Cluster::parse(&std::fs::read_to_string(folder.join("cluster.toml"))?)?;
+        let arguments = ["start".to_owned(), "--config".to_owned(), folder.join("node.toml").display().to_string()];
+        self.servers.push(Server::start(name, &self.binary, &arguments, &self.folder.join(format!("{name}.log")))?);
+        Ok(())
+    }
+
+    /// Returns the folder of a node.
+    pub fn folder_of(&self, node: &str) -> PathBuf {
+        self.folder.join("nodes").join(node)
+    }
+
+    /// Fails if a node has ended by itself.
+    pub fn check(&mut self) -> Result<()> {
+        self.servers.iter_mut().try_for_each(Server::check)
+    }
+
+    /// Waits until all nodes are ready.
+    pub async fn ready(&mut self) -> Result<()> {
         let deadline = Instant::now() + READY_WITHIN;
         for (_, node) in self.description.nodes() {
             let url = format!("http://{}/readyz", node.metrics);

@@ -22,6 +22,7 @@ mod report;
 mod shares;
 mod spin;
 mod tenancy;
+mod topology;
 mod train;
 mod wire;
 mod ycsb;
@@ -104,6 +105,9 @@ struct Arguments {
     /// Duration of the load while the lag of detection is measured.
     #[arg(long, default_value_t = 600.0)]
     lag_seconds: f64,
+    /// The megabytes of the tenant that is moved, one cluster for each. Default: 100,1000; 1,10 with --quick.
+    #[arg(long, value_name = "MB", value_delimiter = ',')]
+    move_mb: Vec<f64>,
     /// The detection rules that nodes evaluate on their audit log.
     #[arg(long, default_value = "cluster/rules")]
     rules: PathBuf,
@@ -166,6 +170,8 @@ enum Part {
     Index,
     /// The workloads of YCSB, with etcd in turn.
     Ycsb,
+    /// The records of each node after three have become six, and the cost of moves to clients.
+    Topology,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -260,17 +266,7 @@ async fn parts(arguments: &Arguments, binary: &Path, home: &tempfile::TempDir, r
     let watched = (!arguments.no_rules).then_some(rules.as_path());
     if wanted(Part::Detection) {
         say("detection: on one thread");
-        let packs = arguments.sigma_rules.clone().zip(arguments.sigma_events.clone());
-        let beside = arguments.rsigma || arguments.rsigma_agree;
-        let asked = detection::Asked {
-            rules: rules.clone(),
-            events: if arguments.quick { 50_000 } else { 200_000 },
-            quick: arguments.quick,
-            packs: packs.map(|(rules, events)| detection::Packs { rules, events }),
-            beside: if beside { Some(cache()?) } else { None },
-            agree: arguments.rsigma_agree,
-        };
-        report.detection = Some(tokio::task::spawn_blocking(move || detection::run(&asked)).await??);
+        report.detection = Some(run_detection(arguments, &rules).await?);
     }
     if wanted(Part::Idle) {
         say("idle: three regions of three nodes");
@@ -291,6 +287,12 @@ async fn parts(arguments: &Arguments, binary: &Path, home: &tempfile::TempDir, r
         say("lag: detection under a full load of reads");
         let seconds = if arguments.quick { 20.0 } else { arguments.lag_seconds };
         report.lag = Some(lag::run(binary, &home.path().join("lag"), &rules, &report.plan, seconds).await?);
+    }
+    if wanted(Part::Topology) {
+        say("topology: three nodes become six, and a tenant's partition and replica move");
+        let (sizes_mb, quick, seconds) = (arguments.move_mb.as_slice(), arguments.quick, arguments.seconds);
+        let asked = topology::Asked { binary, rules: watched, sizes_mb, quick, seconds };
+        report.topology = Some(topology::run(asked, home.path()).await?);
     }
     let _spinners = if arguments.spinners { Some(spin::Spinners::start()?) } else { None };
     if wanted(Part::Remote) {
@@ -324,6 +326,20 @@ async fn parts(arguments: &Arguments, binary: &Path, home: &tempfile::TempDir, r
         compare(arguments, binary, home.path(), watched, &operations, &mut report).await?;
     }
     publish(arguments, &report)
+}
+
+async fn run_detection(arguments: &Arguments, rules: &Path) -> Result<detection::Detection> {
+    let packs = arguments.sigma_rules.clone().zip(arguments.sigma_events.clone());
+    let beside = arguments.rsigma || arguments.rsigma_agree;
+    let asked = detection::Asked {
+        rules: rules.to_owned(),
+        events: if arguments.quick { 50_000 } else { 200_000 },
+        quick: arguments.quick,
+        packs: packs.map(|(rules, events)| detection::Packs { rules, events }),
+        beside: if beside { Some(cache()?) } else { None },
+        agree: arguments.rsigma_agree,
+    };
+    tokio::task::spawn_blocking(move || detection::run(&asked)).await?
 }
 
 /// Runs all workloads of YCSB, with the products in turn.
@@ -474,6 +490,7 @@ fn empty(arguments: &Arguments) -> Report {
         fairness: None,
         shares: Vec::new(),
         lag: None,
+        topology: None,
         index: Vec::new(),
         ycsb: Vec::new(),
         ycsb_clients: arguments.ycsb_clients,

@@ -52,6 +52,8 @@ pub struct Report {
     pub shares: Vec<Share>,
     /// The measurement of detection's lag.
     pub lag: Option<crate::lag::Lag>,
+    /// The measurements of more nodes and of moves.
+    pub topology: Option<crate::topology::Topology>,
     /// The measurements of tables with and without an index.
     pub index: Vec<IndexCost>,
     /// The outcomes of the YCSB workloads.
@@ -178,6 +180,9 @@ impl Report {
         }
         if let Some(lag) = &self.lag {
             lag.write_table(out)?;
+        }
+        if let Some(topology) = &self.topology {
+            topology.write_tables(out)?;
         }
         if !self.shares.is_empty() {
             shares::write_table(out, &self.shares)?;
