@@ -148,3 +148,17 @@ tests:
           - exp_labels: {severity: critical, region: eu}
             exp_annotations:
               summary: "What region eu wrote in the last 15m 0s is in no backup: `holdfast backups status` says why"
+  - name: a change of the topology that stalls, and is cancelled
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_topology_change_stalled{job="holdfast", instance="eu-1", region="eu"}', values: '0x9 1x4 0x5'}
+      - {series: 'holdfast_topology_change_stalled{job="holdfast", instance="eu-2", region="eu"}', values: '0x20'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: HoldfastChangeStalled, exp_alerts: []}
+      - eval_time: 12m
+        alertname: HoldfastChangeStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: holdfast}
+            exp_annotations:
+              summary: "A change of the topology has stalled: `holdfast cluster nodes` says what it waits for"
+      - {eval_time: 17m, alertname: HoldfastChangeStalled, exp_alerts: []}

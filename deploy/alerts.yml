@@ -29,6 +29,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Group {{ $labels.group }} keeps changing its leader, last to nodes of {{ $labels.region }}: look at disks, load and network"
+      - alert: HoldfastChangeStalled
+        # The leader of the control group sets it after ten minutes without progress.
+        expr: max by (job) (holdfast_topology_change_stalled) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "A change of the topology has stalled: `holdfast cluster nodes` says what it waits for"
       - alert: HoldfastNodeRestarts
         # A full or failing disk ends the process, and so does every other fatal error.
         expr: changes(holdfast_start_time_seconds[30m]) > 2
