@@ -14,11 +14,8 @@ pub mod doors;
 pub mod drill;
 pub mod fault;
 pub mod firewall;
-pub mod history;
 pub mod lock;
-pub mod measure;
 pub mod network;
-pub mod phase;
 pub mod place;
 pub mod probe;
 pub mod process;
@@ -31,3 +28,5 @@ pub mod tenancy;
 pub mod upgrade;
 pub mod verdict;
 pub mod workload;
+
+pub use audit::recovery::{history, measure, phase};

@@ -10,7 +10,7 @@ use crate::host::{certificates, cluster, dev, init, keys, root_key, start};
 use crate::incidents::{commands as incidents, escalation, mutes, notifications, soc, tickets};
 use crate::security::blocks;
 use crate::security::{alerts, audit, detection, events, pipeline, rules, searches};
-use crate::{access, backups::zone, released};
+use crate::{access, backups::zone, drill, released};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -146,6 +146,8 @@ enum Command {
     Releases(Connected<releases::Command>),
     /// Check the business impact analysis against the cluster, import drills, and write firewall rules.
     Bia(Connected<bia::Command>),
+    /// Inject faults into a staging cluster under load, and measure its recovery.
+    Drill(drill::Options),
     /// Print the completion script for a shell.
     Completions {
         /// The shell.
@@ -178,8 +180,9 @@ pub fn parse(line: Vec<OsString>) -> Result<clap::ArgMatches, clap::Error> {
 pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
     let command = parse(line).and_then(|parsed| Command::from_arg_matches(&parsed));
     let command = command.unwrap_or_else(|error| error.exit());
-    if !matches!(command, Command::Start(_) | Command::Dev(_)) {
+    if !matches!(command, Command::Start(_) | Command::Dev(_) | Command::Drill(_)) {
         // A command ends silently when the reader of its output is gone, as with `head`. Sockets raise no signal.
+        // A drill must live to heal its fault.
         let always = Arc::new(AtomicBool::new(true));
         signal_hook::flag::register_conditional_default(signal_hook::consts::SIGPIPE, always)?;
     }
@@ -232,6 +235,7 @@ pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
         Command::Subjects(on) => block_on(subjects::run(&on.remote, on.command)),
         Command::Releases(on) => block_on(releases::run(&on.remote, on.command)),
         Command::Bia(on) => block_on(bia::run(&on.remote, on.command)),
+        Command::Drill(options) => block_on(drill::run(&options)),
         Command::Deliveries(list) => block_on(deliveries::run(list)),
         Command::Completions { shell } => {
             clap_complete::generate(shell, &mut Command::command(), "holdfast", &mut std::io::stdout());

@@ -7,7 +7,7 @@
 //! - `released` translates the spellings of earlier releases, so that no other module knows them.
 //!
 //! Each folder has the commands under one heading of `holdfast --help`; `connection` and `terminal` serve them all.
-//! `topology` has the changes of nodes and regions, for `cluster` and `tenants`.
+//! `topology` has the changes of nodes and regions, for `cluster` and `tenants`; `drill` is one command.
 
 mod access;
 mod accounts;
@@ -17,6 +17,7 @@ mod command;
 mod connection;
 mod controls;
 mod data;
+mod drill;
 mod host;
 mod incidents;
 #[cfg(test)]

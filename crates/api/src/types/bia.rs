@@ -78,6 +78,21 @@ pub struct NewDrills {
     pub reports: Vec<String>,
 }
 
+/// Access to the tenant in which drills write.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DrillAccess {
+    /// The name of the tenant.
+    pub tenant: String,
+    /// Its table, which has the text field `value`.
+    pub table: String,
+    /// The Raft group that has the tenant in the responding node's region.
+    pub group: String,
+    /// The secret of its service account. It works from the caller's address only, and ends all earlier ones.
+    pub secret: String,
+    /// The time at which the secret expires, in Unix milliseconds.
+    pub expires_ms: u64,
+}
+
 /// The latest drill of each scenario.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DrillList {

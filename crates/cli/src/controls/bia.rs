@@ -117,6 +117,11 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     Ok(())
 }
 
+/// Returns the applied analysis.
+pub async fn applied(client: &Client) -> Result<Bia> {
+    Ok(Bia::parse(&get(client, "/v1/bia").await?.read::<BiaView>()?.text)?)
+}
+
 /// Gets a resource that exists only once an analysis is applied.
 async fn get(client: &Client, path: &str) -> Result<Response> {
     match client.get(path).await {
@@ -219,7 +224,7 @@ fn differences(diff: BiaDiff) -> String {
     show::table_or("The analysis and the cluster agree.", ["subject", "name", "difference"], rows)
 }
 
-fn drills(all: DrillList) -> String {
+pub fn drills(all: DrillList) -> String {
     let row = |DrillView { report, rto_target_ms, rpo_target_ms, is_met }: DrillView| {
         let result = match (is_met, rto_target_ms) {
             (true, _) => "met",

@@ -2,10 +2,10 @@
 //!
 //! A phase of fixed length would call a recovery unproven for which the target still allows time.
 
-use crate::history::Operation;
-use crate::measure::{self, Baseline, Recovery, Window};
-use crate::verdict::{Verdict, recovery_time};
-use audit::bia::Target;
+use crate::bia::Target;
+use crate::recovery::history::Operation;
+use crate::recovery::measure::{self, Baseline, Recovery, Window};
+use crate::recovery::verdict::{Verdict, recovery_time};
 
 /// The most by which a phase lasts longer than planned. Some targets allow hours.
 const OVERTIME_MAX_US: u64 = 60_000_000;
@@ -55,8 +55,8 @@ impl Clients {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::made::operation;
-    use crate::history::{Act, Outcome};
+    use crate::recovery::history::made::operation;
+    use crate::recovery::history::{Act, Outcome};
     use std::ops::Range;
 
     const MS: u64 = 1_000;

@@ -166,13 +166,12 @@ impl Tally {
     }
 }
 
-#[cfg(test)]
-pub(crate) mod made {
-    //! Short constructors of operations for tests.
+pub mod made {
+    //! Short constructors of operations for the tests of measurements and checkers.
 
     use super::*;
 
-    pub(crate) fn operation(act: Act, invoked_us: u64, completed_us: u64, outcome: Outcome) -> Operation {
+    pub fn operation(act: Act, invoked_us: u64, completed_us: u64, outcome: Outcome) -> Operation {
         Operation {
             act,
             home: 0,
@@ -185,16 +184,16 @@ pub(crate) mod made {
             error: None,
         }
     }
-    pub(crate) fn write(value: u64, invoked_us: u64, completed_us: u64) -> Operation {
+    pub fn write(value: u64, invoked_us: u64, completed_us: u64) -> Operation {
         operation(Act::RegisterWrite { key: "r".into(), value }, invoked_us, completed_us, Outcome::Ok)
     }
-    pub(crate) fn lost_write(value: u64, invoked_us: u64) -> Operation {
+    pub fn lost_write(value: u64, invoked_us: u64) -> Operation {
         operation(Act::RegisterWrite { key: "r".into(), value }, invoked_us, invoked_us + 5, Outcome::Unknown)
     }
-    pub(crate) fn read(value: Option<u64>, invoked_us: u64, completed_us: u64) -> Operation {
+    pub fn read(value: Option<u64>, invoked_us: u64, completed_us: u64) -> Operation {
         operation(Act::RegisterRead { key: "r".into(), value }, invoked_us, completed_us, Outcome::Ok)
     }
-    pub(crate) fn create(key: &str, completed_us: u64, outcome: Outcome) -> Operation {
+    pub fn create(key: &str, completed_us: u64, outcome: Outcome) -> Operation {
         operation(Act::Create { key: key.into() }, completed_us.saturating_sub(1), completed_us, outcome)
     }
 }

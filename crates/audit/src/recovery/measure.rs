@@ -3,7 +3,7 @@
 //! Sessions that move between regions do not count: their reads must wait until the region has caught up, which is not
 //! a fault.
 
-use crate::history::{Act, Operation, Tally};
+use crate::recovery::history::{Act, Operation, Tally};
 use serde::Serialize;
 use std::ops::Range;
 
@@ -166,8 +166,8 @@ pub fn loss(missing: &[&Operation], fault_us: u64) -> Loss {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Outcome;
-    use crate::history::made::{create, operation};
+    use crate::recovery::history::Outcome;
+    use crate::recovery::history::made::{create, operation};
 
     const MS: u64 = 1_000;
 

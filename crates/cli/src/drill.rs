@@ -1,0 +1,117 @@
+//! `holdfast drill`: injects faults into a cluster that exists, and measures the recovery against the analysis.
+//!
+//! `plan` reads the operator's file, `outage` and `corruption` each run one drill on a `stage` under `load`, and
+//! `report` writes its `outcome`. A drill must never run in production, write outside the tenant of drills, or end
+//! without having tried to heal its fault.
+
+mod commands;
+mod corruption;
+mod load;
+mod outage;
+mod outcome;
+mod plan;
+mod plot;
+mod report;
+mod stage;
+
+use crate::connection::{Client, Remote};
+use crate::controls::bia;
+use crate::terminal::show::{list, plain};
+use anyhow::{Context as _, Result, ensure};
+use api::types::{ClusterStatus, DrillList, NewDrills, NodeList};
+use audit::bia::{Asset, Bia, Disruption};
+use audit::recovery::verdict::Verdict;
+use commands::{Interrupt, say};
+use plan::{Drill, Plan};
+use report::Report;
+use stage::Stage;
+use std::path::PathBuf;
+
+const DRILLS: &str = "/v1/bia/drills";
+
+#[derive(clap::Args)]
+#[command(after_help = "Examples:\n  \
+    holdfast drill plan.toml --dry-run\n  \
+    holdfast drill plan.toml process-kill gray --out reports")]
+pub struct Options {
+    /// The plan, with the commands that inject and heal each fault.
+    plan: PathBuf,
+    /// The drills to run. Default: all of the plan.
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    /// Print the commands, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// The folder for the reports; created if it does not exist.
+    #[arg(long, value_name = "FOLDER", default_value = "drills")]
+    out: PathBuf,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+pub async fn run(options: &Options) -> Result<()> {
+    let path = || options.plan.display().to_string();
+    let plan = Plan::parse(&std::fs::read_to_string(&options.plan).with_context(path)?).with_context(path)?;
+    let drills = plan.select(&options.names)?;
+    let admin = options.remote.connect().await?.discover().await;
+    let status: ClusterStatus = admin.read(stage::STATUS).await?;
+    check_cluster(&plan, &status)?;
+    let bia = bia::applied(&admin).await?;
+    let assets = drills.iter().map(|drill| asset(&bia, drill)).collect::<Result<Vec<_>>>()?;
+    if options.dry_run {
+        return show(&admin, &status, &drills).await;
+    }
+    std::fs::create_dir_all(&options.out).with_context(|| options.out.display().to_string())?;
+    let (mut interrupt, mut unmet) = (Interrupt::listen()?, Vec::new());
+    for (drill, asset) in drills.into_iter().zip(assets) {
+        say(&format!("Drill {}", drill.name));
+        let target = bia.asset_target(asset, drill.disruption);
+        let stage = interrupt.unless(Stage::set(&admin, drill, plan.load, target)).await?;
+        let outcome = match drill.disruption {
+            Disruption::LogicalCorruption => interrupt.unless(corruption::run(&stage)).await?,
+            _ => outage::run(&stage, &mut interrupt).await?,
+        };
+        let report = Report { status: &status, stage: &stage, owner: &asset.owner, outcome: &outcome };
+        let (file, json) = report.write(&options.out)?;
+        say(&format!("  {}: see {}", outcome.verdict, file.with_extension("md").display()));
+        let stored = admin.post(DRILLS, &NewDrills { reports: vec![json] }).await;
+        stored.with_context(|| format!("not stored: run `holdfast bia drills import {}`", file.display()))?;
+        unmet.extend((outcome.verdict != Verdict::Met).then(|| format!("{} is {}", drill.name, outcome.verdict)));
+    }
+    options.remote.print(&admin.get(DRILLS).await?, |all: DrillList| bia::drills(all))?;
+    ensure!(unmet.is_empty(), "{}", list(&unmet));
+    Ok(())
+}
+
+fn check_cluster(plan: &Plan, status: &ClusterStatus) -> Result<()> {
+    let name = plain(&status.cluster);
+    let environment = status.environment.as_deref();
+    let environment = environment.context("the node does not state its environment: upgrade all nodes first")?;
+    ensure!(environment != "production", "{name} is a production cluster: drills run in staging");
+    ensure!(plan.cluster == status.cluster, "the plan is for the cluster {}, and this is {name}", plan.cluster);
+    Ok(())
+}
+
+fn asset<'a>(bia: &'a Bia, drill: &Drill) -> Result<&'a Asset> {
+    let missing = || format!("{}: the applied analysis has no asset '{}'", drill.name, drill.asset);
+    bia.asset(&drill.asset).with_context(missing)
+}
+
+async fn show(admin: &Client, status: &ClusterStatus, drills: &[&Drill]) -> Result<()> {
+    let NodeList { nodes, .. } = admin.read(stage::NODES).await?;
+    for drill in drills {
+        println!("{}: {} in {}", drill.name, drill.disruption, drill.region);
+        let struck = stage::choose(drill, &nodes, status, None)?;
+        if drill.disruption == Disruption::LogicalCorruption {
+            println!("  damages its own records, and restores them from the backups: {:?}", drill.backups);
+        } else if drill.node.is_none() && !drill.strikes_region() {
+            println!("  strikes the leader of the drill's tenant, for example:");
+        }
+        for (step, templates) in [("inject", &drill.inject), ("heal", &drill.heal)] {
+            for words in struck.iter().flat_map(|node| commands::fill(templates, node, &nodes)) {
+                println!("  {step} {words:?}");
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,167 @@
+//! The plan of drills, as the operator writes it.
+
+use anyhow::{Context as _, Result, bail, ensure};
+use audit::bia::Disruption;
+use model::duration::{self, MINUTE_MS};
+use serde::Deserialize;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The highest load, in writes per second.
+const RATE_MAX: u32 = 2_000;
+/// The longest duration in a plan, so that a drill ends before its secret does.
+const SPAN_MS_MAX: u64 = 20 * MINUTE_MS;
+/// The shortest baseline. Its first second does not count, because the clients still connect.
+const BASELINE_MIN: Duration = Duration::from_secs(2);
+/// The default time for which the service must keep its level. With less, a report is marked as short.
+pub const CLEAN: Duration = Duration::from_secs(30);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Plan {
+    /// The name of the cluster whose machines the commands reach.
+    pub cluster: String,
+    #[serde(default)]
+    pub load: Pace,
+    drill: Vec<Drill>,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Pace {
+    /// Writes per second, over all nodes.
+    pub rate: u32,
+    /// The time before the fault.
+    pub baseline: Span,
+    /// The time for which the service must keep its level to count as recovered.
+    pub clean: Span,
+    /// The time after which a client tries the next node.
+    pub attempt: Span,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Drill {
+    pub name: String,
+    pub disruption: Disruption,
+    /// The asset whose targets count.
+    pub asset: String,
+    pub region: String,
+    /// The node to strike, instead of the leader of the drill's tenant.
+    pub node: Option<String>,
+    /// Commands, each a list of arguments. They run once for each struck node.
+    #[serde(default)]
+    pub inject: Vec<Vec<String>>,
+    #[serde(default)]
+    pub heal: Vec<Vec<String>>,
+    /// The least time until the fault is healed.
+    #[serde(default)]
+    pub hold: Span,
+    /// The time limit of each command, and of each wait for the nodes or a backup.
+    #[serde(default = "default_limit")]
+    pub limit: Span,
+    /// The options of `holdfast restore tables` that locate and open the region's backups.
+    #[serde(default)]
+    pub backups: Vec<String>,
+}
+
+/// A duration of at most [`SPAN_MS_MAX`].
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(try_from = "String")]
+pub struct Span(pub Duration);
+
+impl TryFrom<String> for Span {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        match duration::parse(&text).map_err(|error| error.to_string())? {
+            ms @ 1..=SPAN_MS_MAX => Ok(Self(Duration::from_millis(ms))),
+            _ => Err(format!("expected more than 0, and at most {}", duration::format(SPAN_MS_MAX))),
+        }
+    }
+}
+
+impl Default for Pace {
+    fn default() -> Self {
+        let (baseline, attempt) = (Span(Duration::from_secs(30)), Span(Duration::from_secs(1)));
+        Self { rate: 100, baseline, clean: Span(CLEAN), attempt }
+    }
+}
+
+const fn default_limit() -> Span {
+    Span(Duration::from_secs(300))
+}
+
+impl Plan {
+    pub fn parse(text: &str) -> Result<Self> {
+        let plan: Self = toml::from_str(text)?;
+        ensure!((1..=RATE_MAX).contains(&plan.load.rate), "load.rate: expected 1 to {RATE_MAX}");
+        ensure!(plan.load.baseline.0 >= BASELINE_MIN, "load.baseline: expected at least {BASELINE_MIN:?}");
+        let mut names = BTreeSet::new();
+        for drill in &plan.drill {
+            drill.check().with_context(|| format!("drill '{}'", drill.name))?;
+            ensure!(names.insert(drill.name.clone()), "two drills have the name '{}'", drill.name);
+        }
+        ensure!(!names.is_empty(), "the plan has no [[drill]]");
+        Ok(plan)
+    }
+
+    /// Returns the drills with these names, or all.
+    pub fn select(&self, names: &[String]) -> Result<Vec<&Drill>> {
+        if let Some(unknown) = names.iter().find(|name| self.drill.iter().all(|drill| drill.name != **name)) {
+            let known: Vec<&str> = self.drill.iter().map(|drill| drill.name.as_str()).collect();
+            bail!("the plan has no drill '{unknown}': it has {}", known.join(", "));
+        }
+        Ok(self.drill.iter().filter(|drill| names.is_empty() || names.contains(&drill.name)).collect())
+    }
+}
+
+impl Drill {
+    pub const fn strikes_region(&self) -> bool {
+        matches!(self.disruption, Disruption::RegionIsolated | Disruption::RegionDestroyed)
+    }
+
+    fn check(&self) -> Result<()> {
+        // It is also the name of the report's files.
+        model::schema::check_name(&self.name)?;
+        ensure!(self.node.is_none() || !self.strikes_region(), "it strikes a whole region: remove `node`");
+        ensure!(!self.inject.iter().chain(&self.heal).any(Vec::is_empty), "a command is empty");
+        if self.disruption == Disruption::LogicalCorruption {
+            ensure!(self.inject.is_empty() && self.heal.is_empty(), "it does its own damage: remove its commands");
+            ensure!(!self.backups.is_empty(), "it needs `backups`");
+        } else {
+            ensure!(!self.inject.is_empty() && !self.heal.is_empty(), "it needs `inject` and `heal`");
+            ensure!(self.backups.is_empty(), "only a drill of logical corruption reads `backups`");
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const EXAMPLE: &str = include_str!("../../../../deploy/drills/plan.toml");
+
+    #[test]
+    fn the_example_has_a_drill_for_each_disruption() {
+        let plan = Plan::parse(EXAMPLE).unwrap();
+        let tried: Vec<Disruption> = plan.select(&[]).unwrap().iter().map(|drill| drill.disruption).collect();
+        assert_eq!(tried, Disruption::ALL);
+    }
+
+    #[test]
+    fn faulty_plans_are_refused_with_the_reason() {
+        let head = "cluster = 'c'\n[[drill]]\nname = 'a'\ndisruption = 'gray'\nasset = 'a'\nregion = 'eu'\n";
+        for (text, reason) in [
+            (format!("{head}inject = [['x']]"), "needs `inject` and `heal`"),
+            (format!("{head}inject = [['x']]\nheal = [[]]"), "a command is empty"),
+            (format!("{head}limit = '2h'"), "at most 20m"),
+            (EXAMPLE.replace("name = \"gray\"", "name = \"../gray\""), "drill '../gray'"),
+            (EXAMPLE.replace("name = \"gray\"", "name = \"process-kill\""), "two drills"),
+        ] {
+            let error = format!("{:#}", Plan::parse(&text).err().unwrap());
+            assert!(error.contains(reason), "{error}");
+        }
+    }
+}
