@@ -1,0 +1,25 @@
+# Gives each pod a name. Nodes must reach each other before they are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: nodes
+  namespace: holdfast
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: holdfast}
+  ports:
+    - {name: link, port: 7400, protocol: UDP, targetPort: link}
+    - {name: api, port: 7401, targetPort: api}
+    - {name: metrics, port: 7402, targetPort: metrics}
+---
+# For clients: the nodes of the region that are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: api
+  namespace: holdfast
+spec:
+  selector: {app.kubernetes.io/name: holdfast, app.kubernetes.io/instance: eu}
+  ports:
+    - {name: api, port: 7401, targetPort: api}
