@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn only_the_final_count_is_taken_for_it() {
-        assert!(is_count("134 measures: 131 satisfied, 3 waiting (SAMPLE)"));
+        assert!(is_count("134 measures: 132 satisfied, 2 waiting (SAMPLE)"));
         assert!(!is_count("fresh: 134 measures: 0 satisfied"));
     }
 }

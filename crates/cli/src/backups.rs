@@ -1,7 +1,7 @@
 //! Backups, and restores from them.
 
 pub mod commands;
-mod options;
+pub mod options;
 pub mod restore;
 mod tables;
 pub mod zone;

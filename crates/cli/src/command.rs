@@ -6,7 +6,7 @@ use crate::backups::{commands as backups, restore};
 use crate::connection::Connected;
 use crate::controls::{self, bia, deliveries, registers, releases, sites, subjects};
 use crate::data::{erasures, records, retention, tables, tenants};
-use crate::host::{certificates, cluster, dev, init, keys, root_key, start};
+use crate::host::{bundle, certificates, cluster, dev, init, keys, root_key, start};
 use crate::incidents::{commands as incidents, escalation, mutes, notifications, soc, tickets};
 use crate::security::blocks;
 use crate::security::{alerts, audit, detection, events, pipeline, rules, searches};
@@ -48,6 +48,8 @@ enum Command {
     CheckConfig(start::Configuration),
     /// Show the state of the cluster, and change its nodes and regions.
     Cluster(Connected<cluster::Command>),
+    /// Collect the state of a node and its cluster for support, without secrets and tenants' data.
+    SupportBundle(bundle::Bundle),
     /// Renew the certificates of nodes.
     #[command(subcommand)]
     Certificates(certificates::Command),
@@ -196,6 +198,7 @@ pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
         Command::CheckConfig(node) if zone::is_configured(&node.config) => zone::check(&node.config),
         Command::CheckConfig(node) => node.check(),
         Command::Cluster(on) => block_on(cluster::run(&on.remote, on.command)),
+        Command::SupportBundle(bundle) => block_on(bundle.run()),
         Command::Certificates(command) => certificates::run(command),
         Command::Keys(on) => block_on(keys::run(&on.remote, on.command)),
         Command::RootKey(command) => root_key::run(command),

@@ -1,5 +1,6 @@
 //! Setting up and running nodes: their files, certificates and keys, and the state of the cluster.
 
+pub mod bundle;
 mod background;
 pub mod certificates;
 pub mod cluster;

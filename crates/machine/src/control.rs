@@ -250,6 +250,7 @@ impl ControlMachine {
                     draft,
                 )
             }
+            ControlCommand::CreateDrillTenant { draft } => (Self::create_drill_tenant(control, view), draft),
             ControlCommand::CreateProbeTenant { draft } => (Self::create_probe_tenant(control, view), draft),
             ControlCommand::Retain { changes, draft } if destroy::is_late(control, &changes, hlc.wall_ms()) => {
                 let why = "the tenant is deleted and can no longer be restored, so the hold comes too late";
@@ -281,6 +282,18 @@ impl ControlMachine {
                 (begin::begin_anew(control, view, region, described), draft)
             }
         }
+    }
+
+    /// Creates the tenant of drills, in all regions. Its class asks for no more backups than any other tenant's.
+    fn create_drill_tenant(control: &mut Control, view: &mut View) -> ControlOutcome {
+        let regions = control.topology.cluster.regions.iter().map(|region| region.id);
+        let regions = regions.filter(|region| control.topology.is_serving(*region)).collect();
+        let outcome = Self::create_tenant(control, view, register::DRILL_TENANT.into(), regions, 3);
+        if let ControlOutcome::Tenant(tenant) = &outcome {
+            view.put(keys::DATA, b"D", encode(&tenant.id));
+            control.drill_tenant = Some(tenant.id);
+        }
+        outcome
     }
 
     /// Creates the tenant of the probes, in all regions and in strict mode.

@@ -106,6 +106,7 @@ impl Topics {
         store::retention::erasure::register(&mut calls, &self.node);
         self.backups.register(&mut calls);
         crate::relay::register(&mut calls, &self.relays);
+        controls::status::register(&mut calls, &self.node);
         topology::register(&mut calls, &self.topology);
         calls
     }

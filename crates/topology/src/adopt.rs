@@ -7,7 +7,8 @@ use api::{ApiResult, Problem};
 use machine::compat::since;
 use machine::draft::AuditDraft;
 
-pub(crate) const WARNING: &str = "this adopts the cluster: from then on the control plane has the nodes, and cluster.toml is only a seed";
+pub(crate) const WARNING: &str =
+    "this adopts the cluster: from then on the control plane has the nodes, and cluster.toml is only a seed";
 
 impl Manager {
     pub(crate) fn require_edition(&self) -> ApiResult<()> {
@@ -26,13 +27,16 @@ impl Manager {
         for (id, report) in seed.members.keys().map(|id| (*id, survey.0.get(id))) {
             if report.is_some_and(|report| report.epoch == 0 && report.description != description(&seed)) {
                 let (other, own) = (seed.node_name(id), &self.node.local.name);
-                return Err(Problem::conflict(format!("{other} and {own} have different cluster.toml files: make them equal")));
+                return Err(Problem::conflict(format!(
+                    "{other} and {own} have different cluster.toml files: make them equal"
+                )));
             }
         }
         // A dead node must not prevent its own replacement. The commit needs a majority anyway.
         let mut next = seed.next();
         crate::trust::adopt(self, &mut next).await?;
-        let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(who, audit::Action::TopologyAdopt) };
+        let draft =
+            AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(who, audit::Action::TopologyAdopt) };
         if !self.try_commit(next.into(), draft).await? && !self.node.is_adopted() {
             return Err(crate::manager::outdated());
         }

@@ -22,7 +22,8 @@ type Loads = BTreeMap<NodeId, i128>;
 
 pub(crate) fn plan(facts: Facts<'_>) -> Plan {
     let (mut next, mut sizes) = (facts.topology.next(), Sizes::new());
-    let regions: Vec<RegionId> = next.cluster.regions.iter().map(|one| one.id).filter(|id| next.is_serving(*id)).collect();
+    let regions: Vec<RegionId> =
+        next.cluster.regions.iter().map(|one| one.id).filter(|id| next.is_serving(*id)).collect();
     for region in &regions {
         refill(&mut next, facts.survey, *region, None);
         if active_nodes(&next, *region).len() > COPIES {
@@ -107,7 +108,8 @@ fn spread_over_racks(next: &mut Topology, regions: &[RegionId]) {
 }
 
 fn weights(topology: &Topology, sizes: &BTreeMap<PartitionId, u64>) -> BTreeMap<GroupId, i128> {
-    let mut weights: BTreeMap<GroupId, i128> = spread_groups(topology).into_iter().map(|id| (id, GROUP_BYTES_MIN.into())).collect();
+    let mut weights: BTreeMap<GroupId, i128> =
+        spread_groups(topology).into_iter().map(|id| (id, GROUP_BYTES_MIN.into())).collect();
     for (partition, size_bytes) in sizes {
         weights.entry(topology.group_of(*partition)).and_modify(|weight| *weight += i128::from(*size_bytes));
     }
@@ -151,8 +153,10 @@ fn cost(topology: &Topology, all: &[(RegionId, Loads)], sizes: &Sizes, partition
         let weight = i128::from(sizes[region].get(&partition).copied().unwrap_or(0));
         let old = if from == topology.cluster.home() { &[][..] } else { topology.voters(*region, from) };
         let new = topology.voters(*region, to);
-        cost += new.iter().filter(|node| !old.contains(node)).map(|node| weight * (weight + 2 * loads[node])).sum::<i128>();
-        cost += old.iter().filter(|node| !new.contains(node)).map(|node| weight * (weight - 2 * loads[node])).sum::<i128>();
+        cost +=
+            new.iter().filter(|node| !old.contains(node)).map(|node| weight * (weight + 2 * loads[node])).sum::<i128>();
+        cost +=
+            old.iter().filter(|node| !new.contains(node)).map(|node| weight * (weight - 2 * loads[node])).sum::<i128>();
     }
     cost
 }

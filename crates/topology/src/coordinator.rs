@@ -110,9 +110,10 @@ async fn step(manager: &Manager, facts: Facts<'_>, running: &Running) -> Step {
             nodes::step_admit(facts, running, *node, lacking)
         }
         Change::Drain(node) => nodes::step_drain(facts, *node),
-        Change::Undrain(node) => {
-            Step::unless(topology.region_of(*node).map(|region| region_waits(facts, region)).unwrap_or_default(), finish)
-        }
+        Change::Undrain(node) => Step::unless(
+            topology.region_of(*node).map(|region| region_waits(facts, region)).unwrap_or_default(),
+            finish,
+        ),
         Change::RemoveNode { node, is_dead, .. } => nodes::step_remove(facts, running, *node, *is_dead),
         Change::SetRack(..) => finish(),
         Change::Rebalance => Step::unless(rebalance_waits(facts), finish),
@@ -141,7 +142,8 @@ fn rebalance_waits(facts: Facts<'_>) -> Vec<String> {
             }
         }
         let leader = facts.survey.leader(topology, *region, *group).map(|(node, _)| node);
-        let can_lead = |node: &&NodeId| facts.survey.is_reachable(**node) && topology.state_of(**node) == Some(NodeState::Active);
+        let can_lead =
+            |node: &&NodeId| facts.survey.is_reachable(**node) && topology.state_of(**node) == Some(NodeState::Active);
         if let Some(first) = voters.first().filter(can_lead).filter(|first| Some(**first) != leader) {
             waiting.push(format!("{} takes the lead of group {}", topology.node_name(*first), group.get()));
         }
@@ -168,6 +170,7 @@ pub(crate) async fn run(manager: &Manager) {
         let is_busy = topology.running.is_some() || !topology.unsettled.is_empty();
         if !is_busy && joining(&topology).is_empty() {
             *manager.progress.lock() = Progress::default();
+            node.metrics.change_stalled.set(0.0);
             let _ = changes.changed().await;
             continue;
         }
@@ -186,6 +189,7 @@ pub(crate) async fn run(manager: &Manager) {
                 since = Instant::now();
             }
         }
+        node.metrics.change_stalled.set(f64::from(manager.progress.lock().is_stalled));
         tokio::time::sleep(if is_busy { POLL_INTERVAL } else { IDLE_INTERVAL }).await;
     }
 }
@@ -205,7 +209,8 @@ async fn round(manager: &Manager) -> ApiResult<Vec<String>> {
     let Some(running) = &facts.topology.running else {
         if is_settled {
             let next = Topology { unsettled: Default::default(), ..facts.topology.next() };
-            let draft = manager.system_draft(audit::Action::TopologyAdvance, "topology".into(), "all partitions are in place");
+            let draft =
+                manager.system_draft(audit::Action::TopologyAdvance, "topology".into(), "all partitions are in place");
             return manager.commit(next.into(), draft).await.map(|()| Vec::new());
         }
         return Ok([admit(manager, facts).await?, partition_waits(facts)].concat());
@@ -239,7 +244,11 @@ async fn admit(manager: &Manager, facts: Facts<'_>) -> ApiResult<Vec<String>> {
             Err(refusal) => waiting.push(format!("{name} cannot be admitted: {refusal}")),
             Ok(plan) => {
                 let token = facts.topology.tokens.values().find(|token| token.name == name);
-                let draft = manager.system_draft(audit::Action::TopologyChange, resource(facts.topology.epoch + 1), &plan.title);
+                let draft = manager.system_draft(
+                    audit::Action::TopologyChange,
+                    resource(facts.topology.epoch + 1),
+                    &plan.title,
+                );
                 let update = begin(facts, change, plan, token.map(|token| token.by.clone()).unwrap_or_default());
                 return manager.commit(update, draft).await.map(|()| Vec::new());
             }

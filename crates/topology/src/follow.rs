@@ -31,8 +31,8 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
 /// Asks all known peers once. It works before the node has started.
 pub async fn fetch(link: &dyn Link, known: &KnownTopology, own: NodeId) {
     let topology = known.get();
- let request = Later(topology.epoch);
- let mut asked = Vec::new();
+    let request = Later(topology.epoch);
+    let mut asked = Vec::new();
     for peer in topology.members.keys().filter(|peer| **peer != own) {
         asked.push(send(link, *peer, &request));
     }

@@ -48,10 +48,13 @@ pub(crate) fn hash(secret: &[u8; 32]) -> [u8; 32] {
 /// Adds a joining node, and its region if that is new.
 pub(crate) fn register(next: &mut Topology, token: &JoinToken, addresses: Addresses) -> Result<NodeId, String> {
     let was_used = |name: &String| {
-        next.former_nodes.values().any(|node| node.name == *name) || next.former_regions.values().any(|one| one.name == *name)
+        next.former_nodes.values().any(|node| node.name == *name)
+            || next.former_regions.values().any(|one| one.name == *name)
     };
     if let Some(name) = [&token.name, &token.region].into_iter().find(|name| was_used(name)) {
-        return Err(format!("the name {name} stays with what was removed, because the audit log has it: choose another"));
+        return Err(format!(
+            "the name {name} stays with what was removed, because the audit log has it: choose another"
+        ));
     }
     if next.cluster.node_named(&token.name).is_some() {
         return Err(format!("the cluster has a node {} already", token.name));
@@ -91,14 +94,18 @@ impl Manager {
     pub async fn invite(&self, who: &Who, request: NewInvitation) -> ApiResult<InvitationView> {
         let (node, resource) = (&self.node, format!("nodes/{}", request.name.chars().take(64).collect::<String>()));
         node.permit(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
-        for (at, name) in [("name", Some(&request.name)), ("region", Some(&request.region)), ("rack", request.rack.as_ref())] {
+        for (at, name) in
+            [("name", Some(&request.name)), ("region", Some(&request.region)), ("rack", request.rack.as_ref())]
+        {
             name.map(|name| check_name(name)).transpose().map_err(|error| Problem::invalid(at, error.to_string()))?;
         }
         self.require_edition()?;
         let (control, topology, now_ms) = (node.control(), node.topology(), node.world.clock.wall_ms());
         let replaced = |old: &String| {
             let found = topology.cluster.node_named(old).filter(|(region, _)| region.name == request.region);
-            found.map(|(_, old)| old.id).ok_or_else(|| Problem::invalid("replaces", "the region has no node of this name"))
+            found
+                .map(|(_, old)| old.id)
+                .ok_or_else(|| Problem::invalid("replaces", "the region has no node of this name"))
         };
         let token = JoinToken {
             name: request.name.clone(),
@@ -124,7 +131,9 @@ impl Manager {
             next.tokens.retain(|_, old| old.expires_ms > now_ms && (old.name != token.name || old.used_by.is_some()));
             next.tokens.insert(hash(&secret), token.clone());
             let is_within_limit = next.tokens.len() <= TOKENS_MAX;
-            is_within_limit.then_some(()).ok_or_else(|| Problem::conflict(format!("at most {TOKENS_MAX} tokens in an hour")))
+            is_within_limit
+                .then_some(())
+                .ok_or_else(|| Problem::conflict(format!("at most {TOKENS_MAX} tokens in an hour")))
         };
         self.update(vec![plan.title.clone()], draft, store).await?;
         let text = crate::trust::token_text(self, &secret);
@@ -143,7 +152,10 @@ impl Manager {
         let token = topology.tokens.get(&hash);
         let resource = token.map_or_else(|| "nodes".into(), |token| format!("nodes/{}", token.name));
         let address = Some(applicant.from.to_canonical().to_string());
-        let draft = AuditDraft { address, ..self.system_draft(audit::Action::NodeJoin, resource, &applicant.addresses.link.to_string()) };
+        let draft = AuditDraft {
+            address,
+            ..self.system_draft(audit::Action::NodeJoin, resource, &applicant.addresses.link.to_string())
+        };
         let repeated = |topology: &Topology| {
             let (id, key) = topology.tokens.get(&hash).filter(|token| token.expires_ms > now_ms)?.used_by?;
             (key == applicant.key && topology.members.contains_key(&id)).then_some(id)
@@ -152,7 +164,10 @@ impl Manager {
             let token = next.tokens.get(&hash).filter(|token| token.expires_ms > now_ms).cloned();
             let token = token.ok_or_else(|| Problem::forbidden(UNKNOWN_TOKEN))?;
             if token.used_by.is_some() {
-                return Err(Problem::forbidden(format!("the token was used already, by {}: ask for a new one", token.name)));
+                return Err(Problem::forbidden(format!(
+                    "the token was used already, by {}: ask for a new one",
+                    token.name
+                )));
             }
             let id = register(next, &token, applicant.addresses.clone()).map_err(Problem::conflict)?;
             next.tokens.insert(hash, JoinToken { used_by: Some((id, applicant.key)), ..token });

@@ -15,6 +15,7 @@ mod enrolment;
 pub mod follow;
 pub mod join;
 pub mod leave;
+mod manager;
 mod nodes;
 mod place;
 mod plan;
@@ -28,7 +29,6 @@ mod tenants;
 #[cfg(test)]
 mod tests;
 pub mod trust;
-mod manager;
 mod view;
 
 pub use manager::Manager;

@@ -1,5 +1,6 @@
 //! The state of the topic, and the one way in which it commits a topology.
 
+use model::topology::KeyDestruction;
 use api::{ApiResult, Problem};
 use machine::control::topology::Update;
 use machine::control::{ControlCommand, ControlOutcome};
@@ -40,7 +41,8 @@ impl Manager {
     }
 
     /// Commits the next topology. Returns `false` if another one was committed first.
-    pub(crate) async fn try_commit(&self, update: Update, draft: AuditDraft) -> ApiResult<bool> {
+    pub(crate) async fn try_commit(&self, update: Update, mut draft: AuditDraft) -> ApiResult<bool> {
+        draft.fields.extend(hazards(&self.node.topology(), &update.topology));
         let topology = Arc::new(update.topology.clone());
         match self.node.submit(&ControlCommand::Topology { update: Box::new(update), draft }).await? {
             ControlOutcome::Noted => {
@@ -83,4 +85,15 @@ impl Manager {
 
 pub(crate) fn outdated() -> Problem {
     Problem::conflict("the topology has changed in the meantime: look at the plan again")
+}
+
+/// Returns the effects of an update that raise alerts. They go into its entry's `fields`: rules do not see values.
+fn hazards(before: &Topology, next: &Topology) -> Vec<String> {
+    let is_fenced = next.regions.keys().any(|region| before.is_source(*region) && !next.is_source(*region));
+    let mut gone = next.former_regions.iter().filter(|(id, _)| !before.former_regions.contains_key(*id));
+    let is_forgotten = gone.any(|(_, region)| region.cuts.is_some());
+    let mut removed = next.former_nodes.iter().filter(|(id, _)| !before.former_nodes.contains_key(*id));
+    let is_readable = removed.any(|(_, node)| !node.destruction.as_ref().is_some_and(KeyDestruction::is_effective));
+    let all = [(is_fenced, "region_fenced"), (is_forgotten, "region_forgotten"), (is_readable, "disk_readable")];
+    all.into_iter().filter(|(holds, _)| *holds).map(|(_, name)| name.to_owned()).collect()
 }

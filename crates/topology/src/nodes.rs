@@ -34,7 +34,8 @@ pub(crate) fn plan_admit(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal
     let is_first = !next.is_serving(region);
     let mut plan = Plan::new(title, next);
     plan.steps.push(format!("copy the control plane and the platform's records to {name}"));
-    plan.steps.extend(old.map(|old| format!("remove {}, which destroys its key if it runs", facts.topology.node_name(old))));
+    plan.steps
+        .extend(old.map(|old| format!("remove {}, which destroys its key if it runs", facts.topology.node_name(old))));
     plan.warnings.extend(is_idle.then(|| format!("{name} gets tenants' records with the next rebalance")));
     plan.warnings.extend(is_first.then(|| "the new region gets a tenant only when that is moved to it".to_owned()));
     Ok(plan)
@@ -57,7 +58,8 @@ pub(crate) fn step_admit(facts: Facts<'_>, running: &Running, node: NodeId, lack
             return Step::next_stage(next, format!("region {} serves", facts.topology.region_name(region)));
         }
         let Some(old) = replaced_by(&next, node) else { return Step::finish(next) };
-        let change = Change::RemoveNode { node: old, is_dead: !facts.survey.is_reachable(old), allows_fewer_copies: false };
+        let change =
+            Change::RemoveNode { node: old, is_dead: !facts.survey.is_reachable(old), allows_fewer_copies: false };
         next.running = Some(Running { change, stage: 0, before: next.layout.clone(), ..running.clone() });
         Step::Advance(Box::new(next.into()), format!("{name} has the replicas of {}", facts.topology.node_name(old)))
     })
@@ -117,7 +119,9 @@ pub(crate) fn plan_rack(facts: Facts<'_>, node: NodeId, rack: Option<&String>) -
 pub(crate) fn plan_remove(facts: Facts<'_>, node: NodeId, is_dead: bool, allows_fewer: bool) -> Result<Plan, Refusal> {
     let ((region, name), mut next) = (locate(facts.topology, node)?, facts.topology.next());
     match (facts.survey.is_reachable(node), is_dead) {
-        (true, true) => return Err(format!("{name} responds: remove it as a running node, so that it destroys its key")),
+        (true, true) => {
+            return Err(format!("{name} responds: remove it as a running node, so that it destroys its key"));
+        }
         (false, false) => return Err(format!("{name} does not respond: start it, or remove it as dead")),
         _ => {}
     }
@@ -129,7 +133,8 @@ pub(crate) fn plan_remove(facts: Facts<'_>, node: NodeId, is_dead: bool, allows_
     refill(&mut next, facts.survey, region, Some(node));
     let copies = |topology: &Topology| topology.voters(region, topology.cluster.home()).len().min(COPIES);
     let (had, left) = (copies(facts.topology), copies(&next));
-    let fewer = (left < had).then(|| format!("region {} would have {left} copies instead of {had}", next.region_name(region)));
+    let fewer =
+        (left < had).then(|| format!("region {} would have {left} copies instead of {had}", next.region_name(region)));
     if let Some(fewer) = fewer.as_ref().filter(|_| !allows_fewer) {
         return Err(format!("{fewer}: add a node that replaces {name}, or allow fewer copies"));
     }
@@ -153,7 +158,8 @@ pub(crate) fn step_remove(facts: Facts<'_>, running: &Running, node: NodeId, is_
             return Step::Wait(waiting);
         }
         // The node may have the only archive of events.
-        let others = facts.topology.region_of(node).map(|region| active_nodes(facts.topology, region)).unwrap_or_default();
+        let others =
+            facts.topology.region_of(node).map(|region| active_nodes(facts.topology, region)).unwrap_or_default();
         let lacks = |other: &&NodeId| !is_dead && facts.survey.0.get(*other).is_some_and(|report| report.lacks_archive);
         if let Some(other) = others.iter().find(lacks) {
             return Step::Wait(vec![format!("{} copies the archive of events", facts.topology.node_name(*other))]);

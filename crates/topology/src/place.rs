@@ -23,7 +23,8 @@ pub(crate) fn rack_mates(topology: &Topology, node: NodeId, others: &[NodeId]) -
 /// control group. A draining node keeps a vote that no other can take, unless it is `evicted`.
 pub(crate) fn refill(next: &mut Topology, survey: &Survey, region: RegionId, evicted: Option<NodeId>) {
     let groups: Vec<GroupId> = (0..next.cluster.groups).map(GroupId::new).collect();
-    let weights: Vec<u64> = groups.iter().map(|group| survey.group_bytes(next, region, *group) + GROUP_BYTES_MIN).collect();
+    let weights: Vec<u64> =
+        groups.iter().map(|group| survey.group_bytes(next, region, *group) + GROUP_BYTES_MIN).collect();
     let mut loads = BTreeMap::<NodeId, u64>::new();
     for (group, weight) in groups.iter().zip(&weights) {
         next.voters(region, *group).iter().for_each(|node| *loads.entry(*node).or_default() += weight);
@@ -41,7 +42,8 @@ pub(crate) fn refill(next: &mut Topology, survey: &Survey, region: RegionId, evi
 pub(crate) fn refill_control(next: &mut Topology, survey: &Survey, evicted: Option<NodeId>) {
     let serving = next.cluster.regions.iter().map(|region| region.id).filter(|region| next.is_serving(*region));
     let of_region = |region| {
-        let old: Vec<NodeId> = next.layout.control.iter().copied().filter(|node| next.region_of(*node) == Some(region)).collect();
+        let old: Vec<NodeId> =
+            next.layout.control.iter().copied().filter(|node| next.region_of(*node) == Some(region)).collect();
         fill(next, survey, region, (&old, evicted), &BTreeMap::new())
     };
     next.layout.control = serving.flat_map(of_region).collect();

@@ -38,7 +38,9 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
 fn is_unwanted(node: &Node, data: &DataGroup) -> bool {
     let (topology, id) = (node.topology(), data.group.id());
     let is_member = topology.members.contains_key(&node.local.id);
-    is_member && data.group.status().last_log.is_some() && !topology.wanted_members(node.region.id, id).contains(&node.local.id)
+    is_member
+        && data.group.status().last_log.is_some()
+        && !topology.wanted_members(node.region.id, id).contains(&node.local.id)
 }
 
 /// Runs until the node stops.
@@ -66,7 +68,8 @@ async fn release(node: &Node, data: &DataGroup) -> bool {
         return false;
     }
     let resource = format!("nodes/{}/groups/{}", node.local.name, id.get());
-    let draft = AuditDraft { user: None, ..replica::audit_log::record::draft(node, audit::Action::ReplicaDelete, resource) };
+    let draft =
+        AuditDraft { user: None, ..replica::audit_log::record::draft(node, audit::Action::ReplicaDelete, resource) };
     group.set_closed(true);
     if !is_excluded().await || node.record(TenantId::PLATFORM, draft).await.is_err() {
         group.set_closed(false);

@@ -20,7 +20,8 @@ const EVIDENCE_BYTES_MAX: usize = 500;
 /// Translates the names in a change.
 fn resolve(control: &Control, change: &TopologyChange) -> ApiResult<Change> {
     let cluster = &control.topology.cluster;
-    let unknown = |what: &'static str, known: Vec<&str>| Problem::invalid(what, format!("it is not one of {}", known.join(", ")));
+    let unknown =
+        |what: &'static str, known: Vec<&str>| Problem::invalid(what, format!("it is not one of {}", known.join(", ")));
     let node = |name: &String| {
         let found = cluster.node_named(name).map(|(_, node)| node.id);
         found.ok_or_else(|| unknown("node", cluster.nodes().map(|(_, node)| node.name.as_str()).collect()))
@@ -109,7 +110,8 @@ impl Manager {
         }
         let facts = Facts { control: &control, topology: &control.topology, survey: &survey, now_ms };
         let plan = coordinator::plan(facts, &change).map_err(Problem::conflict)?;
-        let (draft, values) = (self.node.draft(who, audit::Action::TopologyChange), json!({"change": plan.title, "steps": plan.steps}));
+        let (draft, values) =
+            (self.node.draft(who, audit::Action::TopologyChange), json!({"change": plan.title, "steps": plan.steps}));
         let (effects, by) = (vec![plan.title.clone()], who.session.account().login.as_str().to_owned());
         let update = Update { effects, ..coordinator::begin(facts, change, plan, by) };
         let draft = described(draft, resource(update.topology.epoch), &values);

@@ -61,7 +61,12 @@ async fn adopt_topology(topic: State<Manager>, who: Who, _: NoQuery) -> ApiResul
 /// Nothing changes. An impossible change is refused with the reason.
 #[utoipa::path(post, path = "/v1/topology/plans", tag = "cluster", request_body = TopologyChange,
     responses((status = 200, body = TopologyPlan)))]
-async fn plan_topology_change(topic: State<Manager>, who: Who, _: NoQuery, request: Json<TopologyChange>) -> ApiResult<Response> {
+async fn plan_topology_change(
+    topic: State<Manager>,
+    who: Who,
+    _: NoQuery,
+    request: Json<TopologyChange>,
+) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.plan(&who, &request.value).await?)
 }
 
@@ -70,7 +75,12 @@ async fn plan_topology_change(topic: State<Manager>, who: Who, _: NoQuery, reque
 /// One change runs at a time. It goes on after any crash.
 #[utoipa::path(post, path = "/v1/topology/changes", tag = "cluster", request_body = NewTopologyChange,
     responses((status = 202, body = TopologyView)))]
-async fn begin_topology_change(topic: State<Manager>, who: Who, _: NoQuery, request: Json<NewTopologyChange>) -> ApiResult<Response> {
+async fn begin_topology_change(
+    topic: State<Manager>,
+    who: Who,
+    _: NoQuery,
+    request: Json<NewTopologyChange>,
+) -> ApiResult<Response> {
     json(StatusCode::ACCEPTED, &topic.begin(&who, &request.value).await?)
 }
 
@@ -79,7 +89,12 @@ async fn begin_topology_change(topic: State<Manager>, who: Who, _: NoQuery, requ
 /// Replicas and partitions that have moved go back.
 #[utoipa::path(post, path = "/v1/topology/cancellation", tag = "cluster", request_body = TopologyCancellation,
     responses((status = 200, body = TopologyView)))]
-async fn cancel_topology_change(topic: State<Manager>, who: Who, _: NoQuery, request: Json<TopologyCancellation>) -> ApiResult<Response> {
+async fn cancel_topology_change(
+    topic: State<Manager>,
+    who: Who,
+    _: NoQuery,
+    request: Json<TopologyCancellation>,
+) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.cancel(&who, request.value.id).await?)
 }
 
@@ -97,7 +112,11 @@ async fn invite_node(topic: State<Manager>, who: Who, _: NoQuery, request: Json<
 /// This is for a node that could not destroy its key, or had none.
 #[utoipa::path(post, path = "/v1/topology/destructions", tag = "cluster", request_body = NewDestruction,
     responses((status = 200, body = TopologyView)))]
-async fn record_destruction(topic: State<Manager>, who: Who, _: NoQuery, request: Json<NewDestruction>) -> ApiResult<Response> {
+async fn record_destruction(
+    topic: State<Manager>,
+    who: Who,
+    _: NoQuery,
+    request: Json<NewDestruction>,
+) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.attest(&who, &request.value).await?)
 }
-

@@ -103,7 +103,7 @@ pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
 }
 
 fn report(manager: &Manager, with_sizes: bool) -> Report {
- let node = &manager.node;
+    let node = &manager.node;
     let (topology, control) = (node.topology(), node.control());
     let mut replicas = BTreeMap::new();
     for data in node.data.values().filter(|data| data.group.applied().is_some()) {

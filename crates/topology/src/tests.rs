@@ -35,7 +35,8 @@ impl Case {
     fn join(&mut self, name: &str) -> Result<NodeId, Refusal> {
         let address = |port: u16| format!("{name}:{port}").try_into().unwrap();
         let (region, zone, by) = ("eu".into(), "protected".into(), String::new());
-        let token = JoinToken { name: name.into(), region, zone, rack: None, replaces: None, by, expires_ms: 0, used_by: None };
+        let token =
+            JoinToken { name: name.into(), region, zone, rack: None, replaces: None, by, expires_ms: 0, used_by: None };
         register(&mut self.topology, &token, Addresses { link: address(1), api: address(2), metrics: address(3) })
     }
 
@@ -55,7 +56,10 @@ impl Case {
     fn plan(&self, change: &Change) -> Result<Plan, Refusal> {
         let up = self.topology.members.keys().filter(|node| !self.down.contains(node));
         let survey = Survey(up.map(|node| (*node, self.report(*node))).collect());
-        coordinator::plan(Facts { control: &Control::default(), topology: &self.topology, survey: &survey, now_ms: 0 }, change)
+        coordinator::plan(
+            Facts { control: &Control::default(), topology: &self.topology, survey: &survey, now_ms: 0 },
+            change,
+        )
     }
 
     fn apply(&mut self, change: &Change) {

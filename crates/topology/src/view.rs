@@ -26,8 +26,10 @@ impl Manager {
             node.call(leader, &Waiting).await.ok()
         };
         let (survey, progress) = futures::join!(Survey::take(node, &topology, true), progress);
-        let unled = || Progress { waiting: vec!["the control group has no leader with a majority".into()], is_stalled: false };
-        let Progress { waiting, is_stalled } = progress.or_else(|| topology.running.as_ref().map(|_| unled())).unwrap_or_default();
+        let unled =
+            || Progress { waiting: vec!["the control group has no leader with a majority".into()], is_stalled: false };
+        let Progress { waiting, is_stalled } =
+            progress.or_else(|| topology.running.as_ref().map(|_| unled())).unwrap_or_default();
         let now_ms = node.world.clock.wall_ms();
         let open = topology.tokens.values().filter(|token| token.used_by.is_none() && token.expires_ms > now_ms);
         TopologyView {
@@ -52,7 +54,10 @@ impl Manager {
             tenant == TenantId::PLATFORM || control.tenants.get(&tenant).is_some_and(|tenant| tenant.allows(region.id))
         };
         let serves = |(region, node): &(&Region, &NodeConfig)| {
-            topology.is_serving(region.id) && !topology.trust.revoked.contains(&node.id) && has_tenant(region) && topology.state_of(node.id) == Some(NodeState::Active)
+            topology.is_serving(region.id)
+                && !topology.trust.revoked.contains(&node.id)
+                && has_tenant(region)
+                && topology.state_of(node.id) == Some(NodeState::Active)
         };
         let mut nodes: Vec<_> = topology.cluster.nodes().filter(serves).collect();
         nodes.sort_by_key(|(region, _)| region.id != self.node.region.id);
@@ -62,7 +67,12 @@ impl Manager {
             url: format!("https://{}", node.api),
         };
         let authorities = crate::trust::authorities(topology);
-        NodeList { epoch: topology.epoch, region: self.node.region.name.clone(), nodes: nodes.into_iter().map(listed).collect(), authorities }
+        NodeList {
+            epoch: topology.epoch,
+            region: self.node.region.name.clone(),
+            nodes: nodes.into_iter().map(listed).collect(),
+            authorities,
+        }
     }
 }
 
@@ -116,7 +126,15 @@ fn invitation(JoinToken { name, region, expires_ms, .. }: JoinToken) -> Invitati
 }
 
 fn removed(FormerNode { name, region, removed_ms, destruction }: FormerNode) -> RemovedNode {
-    let node = RemovedNode { name, region, removed_ms, destroyed_ms: None, keys: Vec::new(), attested_by: None, evidence: None };
+    let node = RemovedNode {
+        name,
+        region,
+        removed_ms,
+        destroyed_ms: None,
+        keys: Vec::new(),
+        attested_by: None,
+        evidence: None,
+    };
     match destruction.filter(KeyDestruction::is_effective) {
         None => node,
         Some(KeyDestruction::Reported { at_ms, keys }) => RemovedNode { destroyed_ms: Some(at_ms), keys, ..node },

@@ -200,6 +200,11 @@ impl Bed {
         self.plain(name, "/readyz").await.is_some_and(|(status, _)| status == 200)
     }
 
+    /// Returns the id of a node's process.
+    pub fn process_id(&self, name: &str) -> u32 {
+        self.nodes[name].id()
+    }
+
     /// Kills a node at once.
     pub fn kill(&mut self, name: &str) {
         let mut child = self.nodes.remove(name).expect("the node runs");
@@ -222,7 +227,8 @@ impl Bed {
         status
     }
 
-    fn ended(&mut self, name: &str) -> Option<std::process::ExitStatus> {
+    /// Returns the exit status of a node, once it has ended.
+    pub fn ended(&mut self, name: &str) -> Option<std::process::ExitStatus> {
         self.nodes.get_mut(name)?.try_wait().expect("a child can be asked")
     }
 

@@ -5,6 +5,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 
+mod dashboard;
+mod bundle;
 mod access;
 mod alerts;
 mod audit;
@@ -16,12 +18,14 @@ mod config;
 mod contract;
 mod detection;
 mod directory;
+mod drills;
 mod encryption;
 mod erasures;
 mod escalation;
 mod events;
 mod exposures;
 mod files;
+mod growth;
 mod hostile;
 mod incidents;
 mod isolation;

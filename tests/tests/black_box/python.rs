@@ -30,6 +30,14 @@ fn the_types_are_those_of_the_document() {
     assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stderr));
 }
 
+#[test]
+fn the_client_follows_the_topology() {
+    let mut python = std::process::Command::new("python3");
+    python.args(["-B", "../crates/api/python/tests/test_discovery.py"]).env("PYTHONPATH", "../crates/api/python/src");
+    let tested = python.output().expect("there is Python");
+    assert!(tested.status.success(), "{}", String::from_utf8_lossy(&tested.stderr));
+}
+
 #[tokio::test]
 async fn an_address_book_goes_on_while_a_region_is_lost_and_a_field_is_added() {
     let Some(mut bed) = Bed::start("eu,us,ap", "1").await else { return };

@@ -14,7 +14,7 @@ pub struct Caller {
     pub address: IpAddr,
     /// The id of the request.
     pub request: u128,
-    /// The trace that this request continues, if it has a valid `traceparent`.
+    /// The request's own span. On a node without a collector, that of a valid `traceparent`.
     pub trace: Option<TraceParent>,
     /// The bearer token as received, not verified.
     pub bearer: Option<String>,

@@ -33,6 +33,9 @@ pub struct ClusterStatus {
     pub region: String,
     /// This node's name.
     pub node: String,
+    /// The cluster's environment: `development`, `qa`, `staging` or `production`. Earlier releases do not state it.
+    #[serde(default)]
+    pub environment: Option<String>,
     /// This node's version.
     pub version: String,
     /// All nodes of the cluster.

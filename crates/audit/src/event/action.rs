@@ -231,6 +231,8 @@ actions! {
     BiaApply = "bia.apply",
     /// Reports of drills were imported.
     DrillImport = "drill.import",
+    /// The tenant of drills was created.
+    DrillSetup = "drill.setup",
     /// A peer outside the protected zone was refused a connection or a service between nodes.
     ZoneDenied = "zone.denied",
     /// A badge was used with a grant, or was refused.
@@ -359,6 +361,8 @@ actions! {
     RuleCharge = "rule.charge",
     /// Another region has sent nothing for too long.
     ReplicationSilence = "replication.silence",
+    /// A write was refused, because too much of its tenant's changes has not left the region.
+    ReplicationGuard = "replication.guard",
     /// A node joined, left or was replaced.
     ClusterMember = "cluster.member",
     /// The first session key and administrator of a cluster were created.

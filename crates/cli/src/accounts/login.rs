@@ -55,12 +55,14 @@ impl Login {
             remind(&client).await;
             return remote.print(&Response(json!({"token": client.token()})), |_: Value| client.token().to_owned());
         }
+        client = client.discover().await;
+        let discovery = client.discovery();
         let (first, ca) = (client.me().await?, ca.map(std::path::absolute).transpose()?);
         let login = &first.user.login;
         // Each session is stored at once, so that a failure of the next step does not cost another code.
         let store = |client: &Client| {
             let (api, token) = (client.api().to_owned(), client.token().to_owned());
-            Stored { api, ca: ca.clone(), login: login.clone(), token }.save()
+            Stored { api, ca: ca.clone(), login: login.clone(), token, discovery: discovery.clone() }.save()
         };
         let path = store(&client)?;
         let can_replace = self.given_password().is_some() || self.secrets.can_prompt();
@@ -150,7 +152,8 @@ pub async fn log_out() -> Result<()> {
     let existed = Stored::delete()?;
     if let Some(stored) = stored {
         let end = async {
-            Client::new(&stored.api, stored.ca.as_deref())?.with(&stored.token).delete("/v1/sessions/current").await
+            let client = Client::knowing(&stored.api, stored.ca.as_deref(), stored.discovery.clone())?;
+            client.with(&stored.token).delete("/v1/sessions/current").await
         };
         let status = |error: &anyhow::Error| error.downcast_ref::<holdfast_client::Error>()?.status();
         if let Some(error) = end.await.err().filter(|error| status(error) != Some(StatusCode::UNAUTHORIZED)) {

@@ -105,6 +105,8 @@ fn list(erasures: &[ErasureView]) -> String {
         };
         let copies = one.tables.iter().flat_map(|table| &table.copies).map(|copy| format!("not from the copy {copy}"));
         let regions = one.regions.iter().map(|region| format!("{}: {}", region.region, progress(region, one)));
+        let removed = one.undestroyed_nodes.iter().map(|node| format!("removed node {node}: key not destroyed"));
+        let regions = regions.chain(removed);
         let backups = match (one.ended_ms, one.backups_until_ms) {
             (None, _) => "known at the end".into(),
             (Some(_), None) => "none".into(),

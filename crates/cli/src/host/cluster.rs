@@ -64,6 +64,7 @@ fn describe(status: ClusterStatus) -> String {
         show::section("Nodes", ["node", "region", "state"], nodes),
         show::section("Raft groups", ["group", "leader", "role here", "term", "committed", "applied"], groups),
         show::section("Links", ["from region", "group", "state", "behind", "lacks our changes for"], links),
+        status.change.as_ref().map(|title| format!("\nIn progress: {title}\n")).unwrap_or_default(),
         format!("\n{}", if status.stuck.is_empty() { "Nothing is stuck.".into() } else { show::lines(stuck) }),
     ]
     .concat()

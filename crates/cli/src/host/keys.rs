@@ -63,5 +63,9 @@ fn describe(rotation: RotationView) -> String {
         (true, erasures) if erasures.is_empty() => ", destroys deleted data".into(),
         (true, erasures) => format!(", destroys deleted data; erasures: {erasures}"),
     };
-    format!("rotation {} of {}{purpose}\n{table}", rotation.id, time(rotation.requested_ms))
+    let removed = match list(&rotation.undestroyed_nodes) {
+        nodes if nodes.is_empty() => String::new(),
+        nodes => format!("\nremoved, and not known to have destroyed their keys: {nodes}"),
+    };
+    format!("rotation {} of {}{purpose}\n{table}{removed}", rotation.id, time(rotation.requested_ms))
 }

@@ -54,7 +54,7 @@ pub struct Soc {
 
 /// Shows incidents until the user quits.
 pub async fn run(soc: &Soc) -> anyhow::Result<()> {
-    let client = soc.remote.connect().await?;
+    let client = soc.remote.connect().await?.discover().await;
     let state = State::new(client.me().await?.user.login);
     let client = client.at(&nodes(&client).await?)?.within(TIMEOUT);
     let mut view = View { client, state, cached: (String::new(), None) };

@@ -58,7 +58,7 @@ pub(crate) const ALL: &[Condition] = &[
     Condition {
         name: "drills",
         holds: "Drills of the last year have met the targets for the loss of a node and of a region, and none missed.",
-        next: "Run the drills leader-kill and region-kill, then `holdfast bia drills import REPORT…`.",
+        next: "Run `holdfast drill PLAN` in staging, then `holdfast bia drills import REPORT…`.",
         test: Test::Cluster(|facts| analysed(facts, drills)),
     },
     Condition {

@@ -10,6 +10,7 @@ mod drill;
 mod requests;
 pub mod routes;
 mod stored;
+mod tenant;
 
 pub use api::types::DrillReport;
 pub use drill::parse_drill_report;

@@ -4,7 +4,7 @@ use super::Continuity;
 use api::ApiResult;
 use api::extract::{Json, NoQuery, State};
 use api::response::json;
-use api::types::{BiaDiff, BiaFirewalls, BiaView, DrillList, NewBia, NewDrills, Who};
+use api::types::{BiaDiff, BiaFirewalls, BiaView, DrillAccess, DrillList, NewBia, NewDrills, Who};
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -17,6 +17,7 @@ pub fn router() -> OpenApiRouter<Arc<Continuity>> {
         .routes(routes!(diff_bia))
         .routes(routes!(bia_firewalls))
         .routes(routes!(import_drills, list_drills))
+        .routes(routes!(drill_access))
 }
 
 /// Apply a business impact analysis
@@ -65,4 +66,14 @@ async fn import_drills(topic: State<Continuity>, who: Who, _: NoQuery, body: Jso
 #[utoipa::path(get, path = "/v1/bia/drills", tag = "controls", responses((status = 200, body = DrillList)))]
 async fn list_drills(topic: State<Continuity>, who: Who, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.drills(&who).await?)
+}
+
+
+/// Get access to the tenant of drills
+///
+/// The first request creates the tenant; if the platform has two approvers, the second has to approve it. A production
+/// cluster refuses the request.
+#[utoipa::path(post, path = "/v1/bia/drills/access", tag = "controls", responses((status = 200, body = DrillAccess)))]
+async fn drill_access(topic: State<Continuity>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.drill_access(&who).await?)
 }

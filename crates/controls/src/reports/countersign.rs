@@ -161,7 +161,7 @@ async fn request(node: &Node, group: GroupId, log: &LogReader, earlier: u64) -> 
         group,
         history: history(node, node.region.id).ok_or_else(starting)?,
         key: own_key(node)?.to_string(),
-        checkpoint: log.signed(&node.audit_key)?,
+        checkpoint: log.signed(&node.audit_signer())?,
         earlier,
         proof,
     })

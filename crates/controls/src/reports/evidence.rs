@@ -101,7 +101,7 @@ pub(super) async fn seal(node: &Arc<Node>, who: &Who, tenant: Option<&Tenant>, c
     let mut proofs = countersigned(node, group, index).await?;
     if proofs.is_empty() {
         let hashes = log.inclusion(index).await?;
-        proofs.push(Proof { checkpoint: log.signed(&node.audit_key)?, hashes });
+        proofs.push(Proof { checkpoint: log.signed(&node.audit_signer())?, hashes });
     }
     Ok(Bundle { format: FORMAT.into(), content, leaf, index, proofs }.encode())
 }

@@ -82,7 +82,7 @@ pub(super) fn row(region: &str, group: GroupId, witness: &str) -> String {
 
 /// Returns the public audit key of this node's region.
 pub(super) fn own_key(node: &Node) -> ApiResult<CosignerKey> {
-    CosignerKey::new(&node.cluster().name, &node.region.name, node.audit_key.verifying_key())
+    CosignerKey::new(&node.cluster().name, &node.region.name, node.audit_signer().verifying_key())
         .map_err(|error| internal("the region's name cannot be signed for", &error))
 }
 
@@ -135,7 +135,7 @@ async fn decide(node: &Node, region: &Region, request: &Request, checkpoint: &Ch
         return Ok(Response::Refused(why));
     }
     let note = Note::parse(&request.checkpoint).map_err(|error| internal("it was opened before", &error))?;
-    let note = cosign(note, &own_key(node)?, &node.audit_key, node.world.clock.wall_ms() / SECOND_MS).to_string();
+    let note = cosign(note, &own_key(node)?, &node.audit_signer(), node.world.clock.wall_ms() / SECOND_MS).to_string();
     let (history, size, root) = (request.history, checkpoint.size, checkpoint.root);
     let signed = Countersigned { history, size, root, note, is_disputed: false };
     node.keep_json(COUNTERSIGNATURES, key, unchanged, &signed, entry(audit::Action::AuditCountersign)).await?;

@@ -83,6 +83,9 @@ pub(super) fn admit(
         Ok(Admitted { drafts: Vec::from_iter((!concerns.is_empty()).then_some(entry)), ..Admitted::default() })
     };
     let forbidden = |why: &str| Err(denied(format!("strict mode: {why}"), &draft));
+    if control.drill_tenant == Some(tenant) {
+        return Err(denied("the tenant of drills is managed by `holdfast drill` alone".into(), &draft));
+    }
     if control.probe_tenant == Some(tenant) && actor.tenant != tenant {
         return Err(denied("the tenant of the probes is managed by the probes alone".into(), &draft));
     }

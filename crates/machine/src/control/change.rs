@@ -96,6 +96,11 @@ impl Change {
             C::Retain { changes, .. } => retention(control, own, changes),
             C::Register { tenant, changes, .. } => return register(control, *tenant, changes),
             C::Secrets { order, .. } => return in_words(control, &order.effects),
+            C::CreateDrillTenant { .. } => {
+                let effects = vec!["create a tenant with a service account in which drills write".to_owned()];
+                let change = Self { tenant: TenantId::PLATFORM, effects, plan: Vec::new(), signers: None };
+                return control.is_set_up(TenantId::PLATFORM).then_some(change);
+            }
             C::CreateProbeTenant { .. } => {
                 let effects = vec!["create a tenant with accounts in which probes try violations".to_owned()];
                 let change = Self { tenant: TenantId::PLATFORM, effects, plan: Vec::new(), signers: None };
@@ -144,6 +149,7 @@ pub(super) const fn draft_of(command: &mut ControlCommand) -> Option<&mut AuditD
         | C::Register { draft, .. }
         | C::Topology { draft, .. }
         | C::Secrets { draft, .. }
+        | C::CreateDrillTenant { draft }
         | C::CreateProbeTenant { draft } => Some(draft),
         _ => None,
     }

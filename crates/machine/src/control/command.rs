@@ -174,4 +174,6 @@ pub enum ControlCommand {
     Topology { update: Box<super::topology::Update>, draft: AuditDraft },
     /// Adds or rotates a secret. Since feature version 3.
     Secrets { order: Box<super::secrets::Order>, draft: AuditDraft },
+    /// Creates the tenant in which drills write. Since feature version 3.
+    CreateDrillTenant { draft: AuditDraft },
 }

@@ -14,6 +14,8 @@ use std::sync::Arc;
 
 /// The name of the tenant in which probes try violations.
 pub const PROBE_TENANT: &str = "holdfast-probes";
+/// The name of the tenant in which drills write.
+pub const DRILL_TENANT: &str = "holdfast-drills";
 /// The kind of the entries that are requests of data subjects.
 pub const REQUEST: &str = "request";
 

@@ -69,6 +69,8 @@ pub struct Control {
     pub registers: BTreeMap<TenantId, Arc<Register>>,
     /// The tenant in which probes try violations, once they are set up.
     pub probe_tenant: Option<TenantId>,
+    /// The tenant in which drills write, once one has run.
+    pub drill_tenant: Option<TenantId>,
     /// The keys that sign sessions, the newest last.
     pub keys: Vec<SessionKey>,
     /// The keys of online authorities, and the state of rotations of session keys and audit keys.

@@ -35,7 +35,10 @@ impl Overview {
 
     /// Updates the metrics of groups and links.
     pub(crate) fn observe_groups(&self) {
-        let metrics = &self.node.metrics;
+        let (metrics, topology) = (&self.node.metrics, self.node.topology());
+        metrics.held_groups.set(self.node.held().count() as f64);
+        metrics.topology_epoch.set(topology.epoch as f64);
+        metrics.change_running.set(f64::from(topology.running.is_some()));
         for (id, data) in &self.node.data {
             let name = id.get().to_string();
             if !self.node.holds(*id) {

@@ -105,6 +105,7 @@ impl Overview {
             cluster: cluster.name.clone(),
             region: self.node.region.name.clone(),
             node: self.node.local.name.clone(),
+            environment: Some(replica::platform::word(&cluster.environment)),
             version: env!("CARGO_PKG_VERSION").into(),
             nodes: cluster.nodes().map(|(region, node)| node_view(region, node, peers.get(&node.id))).collect(),
             groups: raft.iter().map(|status| self.group_view(status)).collect(),

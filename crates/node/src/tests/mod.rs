@@ -1,5 +1,6 @@
 //! Tests of whole nodes in memory, with virtual time and sinks whose responses the tests set.
 
+mod traces;
 mod access;
 mod archive;
 mod comeback;
@@ -15,6 +16,7 @@ mod machines;
 mod pages;
 mod passkeys;
 mod past;
+mod recovery_point;
 mod sessions;
 mod shards;
 mod shop;

@@ -26,6 +26,11 @@ pub struct Metrics {
     /// 1 if this node leads the group and reaches a majority of it.
     pub led: IntGaugeVec,
     pub leader_changes: IntCounterVec,
+    pub held_groups: Gauge,
+    pub topology_epoch: Gauge,
+    pub change_running: Gauge,
+    /// 1 on the leader of the control group while the running change of the topology makes no progress.
+    pub change_stalled: Gauge,
     pub disk_bytes: GaugeVec,
     pub encrypted: Gauge,
     /// The size of this node's tables and archived events that are not encrypted yet, if new ones are.
@@ -39,6 +44,8 @@ pub struct Metrics {
     pub exposure_seconds: GaugeVec,
     pub link_state: IntGaugeVec,
     pub conflicts: IntCounterVec,
+    /// Writes that a tenant's enforced recovery point has held back, by the way in which it did.
+    pub guarded_writes: IntCounterVec,
     /// Counters of the detector, by shard and kind.
     pub detection: IntCounterVec,
     /// The age of the oldest unread event of a shard, by stream; set on the node that runs the shard.
@@ -118,6 +125,10 @@ impl Metrics {
                 "How often this node became the leader of the group.",
                 &["group"],
             ),
+            held_groups: single("holdfast_held_groups", "Data groups of which this node has a replica."),
+            topology_epoch: single("holdfast_topology_epoch", "Version of the topology; 0 until the adoption."),
+            change_running: single("holdfast_topology_change_running", "1 while a change of the topology runs."),
+            change_stalled: single("holdfast_topology_change_stalled", "1 on its coordinator if it has stalled."),
             disk_bytes: gauge(
                 "holdfast_disk_bytes",
                 "The disk of this node's data: its size, and what is free for the node.",
@@ -149,6 +160,11 @@ impl Metrics {
                 "holdfast_replication_link_state",
                 "1 for the state the link is in.",
                 &["group", "from", "state"],
+            ),
+            guarded_writes: counter(
+                "holdfast_guarded_writes_total",
+                "Writes that were held back to keep the recovery point of their tenant.",
+                &["what"],
             ),
             conflicts: counter("holdfast_conflicts_total", "Concurrent writes that lost.", &["group"]),
             detection: counter(
@@ -248,6 +264,10 @@ impl Metrics {
             Box::new(self.leading.clone()),
             Box::new(self.led.clone()),
             Box::new(self.leader_changes.clone()),
+            Box::new(self.held_groups.clone()),
+            Box::new(self.topology_epoch.clone()),
+            Box::new(self.change_running.clone()),
+            Box::new(self.change_stalled.clone()),
             Box::new(self.disk_bytes.clone()),
             Box::new(self.encrypted.clone()),
             Box::new(self.plain_bytes.clone()),
@@ -258,6 +278,7 @@ impl Metrics {
             Box::new(self.exposure_seconds.clone()),
             Box::new(self.link_state.clone()),
             Box::new(self.conflicts.clone()),
+            Box::new(self.guarded_writes.clone()),
             Box::new(self.detection.clone()),
             Box::new(self.detection_lag_seconds.clone()),
             Box::new(self.paced_seconds.clone()),

@@ -11,6 +11,7 @@ mod filter;
 mod find;
 mod history;
 mod read;
+pub mod recovery_point;
 mod replay;
 pub mod routes;
 mod versions;
@@ -24,10 +25,11 @@ use std::sync::Arc;
 pub struct Records {
     node: Arc<Node>,
     patterns: Patterns,
+    recovery_points: recovery_point::RecoveryPoints,
 }
 
 impl Records {
     pub fn new(node: Arc<Node>) -> Self {
-        Self { node, patterns: Default::default() }
+        Self { recovery_points: recovery_point::RecoveryPoints::new(&node), node, patterns: Default::default() }
     }
 }

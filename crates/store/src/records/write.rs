@@ -13,7 +13,7 @@ use crate::replication::home::{self, HomeFailed, remote_problem};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::{
-    Change, Durability, Operation, OperationResult, Precondition, RecordAt, Transacted, ValueForm, Who, WriteOptions,
+    Change, Durable, Operation, OperationResult, Precondition, RecordAt, Transacted, ValueForm, Who, WriteOptions,
     Written,
 };
 use identity::Action;
@@ -152,9 +152,12 @@ impl Records {
             let results =
                 done.operations.iter().map(|(_, version)| OperationResult { etag: version.map(etag::of) }).collect();
             // A transaction of checks writes nothing, so that there is no durability to wait for.
-            let durability = if is_check { Durability::Region } else { write.durability };
+            let durable = match is_check {
+                true => Durable::AsAsked,
+                false => self.wait_durable(&owner, done.stamp, write.durability).await,
+            };
             Ok(Transacted {
-                durable: self.wait_durable(&owner, done.stamp, durability).await,
+                durable,
                 results,
                 token: self.sign(owner.id, done.vector)?,
                 replayed: done.replayed,
@@ -181,6 +184,7 @@ impl Records {
             changes.iter_mut().map(|one| (one.operation.table, std::mem::take(&mut one.table))).collect();
         let (operations, references) = with_references(tenant, changes);
         let count = operations.len() - references.len();
+        let is_write = operations.iter().any(|one| !matches!(one.change, OperationChange::Check));
         let transact = Transact {
             tenant: tenant.id,
             schema_version: tenant.tables.iter().map(|table| table.version).max().unwrap_or(0),
@@ -198,6 +202,9 @@ impl Records {
             Box::pin(self.commit_remote(tenant, home, &command, write)).await?
         } else {
             self.catch_up_to_write(who, tenant, write.token.as_deref()).await?;
+            if let Some(guard) = self.guard(tenant).filter(|_| is_write) {
+                Box::pin(self.admit(who, tenant, guard)).await?;
+            }
             let outcome = self.node.propose_for(tenant.id, self.node.group_of(tenant.id), &command).await;
             outcome.map_err(failed)?
         };

@@ -34,7 +34,12 @@ pub(crate) fn review(facts: Facts<'_>, plan: &mut Plan) -> Result<(), Refusal> {
     for (node, needed) in &incoming {
         let free = facts.survey.0.get(node).and_then(|report| report.free_bytes);
         if let Some(free) = free.filter(|free| *needed > free / 100 * FILL_PERCENT) {
-            return Err(format!("{} would get {}, and has only {} free", next.node_name(*node), size(*needed), size(free)));
+            return Err(format!(
+                "{} would get {}, and has only {} free",
+                next.node_name(*node),
+                size(*needed),
+                size(free)
+            ));
         }
     }
     plan.tolerance = tolerance(next);
@@ -123,7 +128,9 @@ fn tolerance(topology: &Topology) -> Vec<String> {
     let voters = topology.layout.control.as_slice();
     let in_region = |id| voters.iter().filter(|node| topology.region_of(**node) == Some(id)).count();
     let regions = match topology.cluster.regions.len() > 1 {
-        true if topology.cluster.regions.iter().all(|region| in_region(region.id) <= spare(voters)) => ", and of any region",
+        true if topology.cluster.regions.iter().all(|region| in_region(region.id) <= spare(voters)) => {
+            ", and of any region"
+        }
         true => ", but not of every region",
         false => "",
     };

@@ -24,7 +24,9 @@ pub(crate) fn group_waits(facts: Facts<'_>, region: RegionId, group: GroupId) ->
             None => format!("{name} waits for {to}, which does not respond"),
             Some(Some(replica)) if replica.is_held => format!("{name} gives {to} its vote"),
             Some(_) if group == GroupId::CONTROL => format!("{name} is copied to {to}"),
-            Some(_) => format!("{name} is copied to {to} ({})", size(facts.survey.group_bytes(topology, region, group))),
+            Some(_) => {
+                format!("{name} is copied to {to} ({})", size(facts.survey.group_bytes(topology, region, group)))
+            }
         }
     };
     let mut waits: Vec<String> = wanted.difference(&led.voters).map(copying).collect();
@@ -52,10 +54,13 @@ pub(crate) fn partition_waits(facts: Facts<'_>) -> Vec<String> {
         let led = |group| facts.survey.leader(topology, region.id, group).map(|(_, led)| led);
         let has_arrived = |partition, sources: &BTreeSet<GroupId>| {
             let has_left = |source: &GroupId| led(*source).is_some_and(|led| !led.moving.contains(partition));
-            led(topology.group_of(*partition)).is_some_and(|led| led.owned.contains(partition)) && sources.iter().all(has_left)
+            led(topology.group_of(*partition)).is_some_and(|led| led.owned.contains(partition))
+                && sources.iter().all(has_left)
         };
         let left = topology.unsettled.iter().filter(|(partition, sources)| !has_arrived(*partition, sources)).count();
-        (left > 0).then(|| format!("region {} has yet to move {left} of {} partitions", region.name, topology.unsettled.len()))
+        (left > 0).then(|| {
+            format!("region {} has yet to move {left} of {} partitions", region.name, topology.unsettled.len())
+        })
     };
     topology.cluster.regions.iter().filter(|region| topology.is_source(region.id)).filter_map(waits).collect()
 }

@@ -54,6 +54,9 @@ fn check(facts: Facts<'_>, owner: &Tenant, to: &[RegionId]) -> Result<(), Refusa
     if to.is_empty() || to.iter().collect::<BTreeSet<_>>().len() < to.len() {
         return Err("name at least one region, and each only once".into());
     }
+    if to.len() < 2 && facts.control.safeguard(owner.id, model::register::safeguard::RECOVERY_POINT).is_some() {
+        return Err("the tenant enforces its recovery point, so it could not write in one region alone".into());
+    }
     if owner.allowed_regions == to {
         return Err(format!("the tenant is in {} already", names(topology, to)));
     }

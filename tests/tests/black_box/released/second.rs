@@ -1,5 +1,7 @@
 //! The cluster that the second release stored, compared with the answers that it gave.
 
+mod growth;
+
 use super::{clients, converge, enter, now_ms, start, start_with, stored, verify_audit_logs, visit_in_both};
 use crate::bed::{Bed, until};
 use crate::client::Client;
