@@ -19,7 +19,9 @@ use crate::control::table::TableChange;
 use crate::control::{ControlCommand, ControlOutcome};
 use crate::derived::Phase;
 use crate::draft::AuditDraft;
+use crate::residence::{Action, Presence, ResidenceCommand, ResidenceOutcome, Role};
 use crate::snapshot::SnapshotCommand;
+use crate::tenure::{self, Move, TenureCommand, TenureOutcome};
 use identity::Profile;
 use identity::access::{Access, AccessPolicy, AccessRequest, Act, LogKind, Stage};
 use identity::strict::{Proposal, ProposalStage, Scope, StrictChange};
@@ -333,4 +335,60 @@ fn variants_of_registers_keep_their_numbers() {
         RegisterChange::Acknowledge(Key::default(), 1, UserId::new(1)),
     ];
     assert_eq!(changes.map(number), [0, 1, 2, 3]);
+}
+
+/// Leaves out the variants with private parts, which would show in the numbers of the others.
+#[test]
+fn variants_of_moves_keep_their_numbers() {
+    let (partition, from, to) = (PartitionId::new(0), model::GroupId::new(0), model::GroupId::new(1));
+    let of = Move { partition, from, to, generation: 1, attempt: 1 };
+    let residence = ResidenceCommand { tenant: TENANT, epoch: 1, action: Action::Begin };
+    assert_eq!([Command::Tenure(TenureCommand::Seal(of)), Command::Residence(residence)].map(number), [18, 19]);
+    let outcomes =
+        [Outcome::Moved, Outcome::Tenure(TenureOutcome::Done), Outcome::Residence(ResidenceOutcome::Ignored)];
+    assert_eq!(outcomes.map(number), [13, 14, 15]);
+    let commands = [
+        TenureCommand::Begin { partition, from, generation: 0, epoch: 1 },
+        TenureCommand::Import { of, sequence: 0, bytes: bytes::Bytes::new(), is_last: true },
+        TenureCommand::Seal(of),
+        TenureCommand::Abort(of),
+        TenureCommand::Unseal(of),
+        TenureCommand::Release(of),
+        TenureCommand::Route { partition, group: to, generation: 1 },
+    ];
+    assert_eq!(commands.map(number), [0, 1, 2, 4, 5, 6, 7]);
+    let outcomes = [
+        TenureOutcome::Done,
+        TenureOutcome::Begun(of),
+        TenureOutcome::Imported(0),
+        TenureOutcome::Opened,
+        TenureOutcome::Aborted,
+        TenureOutcome::Refused,
+        TenureOutcome::Differs,
+    ];
+    assert_eq!(outcomes.map(number), [0, 1, 2, 3, 4, 5, 6]);
+    assert_eq!([tenure::Stage::Gone, tenure::Stage::Open, tenure::Stage::Sealed(of)].map(number), [0, 2, 3]);
+    let actions = [
+        Action::Begin,
+        Action::Confirm(VersionVector::new()),
+        Action::Bar { leaves: true },
+        Action::Open,
+        Action::Erase,
+    ];
+    assert_eq!(actions.map(number), [0, 2, 3, 4, 5]);
+    let roles = [
+        Role::Assumed,
+        Role::Serving,
+        Role::Closed,
+        Role::Erasing(Vec::new()),
+        Role::Withholding(Vec::new()),
+        Role::Left,
+    ];
+    assert_eq!(roles.map(number), [0, 2, 3, 4, 5, 6]);
+    assert_eq!([ResidenceOutcome::Ignored, ResidenceOutcome::Done(Presence::default())].map(number), [0, 1]);
+    let commands = [
+        ControlCommand::Topology { update: Box::new(model::Topology::default().into()), draft: draft() },
+        ControlCommand::CreateDrillTenant { draft: draft() },
+    ];
+    assert_eq!(commands.map(number), [29, 31]);
 }

@@ -75,9 +75,10 @@ fn destination(node: &Node, data: &DataGroup, partition: PartitionId) -> Option<
 /// Makes one attempt to move a partition, if it has to move. After a failure, `recover` decides a sealed one.
 async fn relocate(node: &Node, data: &DataGroup, partition: PartitionId) -> Result<(), MoveError> {
     let Some(to) = destination(node, data, partition) else { return Ok(()) };
-    // Rows that moved now would be copied again with the replicas.
-    let has_rows = !data.machine.vector(partition).is_empty();
-    if has_rows && !(is_placed(node, data) && node.call_holder(to, &IsPlaced(to)).await.unwrap_or(false)) {
+    // Rows that moved now would be copied again with the replicas. A single voter does not wait: if its region has
+    // started over, the other nodes may rejoin only once the partitions are in place.
+    let should_wait = !data.machine.vector(partition).is_empty() && data.group.members().voters.len() > 1;
+    if should_wait && !(is_placed(node, data) && node.call_holder(to, &IsPlaced(to)).await.unwrap_or(false)) {
         return Err(MoveError::Later("replicas move first"));
     }
     if node.confirmed_now().await.is_none() {

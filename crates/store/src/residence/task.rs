@@ -59,6 +59,11 @@ async fn next(node: &Node, owner: &Tenant, residence: &Residence) -> io::Result<
     if owner.allows(here) {
         return next_of_member(node, owner, residence, presence).await;
     }
+    // Without a row, no epoch refuses an action that is outdated, and the records may be a restored only copy.
+    let is_concerned = residence.filling.contains(&here) || residence.former.contains(&here);
+    if presence.is_none() && is_concerned && !is_confirmed(node, owner.id, residence).await {
+        return Ok(None);
+    }
     if let Some(moving) = residence.moving.as_ref().filter(|_| residence.filling.contains(&here)) {
         let epoch = moving.id.max(residence.epoch);
         return match presence {
@@ -78,25 +83,31 @@ async fn next(node: &Node, owner: &Tenant, residence: &Residence) -> io::Result<
     Ok((!is_done).then_some((residence.epoch, Action::Erase)))
 }
 
+/// Returns whether a residence is the present one. A node that has rejoined passes through the earlier ones.
+async fn is_confirmed(node: &Node, tenant: TenantId, residence: &Residence) -> bool {
+    node.confirmed_now().await.is_some() && node.control().topology.residences.get(&tenant) == Some(residence)
+}
+
 /// Returns the next action of one of the tenant's present regions.
 async fn next_of_member(node: &Node, owner: &Tenant, residence: &Residence, own: Option<Presence>) -> io::Result<Next> {
     let Some(own) = own else {
         // Every region of a move has got a row, so this one was restored or has lost its disks.
         let is_lost = !residence.cut.is_empty() || residence.added.contains(&node.region.id);
-        return Ok(if is_lost { recover(node, owner).await } else { None });
+        // The epoch 0 makes the action void if the region has a row after all.
+        return Ok(if is_lost { recover(node, owner, 0).await } else { None });
     };
     Ok(match &own.role {
         Role::Filling(Fill { next: None, .. }) => Some((residence.epoch, Action::Confirm(VersionVector::new()))),
         Role::Filling(fill) => next_piece(node, owner, own.epoch, fill).await?,
-        Role::Closed | Role::Left if residence.epoch > own.epoch => Some((residence.epoch, Action::Open)),
+        Role::Closed if residence.epoch > own.epoch => Some((residence.epoch, Action::Open)),
+        Role::Left if residence.epoch > own.epoch => recover(node, owner, residence.epoch).await,
         Role::Erasing(_) | Role::Withholding(_) => Some((own.epoch, Action::Erase)),
         _ => None,
     })
 }
 
-/// Copies the tenant again if another region has it for certain: the change logs may not have its earlier content. The
-/// epoch 0 makes the action void if the region has a row after all.
-async fn recover(node: &Node, owner: &Tenant) -> Next {
+/// Copies the tenant again if another region has it for certain: the change logs may not have its earlier content.
+async fn recover(node: &Node, owner: &Tenant, epoch: u64) -> Next {
     let (topology, request) =
         (node.topology(), Inspect { tenant: owner.id, wanted: VersionVector::new(), order: None });
     let (group, mut have_all_responded) = (topology.group_of(node.partition_of(owner.id)), true);
@@ -105,12 +116,12 @@ async fn recover(node: &Node, owner: &Tenant) -> Next {
             continue;
         }
         match node.call_region(region, group, &request).await {
-            Some(report) if report.state == State::Serving => return Some((0, Action::Begin)),
+            Some(report) if report.state == State::Serving => return Some((epoch, Action::Begin)),
             Some(_) => {}
             None => have_all_responded = false,
         }
     }
-    have_all_responded.then_some((0, Action::Open))
+    have_all_responded.then_some((epoch, Action::Open))
 }
 
 /// Fetches the next piece, and waits for the changes that it has.

@@ -53,8 +53,19 @@ fn is_joining(topology: &Topology, region: RegionId) -> bool {
 
 fn require_no_tenant(facts: Facts<'_>, region: RegionId) -> Result<(), Refusal> {
     let name = facts.topology.region_name(region);
-    let refusal = |all| format!("these tenants have region {name}: {all}; move them, or wait until they are erased");
-    names(&residents(facts.control, region)).map_or(Ok(()), |all| Err(refusal(all)))
+    let mut tenants = residents(facts.control, region);
+    let Some(all) = names(&tenants) else { return Ok(()) };
+    let mut refusal = format!("these tenants have region {name}: {all}; move them with `holdfast tenants move`");
+    let held: Vec<_> =
+        tenants.iter().copied().filter(|one| facts.control.retention.holds.contains_key(&one.id)).collect();
+    if let Some(held) = names(&held) {
+        refusal += &format!("; a legal hold forbids that for {held}, until `holdfast retention release`");
+    }
+    tenants.retain(|one| facts.control.is_deleted(one.id));
+    if let Some(deleted) = names(&tenants) {
+        refusal += &format!("; deleted are {deleted}: wait until they are erased, or `holdfast tenants restore` them");
+    }
+    Err(refusal)
 }
 
 pub(super) fn plan(facts: Facts<'_>, region: RegionId) -> Result<Plan, Refusal> {
@@ -105,10 +116,12 @@ pub(super) async fn step(manager: &Manager, facts: Facts<'_>, region: RegionId) 
     if !is_joining(topology, region) {
         // A tenant may have been created between the plan and its commit.
         require_no_tenant(facts, region).map_err(|refusal| vec![refusal])?;
-        if let Some(probes) = facts.control.probe_tenant
-            && let Some(step) = crate::tenants::leave_step(manager, facts, probes, region).await
-        {
-            return Ok(step);
+        for own in [facts.control.probe_tenant, facts.control.drill_tenant] {
+            if let Some(tenant) = own
+                && let Some(step) = crate::tenants::leave_step(manager, facts, tenant, region).await
+            {
+                return Ok(step);
+            }
         }
         require(group_waits(facts, region, GroupId::CONTROL))?;
         hand_over(manager, facts, region).await?;

@@ -58,13 +58,14 @@ pub(super) fn unaware(facts: Facts<'_>, region: RegionId) -> Vec<String> {
     late.map(|(node, _)| format!("{} has not learnt of the change yet", topology.node_name(*node))).collect()
 }
 
-/// Returns the tenants with data in a region, except those of the platform and its probes.
+/// Returns the tenants with data in a region, except those of the platform, its probes and its drills.
 pub(super) fn residents(control: &Control, region: RegionId) -> Vec<&Tenant> {
     let is_erased = |id: TenantId| {
         let mut erasures = control.erasures.values();
         erasures.any(|one| one.tenant == id && one.subject == Subject::Tenant && one.ended_ms.is_some())
     };
-    let is_real = |id: TenantId| id != TenantId::PLATFORM && Some(id) != control.probe_tenant && !is_erased(id);
+    let own = [Some(TenantId::PLATFORM), control.probe_tenant, control.drill_tenant];
+    let is_real = |id: TenantId| !own.contains(&Some(id)) && !is_erased(id);
     let tenants = control.tenants.values().map(|tenant| &**tenant);
     tenants.filter(|tenant| tenant.allows(region) && is_real(tenant.id)).collect()
 }

@@ -133,7 +133,9 @@ fn a_cut_shows_the_changes_whose_content_no_region_has() {
 fn a_removal_needs_an_empty_region_and_is_cancelled_until_keys_are_destroyed() {
     let mut it = Setting::new(&["eu", "us"], &[("pair", &[US, EU])]);
     assert!(it.refusal(Change::RemoveRegion(EU)).contains("pair"));
-    it.control.probe_tenant = Some(TenantId::new(1));
+    it.control.drill_tenant = Some(TenantId::new(1));
+    assert!(it.plan(Change::RemoveRegion(EU)).is_ok());
+    it.control.probe_tenant = it.control.drill_tenant.take();
     let (change, before) = (Change::RemoveRegion(EU), it.control.topology.layout.clone());
     let Plan { title, update, .. } = it.plan(change.clone()).unwrap();
     let running = Running { id: 2, change, title, by: "ann".into(), began_ms: 0, stage: 0, before };
