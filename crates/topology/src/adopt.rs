@@ -5,10 +5,14 @@ use crate::survey::{Survey, description};
 use api::types::Who;
 use api::{ApiResult, Problem};
 use machine::compat::since;
+use machine::control::topology::Update;
 use machine::draft::AuditDraft;
 
 pub(crate) const WARNING: &str =
     "this adopts the cluster: from then on the control plane has the nodes, and cluster.toml is only a seed";
+
+/// The words that a second person approves, also if the adoption is only the first step of another request.
+const EFFECT: &str = "adopt the cluster for good, and create an online authority that signs the certificates of nodes";
 
 impl Manager {
     pub(crate) fn require_edition(&self) -> ApiResult<()> {
@@ -37,9 +41,12 @@ impl Manager {
         crate::trust::adopt(self, &mut next).await?;
         let draft =
             AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(who, audit::Action::TopologyAdopt) };
-        if !self.try_commit(next.into(), draft).await? && !self.node.is_adopted() {
+        let update = Update { effects: vec![EFFECT.to_owned()], ..next.into() };
+        if !self.try_commit(update, draft).await? && !self.node.is_adopted() {
             return Err(crate::manager::outdated());
         }
-        Ok(())
+        // Under change control the authority is created only now. Another node may be faster.
+        let created = self.ensure_authority().await;
+        if self.node.topology().trust.online.is_empty() { created } else { Ok(()) }
     }
 }

@@ -175,8 +175,12 @@ fn movable(topology: &Topology, sizes: &Sizes) -> Vec<PartitionId> {
     partitions
 }
 
-/// Moves the tenants out of the home group, which every node stores.
+/// Moves the tenants out of the home group, which every node stores, if there are several other groups. A single one
+/// would leave its nodes as full as before, and give all tenants one leader.
 fn empty_home(next: &mut Topology, sizes: &Sizes) {
+    if spread_groups(next).len() < 2 {
+        return;
+    }
     for partition in movable(next, sizes) {
         if next.group_of(partition) == next.cluster.home() {
             let all = all_loads(next, sizes);

@@ -5,14 +5,20 @@ use crate::plan::{Facts, Plan, Refusal, Step, region_waits};
 use model::topology::{COPIES, Change, FormerNode, NodeState, Running};
 use model::{GroupId, NodeId, RegionId, Topology};
 
+/// The time from the start of a replacement in which a node that does not respond is not taken for dead.
+const DEAD_AFTER_MS: u64 = 60_000;
+
 /// Returns the region and the name of a node.
 fn locate(topology: &Topology, node: NodeId) -> Result<(RegionId, String), Refusal> {
     let name = topology.node_name(node);
     topology.region_of(node).map(|region| (region, name.clone())).ok_or(format!("{name} is not in the cluster"))
 }
 
+/// Sets the state of a node, unless it is leaving: it may have destroyed its key already.
 pub(crate) fn set_state(next: &mut Topology, node: NodeId, state: NodeState) {
-    next.members.entry(node).and_modify(|member| member.state = state);
+    if let Some(member) = next.members.get_mut(&node).filter(|member| member.state != NodeState::Leaving) {
+        member.state = state;
+    }
 }
 
 /// Returns the node that a joining one replaces, if that is still there.
@@ -58,8 +64,12 @@ pub(crate) fn step_admit(facts: Facts<'_>, running: &Running, node: NodeId, lack
             return Step::next_stage(next, format!("region {} serves", facts.topology.region_name(region)));
         }
         let Some(old) = replaced_by(&next, node) else { return Step::finish(next) };
-        let change =
-            Change::RemoveNode { node: old, is_dead: !facts.survey.is_reachable(old), allows_fewer_copies: false };
+        let is_dead = !facts.survey.is_reachable(old);
+        if is_dead && facts.now_ms < running.began_ms + DEAD_AFTER_MS {
+            let old = facts.topology.node_name(old);
+            return Step::Wait(vec![format!("{old} does not respond, and is removed as dead within a minute")]);
+        }
+        let change = Change::RemoveNode { node: old, is_dead, allows_fewer_copies: false };
         next.running = Some(Running { change, stage: 0, before: next.layout.clone(), ..running.clone() });
         Step::Advance(Box::new(next.into()), format!("{name} has the replicas of {}", facts.topology.node_name(old)))
     })
@@ -153,6 +163,8 @@ pub(crate) fn plan_remove(facts: Facts<'_>, node: NodeId, is_dead: bool, allows_
 /// Stage 0 moves everything off the node, and stage 1 waits for its key.
 pub(crate) fn step_remove(facts: Facts<'_>, running: &Running, node: NodeId, is_dead: bool) -> Step {
     let (mut next, name) = (facts.topology.next(), facts.topology.node_name(node));
+    // A node that responds after all gets the time to hand its archive over, and to destroy its key.
+    let is_dead = is_dead && !facts.survey.is_reachable(node);
     if running.stage == 0 {
         if let Step::Wait(waiting) = step_drain(facts, node) {
             return Step::Wait(waiting);

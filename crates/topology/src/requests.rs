@@ -151,7 +151,8 @@ impl Manager {
             former.destruction = Some(KeyDestruction::Attested { at_ms, by: by.into(), evidence: evidence.into() });
             Ok(())
         };
-        self.update(Vec::new(), draft, record).await?;
+        let effects = vec![format!("record that the disk of node {} is destroyed: {evidence}", request.node)];
+        self.update(effects, draft, record).await?;
         Ok(self.view().await)
     }
 

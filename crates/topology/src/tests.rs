@@ -2,11 +2,12 @@
 
 use crate::coordinator;
 use crate::join::{Addresses, register};
-use crate::plan::{Facts, Plan, Refusal};
-use crate::survey::{Replica, Report, Survey};
+use crate::nodes::{step_admit, step_remove};
+use crate::plan::{Facts, Plan, Refusal, Step};
+use crate::survey::{Led, Replica, Report, Survey};
 use machine::control::Control;
 use model::cluster::Cluster;
-use model::topology::{Change, JoinToken};
+use model::topology::{Change, JoinToken, Running};
 use model::{GroupId, NodeId, RegionId, TenantId, Topology};
 use std::collections::BTreeSet;
 
@@ -21,8 +22,13 @@ struct Case {
 
 impl Case {
     fn with_nodes(count: u64) -> Self {
+        Self::with_groups(4, count)
+    }
+
+    fn with_groups(groups: u16, count: u64) -> Self {
         let node = "[[regions.nodes]]\nid = 1\nname = 'eu-1'\nlink = 'eu-1:1'\napi = 'eu-1:2'\nmetrics = 'eu-1:3'";
-        let text = format!("name = 'test'\nenvironment = 'qa'\n[[regions]]\nid = 1\nname = 'eu'\n{node}");
+        let text =
+            format!("name = 'test'\nenvironment = 'qa'\ngroups = {groups}\n[[regions]]\nid = 1\nname = 'eu'\n{node}");
         let topology = Topology::seed(&Cluster::parse(&text).unwrap()).next();
         let mut case = Self { topology, down: BTreeSet::new(), free_bytes: None };
         for number in 2..=count {
@@ -131,4 +137,37 @@ fn the_name_and_the_id_of_a_removed_node_are_not_used_again() {
     crate::nodes::strike_off(&mut case.topology, NodeId::new(4), 0);
     assert!(case.join("eu-4").unwrap_err().contains("choose another"));
     assert_eq!(case.join("eu-5"), Ok(NodeId::new(5)));
+}
+
+#[test]
+fn the_home_group_is_emptied_only_into_several_groups() {
+    for (groups, is_emptied) in [(1, false), (2, false), (3, true)] {
+        let mut case = Case::with_groups(groups, 6);
+        case.apply(&Change::Rebalance);
+        assert_eq!(!case.topology.layout.moved.is_empty(), is_emptied, "{groups} groups");
+    }
+}
+
+#[test]
+fn a_replaced_node_is_not_taken_for_dead_at_once_and_may_still_destroy_its_key() {
+    let (mut case, old) = (Case::with_nodes(3), NodeId::new(1));
+    let new = case.join("eu-4").unwrap();
+    case.topology.members.get_mut(&new).unwrap().replaces = Some(old);
+    case.apply(&Change::Admit(new));
+    let (topology, control, mut report) = (&case.topology, Control::default(), Report::default());
+    for group in (0..4).map(GroupId::new).chain([GroupId::CONTROL]) {
+        let voters = topology.voters(EU, group).iter().copied().collect();
+        let led = Some(Led { voters, is_settled: true, ..Led::default() });
+        report.replicas.insert(group, Replica { is_held: true, led, ..Replica::default() });
+    }
+    let silent = Survey([(new, report)].into());
+    let facts = Facts { control: &control, topology, survey: &silent, now_ms: 59_000 };
+    let (title, by, before) = (String::new(), String::new(), topology.layout.clone());
+    let running = Running { id: 1, change: Change::Admit(new), title, by, began_ms: 0, stage: 0, before };
+    assert!(matches!(step_admit(facts, &running, new, Vec::new()), Step::Wait(_)));
+    assert!(matches!(step_admit(Facts { now_ms: 60_000, ..facts }, &running, new, Vec::new()), Step::Advance(..)));
+
+    let (running, back) = (Running { stage: 1, ..running }, Survey([(old, Report::default())].into()));
+    assert!(matches!(step_remove(Facts { survey: &back, ..facts }, &running, old, true), Step::Wait(_)));
+    assert!(matches!(step_remove(facts, &running, old, true), Step::Finish(_)));
 }

@@ -1,10 +1,15 @@
-//! New nodes and changes of the topology need a second person, once the platform controls its changes.
+//! Adoption, new nodes and changes of the topology need a second person, once the platform controls its changes.
 
 use crate::globex::{Globex, accepted, assert_refused};
 use crate::instructions::put;
 use identity::{Grant, Role};
+use machine::control::ControlCommand;
+use model::NodeId;
+use model::topology::FormerNode;
 use serde_json::{Value, json};
 
+const ADOPTION: &str = "POST /v1/topology/adoption";
+const DESTRUCTIONS: &str = "POST /v1/topology/destructions";
 const TOKENS: &str = "POST /v1/topology/tokens";
 const CHANGES: &str = "POST /v1/topology/changes";
 
@@ -17,7 +22,13 @@ async fn only_the_approved_token_is_issued_and_only_the_approved_change_begins()
 
     let invitation = |name: &str| json!({"name": name, "region": node.region.name});
     assert_refused(&globex.send("ada", TOKENS, invitation("new")).await, 403, "forbidden");
+    // The first token proposes the adoption first.
+    let adoption = globex.propose("carol", TOKENS, invitation("new")).await;
+    assert_eq!(globex.propose("carol", ADOPTION, Value::Null).await, adoption);
+    assert!(!node.is_adopted());
+    accepted(&globex.vote("paula", adoption, true).await);
     let proposal = globex.propose("carol", TOKENS, invitation("new")).await;
+    assert!(node.is_adopted());
     assert_eq!(globex.vote("carol", proposal, true).await.status, 403);
     accepted(&globex.vote("paula", proposal, true).await);
     globex.propose("carol", TOKENS, invitation("other")).await;
@@ -34,4 +45,24 @@ async fn only_the_approved_token_is_issued_and_only_the_approved_change_begins()
     assert_eq!(rack(), None);
     globex.ok("carol", CHANGES, change("r1")).await;
     assert_eq!(rack().as_deref(), Some("r1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_approved_evidence_of_a_destruction_is_recorded() {
+    let globex = Globex::start().await;
+    put(&globex, "carol", "safeguard/changes", json!({})).await;
+    globex.client.add_user("paula", "platform", Grant::whole(Role::PlatformAdmin)).await;
+    let (node, gone) = (&globex.client.node, NodeId::new(9));
+    let (mut next, region) = (node.topology().next(), node.region.name.clone());
+    next.former_nodes.insert(gone, FormerNode { name: "gone".into(), region, removed_ms: 0, destruction: None });
+    let draft = machine::draft::AuditDraft::new(audit::Action::TopologyFinish);
+    node.propose_control(&ControlCommand::Topology { update: Box::new(next.into()), draft }).await.unwrap();
+
+    let statement = |evidence: &str| json!({"node": "gone", "evidence": evidence});
+    let proposal = globex.propose("carol", DESTRUCTIONS, statement("certificate 1")).await;
+    accepted(&globex.vote("paula", proposal, true).await);
+    globex.propose("carol", DESTRUCTIONS, statement("certificate 2")).await;
+    assert!(!node.topology().former_nodes[&gone].is_unreadable());
+    globex.ok("carol", DESTRUCTIONS, statement("certificate 1")).await;
+    assert!(node.topology().former_nodes[&gone].is_unreadable());
 }
