@@ -44,6 +44,7 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
             "GET /v1/bia/diff",
             "GET /v1/bia/drills",
             "POST /v1/bia/drills",
+            "POST /v1/bia/drills/access",
             "GET /v1/bia/firewalls",
         ],
     ),

@@ -30,7 +30,7 @@ pub enum TrustCommand {
         /// The time that clients get to trust the new authority.
         #[arg(long, value_name = "HOURS", default_value_t = 168)]
         api_after: u32,
-        /// Drop the offline authority too: ca.key is then worthless, and clients need the new authority.
+        /// Drop the offline authority too: clients need the new one, and ca.key is of use only for a restore.
         #[arg(long)]
         drop_offline: bool,
         #[command(flatten)]
