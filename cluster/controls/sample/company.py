@@ -205,7 +205,7 @@ class Company:
 
     def keys(self) -> str:
         """Let certificates renew themselves, and replace the nodes' keys, as after an erasure."""
-        self.it("cluster", "adopt", "--yes")
+        self.it.with_approval(self.people["sample-cto"], "cluster", "adopt", "--yes")
         self.it.with_approval(self.people["sample-cto"], "keys", "destroy")
         return "certificates renew themselves; each node destroyed the keys that open deleted data"
 

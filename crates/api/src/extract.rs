@@ -1,7 +1,8 @@
 //! Extractors for the parts of a request. Each part is checked, and each refusal is a [`Problem`].
 
 use crate::coding::{decompress, is_compressed};
-use crate::guard::{Arrival, NoPeer};
+use crate::gateway::Arrival;
+use crate::guard::NoPeer;
 use crate::limit::{ANONYMOUS_BODY_BYTES_MAX, BODY_BYTES_MAX, PAGE_ITEMS_DEFAULT};
 use crate::problem::Problem;
 use crate::types::{Caller, Precondition, RecordAt, Traffic, Who};

@@ -4,6 +4,7 @@ use crate::problem::ApiResult;
 use crate::relay::{Place, RelayFailed, RelayedRequest, RelayedResponse};
 use crate::types::{Caller, TraceParent, Who};
 use model::TenantId;
+use std::sync::Arc;
 use std::time::Duration;
 use tracing::Span;
 
@@ -64,4 +65,11 @@ pub trait Gateway: Send + Sync + 'static {
     async fn relay(&self, _tenant: &str, _request: &RelayedRequest) -> Result<RelayedResponse, RelayFailed> {
         Err(RelayFailed::NothingDone)
     }
+}
+
+/// The extension in which the guard passes a request's caller to the extractors.
+#[derive(Clone)]
+pub(crate) struct Arrival {
+    pub(crate) caller: Caller,
+    pub(crate) gateway: Arc<dyn Gateway>,
 }

@@ -3,9 +3,10 @@
 
 use crate::coding::{accepts_gzip, compress};
 use crate::cors::Origins;
-use crate::gateway::Gateway;
+use crate::gateway::{Arrival, Gateway};
 use crate::headers::{RECIPIENT, RECIPIENT_BYTES_MAX};
 use crate::limit::REQUEST_TIME_MAX;
+use crate::peer::Peer;
 use crate::problem::{Problem, Unavailable};
 use crate::relay::{self, Relayed};
 use crate::types::{Caller, TraceParent, Traffic};
@@ -33,17 +34,6 @@ pub(crate) struct Guard {
     /// The origins of web pages that may call the API.
     pub(crate) origins: Origins,
 }
-
-/// The extension in which the guard passes a request's caller to the extractors.
-#[derive(Clone)]
-pub(crate) struct Arrival {
-    pub(crate) caller: Caller,
-    pub(crate) gateway: Arc<dyn Gateway>,
-}
-
-/// The client's address, set by the server: that of the connection's peer, or the one that a trusted proxy reports.
-#[derive(Clone, Copy, Debug)]
-pub struct Peer(pub IpAddr);
 
 /// The extension that the server sets instead of [`Peer`] if a trusted proxy's request is not served as a client's.
 #[derive(Clone)]
@@ -101,7 +91,7 @@ impl Service<Request> for Guarded {
         if epoch > 0 && early.is_none() && relay::is_routed(request.uri().path()) {
             let route = self.route.clone();
             return Box::pin(async move {
-                let work = async { Ok(relay::serve(&*guard.gateway, route, request).await) };
+                let work = async { Ok(crate::routing::serve(&*guard.gateway, route, request).await) };
                 let response = run_handler(work, id).await;
                 Ok(complete(&guard, info, response).await)
             });

@@ -27,19 +27,21 @@ pub mod list;
 pub mod number;
 pub mod openapi;
 pub mod page;
+mod peer;
 pub mod problem;
 mod proxy;
 pub mod relay;
 mod render;
 pub mod response;
 mod router;
+mod routing;
 mod server;
 pub mod types;
 
 pub use axum::Router;
 pub use cors::Origins;
 pub use gateway::Gateway;
-pub use guard::Peer;
+pub use peer::Peer;
 pub use problem::{ApiResult, Missing, Problem, Unauthenticated, Unavailable, Violation};
 pub use proxy::Proxies;
 #[cfg(fuzzing)]

@@ -9,8 +9,8 @@
 //! Sources: RFC 6962 (hashing), RFC 9162 (proofs), C2SP tlog-tiles, tlog-checkpoint, tlog-cosignature and signed-note
 //! (formats).
 
-pub mod recovery;
 pub mod event;
+pub mod recovery;
 
 pub mod checkpoint;
 pub mod evidence;

@@ -1,7 +1,7 @@
 //! Setting up and running nodes: their files, certificates and keys, and the state of the cluster.
 
-pub mod bundle;
 mod background;
+pub mod bundle;
 pub mod certificates;
 pub mod cluster;
 mod compare;

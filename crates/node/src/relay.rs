@@ -1,6 +1,7 @@
 //! Carries the requests of clients to a node that has their tenant; see [`api::relay`].
 
 use api::relay::{RelayFailed, RelayedRequest, RelayedResponse};
+use consensus::Group;
 use model::TenantId;
 use replica::Node;
 use replica::call::{Call, Calls, has_done_nothing};
@@ -9,8 +10,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use transport::{Peer, Service};
 
+/// The longest time that a request waits until this node has applied as much of a group as its sender.
+const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
+
 #[derive(Serialize, Deserialize)]
-struct Relay(RelayedRequest);
+struct Relay {
+    request: RelayedRequest,
+    /// The indices that the sender has applied of the control group and of the home group.
+    applied: (Option<u64>, Option<u64>),
+}
 
 impl Call for Relay {
     const NAME: &'static str = "request";
@@ -29,8 +37,31 @@ impl Relays {
     }
 }
 
-pub(crate) fn register(calls: &mut Calls, relays: &Arc<Relays>) {
-    calls.on(relays, |relays, _: Peer, Relay(request)| async move { request.serve(relays.0.get()?.clone()).await });
+pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>, relays: &Arc<Relays>) {
+    let both = Arc::new((Arc::clone(node), Arc::clone(relays)));
+    calls.on(&both, |both, _: Peer, relay: Relay| async move {
+        let (node, relays) = (&both.0, &both.1);
+        let (router, (control, home)) = (relays.0.get()?.clone(), relay.applied);
+        futures::join!(catch_up(&node.control.group, control), catch_up(&node.home().group, home));
+        relay.request.serve(router).await
+    });
+}
+
+/// Waits for an entry that the sender has applied, such as a table's new version or a revocation. The request is served
+/// in any case, as if the client had come here directly: records must stay available while a group has no leader.
+async fn catch_up(group: &Group, index: Option<u64>) {
+    let Some(index) = index.filter(|_| group.applied() < index && group.is_led()) else { return };
+    let applied = async {
+        tokio::select! {
+            biased;
+            _ = group.wait_applied(index) => {}
+            // The question makes the leader announce its commits without delay.
+            _ = group.read_index() => {
+                let _ = group.wait_applied(index).await;
+            }
+        }
+    };
+    let _ = tokio::time::timeout(CATCH_UP_WAIT, applied).await;
 }
 
 pub(crate) async fn send(
@@ -43,6 +74,7 @@ pub(crate) async fn send(
     if node.holds(group) {
         return Err(RelayFailed::NothingDone);
     }
-    let response = node.call_other_holder(group, &Relay(request.clone())).await;
+    let applied = (node.control.group.applied(), node.home().group.applied());
+    let response = node.call_other_holder(group, &Relay { request: request.clone(), applied }).await;
     response.map_err(|error| if has_done_nothing(&error) { RelayFailed::NothingDone } else { RelayFailed::Unknown })
 }

@@ -100,12 +100,12 @@ impl Topics {
 
     fn handlers(&self) -> Calls {
         let mut calls = Calls::new(self.node.region.id);
-        replica::locate::register(&mut calls, &self.node);
+        replica::caller::register(&mut calls, &self.node);
         replica::audit_log::holder::register(&mut calls, &self.node);
         crate::cluster::groups::register(&mut calls, &self.node);
         store::retention::erasure::register(&mut calls, &self.node);
         self.backups.register(&mut calls);
-        crate::relay::register(&mut calls, &self.relays);
+        crate::relay::register(&mut calls, &self.node, &self.relays);
         controls::status::register(&mut calls, &self.node);
         topology::register(&mut calls, &self.topology);
         calls

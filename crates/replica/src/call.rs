@@ -2,15 +2,14 @@
 //!
 //! Nodes of earlier releases refuse them, so they are sent only once the cluster has `since::TOPOLOGY`.
 
-use crate::Node;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::codec::{decode, encode};
-use model::{GroupId, NodeId, RegionId};
+use model::{NodeId, RegionId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 use transport::{Link, LinkError, Peer, Service};
 
@@ -61,7 +60,7 @@ impl Calls {
     }
 }
 
-fn framed<C: Call>(request: &C) -> Bytes {
+pub(crate) fn framed<C: Call>(request: &C) -> Bytes {
     [C::NAME.as_bytes(), &[0], &encode(request)].concat().into()
 }
 
@@ -73,52 +72,4 @@ pub async fn send<C: Call>(link: &dyn Link, to: NodeId, request: &C) -> Result<C
 /// Returns whether it is certain that a failed request has done nothing.
 pub const fn has_done_nothing(error: &LinkError) -> bool {
     matches!(error, LinkError::Unreachable(_) | LinkError::Refused(_))
-}
-
-impl Node {
-    /// Sends a request to a node, which may be this one.
-    pub async fn call<C: Call>(&self, to: NodeId, request: &C) -> Result<C::Response, LinkError> {
-        if to != self.local.id {
-            return send(&*self.world.link, to, request).await;
-        }
-        let calls = self.calls.get().and_then(Weak::upgrade).ok_or(LinkError::Refused(to))?;
-        let own = Peer { node: to, region: self.region.id, zone: self.local.zone.clone() };
-        let response = tokio::time::timeout(C::TIMEOUT, calls.answer(&own, &framed(request))).await;
-        let response = response.map_err(|_| LinkError::Timeout(to))?.ok_or(LinkError::Refused(to))?;
-        decode(&response).map_err(|_| LinkError::Closed(to))
-    }
-
-    /// Sends a request to a node of this region that holds a group: this one, else its leader, else any. Gives up early
-    /// if that node stops responding.
-    pub async fn call_holder<C: Call>(&self, group: GroupId, request: &C) -> Result<C::Response, LinkError> {
-        if self.holds(group) {
-            return self.call(self.local.id, request).await;
-        }
-        self.call_other_holder(group, request).await
-    }
-
-    /// Like [`Node::call_holder`], but never to this node.
-    pub async fn call_other_holder<C: Call>(&self, group: GroupId, request: &C) -> Result<C::Response, LinkError> {
-        let holder = self.locator.find(group).await.ok_or(LinkError::Unreachable(self.local.id))?.node;
-        let response = tokio::select! {
-            biased;
-            response = self.call(holder, request) => response,
-            () = self.locator.lost(group, holder) => Err(LinkError::Timeout(holder)),
-        };
-        if response.is_err() {
-            self.locator.forget(group).await;
-        }
-        response
-    }
-
-    /// Sends a request to the nodes of a region in turn, a group's voters first, until one responds. The request must
-    /// be safe to repeat.
-    pub async fn call_region<C: Call>(&self, region: RegionId, group: GroupId, request: &C) -> Option<C::Response> {
-        for to in self.candidates(region, group) {
-            if let Ok(response) = self.call(to, request).await {
-                return Some(response);
-            }
-        }
-        None
-    }
 }

@@ -11,6 +11,7 @@
 pub mod audit_log;
 pub mod auth;
 pub mod call;
+pub mod caller;
 pub mod control;
 pub mod exposure;
 pub mod health;
@@ -24,6 +25,7 @@ pub mod platform;
 pub mod problems;
 pub mod raft;
 pub mod release;
+pub mod shape;
 pub mod telemetry;
 pub mod wait;
 pub mod world;

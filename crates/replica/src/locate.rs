@@ -1,7 +1,6 @@
 //! Finds a node of this region that holds a data group, for a node that has no replica of it.
 
-use crate::Node;
-use crate::call::{Call, Calls, send};
+use crate::call::{Call, send};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use machine::known_topology::KnownTopology;
@@ -12,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
-use transport::{Link, LinkError, Peer};
+use transport::{Link, LinkError};
 
 /// The time for which a result is used.
 const FOUND_TTL: Duration = Duration::from_millis(300);
@@ -25,18 +24,12 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Asks whether a node leads a group. A node without a replica refuses.
 #[derive(Serialize, Deserialize)]
-struct Leads(GroupId);
+pub(crate) struct Leads(pub(crate) GroupId);
 
 impl Call for Leads {
     const NAME: &'static str = "group.leads";
     const TIMEOUT: Duration = Duration::from_secs(1);
     type Response = bool;
-}
-
-pub fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, _: Peer, Leads(group)| async move {
-        node.data.get(&group).filter(|_| node.holds(group)).map(|data| data.group.is_leader())
-    });
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -6,24 +6,8 @@
 use crate::{DataGroup, Node};
 use api::relay::Place;
 use model::cluster::{Cluster, Node as NodeConfig};
-use model::{GroupId, NodeId, Origin, PartitionId, RegionId, TenantId, Topology};
+use model::{GroupId, NodeId, PartitionId, RegionId, TenantId, Topology};
 use std::sync::Arc;
-
-/// The region of this node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OwnRegion {
-    pub id: RegionId,
-    pub name: String,
-    /// The incarnation that this node's data belongs to.
-    pub incarnation: u16,
-}
-
-impl OwnRegion {
-    /// Returns the origin of this region's new changes.
-    pub const fn origin(&self) -> Origin {
-        Origin::new(self.id, self.incarnation)
-    }
-}
 
 impl Node {
     /// Returns the newest topology that this node knows. That in [`Node::control`] may be older.
@@ -111,11 +95,4 @@ impl Node {
             self.known.with(|topology| topology.running.is_some() || topology.unsettled.contains_key(&partition));
         Place::Here { version, may_move }
     }
-}
-
-/// The numbers of partitions and groups, which never change.
-#[derive(Clone, Copy, Debug)]
-pub struct Shape {
-    pub partitions: u16,
-    pub groups: u16,
 }

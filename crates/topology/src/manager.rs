@@ -1,11 +1,11 @@
 //! The state of the topic, and the one way in which it commits a topology.
 
-use model::topology::KeyDestruction;
 use api::{ApiResult, Problem};
 use machine::control::topology::Update;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::Topology;
+use model::topology::KeyDestruction;
 use parking_lot::Mutex;
 use replica::Node;
 use serde::{Deserialize, Serialize};

@@ -61,6 +61,10 @@ pub(crate) async fn adopt(manager: &Manager, next: &mut Topology) -> ApiResult<(
     let Some(held) = report::held(manager) else { return Ok(()) };
     let reports = report::collect(&manager.node, next).await;
     next.trust.keys.extend(reports.iter().map(|(id, report)| (*id, report.held.link.key)));
+    // An adoption that a second person has yet to approve must leave no key behind.
+    if manager.node.control().controls_changes(model::TenantId::PLATFORM) {
+        return Ok(());
+    }
     authority::add_at_adoption(manager, next, held).await
 }
 

@@ -5,17 +5,17 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 
-mod dashboard;
-mod bundle;
 mod access;
 mod alerts;
 mod audit;
 mod backups;
 mod bed;
+mod bundle;
 mod client;
 mod command_line;
 mod config;
 mod contract;
+mod dashboard;
 mod detection;
 mod directory;
 mod drills;

@@ -2,7 +2,8 @@
 //!
 //! A trusted proxy that names no client is never taken for the client: all its clients would share one address.
 
-use crate::guard::{NoPeer, Peer};
+use crate::guard::NoPeer;
+use crate::peer::Peer;
 use crate::problem::Problem;
 use crate::proxy::header::Header;
 use crate::proxy::protocol::{PROXY_HEADER_BYTES_MAX, Preamble, parse_preamble};

@@ -17,7 +17,7 @@ use machine::compat::since;
 use machine::keys;
 use model::{GroupId, PartitionId};
 use replica::Node;
-use replica::placement::Shape;
+use replica::shape::Shape;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;

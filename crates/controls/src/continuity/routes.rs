@@ -68,7 +68,6 @@ async fn list_drills(topic: State<Continuity>, who: Who, _: NoQuery) -> ApiResul
     json(StatusCode::OK, &topic.drills(&who).await?)
 }
 
-
 /// Get access to the tenant of drills
 ///
 /// The first request creates the tenant; if the platform has two approvers, the second has to approve it. A production

@@ -7,7 +7,6 @@ use super::Continuity;
 use crate::permission::require_upgraded;
 use api::types::{DrillAccess, Who};
 use api::{ApiResult, Problem};
-use audit::Action;
 use identity::password::PasswordHash;
 use identity::service_account::{Network, ServiceAccount};
 use identity::{Account, Grant, Login, Profile, Role};
@@ -43,7 +42,7 @@ impl Continuity {
             if node.control().tenant(DRILL_TENANT).is_some() {
                 return Err(Problem::conflict(format!("drills need the name {DRILL_TENANT}, which a tenant has")));
             }
-            let draft = AuditDraft { resource: Some(RESOURCE.into()), ..node.draft(who, Action::DrillSetup) };
+            let draft = AuditDraft { resource: Some(RESOURCE.into()), ..node.draft(who, audit::Action::DrillSetup) };
             node.command(&ControlCommand::CreateDrillTenant { draft }, "tenant").await?;
         }
         let (tenant, table) = (self.drill_tenant()?.id, self.drill_table(who).await?);
@@ -60,14 +59,15 @@ impl Continuity {
 
     /// Returns an entry that names the person, but no session: the command is the node's own, and was approved with the
     /// tenant.
-    fn own_draft(&self, who: &Who, action: Action, resource: String) -> AuditDraft {
+    fn own_draft(&self, who: &Who, action: audit::Action, resource: String) -> AuditDraft {
         AuditDraft { session: None, resource: Some(resource), ..self.node.draft(who, action) }
     }
 
     async fn drill_table(&self, who: &Who) -> ApiResult<TableId> {
         let tenant = self.drill_tenant()?;
         if tenant.table(TABLE).is_none() {
-            let draft = self.own_draft(who, Action::TableCreate, format!("tenants/{DRILL_TENANT}/tables/{TABLE}"));
+            let draft =
+                self.own_draft(who, audit::Action::TableCreate, format!("tenants/{DRILL_TENANT}/tables/{TABLE}"));
             let fields = vec![("value".to_owned(), FieldKind::Text, Merge::Lww)];
             let command = ControlCommand::CreateTable { tenant: tenant.id, name: TABLE.into(), fields, draft };
             self.node.command(&command, "table").await?;
@@ -81,7 +81,7 @@ impl Continuity {
         if account.id != UserId::new(0) {
             return Ok(account.id);
         }
-        let draft = self.own_draft(who, Action::UserCreate, format!("users/{}", account.login));
+        let draft = self.own_draft(who, audit::Action::UserCreate, format!("users/{}", account.login));
         self.keep_drill_account(account, Profile::default(), draft).await
     }
 
@@ -102,7 +102,7 @@ impl Continuity {
         let secret = service.rotate(&account.login, now_ms, &*self.node.world.entropy);
         let version = self.node.control().profile(account.id).version + 1;
         let profile = Profile { program: Some(service), reviewed_ms: Some(now_ms), version, ..Profile::default() };
-        let draft = self.own_draft(who, Action::ProgramSecret, format!("programs/{}", account.login));
+        let draft = self.own_draft(who, audit::Action::ProgramSecret, format!("programs/{}", account.login));
         self.keep_drill_account(account, profile, draft).await?;
         Ok((secret, expires_ms))
     }

@@ -19,7 +19,7 @@ pub struct Update {
     pub topology: Topology,
     /// The new regions of tenants, the home first.
     pub tenants: BTreeMap<TenantId, Vec<RegionId>>,
-    /// What a person asks for, in words, if a second person may have to approve it. It is the same in each repetition.
+    /// The request in words, if a second person may have to approve it. It is the same in each repetition.
     pub effects: Vec<String>,
 }
 

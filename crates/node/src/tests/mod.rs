@@ -1,6 +1,5 @@
 //! Tests of whole nodes in memory, with virtual time and sinks whose responses the tests set.
 
-mod traces;
 mod access;
 mod archive;
 mod comeback;
@@ -23,5 +22,6 @@ mod shop;
 mod soc;
 mod status;
 mod tickets;
+mod traces;
 mod waiting;
 mod zones;

@@ -105,7 +105,9 @@ async fn a_peer_of_another_zone_is_refused_and_audited() {
 #[tokio::test(start_paused = true)]
 async fn a_recovery_point_needs_two_regions_an_analysis_and_a_mode() {
     let choose = async |client: &Client, fields: Value| {
-        client.json("PUT", "/v1/registers/safeguard/recovery-point", &[], json!({"title": "RPO", "fields": fields})).await
+        client
+            .json("PUT", "/v1/registers/safeguard/recovery-point", &[], json!({"title": "RPO", "fields": fields}))
+            .await
     };
     assert_refused(&choose(&Client::start("alice").await, json!({"mode": "wait"})).await, 422, "only one region");
     let [alice, _us] = Client::start_regions(&MemoryNetwork::new(7), ["eu", "us"]).await;

@@ -53,7 +53,7 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("replaces or revokes keys, which no route returns", &["/v1/trust/"]),
     ("acts only in the tenant of the probes", &["/v1/controls/setup", "/v1/controls/probes"]),
     ("decides which granted roles count, and grants none", &["/v1/registers/"]),
-    ("stores an analysis or a report, and gives no right", &["/v1/bia"]),
+    ("stores an analysis or a report, or gives a right only in the tenant of drills", &["/v1/bia"]),
     ("records a review, and gives no right", &["/v1/access/logs/", "/v1/sites/"]),
     (
         "works on events, alerts and incidents, gives no right, and reads no record",

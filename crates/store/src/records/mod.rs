@@ -11,6 +11,7 @@ mod filter;
 mod find;
 mod history;
 mod read;
+mod recovery_limits;
 pub mod recovery_point;
 mod replay;
 pub mod routes;
@@ -25,11 +26,11 @@ use std::sync::Arc;
 pub struct Records {
     node: Arc<Node>,
     patterns: Patterns,
-    recovery_points: recovery_point::RecoveryPoints,
+    recovery_points: recovery_limits::RecoveryPoints,
 }
 
 impl Records {
     pub fn new(node: Arc<Node>) -> Self {
-        Self { recovery_points: recovery_point::RecoveryPoints::new(&node), node, patterns: Default::default() }
+        Self { recovery_points: recovery_limits::RecoveryPoints::new(&node), node, patterns: Default::default() }
     }
 }

@@ -4,27 +4,18 @@
 //! durable. A write is checked before its proposal, so that a refusal has done nothing, and again before its response,
 //! because this node's state may have been stale and the commit slow. Both checks read only this region's state.
 
+pub use super::recovery_limits::ANALYSIS;
+
 use super::Records;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::{Durable, Who};
-use audit::bia::{Bia, Class, Disruption};
-use machine::control::platform::CONTINUITY;
 use machine::draft::AuditDraft;
 use model::register::safeguard;
-use model::{RegionId, Stamp, Tenant, TenantId, VersionVector};
-use parking_lot::Mutex;
-use replica::Node;
+use model::{RegionId, Stamp, Tenant, VersionVector};
 use replica::problems::RETRY_AFTER;
 use replica::wait::{SEEN_WAIT, until};
-use serde::Deserialize;
-use std::collections::BTreeMap;
-use std::ops::Range;
 use std::time::Duration;
-use tokio::sync::watch;
-
-/// The key of the applied business impact analysis in the platform's table of continuity.
-pub const ANALYSIS: &str = "analysis";
 
 /// The time that a write waits for other regions, in milliseconds.
 pub(super) const REMOTE_WAIT_MS: u64 = 5_000;
@@ -36,57 +27,11 @@ const SKIPS_MAX: usize = 256;
 const LAGGING: &str = "no other region of the tenant has confirmed its changes within the recovery point objective";
 const ALONE: &str = "the tenant enforces its recovery point, and has no other region that serves";
 
-/// The state of the enforcement on one node.
-pub(super) struct RecoveryPoints {
-    analysis: Mutex<Analysis>,
-    /// By tenant: the changes after `start` and up to `end` are all of other tenants of its partition.
-    skipped: Mutex<BTreeMap<TenantId, Range<u64>>>,
-}
-
-struct Analysis {
-    changes: watch::Receiver<()>,
-    text: String,
-    /// The RPO of each class. It is 0 until an analysis has reached this region.
-    limits_ms: [u64; Class::COUNT],
-}
-
-#[derive(Deserialize)]
-struct Applied {
-    text: String,
-}
-
 /// A tenant's choice, with its present limit.
 #[derive(Clone, Copy)]
 pub(super) struct Guard {
     pub limit_ms: u64,
     should_wait: bool,
-}
-
-impl RecoveryPoints {
-    pub(super) fn new(node: &Node) -> Self {
-        let mut changes = node.home().machine.platform_changes();
-        changes.mark_changed();
-        let analysis = Analysis { changes, text: String::new(), limits_ms: [0; Class::COUNT] };
-        Self { analysis: Mutex::new(analysis), skipped: Mutex::default() }
-    }
-}
-
-impl Analysis {
-    fn refresh(&mut self, node: &Node) {
-        if !self.changes.borrow_and_update().has_changed() {
-            return;
-        }
-        match node.json_record::<Applied>(CONTINUITY, ANALYSIS) {
-            Ok(Some((_, Applied { text }))) if text != self.text => {
-                let bia = Bia::parse(&text).inspect_err(|error| tracing::error!(%error, "the analysis cannot be read"));
-                let limit = |class| bia.as_ref().map_or(0, |bia| bia.target(class, Disruption::RegionDestroyed).rpo_ms);
-                self.limits_ms = Class::ALL.map(limit);
-                self.text = text;
-            }
-            Ok(_) => {}
-            Err(_) => self.changes.mark_changed(),
-        }
-    }
 }
 
 /// Returns the delay of a write. It grows from nothing at half of the limit.

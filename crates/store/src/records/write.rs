@@ -156,12 +156,7 @@ impl Records {
                 true => Durable::AsAsked,
                 false => self.wait_durable(&owner, done.stamp, write.durability).await,
             };
-            Ok(Transacted {
-                durable,
-                results,
-                token: self.sign(owner.id, done.vector)?,
-                replayed: done.replayed,
-            })
+            Ok(Transacted { durable, results, token: self.sign(owner.id, done.vector)?, replayed: done.replayed })
         };
         work.instrument(span).await
     }
