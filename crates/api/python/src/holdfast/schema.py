@@ -24,6 +24,7 @@ SubjectRight: TypeAlias = Literal["access", "rectification", "erasure", "restric
 SubjectStep: TypeAlias = Literal["add", "export", "restrict", "lift", "erase", "close"]
 TicketState: TypeAlias = Literal["open", "in_progress", "waiting", "done"]
 TicketSync: TypeAlias = Literal["pending", "sent", "failed"]
+TopologyChange: TypeAlias = dict[str, Any]
 VisitVerdict: TypeAlias = Literal[
     "granted",
     "refused",
@@ -465,6 +466,30 @@ class AuditVerification(TypedDict):
     """Whether all logs were read to their ends and are intact."""
 
 
+class AuthorityRotationView(TypedDict):
+    """A running rotation of the authority."""
+
+    api_from_ms: int
+    """The time from which the API has certificates of the new authority, in Unix milliseconds."""
+    drop_offline: bool
+    """Whether the offline authority is dropped too."""
+    waiting: list[str]
+    """The things that it waits for."""
+
+
+class AuthorityView(TypedDict):
+    """A certificate authority."""
+
+    expires_ms: NotRequired[int | None]
+    """Its expiry, in Unix milliseconds."""
+    id: str
+    """The beginning of the hash of its public key."""
+    issues: list[str]
+    """The certificates that it issues now: `link`, `api`."""
+    online: bool
+    """Whether the nodes have its key."""
+
+
 _BackupClass = TypedDict("_BackupClass", {"class": int})
 
 
@@ -613,6 +638,15 @@ class BlockView(TypedDict):
     """The name of the alert's rule, or the given reason. Only the audit log has the reasons of a tenant that is
     limited to some regions.
     """
+
+
+class CertificateView(TypedDict):
+    """A certificate in use."""
+
+    authority: str
+    """The id of an online authority, or `offline`, `retired` or `foreign`."""
+    expires_ms: int
+    """Its expiry, in Unix milliseconds."""
 
 
 class ChangeList(TypedDict):
@@ -792,12 +826,16 @@ class ClusterMetrics(TypedDict):
 class ClusterStatus(TypedDict):
     """The status of the cluster, as seen by this node."""
 
+    change: NotRequired[str | None]
+    """The title of the change of the topology that is in progress, if any."""
     cluster: str
     """The cluster's name."""
     duties: list[DutyStatus]
     """The holders of this region's leased tasks: each task runs on one node at a time."""
+    environment: NotRequired[str | None]
+    """The cluster's environment: `development`, `qa`, `staging` or `production`. Earlier releases do not state it."""
     groups: list[GroupStatus]
-    """The Raft groups on this node; the control group's name is `control`."""
+    """The Raft groups of this node's region; the control group's name is `control`."""
     links: list[LinkStatus]
     """The replication links from other regions, one for each region and group."""
     node: str
@@ -952,6 +990,17 @@ class CustomRole(TypedDict):
     """The user's role."""
 
 
+class CutPosition(TypedDict):
+    """The last change of a fenced region that reached another one, in one partition."""
+
+    incarnation: int
+    """The incarnation of the region that made the change."""
+    partition: int
+    """The number of the partition."""
+    sequence: int
+    """The number of the change."""
+
+
 class DeadLetterList(TypedDict):
     """A page of the responding node's dead letters."""
 
@@ -1061,6 +1110,21 @@ class DetectionStatus(TypedDict):
     """The limits of tenants' rules: an entry for each configured tenant, then one for all others. Empty if only the
     platform has rules.
     """
+
+
+class DrillAccess(TypedDict):
+    """Access to the tenant in which drills write."""
+
+    expires_ms: int
+    """The time at which the secret expires, in Unix milliseconds."""
+    group: str
+    """The Raft group that has the tenant in the responding node's region."""
+    secret: str
+    """The secret of its service account. It works from the caller's address only, and ends all earlier ones."""
+    table: str
+    """Its table, which has the text field `value`."""
+    tenant: str
+    """The name of the tenant."""
 
 
 class DrillList(TypedDict):
@@ -1231,7 +1295,7 @@ class ErasedRegion(TypedDict):
     """The time at which nothing was left there, in Unix milliseconds."""
     keys_destroyed_ms: NotRequired[int | None]
     """The time at which the last node of the region had destroyed the keys that opened the data, in Unix
-    milliseconds. None while one has not, or is not encrypted.
+    milliseconds. None while one has not, or is not encrypted. Removed nodes count too.
     """
     region: str
     """The region."""
@@ -1284,6 +1348,8 @@ class ErasureView(TypedDict):
     """The tables of these records, for users of the tenant."""
     tenant: str
     """The tenant."""
+    undestroyed_nodes: NotRequired[list[str]]
+    """The removed nodes whose disks may still have the data, and whose keys are not known to be destroyed."""
     whole: bool
     """Whether everything of the tenant is erased."""
 
@@ -1454,8 +1520,12 @@ class GroupStatus(TypedDict):
     """The name: `0`, `1`, … or `control`."""
     leader: NotRequired[str | None]
     """The name of the leader's node, if known."""
+    learners: NotRequired[list[str]]
+    """The names of the nodes that follow the group without a vote."""
     role: str
-    """The role of this node: `leader`, `follower`, `candidate`, `learner` or `stopped`."""
+    """The role of this node: `leader`, `follower`, `candidate`, `learner` or `stopped`. It is `none` if the node
+    does not hold the group; the other members are then those of a node that does.
+    """
     term: int
     """The Raft term."""
     voters: list[str]
@@ -1633,6 +1703,20 @@ class Ingested(TypedDict):
     """The number of them that had been received before. They are stored only once."""
 
 
+class InvitationView(TypedDict):
+    """The permission for one node to join."""
+
+    expires_ms: int
+    """The time at which it expires, in Unix milliseconds."""
+    name: str
+    """The name of the node."""
+    plan: NotRequired[TopologyPlan | None]
+    region: str
+    """The name of its region."""
+    token: NotRequired[str | None]
+    """The token. It is shown only once."""
+
+
 class JobList(TypedDict):
     """The jobs that the session may see."""
 
@@ -1677,6 +1761,48 @@ class JobView(TypedDict):
     """The tenant whose events are searched; `*` for all."""
     truncated: bool
     """Whether the result was cut off at its size limit."""
+
+
+class JoinRequest(TypedDict):
+    """The request of a new node."""
+
+    api: str
+    """The address at which clients reach it."""
+    api_request: str
+    """The signing request for the key of its API, as PEM."""
+    link: str
+    """The address at which other nodes reach it."""
+    link_request: str
+    """The signing request for the key of its links (ECDSA P-256), as PEM. Only this key may repeat the request."""
+    metrics: str
+    """The address of its metrics."""
+    names: NotRequired[list[str]]
+    """Further hosts for the certificate of its API, at most 16."""
+    token: str
+    """The whole text of the token."""
+
+
+class JoinResponse(TypedDict):
+    """All that a new node needs to start."""
+
+    api_certificate: str
+    """The certificate of its API, as PEM."""
+    audit_key: NotRequired[str | None]
+    """The audit key of its region; none if the node founds the region, and generates one."""
+    authorities: list[str]
+    """The certificates of the cluster's authorities, as PEM."""
+    cluster: str
+    """The text of `cluster.toml`, with the present incarnation of each region."""
+    id: int
+    """The node's id."""
+    link_certificate: str
+    """The certificate of its links, as PEM."""
+    name: str
+    """The node's name."""
+    region: str
+    """The name of its region."""
+    topology: str
+    """The topology in the nodes' own encoding, in hexadecimal."""
 
 
 class KnownRules(TypedDict):
@@ -1742,6 +1868,17 @@ class LinkStatus(TypedDict):
     """The other region's name."""
     state: str
     """The state: `live`, `lagging`, `needs_snapshot`, `bootstrapping`, `clock_quarantine` or `fenced`."""
+
+
+class ListedNode(TypedDict):
+    """A node for clients."""
+
+    name: str
+    """The name."""
+    region: str
+    """The name of its region."""
+    url: str
+    """Its base URL."""
 
 
 class LogDecision(TypedDict):
@@ -1853,6 +1990,15 @@ class Login(TypedDict):
     """The password."""
     totp: NotRequired[str | None]
     """The six-digit one-time code or a recovery code, for users with a second factor."""
+
+
+class LossList(TypedDict):
+    """The known losses of all regions that were fenced."""
+
+    notice: str
+    """The reason why more may be lost than is listed, for people."""
+    regions: list[RegionLoss]
+    """The regions that are fenced or forgotten, or have returned from a fence."""
 
 
 class Me(TypedDict):
@@ -2053,6 +2199,22 @@ class MuteView(TypedDict):
     """The reason."""
 
 
+class NewAuditKey(TypedDict):
+    """A rotation of a region's audit key."""
+
+    region: str
+    """The name of the region."""
+
+
+class NewAuthority(TypedDict):
+    """A rotation of the online authority."""
+
+    api_after_hours: int
+    """The hours that clients get to trust the new authority, at most 8,760."""
+    drop_offline: NotRequired[bool]
+    """Whether the offline authority is dropped too."""
+
+
 class NewBia(TypedDict):
     """An analysis to apply."""
 
@@ -2078,6 +2240,15 @@ class NewCopy(TypedDict):
     """The name of the new table, unique in the tenant."""
 
 
+class NewDestruction(TypedDict):
+    """The statement that the disk of a removed node is destroyed."""
+
+    evidence: str
+    """A reference, such as the number of a certificate of destruction."""
+    node: str
+    """The name of the node."""
+
+
 class NewDrills(TypedDict):
     """Reports of drills to import: all or none."""
 
@@ -2090,6 +2261,19 @@ class NewErasure(TypedDict):
 
     records: dict[str, list[str]]
     """The keys of the records, by table: at most 1,000."""
+
+
+class NewInvitation(TypedDict):
+    """A node to be added."""
+
+    name: str
+    """Its name, which no node or region has ever had."""
+    rack: NotRequired[str | None]
+    """Its failure domain."""
+    region: str
+    """Its region. A new name founds a region."""
+    replaces: NotRequired[str | None]
+    """A node of the region whose replicas it takes, and which is then removed."""
 
 
 class NewMute(TypedDict):
@@ -2150,6 +2334,15 @@ class NewRelease(TypedDict):
     """The version, such as `1.4.0`."""
 
 
+class NewRevocation(TypedDict):
+    """The revocation of a node's key."""
+
+    accept_outage: NotRequired[bool]
+    """Whether a data group may lose its majority."""
+    node: str
+    """The name of the node."""
+
+
 class NewRotation(TypedDict):
     """A rotation to begin."""
 
@@ -2202,6 +2395,13 @@ class NewSecret(ProgramView):
 
     secret: str
     """The secret, which the service account sends as its bearer token. It is shown only here."""
+
+
+class NewSessionKey(TypedDict):
+    """A rotation of the session key."""
+
+    end_sessions: NotRequired[bool]
+    """Whether all sessions end at once, also the caller's."""
 
 
 class NewSubjectRequest(TypedDict):
@@ -2263,6 +2463,15 @@ class NewTicket(TypedDict):
     """The title; the incident's title if absent."""
 
 
+class NewTopologyChange(TypedDict):
+    """A change to begin."""
+
+    change: TopologyChange
+    """The change."""
+    epoch: int
+    """The epoch of its plan. The request fails if the topology has changed since."""
+
+
 class NewUser(TypedDict):
     """A user to create."""
 
@@ -2280,6 +2489,32 @@ class NewUser(TypedDict):
     """The person's name: an account belongs to one person."""
     tenant: NotRequired[str | None]
     """The name of the user's tenant; the platform if absent."""
+
+
+class NodeCertificates(TypedDict):
+    """The certificates of a node."""
+
+    api: NotRequired[CertificateView | None]
+    link: NotRequired[CertificateView | None]
+    node: str
+    """The name of the node."""
+    pinned: bool
+    """Whether the cluster knows the key of its links."""
+    revoked: bool
+    """Whether other nodes refuse it."""
+
+
+class NodeList(TypedDict):
+    """The nodes to which a client can send its requests."""
+
+    authorities: list[str]
+    """The certificates of the authorities that sign those of the nodes, as PEM."""
+    epoch: int
+    """The epoch of the topology, as in the header `Holdfast-Topology`."""
+    nodes: list[ListedNode]
+    """The active nodes in the regions of the session's tenant; those of the responding node's region first."""
+    region: str
+    """The region of the responding node."""
 
 
 class NodeMetrics(TypedDict):
@@ -2752,6 +2987,15 @@ class RefusedNotice(TypedDict):
     """The topic: `alert`, `incident`, `page` or `ticket`."""
 
 
+class RegionAuditKeys(TypedDict):
+    """The public audit keys of a region."""
+
+    keys: list[str]
+    """The keys, oldest first, as `holdfast controls export key` prints them. The last one signs."""
+    region: str
+    """The name of the region."""
+
+
 class RegionEndpoints(TypedDict):
     """The API addresses of a region."""
 
@@ -2785,6 +3029,29 @@ class RegionLink(_RegionLink):
     """
     to: str
     """The region that receives them."""
+
+
+class RegionLoss(TypedDict):
+    """The known losses of one region. They are a lower bound."""
+
+    cut: list[CutPosition]
+    """Its last changes that reached another region. Empty once it is unfenced."""
+    fenced_ms: int
+    """The time of the fence, in Unix milliseconds."""
+    forgotten_ms: NotRequired[int | None]
+    """The time at which the region was forgotten, in Unix milliseconds."""
+    last_change_ms: NotRequired[int | None]
+    """The time of its last change that reached another region, in Unix milliseconds; none if that is not known."""
+    late_changes: NotRequired[int | None]
+    """The number of changes beyond the cut that it had when it was unfenced. They are merged like any others."""
+    missing: list[TenantLoss]
+    """The changes of which other regions have a header, but none has the content. Empty once it is unfenced."""
+    only_there: list[str]
+    """The names of the tenants that had no other region. Empty once it is unfenced."""
+    region: str
+    """The name of the region."""
+    state: str
+    """`fencing` until the cut is known, then `fenced`, and at last `forgotten` or `unfenced`."""
 
 
 class RegisterAcknowledgement(TypedDict):
@@ -3023,6 +3290,25 @@ class ReleaseView(TypedDict):
     """The version."""
 
 
+class RemovedNode(TypedDict):
+    """A node that was removed, with the record of its key."""
+
+    attested_by: NotRequired[str | None]
+    """The login of the person who has stated that its disk is destroyed."""
+    destroyed_ms: NotRequired[int | None]
+    """The time at which its key or disk was destroyed; none while the disk may be readable."""
+    evidence: NotRequired[str | None]
+    """Their reference, such as the number of a certificate."""
+    keys: list[str]
+    """The keys that the node has reported as destroyed."""
+    name: str
+    """The name."""
+    region: str
+    """The name of its region."""
+    removed_ms: int
+    """The time of its removal, in Unix milliseconds."""
+
+
 class RenamedTechnique(TypedDict):
     """A technique with a new id."""
 
@@ -3103,9 +3389,11 @@ class RotationView(TypedDict):
     id: int
     """The number."""
     nodes: list[RotatedNode]
-    """All nodes."""
+    """The present nodes, except those that have joined after its end."""
     requested_ms: int
     """The time of the request, in Unix milliseconds."""
+    undestroyed_nodes: NotRequired[list[str]]
+    """The nodes that were removed without doing their part, and whose keys are not known to be destroyed."""
 
 
 class RuleCount(TypedDict):
@@ -3856,6 +4144,19 @@ class TenantList(TypedDict):
     """The tenants, by name."""
 
 
+class TenantLoss(TypedDict):
+    """The changes of one tenant that are known to be missing."""
+
+    changes: int
+    """The number of changes; each is one transaction."""
+    first_ms: int
+    """The time of the first, in Unix milliseconds."""
+    last_ms: int
+    """The time of the last, in Unix milliseconds."""
+    tenant: str
+    """The name of the tenant."""
+
+
 class TenantView(TypedDict):
     """A tenant."""
 
@@ -3963,6 +4264,107 @@ class Timeline(TypedDict):
     """The events, alerts and actions."""
 
 
+class TopologyCancellation(TypedDict):
+    """A change to cancel."""
+
+    id: int
+    """The number of the running change."""
+
+
+class TopologyChangeView(TypedDict):
+    """A running or ended change."""
+
+    began_ms: int
+    """The time of its beginning, in Unix milliseconds."""
+    by: str
+    """The login of the person who began it."""
+    cancelled: bool
+    """Whether it was cancelled."""
+    ended_ms: NotRequired[int | None]
+    """The time of its end."""
+    id: int
+    """The number."""
+    title: str
+    """The change in words."""
+
+
+class TopologyNode(TypedDict):
+    """A node in the topology."""
+
+    api: str
+    """Its address for clients."""
+    groups: list[int]
+    """The data groups in which it shall vote."""
+    holds: list[int]
+    """The data groups of which it has a replica now."""
+    leads: list[int]
+    """The data groups that it leads."""
+    link: str
+    """Its address for other nodes."""
+    name: str
+    """The name."""
+    rack: NotRequired[str | None]
+    """Its failure domain."""
+    reachable: bool
+    """Whether it has responded just now."""
+    record_bytes: NotRequired[int | None]
+    """An estimate of the bytes of tenants' records that it has."""
+    state: str
+    """`joining`, `active`, `draining` or `leaving`."""
+    votes_in_control: bool
+    """Whether it shall vote in the control group."""
+
+
+class TopologyPlan(TypedDict):
+    """The effects that a change would have."""
+
+    bytes: int
+    """An estimate of the bytes to be copied."""
+    epoch: int
+    """The epoch of the topology for which it was made."""
+    steps: list[str]
+    """The moves and other steps; none if there is nothing to do."""
+    title: str
+    """The change in words."""
+    tolerance: list[str]
+    """The failures that each region and the control plane survive afterwards."""
+    warnings: list[str]
+    """Things to know before it begins."""
+
+
+class TopologyRegion(TypedDict):
+    """A region in the topology."""
+
+    name: str
+    """The name."""
+    nodes: list[TopologyNode]
+    """Its nodes."""
+    state: str
+    """`joining`, `serving`, `fenced` or `leaving`."""
+
+
+class TopologyView(TypedDict):
+    """The nodes and regions of the cluster, and the running change."""
+
+    description: str
+    """The present regions and nodes in the form of `cluster.toml`."""
+    epoch: int
+    """The version; 0 until the cluster is adopted."""
+    finished: list[TopologyChangeView]
+    """The latest changes that have ended, newest first."""
+    invitations: list[InvitationView]
+    """The tokens that are neither used nor expired."""
+    regions: list[TopologyRegion]
+    """The regions."""
+    removed_nodes: list[RemovedNode]
+    """The nodes that were removed."""
+    running: NotRequired[TopologyChangeView | None]
+    stalled: bool
+    """Whether these have not changed for ten minutes."""
+    waiting: list[str]
+    """The things that the running change, or else a node that has joined, waits for."""
+
+
 class Transaction(TypedDict):
     """Operations that are executed all or not at all."""
 
@@ -3979,6 +4381,22 @@ class TransactionView(TypedDict):
     """
     results: list[OperationResult]
     """The result of each operation, in order."""
+
+
+class TrustView(TypedDict):
+    """The authorities, certificates and signing keys of the cluster."""
+
+    audit_keys: list[RegionAuditKeys]
+    """The regions whose audit key was rotated."""
+    authorities: list[AuthorityView]
+    """The trusted authorities; none before the cluster is adopted."""
+    next_session_key: NotRequired[int | None]
+    """The number of the session key that will sign shortly."""
+    nodes: list[NodeCertificates]
+    """All nodes."""
+    rotation: NotRequired[AuthorityRotationView | None]
+    session_keys: list[int]
+    """The numbers of the keys whose sessions are valid. The last one signs."""
 
 
 class Undo(TypedDict):
