@@ -16,6 +16,8 @@ const REPEATED_SEEDS: usize = 3;
 const ALL_ROUTES_WITHIN: usize = 30;
 /// The number of nodes that crash in one run that kills leaseholders.
 const KILLS_PER_RUN: u64 = 50;
+/// The seeds that change the topology in the short gate. They end soon; most others cost 20 s of CPU, the walk 60 s.
+const SHORT_TOPOLOGY_SEEDS: [u64; 2] = [2, 7];
 
 fn jobs(load: Load, from: u64, count: u64) -> impl Iterator<Item = Job> {
     (from..from + count).map(move |seed| Job { seed, load, trial: None })
@@ -156,9 +158,14 @@ pub fn all(count: u64, seconds: Option<u64>) -> anyhow::Result<bool> {
             true
         })?;
     }
-    let walk = Scenario { has_faults: false, ..Scenario::of(Script::Walk) };
-    for (scenario, count) in [(walk, 1), (Scenario::of(Script::Drawn), if is_short { logs } else { 2 * logs })] {
-        is_good &= seeds(Load::Topology(scenario), 1, count, &Budget::new(0, None))?.is_some();
+    let (walk, drawn) = (Scenario { has_faults: false, ..Scenario::of(Script::Walk) }, Scenario::of(Script::Drawn));
+    let changes: Vec<(Scenario, u64, u64)> = if is_short {
+        SHORT_TOPOLOGY_SEEDS.into_iter().map(|seed| (drawn, seed, 1)).collect()
+    } else {
+        vec![(walk, 1, 1), (drawn, 1, 2 * logs)]
+    };
+    for (scenario, from, count) in changes {
+        is_good &= seeds(Load::Topology(scenario), from, count, &Budget::new(0, None))?.is_some();
     }
     let mut checks = BTreeSet::new();
     let trials = TRIALS.iter().filter(|trial| !is_short || trial.load.is_some() && checks.insert(trial.check));
