@@ -277,6 +277,11 @@ impl Control {
         self.fenced.contains_key(&(erasure, region))
     }
 
+    /// Returns the changes that a region had made at its fence, if it has reported one.
+    pub fn reported_fence(&self, erasure: u64, region: RegionId) -> Option<&VersionVector> {
+        self.fenced.get(&(erasure, region))
+    }
+
     /// Returns a vector that covers every write of an erasure's data; `None` until all the tenant's regions are fenced.
     pub fn written_before(&self, erasure: u64) -> Option<VersionVector> {
         let mut all = VersionVector::new();

@@ -1,5 +1,6 @@
 //! Erasure of tenants, and of the records of persons. Start at [`task`], which lists the steps.
 
+mod departed;
 mod former;
 mod records;
 mod requests;

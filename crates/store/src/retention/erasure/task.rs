@@ -23,6 +23,7 @@
 //! the first run, which tell erased records from new ones with the same keys. `Defect` branches are bugs that tests
 //! plant.
 
+use super::departed;
 use crate::catalog::purge;
 use crate::replication::home;
 use crate::retention::Retention;
@@ -74,7 +75,7 @@ struct Progress {
     fenced: Option<VersionVector>,
     /// The changes up to the deletion of a tenant's last record, until they are reported.
     deleting: Option<VersionVector>,
-    /// The value of `Erasure::deleted` for which `values` was counted. If that changes, the purge starts again.
+    /// The erased changes for which `values` was counted. If that changes, the purge starts again.
     deleted: Option<VersionVector>,
     /// The number of removed old and new values, once all are removed.
     values: Option<u64>,
@@ -205,8 +206,9 @@ impl Work<'_> {
             return Ok(());
         }
         // Step 3. Retention, not this task, removes the changes and the events.
-        let Some(values) = self.purge_once(progress, deleted).await? else { return Ok(()) };
-        let is_in_change_log = self.data.machine.has_changes_upto(self.partition(), deleted)?;
+        let erased = self.with_departed(deleted);
+        let Some(values) = self.purge_once(progress, &erased).await? else { return Ok(()) };
+        let is_in_change_log = self.data.machine.has_changes_upto(self.partition(), &erased)?;
         if is_in_change_log || self.has_events()? {
             return Ok(());
         }
@@ -215,6 +217,17 @@ impl Work<'_> {
             return Ok(());
         }
         self.report_erased(values).await
+    }
+
+    /// Adds the changes of regions that have left the tenant to the reported deletions.
+    fn with_departed(&self, deleted: &VersionVector) -> VersionVector {
+        let (control, topology, mut erased) = (self.node.control(), self.node.topology(), deleted.clone());
+        if let Some(residence) = topology.residences.get(&self.owner.id) {
+            let fence_of = |region: RegionId| control.reported_fence(self.id, region);
+            let is_gone = |region: RegionId| topology.former_regions.contains_key(&region);
+            erased.join(&departed::erased_changes(residence, &self.vector(), fence_of, is_gone));
+        }
+        erased
     }
 
     fn place(&self) -> Place {
