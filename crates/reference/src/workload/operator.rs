@@ -21,6 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const CONTROL_LOST_AFTER: Duration = Duration::from_secs(6);
 /// The time that a region has for a write while it reaches no other.
 const ALONE_WITHIN: Duration = Duration::from_secs(10);
+/// The time in which a change must end although it progresses, so that a copy cannot chase new rows for ever.
+const CHANGE_WITHIN: Duration = Duration::from_secs(300);
 
 /// An event in the middle of the next change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -194,7 +196,8 @@ impl Operator {
 
     /// Waits for the end of the change after the epoch `from`. Returns whether it was carried out.
     async fn follow(&mut self, from: u64) -> Verdict<bool> {
-        let (until, mut noted) = (self.deadline(), String::new());
+        let (mut until, mut noted) = (self.deadline(), String::new());
+        let (latest, mut seen) = (Instant::now() + CHANGE_WITHIN, BTreeSet::new());
         let is_cancelled = loop {
             let node = self.node();
             let failure = self.look(node).await.err().map(|why| format!("; {why}")).unwrap_or_default();
@@ -205,6 +208,10 @@ impl Operator {
             if noted != self.view.progress() {
                 noted = self.view.progress();
                 self.note(&noted);
+                // A state that returns is no progress.
+                if seen.insert(noted.clone()) {
+                    until = self.deadline().min(latest);
+                }
             }
             self.pause(until, format!("the change does not end: {noted}{failure}")).await?;
         };
