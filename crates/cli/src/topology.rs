@@ -199,7 +199,12 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         Command::Cancel { confirmation } => {
             let running = read(&client).await?.read::<TopologyView>()?.running.context("no change is running")?;
             confirmation.require(&show::plain(&format!("Cancel change {} ({})?", running.id, running.title)))?;
-            client.post("/v1/topology/cancellation", &TopologyCancellation { id: running.id }).await?
+            let response = client.post("/v1/topology/cancellation", &TopologyCancellation { id: running.id }).await?;
+            let ended: TopologyView = response.read()?;
+            if ended.finished.iter().any(|one| one.id == running.id && !one.cancelled) {
+                progress::say(remote, &show::plain(&format!("Too late to cancel. Done: {}.", running.title)));
+            }
+            response
         }
         Command::Wait { timeout } => {
             let waiting = progress::follow(remote, &client, progress::is_at_rest);

@@ -94,7 +94,7 @@ pub(crate) fn cancel(facts: Facts<'_>, running: &Running) -> Result<Update, Refu
         }
     };
     tenants::abandon(&mut update.topology);
-    end(&mut update.topology, facts.now_ms, true);
+    end(&mut update.topology, facts.now_ms, !tenants::is_committed(facts, running));
     Ok(update)
 }
 

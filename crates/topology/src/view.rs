@@ -92,6 +92,7 @@ fn node(topology: &Topology, survey: &Survey, region: &Region, node: &NodeConfig
     let replicas = || report.into_iter().flat_map(|report| &report.replicas).filter(|(id, _)| **id != GroupId::CONTROL);
     let having = |has: fn(&Replica) -> bool| replicas().filter(|(_, one)| has(one)).map(|(id, _)| id.get()).collect();
     let state = match member.state {
+        _ if topology.trust.revoked.contains(&node.id) => "revoked",
         NodeState::Joining => "joining",
         NodeState::Active => "active",
         NodeState::Draining => "draining",

@@ -37,7 +37,9 @@ struct Temporary {
 
 impl Temporary {
     fn new(below: &Path) -> anyhow::Result<Self> {
-        let folder = tempfile::Builder::new().prefix("holdfast-restore-").tempdir_in(below)?;
+        let folder = tempfile::Builder::new().prefix("holdfast-restore-").tempdir_in(below);
+        let folder =
+            folder.with_context(|| format!("the scratch folder {} must exist and be writable", below.display()))?;
         let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
         let (_, key) = KeyFile::create(folder.path(), &RootKey::new(Secret::generate(&SystemEntropy)), &entropy)?;
         let files = Files::encrypted(key);

@@ -63,6 +63,12 @@ pub(super) async fn restore(
             Some(client) => job.finish(client).await.map(|()| println!("{tenant}/{name}: {count} records of {of}"))?,
             None => println!("{tenant}/{of}: {count} records would be in {tenant}/{name}"),
         }
+        if job.exists && !job.erased.is_empty() {
+            eprintln!(
+                "holdfast: {tenant}/{name} existed, and keeps records that were erased from {of} since, which are not \
+                 counted: erase them there too, or choose another --suffix"
+            );
+        }
     }
     Ok(())
 }

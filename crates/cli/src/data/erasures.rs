@@ -123,6 +123,8 @@ fn list(erasures: &[ErasureView]) -> String {
 fn progress(region: &ErasedRegion, erasure: &ErasureView) -> String {
     match region.erased_ms {
         _ if erasure.pending_regions.contains(&region.region) => "has not answered; erases once it is back".into(),
+        None if erasure.ended_ms.is_some() => "left the cluster before it had erased".into(),
+        Some(at_ms) if region.audit_values.is_none() => format!("left the cluster, keys destroyed {}", time(at_ms)),
         None if erasure.deleted => "records deleted; logs follow when they expire".into(),
         None if erasure.begins_ms == erasure.requested_ms => "being erased".into(),
         None => format!("can be restored until {}", time(erasure.begins_ms)),

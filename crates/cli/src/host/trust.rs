@@ -41,11 +41,15 @@ pub enum TrustCommand {
         /// End all sessions at once, also this one.
         #[arg(long)]
         end_sessions: bool,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     /// Replace the key that signs a region's audit checkpoints. The earlier public keys stay listed.
     RotateAuditKey {
         /// The name of the region.
         region: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
 }
 
@@ -60,17 +64,24 @@ pub(crate) async fn run(remote: &Remote, command: TrustCommand) -> Result<()> {
         }
         TrustCommand::Certificates => client.get("/v1/trust").await?,
         TrustCommand::Revoke { node, accept_outage, confirmation } => {
-            confirmation.ask(&format!("Revoke {node}"))?;
+            confirmation.require(&format!("Revoke {node}? This cannot be undone."))?;
             client.post("/v1/trust/revocations", &NewRevocation { node, accept_outage }).await?
         }
         TrustCommand::RotateAuthority { api_after, drop_offline, confirmation } => {
-            confirmation.ask(&format!("Replace the authority, which clients must trust within {api_after} hours"))?;
+            confirmation
+                .require(&format!("Replace the authority, which clients must trust within {api_after} hours?"))?;
             client.post("/v1/trust/authorities", &NewAuthority { api_after_hours: api_after, drop_offline }).await?
         }
-        TrustCommand::RotateSessionKey { end_sessions } => {
+        TrustCommand::RotateSessionKey { end_sessions, confirmation } => {
+            if end_sessions {
+                confirmation.require("End all sessions, also this one?")?;
+            }
             client.post("/v1/trust/session-keys", &NewSessionKey { end_sessions }).await?
         }
-        TrustCommand::RotateAuditKey { region } => client.post("/v1/trust/audit-keys", &NewAuditKey { region }).await?,
+        TrustCommand::RotateAuditKey { region, confirmation } => {
+            confirmation.require(&format!("Replace the audit key of {region}? Its auditors will need the new one."))?;
+            client.post("/v1/trust/audit-keys", &NewAuditKey { region }).await?
+        }
     };
     remote.print(&response, describe)
 }

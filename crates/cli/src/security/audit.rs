@@ -3,7 +3,7 @@
 use crate::connection::{Client, Remote, query};
 use crate::terminal::show::{self, cells, now_ms, parse_span, parse_time, text, time, when};
 use anyhow::{Context, bail};
-use api::types::{AuditEntry, AuditList, AuditLogView, AuditLogs, AuditVerification};
+use api::types::{AuditEntry, AuditList, AuditLogView, AuditLogs, AuditVerification, Endpoints};
 use audit::checkpoint::NoteKey;
 use audit::verify::{Source, verify_log};
 use audit::{AuditEvent, Tile};
@@ -73,7 +73,16 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
     let [from, to] = [from, to].map(|ms| ms.map(|ms| ms.to_string()));
     let about = [("tenant", tenant.or(owner)), ("table", table), ("key", key), ("actor", user), ("action", action)];
     let path = query(&query("/v1/audit/entries", about), [("from_ms", from), ("to_ms", to)]);
-    let found = remote.connect().await?.pages(&path, limit, |page: AuditList| page.next).await?;
+    let client = remote.connect().await?;
+    let found = client.pages(&path, limit, |page: AuditList| page.next).await?;
+    if let Ok(Endpoints { region, regions, .. }) = client.read::<Endpoints>("/v1/endpoints").await
+        && regions.len() > 1
+    {
+        let region = show::plain(&region);
+        eprintln!(
+            "holdfast: these are the logs of region {region}; for another, name its node: --api URL --discover no"
+        );
+    }
     remote.print(&found, |found: AuditList| {
         entries(&found.entries) + when(found.next.is_some(), "\nThere may be more: narrow the list or raise --limit.")
     })

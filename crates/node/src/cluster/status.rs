@@ -232,6 +232,9 @@ impl Overview {
             let what = format!("node {}", node.name);
             let is_active = topology.state_of(node.id) == Some(NodeState::Active);
             match peers.get(&node.id) {
+                _ if topology.trust.revoked.contains(&node.id) => {
+                    Some(Stuck { what, why: "is revoked: remove it as dead".into(), since_ms: None })
+                }
                 Some(Probe::Silent) if is_active || is_voter(&topology, node.id) => {
                     Some(Stuck { what, why: "does not respond".into(), since_ms: self.silent_since_ms(peers, node.id) })
                 }

@@ -1,6 +1,7 @@
 //! The checks that every plan passes: no group loses its quorum, and the moves fit the disks.
 
 use super::{Facts, Plan, Refusal, size};
+use model::topology::RegionState;
 use model::{GroupId, NodeId, PartitionId, RegionId, Topology};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -109,8 +110,10 @@ fn tolerance(topology: &Topology) -> Vec<String> {
         1 => "1 node".to_owned(),
         _ => format!("{count} nodes"),
     };
+    let stays = |id: RegionId| topology.is_source(id) && topology.regions.get(&id) != Some(&RegionState::Leaving);
+    let staying: Vec<_> = topology.cluster.regions.iter().filter(|region| stays(region.id)).collect();
     let mut lines = Vec::new();
-    for region in &topology.cluster.regions {
+    for region in &staying {
         let groups = || (0..topology.cluster.groups).map(|group| topology.voters(region.id, GroupId::new(group)));
         let nodes = in_words(groups().map(spare).min().unwrap_or(0));
         let rack = |node: &NodeId| topology.members.get(node).and_then(|member| member.rack.as_ref());
@@ -127,10 +130,8 @@ fn tolerance(topology: &Topology) -> Vec<String> {
     }
     let voters = topology.layout.control.as_slice();
     let in_region = |id| voters.iter().filter(|node| topology.region_of(**node) == Some(id)).count();
-    let regions = match topology.cluster.regions.len() > 1 {
-        true if topology.cluster.regions.iter().all(|region| in_region(region.id) <= spare(voters)) => {
-            ", and of any region"
-        }
+    let regions = match staying.len() > 1 {
+        true if staying.iter().all(|region| in_region(region.id) <= spare(voters)) => ", and of any region",
         true => ", but not of every region",
         false => "",
     };

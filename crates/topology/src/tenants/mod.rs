@@ -52,6 +52,12 @@ pub(crate) fn cancel(facts: Facts<'_>, _: &Running) -> Result<Update, Refusal> {
     Ok(next.into())
 }
 
+/// Returns whether a change is a move whose tenant has its new regions already. It then counts as done.
+pub(crate) fn is_committed(facts: Facts<'_>, running: &Running) -> bool {
+    let Change::MoveTenant(tenant, to) = &running.change else { return false };
+    facts.control.tenants.get(tenant).is_some_and(|owner| owner.allowed_regions == *to)
+}
+
 /// Gives up the moves that are not committed, in a topology that is about to be. Its epoch lifts their barriers.
 pub(crate) fn abandon(next: &mut Topology) {
     for residence in next.residences.values_mut().filter(|residence| residence.moving.is_some()) {

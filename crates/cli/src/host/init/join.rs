@@ -4,11 +4,12 @@ use super::files::{self, write_text};
 use super::like::Like;
 use super::machines::{DATA, Endpoints, Member, PORTS};
 use super::plan;
+use crate::connection::kind;
 use anyhow::{Context as _, Result, bail, ensure};
 use api::types::{JoinRequest, JoinResponse};
 use clap::Args;
 use encryption::key_file::replace_secret;
-use holdfast_client::{Error, Method, Request};
+use holdfast_client::{Error, Kind, Method, Request};
 use keyring::{Secret, SigningKey};
 use model::address::{Address, Host};
 use model::cluster::Cluster;
@@ -24,6 +25,8 @@ use transport::join::{Token, generate_key, signing_request};
 
 /// The file with the hash of the token. It shows that this command has written the folder's keys.
 const TOKEN_HASH: &str = "token.sha256";
+/// The files that are written before the token is redeemed.
+const FIRST_FILES: [&str; 3] = ["node.key", "api.key", TOKEN_HASH];
 const CONFIG: &str = "node.toml";
 const BASE_PORT: u16 = 7400;
 const TOKEN_BYTES_MAX: u64 = 4096;
@@ -89,6 +92,7 @@ impl Join {
         let is_taken = is_complete || (begun.is_none() && folder.join("node.key").exists());
         ensure!(!is_taken, "{}: this is the folder of another node: name a new one", folder.display());
         let (like, endpoints) = (self.like.as_deref().map(Like::read).transpose()?, self.endpoints(&token)?);
+        let is_first = FIRST_FILES.iter().all(|name| !folder.join(name).exists());
         std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
         write_text(&folder.join(TOKEN_HASH), &hash)?;
         // Only the same key may repeat a request, so the keys are stored first.
@@ -101,7 +105,14 @@ impl Join {
             metrics: endpoints.metrics.to_string(),
             names: self.host.iter().chain([&endpoints.link.host]).map(ToString::to_string).collect(),
         };
-        let response = redeem(&token, self.via.as_ref().unwrap_or(&token.address), &request).await?;
+        let response = redeem(&token, self.via.as_ref().unwrap_or(&token.address), &request).await;
+        // After any other failure, or an earlier attempt, the cluster may have admitted these keys.
+        if is_first && response.as_ref().is_err_and(|error| kind(error) == Some(Kind::Forbidden)) {
+            for name in FIRST_FILES {
+                std::fs::remove_file(folder.join(name)).with_context(|| folder.join(name).display().to_string())?;
+            }
+        }
+        let response = response?;
         self.write(response, endpoints, like).context("the token is redeemed: repeat this command within its hour")?;
         self.report()
     }

@@ -14,7 +14,8 @@ use machine::control::erasure::{Erasure, ErasureChange, Subject};
 use machine::control::rotation::Rotation;
 use machine::control::{Control, ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
-use model::{RegionId, Table, TableId, Tenant, TenantId, limit};
+use model::topology::{FormerNode, KeyDestruction};
+use model::{NodeId, RegionId, Table, TableId, Tenant, TenantId, limit};
 use replica::audit_log::record::described;
 use replica::problems::failed_in_control;
 use replica::raft::batch::ProposeFailed;
@@ -112,17 +113,22 @@ impl Retention {
         let owner = control.tenants.get(&erasure.tenant);
         let all: Vec<RegionId> = self.node.cluster().regions.iter().map(|region| region.id).collect();
         // Regions may have come and gone since the end.
-        let regions: Vec<RegionId> = match erasure.ended_ms.is_some() && control.topology.is_adopted() {
+        let mut regions: Vec<RegionId> = match erasure.ended_ms.is_some() && control.topology.is_adopted() {
             true => erasure.regions.keys().copied().collect(),
             false => owner.iter().flat_map(|owner| erasure.expected(owner, &control.topology, &all)).collect(),
         };
+        let removed = removed_meanwhile(&control, erasure);
+        regions.retain(|region| !removed.contains(region));
+        regions.extend(&removed);
         let region = |region: RegionId| {
-            let erased = erasure.regions.get(&region);
+            let (erased, keys_destroyed_ms) = (erasure.regions.get(&region), keys_destroyed_ms(&control, id, region));
+            // Nothing is readable in a removed region whose keys are destroyed.
+            let unreadable_ms = keys_destroyed_ms.filter(|_| removed.contains(&region));
             ErasedRegion {
                 region: self.node.region_name(region),
-                erased_ms: erased.map(|erased| erased.at_ms),
+                erased_ms: erased.map(|erased| erased.at_ms).or(unreadable_ms),
                 audit_values: erased.map(|erased| erased.values),
-                keys_destroyed_ms: keys_destroyed_ms(&control, id, region),
+                keys_destroyed_ms,
                 backups_until_ms: erased.and_then(|erased| erased.backups_until_ms),
             }
         };
@@ -195,6 +201,24 @@ fn copies(control: &Control, erasure: &Erasure, table: TableId) -> Vec<String> {
     others.filter(has_records).map(|other| other.name.clone()).collect()
 }
 
+/// Returns the regions that had to take part in an erasure, and have left the cluster while it was open.
+fn removed_meanwhile(control: &Control, erasure: &Erasure) -> Vec<RegionId> {
+    let Some(owner) = control.tenants.get(&erasure.tenant) else { return Vec::new() };
+    let open = erasure.at_ms..=erasure.ended_ms.unwrap_or(u64::MAX);
+    let former = control.topology.former_regions.iter().filter(|(_, former)| open.contains(&former.at_ms));
+    let former: Vec<RegionId> = former.map(|(region, _)| *region).collect();
+    erasure.expected(owner, &control.topology, &former).collect()
+}
+
+/// Returns the time from which the disk of a removed node is on record as unreadable.
+fn unreadable_since_ms(former: &FormerNode) -> Option<u64> {
+    match former.destruction.as_ref().filter(|_| former.is_unreadable())? {
+        KeyDestruction::Reported { at_ms, .. } | KeyDestruction::Attested { at_ms, .. } => {
+            Some(former.removed_ms.max(*at_ms))
+        }
+    }
+}
+
 /// Returns the key rotation that destroys the keys of an erasure.
 fn rotation_of(control: &Control, erasure: u64) -> Option<&Rotation> {
     control.rotations.values().find(|rotation| rotation.erasures.contains(&erasure)).map(|rotation| &**rotation)
@@ -203,14 +227,15 @@ fn rotation_of(control: &Control, erasure: u64) -> Option<&Rotation> {
 /// Returns the time at which all nodes of a region had destroyed their old keys, in the key rotation for an erasure or
 /// at their removal.
 fn keys_destroyed_ms(control: &Control, erasure: u64, region: RegionId) -> Option<u64> {
-    let (topology, rotation) = (&control.topology, rotation_of(control, erasure)?);
+    let (topology, rotation) = (&control.topology, rotation_of(control, erasure));
+    let rotated_ms = |node: NodeId| rotation.and_then(|rotation| rotation.destroyed_ms(node));
     let name = topology.region_name(region);
-    let present = topology.nodes_in(region).into_iter().map(|node| rotation.destroyed_ms(node));
+    let present = topology.nodes_in(region).into_iter().map(rotated_ms);
     let former = topology
         .former_nodes
         .iter()
         .filter(|(_, former)| former.region == name)
-        .map(|(node, former)| rotation.destroyed_ms(*node).or(former.is_unreadable().then_some(former.removed_ms)));
+        .map(|(node, former)| rotated_ms(*node).or(unreadable_since_ms(former)));
     present.chain(former).try_fold(0, |last_ms: u64, at_ms| Some(last_ms.max(at_ms?))).filter(|last_ms| *last_ms > 0)
 }
 
