@@ -62,6 +62,9 @@ pub enum IdentityError {
     /// The cluster's description has no such node in this region and zone.
     #[error("no such node in this cluster: {node} in {region}, zone '{zone}'")]
     NotDescribed { node: NodeId, region: RegionId, zone: String },
+    /// The node was in the cluster once. It recognises this text, so the text must never change.
+    #[error("{0} was removed from this cluster")]
+    Removed(NodeId),
     /// The node is refused with any certificate.
     #[error("the key of {0} is revoked")]
     Revoked(NodeId),

@@ -129,6 +129,7 @@ impl QuicLink {
             endpoint,
             client: ArcSwap::from_pointee(client_configuration(client)),
             admission: watch::Sender::new(None),
+            removed_by: watch::Sender::new(None),
             identity,
             allowed: options.allowed,
             boot: options.entropy.number(),
@@ -201,6 +202,32 @@ impl QuicLink {
         self.shared.client.store(Arc::new(client_configuration(client)));
         self.shared.endpoint.set_server_config(Some(server_configuration(server)));
         Ok(())
+    }
+
+    /// Dials all peers. Returns once a majority of the nodes is connected, this one included, or all dials have ended.
+    pub async fn greet(&self) {
+        let slots: Vec<Arc<Slot>> = self.shared.slots.lock().expect("no holder panics").values().cloned().collect();
+        let (mut lacking, mut dials) = (slots.len().div_ceil(2), JoinSet::new());
+        for slot in slots {
+            let shared = Arc::clone(&self.shared);
+            dials.spawn(async move { dial::connection(&shared, &slot).await.is_ok() });
+        }
+        while lacking > 0 {
+            let Some(dialled) = dials.join_next().await else { return };
+            lacking -= usize::from(dialled.unwrap_or(false));
+        }
+    }
+
+    /// Waits until a dialled peer has refused this node as a removed one, and returns that peer.
+    pub async fn removed_by(&self) -> NodeId {
+        let mut changes = self.shared.removed_by.subscribe();
+        loop {
+            let told = *changes.borrow_and_update();
+            if let Some(peer) = told {
+                return peer;
+            }
+            let _ = changes.changed().await;
+        }
     }
 
     pub fn status(&self) -> QuicStatus {

@@ -157,7 +157,10 @@ fn notes(chain: &Chain, plane: &Plane, latest: &Latest, cluster: &Cluster, here:
     for tenant in control.tenants.values().filter(|tenant| tenant.id != TenantId::PLATFORM) {
         if !tenant.allows(here) && !latest.control.is_deleted(tenant.id) {
             let regions = tenant.allowed_regions.iter().map(name).collect::<Vec<_>>().join(" or ");
-            notes.push(format!("The records of tenant {} are only in the backups of {regions}.", tenant.name));
+            notes.push(match regions.is_empty() {
+                true => format!("Tenant {} has no region: `holdfast tenants move` gives it one.", tenant.name),
+                false => format!("The records of tenant {} are only in the backups of {regions}.", tenant.name),
+            });
         }
         let is_gone = latest.control.is_deleted(tenant.id) && !control.is_deleted(tenant.id);
         notes.extend(is_gone.then(|| {
@@ -202,6 +205,10 @@ fn topology_notes(before: &Topology, cluster: &Cluster) -> Vec<String> {
     ];
     for region in before.cluster.regions.iter().filter(|region| cluster.region(region.id).is_none()) {
         notes.push(format!("Region {} is not in cluster.toml: such a cluster forgets it for good.", region.name));
+    }
+    let is_fenced = |id: RegionId| before.cluster.region(id).is_some() && !before.is_source(id);
+    for region in cluster.regions.iter().filter(|region| is_fenced(region.id)) {
+        notes.push(format!("Region {} was fenced: such a cluster lifts the fence, and takes its writes.", region.name));
     }
     if let Some(running) = &before.running {
         notes.push(format!("The change '{}' was running, and ends: begin it again if it is needed.", running.title));

@@ -35,7 +35,7 @@ pub async fn run(stage: &Stage<'_>, interrupt: &mut Interrupt) -> Result<Outcome
     let (drill, limit) = (stage.drill, stage.drill.limit.0);
     let mut load = interrupt.unless(Load::start(stage)).await?;
     let names: Vec<&str> = stage.struck.iter().map(|node| node.name.as_str()).collect();
-    let fault_us = load.mark(format!("fault: {} of {}", drill.disruption, names.join(", ")));
+    let fault_us = load.mark(format!("fault: {}, striking {}", drill.disruption, names.join(", ")));
 
     // Nothing may return from here to the healing. An injection is not interrupted, or it could overtake its healing.
     let inject = |node| commands::inject(commands::fill(&drill.inject, node, &stage.nodes), limit);
@@ -63,7 +63,7 @@ fn together(results: Vec<Result<()>>) -> Result<()> {
 
 /// Watches the fault until the recovery from it can be judged.
 async fn endure(stage: &Stage<'_>, load: &mut Load, fault_us: u64) -> Result<Struck> {
-    let struck_us = load.mark("injected".into());
+    let struck_us = load.mark("the commands of the injection have ended".into());
     let witness = stage.nodes.iter().find(|node| !stage.struck.contains(node)).context("no node is left")?;
     let hold = stage.drill.hold.0.max(stage.pace.clean.0);
     let bite = within(hold.max(BITE_WITHIN), async || bite(stage, witness).await).await;
@@ -90,7 +90,7 @@ async fn bite(stage: &Stage<'_>, witness: &ListedNode) -> Result<String> {
         let is_silent = status.nodes.iter().any(|one| one.node == node.name && !one.answers);
         ensure!(is_silent, "{} still answers {}", node.name, witness.name);
     }
-    Ok(format!("no struck node answers {}", witness.name))
+    Ok(format!("{} reaches none of the struck nodes", witness.name))
 }
 
 /// Waits until the recovery in a window can be judged. `planned` gets the writes so far, and the time.

@@ -14,14 +14,15 @@ const DECADES: u32 = 4;
 const LINE: usize = 16;
 const FONT: &str = r#"font-family="sans-serif" font-size="12""#;
 
-pub fn svg(seconds: &[Second], marks: &[Mark]) -> String {
+pub fn svg(title: &str, seconds: &[Second], marks: &[Mark]) -> String {
     let step = WIDTH / seconds.len().max(1) as f64;
     let most = seconds.iter().map(|one| one.ok + one.errors).max().unwrap_or(0).max(1);
     let latency_y = |ms: u64| LATENCY - HEIGHT * ((ms.max(1) as f64).log10() / f64::from(DECADES)).min(1.0);
-    let height = 370 + LINE * marks.len();
+    let height = 400 + LINE * marks.len();
     let mut parts = vec![
-        format!(r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 880 {height}" {FONT}>"#),
-        format!(r#"<rect width="880" height="{height}" fill="white"/>"#),
+        format!(r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 -30 880 {height}" {FONT}>"#),
+        format!(r#"<rect y="-30" width="880" height="{height}" fill="white"/>"#),
+        format!(r#"<g font-weight="bold">{}</g>"#, text(LEFT, -10.0, "start", title)),
         text(LEFT, 14.0, "start", "writes by the second in which they began: blue succeeded, red were given up"),
         text(LEFT, LATENCY - HEIGHT - 8.0, "start", "latency of the slowest write that succeeded, in ms"),
         text(LEFT - 6.0, WRITES - HEIGHT + 4.0, "end", &most.to_string()),
@@ -44,7 +45,7 @@ pub fn svg(seconds: &[Second], marks: &[Mark]) -> String {
     for (index, mark) in marks.iter().enumerate() {
         let (number, at_s) = (index + 1, mark.at_ms as f64 / 1e3);
         let x = LEFT + (step * at_s).min(WIDTH);
-        parts.push(bar(x, LATENCY, 1.0, LATENCY - WRITES + HEIGHT, "black"));
+        parts.extend([WRITES, LATENCY].map(|bottom| bar(x, bottom, 1.0, HEIGHT, "black")));
         // Events that follow each other closely would hide each other's numbers.
         parts.push(text(x, WRITES - HEIGHT - [3.0, 15.0][index % 2], "middle", &number.to_string()));
         parts.push(text(LEFT, (360 + LINE * index) as f64, "start", &format!("{number}: {at_s:.3} s, {}", mark.what)));
@@ -68,11 +69,12 @@ mod tests {
     #[test]
     fn errors_latency_and_events_stand_at_their_times() {
         let seconds = [Second { ok: 4, errors: 0, slowest_ms: 1 }, Second { ok: 1, errors: 3, slowest_ms: 100 }];
-        let svg = svg(&seconds, &[Mark { at_ms: 500, what: "a < b".into() }]);
+        let svg = svg("Drill one: met", &seconds, &[Mark { at_ms: 500, what: "a < b".into() }]);
         for part in [
             r#"x="460.0" y="50.0" width="400.00" height="90.0" fill="crimson""#,
             r#"x="460.0" y="260.0" width="400.00" height="60.0" fill="darkorange""#,
-            r#"x="260.0" y="50.0" width="1.00" height="270.0" fill="black""#,
+            r#"x="260.0" y="50.0" width="1.00" height="120.0" fill="black""#,
+            "Drill one: met",
             "1: 0.500 s, a &lt; b",
         ] {
             assert!(svg.contains(part), "{part}\n{svg}");

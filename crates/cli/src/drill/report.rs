@@ -25,12 +25,23 @@ impl Report<'_> {
         let at_ms = now_ms();
         let id = format!("{}-{}", self.stage.drill.name, time(at_ms).replace(['-', ':'], ""));
         let (file, json) = (folder.join(format!("{id}.json")), format!("{:#}\n", self.json(&id, at_ms)));
-        let (markdown, svg) = (self.markdown(&id, at_ms), plot::svg(&self.outcome.seconds, &self.outcome.timeline));
+        let markdown = self.markdown(&id, at_ms);
+        let svg = plot::svg(&self.title(), &self.outcome.seconds, &self.outcome.timeline);
         for (ending, text) in [("json", &json), ("md", &markdown), ("svg", &svg)] {
             let path = file.with_extension(ending);
             std::fs::write(&path, text).with_context(|| path.display().to_string())?;
         }
         Ok((file, json))
+    }
+
+    fn is_short(&self) -> bool {
+        self.stage.pace.clean.0 < CLEAN
+    }
+
+    fn title(&self) -> String {
+        let (Stage { drill, target, .. }, verdict) = (self.stage, &self.outcome.verdict);
+        let short = if self.is_short() { " (short)" } else { "" };
+        format!("Drill {}{short}: {verdict}; target: RTO {} ms, RPO {} ms", drill.name, target.rto_ms, target.rpo_ms)
     }
 
     fn struck(&self) -> Vec<&str> {
@@ -45,7 +56,7 @@ impl Report<'_> {
             "build": self.status.version,
             "cluster": self.status.cluster,
             "environment": self.status.environment,
-            "is_short": pace.clean.0 < CLEAN,
+            "is_short": self.is_short(),
             "scenario": {
                 "name": drill.name, "asset": drill.asset, "disruption": drill.disruption, "region": drill.region,
                 "struck": self.struck(), "rate": pace.rate,
@@ -67,12 +78,16 @@ impl Report<'_> {
         let lost = |loss: Loss| format!("{} writes, {} ms", loss.writes, loss.window_ms);
         let (ok, errors) = seconds.iter().fold((0, 0), |(ok, errors), one| (ok + one.ok, errors + one.errors));
         let [p50_ms, p99_ms] = [measured.baseline.p50_us, measured.baseline.p99_us].map(|us| us as f64 / 1e3);
+        let short = match self.is_short() {
+            true => format!("\n\nThis drill is **short**: `load.clean` is less than {CLEAN:?}."),
+            false => String::new(),
+        };
         let mut lines = vec![
-            format!("# Drill {}\n\nVerdict: **{verdict}**\n\n| | |\n|---|---|", drill.name),
+            format!("# Drill {}\n\nVerdict: **{verdict}**{short}\n\n| | |\n|---|---|", drill.name),
             format!("| time | {} |", time(at_ms)),
             format!("| cluster | {}, version {} |", plain(&status.cluster), plain(&status.version)),
             format!("| asset, owner | {}, {} |", drill.asset, plain(self.owner)),
-            format!("| disruption | {} of {} |", drill.disruption, list(self.struck())),
+            format!("| disruption | {}, striking {} |", drill.disruption, list(self.struck())),
             format!("| effect | {} |", measured.bite.as_deref().unwrap_or("none was seen")),
             format!("| load | {} writes a second through {} nodes |", pace.rate, nodes.len()),
             format!("| writes | {ok} acknowledged, {errors} given up |"),

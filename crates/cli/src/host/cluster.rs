@@ -59,11 +59,17 @@ fn describe(status: ClusterStatus) -> String {
         let since = one.since_ms.map(|ms| format!(" (for {})", span(now_ms().saturating_sub(ms))));
         format!("STUCK {}: {}{}", one.what, one.why, since.unwrap_or_default())
     });
+    let fenced = status.region_links.iter().filter(|link| link.state == "fenced" && link.behind.is_none());
+    let fenced = fenced.filter(|link| link.to == status.region);
+    let fenced: Vec<String> = fenced
+        .map(|link| format!("\nRegion {} is fenced: see `holdfast cluster losses`.\n", show::plain(&link.from)))
+        .collect();
     [
         format!("cluster {}, seen from {} ({})", status.cluster, status.node, status.region),
         show::section("Nodes", ["node", "region", "state"], nodes),
         show::section("Raft groups", ["group", "leader", "role here", "term", "committed", "applied"], groups),
         show::section("Links", ["from region", "group", "state", "behind", "lacks our changes for"], links),
+        fenced.concat(),
         status.change.as_ref().map(|title| format!("\nIn progress: {title}\n")).unwrap_or_default(),
         format!("\n{}", if status.stuck.is_empty() { "Nothing is stuck.".into() } else { show::lines(stuck) }),
     ]

@@ -114,6 +114,9 @@ pub fn begin(space: &Arc<dyn StateStore>, cluster: &Cluster, beginning: &Beginni
 fn reseed(control: &mut Control, view: &mut View, cluster: &Cluster, beginning: &Beginning<'_>) -> Result<(), String> {
     let (before, latest) = (Arc::clone(&control.topology), beginning.latest);
     let mut next = before.reseed(&latest.topology, cluster, beginning.now_ms)?;
+    next.losses.clone_from(&before.losses);
+    // The record of a fence from which a region had returned says nothing about its loss by this restore.
+    next.losses.retain(|region, _| !before.is_serving(*region) || cluster.region(*region).is_some());
     for (id, tenant) in control.tenants.clone() {
         if id == TenantId::PLATFORM {
             continue;

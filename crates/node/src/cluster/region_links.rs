@@ -25,7 +25,8 @@ impl Overview {
         let regions = &self.node.cluster().regions;
         let pairs = regions.iter().flat_map(|from| regions.iter().map(move |to| (from, to)));
         let link = |(from, to): (&Region, &Region)| {
-            let (state, behind) = progress(peers, from, to);
+            let is_source = self.node.topology().is_source(from.id);
+            let (state, behind) = if is_source { progress(peers, from, to) } else { ("fenced", None) };
             // A follower that lags knows fewer acknowledgements than its leader, so only leaders report exposure.
             let exposed = from.nodes.iter().filter_map(|node| readings.get(&node.id)?.exposed_ms.get(&to.id));
             RegionLink {

@@ -45,6 +45,12 @@ pub enum Removed {
          `holdfast cluster nodes` still shows it as leaving, start it again"
     )]
     Unconfirmed(String),
+    #[error(
+        "node {node} was removed from its cluster as dead, or forgotten with its region, and must not serve: its data \
+         is kept; to read it, cut this machine off from the cluster and its clients, and delete {}",
+        .marker.display()
+    )]
+    StruckOff { node: String, marker: PathBuf },
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -56,7 +56,7 @@ async fn follow(node: Arc<Node>) {
     topology::follow::run(node).await;
 }
 
-/// A node that was removed as dead is never told so, because its peers refuse it.
+/// A node that was removed as dead is told so only by a peer that it knows and can reach.
 async fn warn_of_isolation(node: Arc<Node>, link: Arc<QuicLink>) {
     let mut was_isolated = false;
     loop {

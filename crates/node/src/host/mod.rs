@@ -21,6 +21,7 @@ pub mod restore;
 mod run;
 mod scrapers;
 mod stored_topology;
+mod struck_off;
 mod tasks;
 pub mod telemetry;
 pub mod user_recovery;

@@ -75,6 +75,7 @@ impl Prepared {
     /// The first problem that would prevent the start, with its file.
     pub fn read(config: Config, mut cluster: Cluster, flags: StartFlags<'_>) -> anyhow::Result<Self> {
         leaving::refuse(&config)?;
+        super::struck_off::refuse(&config)?;
         let folder_state = FolderState::inspect(&config, &cluster, flags)?;
         // The incarnation counts how often the region started over. The data folder's label overrides the description.
         if let StartMode::Kept(Found::Label(label)) = &folder_state.mode {

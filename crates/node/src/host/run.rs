@@ -9,7 +9,7 @@ use super::pipeline_metrics::PipelineMetrics;
 use super::prepared::{Prepared, open_error};
 use super::scrapers::Scrapers;
 use super::tasks::{self, Signals};
-use super::{certificates, exposure, leaving, membership, monitor, restore, stored_topology};
+use super::{certificates, exposure, leaving, membership, monitor, restore, stored_topology, struck_off};
 use crate::bootstrap;
 use crate::config::Config;
 use crate::keys::data_keys;
@@ -131,6 +131,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle, detection
         biased;
         // The node serves nothing yet, so it can simply end.
         () = signals.next() => return Ok(()),
+        error = struck_off::told(&link, &config) => return Err(error),
         running = Running::start(start) => running?,
         error = membership::outdated(&link, &known, own), if has_lost_disk => return Err(error),
     };
@@ -149,6 +150,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle, detection
         biased;
         () = signals.next() => return Ok(()),
         () = leaving::told(&node) => true,
+        error = struck_off::told(&link, &config) => return Err(error),
         // Waits until a node that is new, lost its disk or was restored has its data and its groups.
         () = running.finish_rejoin() => false,
         never = membership::explain_joining(&node, &server), if is_joining => match never {},
@@ -164,8 +166,9 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle, detection
             running.stop().await;
             return Ok(());
         }
+        error = struck_off::told(&link, &config) => return Err(error),
         // Waits a few seconds at most until the entries in this node's logs are applied.
-        () = tasks::recover(&node) => {}
+        _ = futures::future::join(tasks::recover(&node), struck_off::ask(&node, &link)) => {}
     }
     if let Err(refusal) = super::program::admit(&node, &config.data).await {
         running.stop().await;
@@ -249,6 +252,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle, detection
         biased;
         () = signals.next() => false,
         () = leaving::told(&node) => true,
+        error = struck_off::told(&link, &config) => return Err(error),
         // Acknowledged writes are safe on other nodes. This one must acknowledge no more, so it stops at once.
         fault = tasks::fault(&node, &topics.links) => bail!("{fault}; this node stops"),
         () = pipeline.keep_current(hangup) => false,

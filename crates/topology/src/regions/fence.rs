@@ -41,6 +41,7 @@ pub(super) fn plan(facts: Facts<'_>, region: RegionId) -> Result<Plan, Refusal> 
     warnings.extend(names(&homed).map(|all| {
         format!("these tenants have their home in {name}, so their strong tables cannot be written elsewhere: {all}")
     }));
+    warnings.extend(roster::stopped_writes(facts, region));
     warnings.push(format!("{name} accepts writes for as long as it runs; they stay there until it is unfenced"));
     for silent in survivors.into_iter().filter(|other| responding(facts, *other).is_none()) {
         warnings

@@ -1,7 +1,9 @@
 //! Forgets a fenced region for good. Tombstones and erasures stop waiting for it, and its lost changes are passed over.
 
 use super::cut::{self, Cut, lagging};
-use super::roster::{dependants, fence_of, name_of, names, other_fenced, others, responding, strike_region};
+use super::roster::{
+    dependants, fence_of, name_of, names, other_fenced, others, responding, stopped_writes, strike_region,
+};
 use super::standing::{Awaited, furthest, require};
 use crate::manager::Manager;
 use crate::plan::{Facts, Plan, Refusal, Step};
@@ -37,6 +39,7 @@ pub(super) fn plan(facts: Facts<'_>, region: RegionId, accepts_loss: bool) -> Re
     let count: u64 = missing.map(|missing| missing.count).sum();
     plan.warnings.push(format!("this cannot be undone: {count} changes are known to be lost, and more may be"));
     plan.warnings.extend(lost);
+    plan.warnings.extend(stopped_writes(facts, region));
     plan.warnings.push(format!("the nodes of {name} cannot destroy their keys: destroy their disks, and record that"));
     for other in other_fenced(topology, region) {
         plan.warnings

@@ -76,6 +76,18 @@ pub(super) fn dependants(control: &Control, region: RegionId) -> (Vec<&Tenant>, 
     homed.partition(|tenant| tenant.allowed_regions.len() == 1)
 }
 
+/// Returns a warning about the tenants that enforce their recovery point, and keep only one region without this one.
+pub(super) fn stopped_writes(facts: Facts<'_>, region: RegionId) -> Option<String> {
+    let (survivors, mut tenants) = (others(facts.topology, region), residents(facts.control, region));
+    tenants.retain(|tenant| {
+        facts.control.safeguard(tenant.id, model::register::safeguard::RECOVERY_POINT).is_some()
+            && survivors.iter().filter(|other| tenant.allows(**other)).count() == 1
+    });
+    let advice = "their writes are refused until they have a second one, or close the safeguard recovery-point";
+    names(&tenants)
+        .map(|all| format!("these tenants enforce their recovery point and keep one region; {advice}: {all}"))
+}
+
 /// Returns the names of tenants for a message, or `None` without any.
 pub(super) fn names(tenants: &[&Tenant]) -> Option<String> {
     let named = tenants.iter().take(NAMES_MAX).map(|tenant| tenant.name.as_str()).collect::<Vec<_>>().join(", ");

@@ -16,6 +16,8 @@ pub struct Admission {
     pub online_roots_pem: String,
     pub keys: BTreeMap<NodeId, Fingerprint>,
     pub revoked: BTreeSet<NodeId>,
+    /// The former nodes of the cluster. Their refusal tells them so.
+    pub removed: BTreeSet<NodeId>,
 }
 
 impl Admission {

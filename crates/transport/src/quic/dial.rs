@@ -95,7 +95,14 @@ async fn dial(shared: &Shared, to: NodeId, address: &Address) -> Result<(Identit
         if found == to { Ok(identity) } else { Err(IdentityError::OtherNode { expected: to, found }) }
     });
     let identity = identity.inspect_err(|error| refuse(&connection, &error.to_string()))?;
-    match hello(&connection, Hello { boot: shared.boot, expected: to }).await? {
+    let answer = hello(&connection, Hello { boot: shared.boot, expected: to }).await;
+    // Only a peer that is authenticated by now is believed.
+    if let Err(quinn::ConnectionError::ApplicationClosed(close)) = &answer
+        && close.reason == IdentityError::Removed(shared.identity.node).to_string()
+    {
+        shared.removed_by.send_replace(Some(to));
+    }
+    match answer? {
         Some(boot) => Ok((identity, Established { connection, boot, dialler: shared.identity.node })),
         None => {
             connection.close(Code::Malformed.into(), b"malformed hello");

@@ -24,6 +24,8 @@ pub(super) struct Shared {
     pub(super) client: ArcSwap<quinn::ClientConfig>,
     /// `None` while every certificate of the first authorities counts.
     pub(super) admission: watch::Sender<Option<Admission>>,
+    /// The peer that has refused this node as a removed one.
+    pub(super) removed_by: watch::Sender<Option<NodeId>>,
     pub(super) identity: Identity,
     pub(super) allowed: Arc<dyn Fn(&Peer) -> bool + Send + Sync>,
     pub(super) entropy: Arc<dyn Entropy>,
@@ -58,7 +60,11 @@ impl Shared {
         let chain = chain.downcast::<Vec<rustls::pki_types::CertificateDer<'static>>>();
         let chain = chain.map_err(|_| IdentityError::NotACertificate)?;
         let identity = Identity::of_certificate(chain.first().ok_or(IdentityError::NotACertificate)?)?;
-        self.identity.accepts(&identity, &*self.allowed)?;
+        let is_removed = self.admission.borrow().as_ref().is_some_and(|rules| rules.removed.contains(&identity.node));
+        self.identity.accepts(&identity, &*self.allowed).map_err(|error| match error {
+            IdentityError::NotDescribed { node, .. } if is_removed => IdentityError::Removed(node),
+            other => other,
+        })?;
         if let Some(admission) = &*self.admission.borrow() {
             admission.check(identity.node, &chain)?;
         }

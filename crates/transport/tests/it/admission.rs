@@ -42,7 +42,7 @@ fn pinning(mesh: &Mesh, online: &Authority, two: &Issued) -> Admission {
         offline_roots_pem: mesh.authority.certificate_pem().into(),
         online_roots_pem: online.certificate_pem().into(),
         keys: [(TWO, key_of(two))].into(),
-        revoked: [].into(),
+        ..Admission::default()
     }
 }
 
@@ -148,5 +148,22 @@ fn a_token_accepts_only_its_server_and_is_read_only_whole() {
     assert!(format!(" {text}\n").parse::<Token>() == Ok(token));
     for damaged in [&text[1..], &text[..70], &text.replacen("07", "", 1), &text.replace(":7401", "")] {
         assert!(damaged.parse::<Token>().is_err(), "{damaged}");
+    }
+}
+
+#[tokio::test]
+async fn a_removed_node_is_told_so_and_an_unknown_one_is_not() {
+    let mesh = Mesh::new();
+    let mut options = mesh.options(mesh.issue(1), &[]);
+    options.allowed = Arc::new(|_: &transport::Peer| false);
+    let one = QuicLink::bind(options).expect("binds");
+    one.serve(Arc::new(Echo::default()));
+    let offline_roots_pem: String = mesh.authority.certificate_pem().into();
+    one.admit(Admission { offline_roots_pem, removed: [TWO].into(), ..Admission::default() }).expect("has roots");
+    for (node, told_by) in [(2, Some(ONE)), (3, None)] {
+        let link = mesh.node(node, &[(1, address(&one))]);
+        link.greet().await;
+        // A timeout polls its future once before it looks at the time.
+        assert_eq!(tokio::time::timeout(std::time::Duration::ZERO, link.removed_by()).await.ok(), told_by);
     }
 }

@@ -80,6 +80,7 @@ pub(super) fn admission(configured: &[Root], trust: &Trust) -> Admission {
         online_roots_pem: trust.online.iter().map(|root| root.certificate.as_str()).collect(),
         keys: trust.keys.clone(),
         revoked: trust.revoked.clone(),
+        ..Admission::default()
     }
 }
 

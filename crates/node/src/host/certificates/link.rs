@@ -56,10 +56,12 @@ pub(crate) async fn follow(link: Arc<QuicLink>, known: KnownTopology, config: Co
 }
 
 fn apply(link: &QuicLink, topology: &Topology, configured: &[Root]) {
-    if topology.is_adopted()
-        && let Err(error) = link.admit(admission(configured, &topology.trust))
-    {
-        tracing::error!(%error, "the link keeps its earlier authorities");
+    if topology.is_adopted() {
+        let mut rules = admission(configured, &topology.trust);
+        rules.removed.extend(topology.former_nodes.keys().copied());
+        if let Err(error) = link.admit(rules) {
+            tracing::error!(%error, "the link keeps its earlier authorities");
+        }
     }
     for (_, peer) in topology.cluster.nodes() {
         link.set_peer(peer.id, peer.link.clone());
