@@ -91,12 +91,13 @@ impl Overview {
         stuck.extend(
             links
                 .iter()
-                .filter(|((_, from), _)| !silent.contains(from))
+                .filter(|((_, from), _)| !silent.contains(from) && !self.is_fenced(*from))
                 .filter_map(|(key, link)| self.stuck_link(*key, link)),
         );
         stuck.extend(self.node.clocks.fault().map(|why| Stuck { what: "clock".into(), why, since_ms: None }));
         let (exposed, cluster) = (exposed(&reports), self.node.cluster());
-        stuck.extend(exposed.iter().filter(|(_, ms)| **ms > EXPOSED_MS_MAX).map(|((group, to), ms)| Stuck {
+        let late = exposed.iter().filter(|((_, to), ms)| **ms > EXPOSED_MS_MAX && !self.is_fenced(*to));
+        stuck.extend(late.map(|((group, to), ms)| Stuck {
             what: format!("group {} in {}", group.name(), self.node.region_name(*to)),
             why: format!("it lacks writes made here {} s ago", ms / 1_000),
             since_ms: Some(self.node.world.clock.wall_ms().saturating_sub(*ms)),
@@ -162,6 +163,11 @@ impl Overview {
         local.flatten().map(|(group, region, link)| ((*group, *region), *link)).collect()
     }
 
+    /// Returns whether another region is fenced, so that nothing is expected of it.
+    fn is_fenced(&self, region: RegionId) -> bool {
+        region != self.node.region.id && !self.node.topology().is_source(region)
+    }
+
     fn silent_regions(&self, peers: &BTreeMap<NodeId, Probe>) -> Vec<RegionId> {
         let is_silent = |id: &NodeId| matches!(peers.get(id), Some(Probe::Silent));
         let cluster = self.node.cluster();
@@ -220,6 +226,7 @@ impl Overview {
         let silent = self.silent_regions(peers);
         let mut stuck: Vec<Stuck> = silent
             .iter()
+            .filter(|region| !self.is_fenced(**region))
             .map(|region| Stuck {
                 what: format!("region {}", self.node.region_name(*region)),
                 why: "none of its nodes responds".into(),
@@ -227,7 +234,8 @@ impl Overview {
             })
             .collect();
         let topology = self.node.topology();
-        let others = topology.cluster.nodes().filter(|(region, _)| !silent.contains(&region.id));
+        let others =
+            topology.cluster.nodes().filter(|(region, _)| !silent.contains(&region.id) && !self.is_fenced(region.id));
         stuck.extend(others.filter_map(|(region, node)| {
             let what = format!("node {}", node.name);
             let is_active = topology.state_of(node.id) == Some(NodeState::Active);

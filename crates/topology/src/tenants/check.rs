@@ -24,6 +24,7 @@ pub(crate) fn plan(facts: Facts<'_>, tenant: TenantId, to: &[RegionId]) -> Resul
     let (new, leaving) = (without(to, &owner.allowed_regions), without(&owner.allowed_regions, to));
     let mut plan = Plan::new(format!("move tenant {} to {}", owner.name, names(topology, to)), topology.next());
     if owner.allowed_regions.is_empty() {
+        plan.steps.push(format!("the tenant is served in {} at once", names(topology, to)));
         plan.warnings.push("all regions of the tenant are lost: it starts without records".into());
         return Ok(plan);
     }
