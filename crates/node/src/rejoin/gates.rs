@@ -51,6 +51,11 @@ impl Gates {
     pub fn add(&self, group: Group) {
         self.groups.lock().insert(group.id(), group);
     }
+    /// Drops the groups. The link owns the gates and each group owns the link, so their stores would never close.
+    pub fn clear(&self) {
+        self.groups.lock().clear();
+    }
+
     /// Returns a group of this node, once it has started.
     pub fn group(&self, id: GroupId) -> Option<Group> {
         self.groups.lock().get(&id).cloned()

@@ -344,6 +344,7 @@ impl Running {
             group.shutdown().await;
         }
         self.node.world.link.close().await;
+        self.gates.clear();
     }
 }
 
