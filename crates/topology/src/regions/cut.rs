@@ -8,6 +8,7 @@ use super::standing::{self, Awaited, Vectors, behind, furthest, last_of, made_by
 use crate::manager::Manager;
 use crate::plan::Facts;
 use futures::future::join_all;
+use machine::control::retention::Kept;
 use machine::data::DataMachine;
 use model::topology::{Cuts, Losses, MissingChanges, is_beyond};
 use model::{Origin, PartitionId, RegionId, TenantId, Topology};
@@ -146,6 +147,11 @@ impl Cut {
         Ok(Self { cuts, tails })
     }
 
+    /// Returns whether the change logs no longer had some of the headers.
+    pub fn lacks_headers(&self) -> bool {
+        self.tails.iter().any(|(tail, headers)| headers.first().is_none_or(|first| first.sequence > tail.after + 1))
+    }
+
     fn is_missing(&self, facts: Facts<'_>, tail: &Tail, seen: &Seen) -> bool {
         let tenant = facts.control.tenants.get(&seen.tenant);
         tenant.is_some_and(|tenant| is_beyond(&self.cuts, tenant, tail.partition, tail.origin, seen.sequence))
@@ -182,6 +188,11 @@ impl Cut {
                 missing.first_ms = missing.first_ms.min(seen.at_ms);
                 missing.last_ms = missing.last_ms.max(seen.at_ms);
             }
+        }
+        // A purged change may be later than an old one that is kept longer, as the platform's are.
+        if self.tails.iter().any(|(_, headers)| headers.is_empty()) {
+            let purged_ms = facts.now_ms.saturating_sub(facts.control.retention.time_ms(Kept::Changes));
+            losses.last_ms = losses.last_ms.filter(|last_ms| *last_ms >= purged_ms);
         }
         losses
     }

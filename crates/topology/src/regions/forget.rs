@@ -62,6 +62,14 @@ pub(super) async fn step(manager: &Manager, facts: Facts<'_>, running: &Running,
     // The change log may have been purged since the fence.
     if let Some(earlier) = topology.losses.get(&region) {
         losses.last_ms = losses.last_ms.max(earlier.last_ms);
+        let has_same_survivors = fence_of(topology, region).is_some_and(|(_, cuts)| cuts.keys().eq(cut.cuts.keys()));
+        if has_same_survivors && cut.lacks_headers() {
+            for (tenant, counted) in &earlier.missing {
+                if losses.missing.get(tenant).is_none_or(|now| now.count < counted.count) {
+                    losses.missing.insert(*tenant, *counted);
+                }
+            }
+        }
     }
     let mut update = strike_region(facts, region, Some(cut.cuts));
     update.topology.losses.insert(region, losses);

@@ -119,6 +119,12 @@ fn a_cut_shows_the_changes_whose_content_no_region_has() {
     cut.cuts.insert(US, cut_of_eu(2));
     assert!(cut.reachable(it.facts(), US).is_empty());
 
+    assert!(!cut.lacks_headers());
+    cut.tails.push((Tail { partition: PartitionId::new(1), ..tail }, Vec::new()));
+    assert!(cut.lacks_headers());
+    let much_later = Facts { now_ms: u64::MAX, ..it.facts() };
+    assert_eq!(cut.losses(much_later, EU, 700).last_ms, None, "the purged change may be the last one");
+
     let known = cut.losses(it.facts(), EU, 700);
     it.topology().losses.insert(EU, known);
     it.topology().regions.insert(EU, RegionState::Fenced { at_ms: 700, cuts: cut.cuts });
