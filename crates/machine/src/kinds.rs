@@ -119,6 +119,7 @@ const OF_CONTROL: &[Kind] = &[
     (DATA, b"x", Backup::Object, Erasure::Found),
     (DATA, b"y", Backup::Object, Erasure::Found),
     (DATA, b"z", Backup::Latest, Erasure::Nothing),
+    (DATA, b"D", Backup::Object, Erasure::Nothing),
     (DATA, b"E", Backup::Latest, Erasure::Nothing),
     (DATA, b"R", Backup::Object, Erasure::Found),
     (DATA, b"S", Backup::Latest, Erasure::Nothing),
