@@ -47,7 +47,10 @@ pub async fn walk(bed: Bed, admin: &str) -> Bed {
     operator.check("the session key is rotated", checks::rotate_session_key).await;
     operator.step("three nodes become five", five_nodes).await;
     operator.step("a rebalance goes on after a crash", rebalance).await;
-    operator.check("a node without the tenant's group responds", checks::node_without_the_group).await;
+    // With the two groups of the released data, a rebalance leaves the tenants in the home group, which all nodes hold.
+    if operator.bed.cluster.groups > 2 {
+        operator.check("a node without the tenant's group responds", checks::node_without_the_group).await;
+    }
     operator.check("the first region is backed up", checks::backup).await;
     operator.step("a node changes its addresses", new_addresses).await;
     operator.step("two regions join", more_regions).await;

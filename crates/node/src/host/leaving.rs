@@ -224,7 +224,18 @@ fn delete_data(data: &Path, marker: &Marker) -> anyhow::Result<()> {
     let stays = |path: &Path| {
         path.ends_with(MARKER) || (!marker.is_recorded && FOR_REPORT.iter().any(|name| path.ends_with(name)))
     };
-    contents(data)?.iter().filter(|path| !stays(path)).try_for_each(|path| remove(path))
+    contents(data)?.iter().filter(|path| !stays(path)).try_for_each(|path| discard(path))
+}
+
+/// Removes a file or folder. A folder is renamed first: a store that is still closing would create new files in it.
+fn discard(path: &Path) -> anyhow::Result<()> {
+    let aside = path.with_extension("deleted");
+    if !path.is_dir() || path == aside {
+        return remove(path);
+    }
+    remove(&aside)?;
+    // A mount point cannot be renamed.
+    remove(if std::fs::rename(path, &aside).is_ok() { &aside } else { path })
 }
 
 #[cfg(test)]
