@@ -2,11 +2,13 @@
 //!
 //! Everything in a command was decided before it was proposed, except what depends on the state.
 
+mod guarded;
 mod outcome;
 pub(crate) mod remove;
 mod report;
 pub(crate) mod write;
 
+pub use guarded::{Guard, Guarded};
 pub use outcome::{Found, IDEMPOTENCY_KEPT_MS, IdempotencyRow, Outcome, Refusal, Refused, Written};
 pub use report::{Report, Row};
 pub use write::{
@@ -84,6 +86,8 @@ pub enum Command {
     Tenure(crate::tenure::TenureCommand),
     /// A step of changing the regions of a tenant. Since edition 3.
     Residence(crate::residence::ResidenceCommand),
+    /// Rows of a bucket. Since edition 3.
+    Guarded(Guarded),
 }
 
 impl Command {
@@ -95,6 +99,7 @@ impl Command {
             Self::Exact(Exact { transact, .. }) | Self::Write(Write { transact, .. }) => transact.tenant,
             Self::Fence(tenant, _) | Self::Handover(Handover { tenant, .. }) => *tenant,
             Self::Residence(command) => command.tenant,
+            Self::Guarded(command) => command.tenant,
             _ => TenantId::PLATFORM,
         }
     }

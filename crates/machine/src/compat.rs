@@ -61,6 +61,8 @@ pub mod since {
 
     /// The control plane can store the topology, and nodes serve the calls of topics.
     pub const TOPOLOGY: Edition = Third;
+    /// Tenants have buckets of recordings, and accounts the roles for them.
+    pub const RECORDINGS: Edition = Third;
 }
 
 impl Edition {

@@ -327,6 +327,7 @@ impl Step<'_> {
             Command::Handover(_) => "hand",
             Command::Tenure(_) => "tenure",
             Command::Residence(_) => "residence",
+            Command::Guarded(_) => "guarded",
         };
         self.machine.observer.command(self.machine.group, kind);
         if self.edition >= since::TOPOLOGY && !self.owns_subject(&command) {
@@ -359,6 +360,7 @@ impl Step<'_> {
             Command::Handover(handover) => self.hand(handover),
             Command::Tenure(command) => self.tenure(command),
             Command::Residence(command) => self.residence(command),
+            Command::Guarded(command) => self.guarded(command),
         }
     }
 

@@ -28,6 +28,7 @@ pub mod fence;
 mod foreign;
 pub mod forget;
 mod grant;
+mod guarded;
 pub mod history;
 pub mod index;
 pub mod keys;

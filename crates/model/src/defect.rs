@@ -124,4 +124,12 @@ pub enum Defect {
     LeaverSupplied,
     /// A partition that was sealed when its leader crashed is neither opened again nor moved.
     SealAbandoned,
+    /// An upload is acknowledged before its copies are durable.
+    CopiesUnsynced,
+    /// A region fetches and keeps the bytes of a tenant that it may not store.
+    BytesAbroad,
+    /// A listen to a part of a recording is not in the audit log.
+    ListenUnrecorded,
+    /// A version is purged by the region that got the request, which may not know of its lock.
+    PurgedAnywhere,
 }

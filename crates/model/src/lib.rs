@@ -7,6 +7,7 @@
 //! [`time::Clock`] and [`entropy::Entropy`].
 
 pub mod address;
+pub mod bucket;
 pub mod cluster;
 pub mod codec;
 pub mod counter;

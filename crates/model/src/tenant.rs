@@ -28,7 +28,16 @@ pub struct Quota {
 }
 
 impl Tenant {
+    /// Returns a table of records. It never returns a bucket, whose rows have keys of recordings.
     pub fn table(&self, name: &str) -> Option<&Table> {
+        self.table_or_bucket(name).filter(|table| !table.is_bucket())
+    }
+
+    pub fn bucket(&self, name: &str) -> Option<&Table> {
+        self.table_or_bucket(name).filter(|table| table.is_bucket())
+    }
+
+    pub fn table_or_bucket(&self, name: &str) -> Option<&Table> {
         self.tables.iter().find(|table| table.name == name)
     }
     /// Returns whether `region` may store the tenant's data.

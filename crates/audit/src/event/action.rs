@@ -81,6 +81,26 @@ actions! {
     RecordExpire = "record.expire",
     /// The erasure of records was begun, or some of them were deleted for it.
     RecordErase = "record.erase",
+    /// A recording was stored.
+    RecordingPut = "recording.put",
+    /// An upload in parts was begun, got a part, or was aborted.
+    RecordingUpload = "recording.upload",
+    /// Bytes of a recording are about to be sent or copied.
+    RecordingListen = "recording.listen",
+    /// The metadata of a recording was read.
+    RecordingView = "recording.view",
+    /// Recordings were listed.
+    RecordingList = "recording.list",
+    /// A recording got a delete marker.
+    RecordingDelete = "recording.delete",
+    /// A version of a recording was removed for good.
+    RecordingPurge = "recording.purge",
+    /// The retention or the legal hold of a version was changed.
+    RecordingLock = "recording.lock",
+    /// A governance retention was bypassed or shortened, or the legal hold of a version was released.
+    RecordingUnlock = "recording.unlock",
+    /// A node found its copy of a recording damaged.
+    RecordingDamage = "recording.damage",
     /// Nothing is left of erased data in a region, or in a part of the audit log.
     DataErased = "data.erased",
     /// The time for restoring a deleted tenant or a dropped table is over, and its data is destroyed.

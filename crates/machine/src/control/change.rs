@@ -252,6 +252,17 @@ fn table_change(change: &TableChange) -> String {
         TableChange::SetStrong(is_strong) => format!("set strong to {is_strong}"),
         TableChange::SetHistory(days) => format!("keep versions for {days} days"),
         TableChange::SetCombineReads(combines) => format!("set combined reads to {combines}"),
+        TableChange::SetBucket(settings) => {
+            let retention = settings.default_retention.map(|one| format!("{} days ({:?})", one.days, one.mode));
+            let text = format!(
+                "as a bucket: versioning {:?}, object lock {}, default retention {}, {} copies in other regions",
+                settings.versioning,
+                settings.has_lock,
+                retention.as_deref().unwrap_or("none"),
+                settings.remote_copies
+            );
+            text.to_lowercase()
+        }
     }
 }
 

@@ -332,6 +332,9 @@ pub struct TableDetails {
     /// Whether a session's reads by key share entries of the audit log. Stored after the others, and only if it is set.
     #[serde(skip)]
     pub combines_reads: bool,
+    /// The settings of a table that is a bucket. Stored last, and only for a bucket.
+    #[serde(skip)]
+    pub bucket: Option<model::bucket::BucketSettings>,
 }
 
 /// The restores that have led to the present state.

@@ -7,6 +7,7 @@ use super::ControlOutcome;
 use super::state::{Control, Discarded, put_tenant};
 use crate::keys;
 use crate::view::{View, stored};
+use model::bucket::{self, BucketSettings};
 use model::codec::{decode, encode};
 use model::index::{INDEX_FIELDS_MAX, INDEXES_MAX};
 use model::{Field, FieldId, FieldKind, FieldRule, Index, Merge, Table, TableId, Tenant, TenantId};
@@ -40,6 +41,8 @@ pub enum TableChange {
     ChangeField(String, FieldKind, Merge),
     /// Sets whether a session's reads by key share entries of the audit log.
     SetCombineReads(bool),
+    /// Makes a new table a bucket, or replaces the settings of a bucket. No other change goes with it.
+    SetBucket(BucketSettings),
 }
 
 pub(super) fn create(
@@ -126,7 +129,7 @@ pub(super) fn restore(
 
 /// Returns whether a table has this name, or a copy that is being made.
 pub(super) fn is_taken(control: &Control, tenant: &Tenant, name: &str) -> bool {
-    tenant.table(name).is_some() || control.copies(tenant.id).any(|(copy, _)| copy.name == name)
+    tenant.table_or_bucket(name).is_some() || control.copies(tenant.id).any(|(copy, _)| copy.name == name)
 }
 
 /// Returns the id of the tenant's next table. Ids of dropped tables are not used again.
@@ -208,15 +211,22 @@ pub(super) fn put_details(
     details: TableDetails,
 ) {
     let row = (tenant, table, &details);
-    let row = if details.combines_reads { encode(&(row, true)) } else { encode(&row) };
+    let row = match (details.combines_reads, details.bucket) {
+        (false, None) => encode(&row),
+        (true, None) => encode(&(row, true)),
+        (combines_reads, Some(settings)) => encode(&(row, combines_reads, settings)),
+    };
     view.put(keys::DATA, details_key(tenant, table), row);
     control.table_details.insert((tenant, table), Arc::new(details));
 }
 
-/// Decodes a row of [`put_details`], which ends with the flag `combines_reads` only if that is set.
+/// Decodes a row of [`put_details`], which has `combines_reads` and `bucket` only if they are needed.
 pub(super) fn load_details(control: &mut Control, row: &[u8]) -> io::Result<()> {
-    let ((tenant, table, details), combines_reads) = decode(row).or_else(|_| stored(row).map(|row| (row, false)))?;
-    control.table_details.insert((tenant, table), Arc::new(TableDetails { combines_reads, ..details }));
+    let ((tenant, table, details), combines_reads, bucket) = decode(row)
+        .map(|(row, combines_reads, settings)| (row, combines_reads, Some(settings)))
+        .or_else(|_| decode(row).map(|(row, combines_reads)| (row, combines_reads, None)))
+        .or_else(|_| stored(row).map(|row| (row, false, None)))?;
+    control.table_details.insert((tenant, table), Arc::new(TableDetails { combines_reads, bucket, ..details }));
     Ok(())
 }
 
@@ -227,6 +237,17 @@ fn details_key(tenant: TenantId, table: TableId) -> Vec<u8> {
 impl TableDetails {
     /// Makes all changes of a table. If one fails, the table must not be used any more.
     fn change_all(&mut self, table: &mut Table, changes: Vec<TableChange>) -> Result<(), String> {
+        if let [TableChange::SetBucket(settings)] = changes[..]
+            && (table.is_bucket() || table.fields.is_empty())
+        {
+            bucket::check_name(&table.name)?;
+            settings.check(&self.bucket.unwrap_or_default())?;
+            (table.fields, self.indexes, self.bucket) = (vec![bucket::field()], vec![bucket::index()], Some(settings));
+            return Ok(());
+        }
+        if table.is_bucket() {
+            return Err("a bucket has no fields or indexes to change".into());
+        }
         changes.into_iter().try_for_each(|change| self.change(table, change))?;
         table.check().map_err(|error| error.to_string())?;
         if !self.is_strong && self.indexes.iter().any(|index| index.unique) {
@@ -300,6 +321,7 @@ impl TableDetails {
             TableChange::SetStrong(is_strong) => self.is_strong = is_strong,
             TableChange::SetHistory(days) => self.history_days = days,
             TableChange::SetCombineReads(combines_reads) => self.combines_reads = combines_reads,
+            TableChange::SetBucket(_) => return Err("a table cannot become a bucket".into()),
             TableChange::DropIndex(names) => {
                 let fields = self.index_fields(table, &names)?;
                 let at = self.indexes.iter().position(|index| index.fields == fields);

@@ -41,6 +41,7 @@ impl Step<'_> {
             | Command::Write(_)
             | Command::Fence(..)
             | Command::Handover(_)
+            | Command::Guarded(_)
             | Command::Residence(_) => owns(command.tenant()),
             Command::Index(command) => owns(indexed(command)),
             Command::Copy(copy) => owns(copy.tenant),

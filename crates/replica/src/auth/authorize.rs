@@ -143,12 +143,24 @@ impl Node {
 
     /// Checks access to a table for an action, and returns the table as the session may see it.
     pub async fn target(&self, who: &Who, action: Action, tenant: &str, table: &str) -> ApiResult<Target> {
+        self.target_by(Tenant::table, who, action, tenant, table).await
+    }
+
+    /// Like [`Node::target`], for what `find` returns: a table or a bucket.
+    pub async fn target_by(
+        &self,
+        find: for<'a> fn(&'a Tenant, &str) -> Option<&'a Table>,
+        who: &Who,
+        action: Action,
+        tenant: &str,
+        table: &str,
+    ) -> ApiResult<Target> {
         let tenant = self.own_tenant(who, tenant).await?;
         self.resident(&tenant)?;
         // The fields and their details have to be of one version.
         let control = self.control();
         let tenant = control.tenants.get(&tenant.id).map_or(tenant, Arc::clone);
-        let Some(found) = tenant.table(table) else { return Err(Problem::not_found("table")) };
+        let Some(found) = find(&tenant, table) else { return Err(Problem::not_found("table")) };
         let capability = self.capability(&who.session);
         match capability.allows(action, found.id) {
             Ok(mask) => {

@@ -209,7 +209,7 @@ fn residence_epoch(control: &Control, tenant: &Tenant) -> Option<u64> {
 }
 
 /// Returns the value of [`Write::residence`]. The outer `None` means that `tenant` is outdated.
-pub(crate) fn known_residence(node: &Node, tenant: &Tenant, is_strong: bool) -> Option<Option<KnownResidence>> {
+pub fn known_residence(node: &Node, tenant: &Tenant, is_strong: bool) -> Option<Option<KnownResidence>> {
     let control = node.control();
     if !control.topology.is_adopted() {
         return Some(None);

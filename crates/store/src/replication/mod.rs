@@ -1,7 +1,7 @@
 //! Replication between regions. The leader of each group [pulls](pull) the changes of every other region, which
 //! [serves](serve) them from its change log, or from a [`snapshot`] once that is truncated.
 
-pub(crate) mod fence;
+pub mod fence;
 pub mod home;
 mod inherit;
 pub mod links;

@@ -1,0 +1,98 @@
+//! Buckets of recordings. A bucket is a table that only the topic of recordings reads and writes, so that grants,
+//! residency, replication, retention periods and erasures apply to it as to any other.
+
+use crate::{Field, FieldId, FieldKind, Index, Merge};
+use serde::{Deserialize, Serialize};
+
+/// The only field that a bucket declares, for grants and categories of data. No field of another table has this id.
+pub const FIELD: FieldId = FieldId::new(0);
+/// The number of fields, from 1 on, over which the sort key of a row is spread: an index sorts by 256 bytes of each.
+pub const SORT_FIELDS: u16 = 5;
+/// The id of a bucket's only index.
+pub const INDEX: u16 = 0;
+/// The longest retention of a version: a hundred years, as in S3.
+pub const RETENTION_DAYS_MAX: u32 = 36_500;
+
+/// New variants go last.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Versioning {
+    /// An upload replaces the object of its name. A bucket never returns to this state.
+    #[default]
+    Off,
+    Enabled,
+    /// An upload replaces the version `null` of its name, and the other versions stay.
+    Suspended,
+}
+
+/// The strictness of a retention. New variants go last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LockMode {
+    /// A custodian can shorten or bypass it.
+    Governance,
+    /// Nobody can.
+    Compliance,
+}
+
+/// The retention of new versions that do not bring their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DefaultRetention {
+    pub mode: LockMode,
+    pub days: u32,
+    /// Whether it was given in years of 365 days, and is shown so.
+    pub is_in_years: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketSettings {
+    /// The time of the bucket's creation, in Unix milliseconds.
+    pub created_ms: u64,
+    pub versioning: Versioning,
+    /// Whether versions can be locked. It cannot be turned off.
+    pub has_lock: bool,
+    pub default_retention: Option<DefaultRetention>,
+    /// The number of other regions that must have an upload before it is acknowledged.
+    pub remote_copies: u8,
+}
+
+impl BucketSettings {
+    /// Checks that these settings may follow `old`. The error is the reason why not.
+    pub fn check(&self, old: &Self) -> Result<(), &'static str> {
+        let days = self.default_retention.map(|retention| retention.days);
+        match self.versioning {
+            _ if old.has_lock && !self.has_lock => Err("object lock cannot be turned off"),
+            Versioning::Off if old.versioning != Versioning::Off => Err("versioning can be suspended, not turned off"),
+            Versioning::Off | Versioning::Suspended if self.has_lock => Err("object lock needs versioning"),
+            _ if days.is_some() && !self.has_lock => Err("a default retention needs object lock"),
+            _ if days.is_some_and(|days| !(1..=RETENTION_DAYS_MAX).contains(&days)) => {
+                Err("a default retention is between a day and a hundred years")
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Checks a bucket's name by the rules of S3. The error is the reason.
+pub fn check_name(name: &str) -> Result<(), &'static str> {
+    let is_end = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+    let is_label = |label: &str| {
+        let bytes = label.as_bytes();
+        bytes.first().is_some_and(is_end)
+            && bytes.last().is_some_and(is_end)
+            && bytes.iter().all(|byte| is_end(byte) || *byte == b'-')
+    };
+    if (3..=63).contains(&name.len()) && name.split('.').all(is_label) && name.parse::<std::net::Ipv4Addr>().is_err() {
+        return Ok(());
+    }
+    Err("the name of a bucket has 3 to 63 of a-z, 0-9, '-' and '.', begins and ends with a letter or digit, and is no \
+         IP address")
+}
+
+pub fn field() -> Field {
+    Field { id: FIELD, name: "recording".into(), kind: FieldKind::Bytes, merge: Merge::Lww }
+}
+
+pub fn index() -> Index {
+    Index { id: INDEX, fields: (1..=SORT_FIELDS).map(FieldId::new).collect(), unique: false }
+}

@@ -1,0 +1,93 @@
+//! The errors of requests about recordings. S3 has a code for each, and the Core API a problem.
+
+use api::{Problem, Unavailable};
+use replica::problems::RETRY_AFTER;
+
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum Error {
+    /// An error that any request can have: of its session, its rights, its quota, or the cluster.
+    #[error(transparent)]
+    Problem(#[from] Problem),
+    #[error("there is no such bucket")]
+    NoSuchBucket,
+    /// The name has no current version. `marker` is the version id of the delete marker that hides it.
+    #[error("there is no such recording")]
+    NoSuchKey { marker: Option<String> },
+    #[error("there is no such version")]
+    NoSuchVersion,
+    /// The requested version, of this id, is a delete marker.
+    #[error("this version is a delete marker")]
+    DeleteMarker(String),
+    #[error("there is no such upload: it was completed or aborted, or belongs to another region")]
+    NoSuchUpload,
+    #[error("the tenant has this bucket already")]
+    BucketExists,
+    #[error("a table of the tenant has this name")]
+    NameTaken,
+    #[error("the bucket is not empty: delete its versions and delete markers first")]
+    BucketNotEmpty,
+    #[error("{0}")]
+    BucketName(&'static str),
+    /// The settings of the bucket do not allow the change.
+    #[error("{0}")]
+    BucketState(String),
+    #[error("the name of a recording has at most 1,024 bytes")]
+    NameTooLong,
+    #[error("the metadata of a recording has at most 8 KiB")]
+    MetadataTooLarge,
+    #[error("{0}")]
+    Invalid(String),
+    #[error("part {0} was not uploaded, or has another entity tag")]
+    InvalidPart(u16),
+    #[error("the parts must be listed in ascending order")]
+    PartOrder,
+    #[error("part {0} has less than 5 MiB, which only the last part may")]
+    PartTooSmall(u16),
+    #[error("one request uploads at most 5 GiB: upload the recording in parts")]
+    TooLarge,
+    #[error("the precondition does not hold")]
+    Precondition,
+    #[error("the bucket has no object lock")]
+    NoLock,
+    /// A legal hold or a retention forbids it.
+    #[error("{0}")]
+    Locked(String),
+    #[error("the disks of this region have no room for more recordings")]
+    DiskFull,
+}
+
+impl Error {
+    /// Returns the error of a request that may succeed when it is repeated.
+    pub fn unavailable(detail: impl Into<String>) -> Self {
+        Problem::unavailable(Unavailable::NoQuorum, detail, RETRY_AFTER).into()
+    }
+}
+
+impl From<Error> for Problem {
+    fn from(error: Error) -> Self {
+        let text = error.to_string();
+        match error {
+            Error::Problem(problem) => problem,
+            Error::NoSuchBucket => Self::not_found("bucket"),
+            Error::NoSuchKey { .. } | Error::NoSuchVersion | Error::DeleteMarker(_) => Self::not_found("recording"),
+            Error::NoSuchUpload => Self::not_found("upload"),
+            Error::BucketName(_) | Error::NameTooLong => Self::invalid("name", text),
+            Error::MetadataTooLarge
+            | Error::Invalid(_)
+            | Error::InvalidPart(_)
+            | Error::PartOrder
+            | Error::PartTooSmall(_)
+            | Error::TooLarge => Self::invalid("body", text),
+            Error::Precondition => Self::PreconditionFailed { operation: None },
+            Error::BucketExists
+            | Error::NameTaken
+            | Error::BucketNotEmpty
+            | Error::BucketState(_)
+            | Error::NoLock
+            | Error::Locked(_) => Self::conflict(text),
+            Error::DiskFull => Self::unavailable(Unavailable::NoQuorum, text, RETRY_AFTER),
+        }
+    }
+}

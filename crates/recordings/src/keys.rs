@@ -1,0 +1,68 @@
+//! The keys of recordings: each blob has its own, wrapped by a key of its tenant and bound to the blob's name.
+//!
+//! A tenant's keys are records of a hidden table. So they are only in the tenant's regions, under each node's store key
+//! and root key, and go with the tenant. Regions that make the first one at once keep both.
+
+use crate::error::Result;
+use crate::row::Blob;
+use crate::rows::Rows;
+use blobs::{BlobName, Id};
+use keyring::{SealKey, Secret};
+use machine::command::Select;
+use model::index::value_of;
+use model::{FieldId, Merge, Record, TableId, Value, VersionVector};
+use replica::problems::internal;
+use replication::{FieldWrite, Op};
+
+/// The hidden table. Its records have the id of a key as their key.
+pub const TABLE: TableId = TableId::new(u32::MAX - 1);
+const SECRET: FieldId = FieldId::new(1);
+
+pub struct TenantKey {
+    id: Id,
+    key: SealKey,
+}
+
+impl TenantKey {
+    /// Decodes a record of [`TABLE`].
+    pub fn of_record(key: &str, record: &Record) -> Option<Self> {
+        let Value::Bytes(secret) = value_of(record, SECRET) else { return None };
+        Some(Self { id: Id::parse(key)?, key: SealKey::new(&Secret::from_bytes(secret.try_into().ok()?)) })
+    }
+
+    /// Returns the key for new blobs. A tenant's first one comes with the operation that stores it.
+    pub(crate) async fn current(rows: &Rows<'_>) -> Result<(Self, Option<Op>)> {
+        // A range counts deleted records too, but none is deleted before its tenant.
+        let first = Select::Range { from: String::new(), to: None, after: None, limit: 1 };
+        if let Some(found) = Self::read(rows, first).await? {
+            return Ok((found, None));
+        }
+        let entropy = &*rows.node.world.entropy;
+        let (id, secret) = (Id::generate(entropy), Secret::generate(entropy));
+        let write = FieldWrite::Set { value: Value::Bytes(secret.as_bytes().to_vec()), merge: Merge::Lww };
+        Ok((Self { id, key: SealKey::new(&secret) }, Some(Op::upsert(TABLE, id.to_string(), vec![(SECRET, write)]))))
+    }
+
+    async fn read(rows: &Rows<'_>, select: Select) -> Result<Option<Self>> {
+        let found = rows.query(TABLE, vec![select], VersionVector::new()).await?;
+        Ok(found.iter().flat_map(|found| &found.records).find_map(|(key, record)| Self::of_record(key, record)))
+    }
+
+    /// Describes a blob that was sealed with `secret`.
+    pub(crate) fn wrap(&self, name: BlobName, secret: &Secret, size: u64, hash: [u8; 32]) -> Blob {
+        let wrapped_key = self.key.seal_derived(secret.as_bytes(), name.to_string().as_bytes());
+        Blob { size, hash, tenant_key: self.id, wrapped_key }
+    }
+
+    /// Returns the key of a blob, or `None` if this key has not wrapped it under that name.
+    pub fn open(&self, name: BlobName, blob: &Blob) -> Option<Secret> {
+        self.key.unwrap(&blob.wrapped_key, name.to_string().as_bytes()).ok()
+    }
+}
+
+/// Returns the key of a blob.
+pub(crate) async fn of_blob(rows: &Rows<'_>, id: Id, blob: &Blob) -> Result<Secret> {
+    let key = TenantKey::read(rows, Select::Key(blob.tenant_key.to_string())).await?;
+    let secret = key.and_then(|key| key.open(rows.blob_name(id), blob));
+    secret.ok_or_else(|| internal("the key of a recording does not open", &rows.blob_name(id)).into())
+}

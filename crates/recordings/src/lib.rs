@@ -1,0 +1,59 @@
+//! The topic of call recordings: buckets of named, versioned objects, whose bytes travel and rest outside Raft.
+//!
+//! A bucket is a table ([`model::bucket`]), and each version is one of its rows ([`row`]), so that recordings replicate,
+//! move, and are backed up and erased as records are. A row names its blobs, and has their keys. Read first:
+//!
+//! - [`objects`]: the handlers of [`Recordings`], which the crate `s3` and the [`routes`] of the Core API call;
+//! - [`rows`]: how any node reads and writes the rows of a bucket;
+//! - [`lifecycle`]: locks, purges and erasures, which only a tenant's home region decides;
+//! - [`copies`]: how bytes get to and from the nodes that keep them;
+//! - [`repair`]: the tasks that keep every blob on the right nodes, and no other file.
+
+pub mod copies;
+mod error;
+pub mod keys;
+pub mod lifecycle;
+pub mod objects;
+pub mod repair;
+pub mod routes;
+pub mod row;
+pub mod rows;
+
+pub use blobs::Id;
+pub use error::{Error, Result};
+
+use replica::Node;
+use replica::call::Calls;
+use std::sync::Arc;
+
+/// The handlers and tasks of recordings.
+pub struct Recordings {
+    pub node: Arc<Node>,
+    pub copies: Arc<copies::Copies>,
+    pub repair: Arc<repair::Repair>,
+    replaced: lifecycle::collect::Replaced,
+}
+
+impl Recordings {
+    /// `files` is `None` on a node without a root key, which takes no uploads and keeps no copies.
+    pub fn new(node: Arc<Node>, files: Option<Arc<dyn blobs::files::Files>>) -> Self {
+        let copies = Arc::new(copies::Copies::new(Arc::clone(&node), files));
+        let repair = Arc::new(repair::Repair::new(Arc::clone(&node), Arc::clone(&copies)));
+        Self { node, copies, repair, replaced: Default::default() }
+    }
+
+    /// Registers the handlers of other nodes' requests.
+    pub fn register(self: &Arc<Self>, calls: &mut Calls) {
+        rows::register(calls, &self.node);
+        lifecycle::home::register(calls, &self.node);
+        self.copies.register(calls);
+        self.repair.register(calls);
+    }
+
+    /// Runs the background tasks until the node stops. They wake up only for the control plane until a bucket exists.
+    pub async fn run(self: Arc<Self>) {
+        let has_bucket = |_: &u64| self.node.control().table_details.values().any(|details| details.bucket.is_some());
+        let _ = self.node.control.machine.changes().wait_for(has_bucket).await;
+        futures::join!(lifecycle::collect::run(&self.node, &self.replaced), Arc::clone(&self.repair).run());
+    }
+}

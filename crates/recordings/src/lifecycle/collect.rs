@@ -1,0 +1,228 @@
+//! The collector: purges replaced and expired versions, aborts old uploads, and finishes what a crash has interrupted.
+//!
+//! The node that replaced a version asks for its purge at once. The leader of the tenant's group also walks through
+//! each bucket in rounds, which find everything else.
+
+use super::home::{self, Act};
+use super::purge::{self, grounds};
+use super::withdraw::{KEYS_MAX, keys_of};
+use crate::error::Result;
+use crate::row::{Kind, Row};
+use crate::rows::{Rows, Stored};
+use blobs::Id;
+use machine::control::erasure::{ErasureChange, Subject};
+use machine::control::{Control, ControlCommand};
+use machine::draft::AuditDraft;
+use model::duration::{DAY_MS, MINUTE_MS};
+use model::{TableId, TenantId};
+use parking_lot::Mutex;
+use replica::Node;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+/// The time after which an upload that was not completed is aborted.
+const UPLOAD_MS_MAX: u64 = 7 * DAY_MS;
+/// The time in which the request that has hidden a version begins its erasure.
+const ERASURE_MS_MAX: u64 = 2 * MINUTE_MS;
+/// The bounds of the pause between two rounds. Within them, a retention period has eight rounds.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(3_600);
+/// The longest pause before the first round, so that restarts do not put it off for ever.
+const PAUSE_FIRST: Duration = Duration::from_secs(60);
+/// The time for which replaced names are gathered.
+const GATHER: Duration = Duration::from_millis(100);
+/// The highest number of names that wait, and of those that are decided on the same grounds.
+const NAMES_MAX: usize = 10_000;
+const NAMES_AT_ONCE: usize = 100;
+
+/// The names in which this node has replaced a version. Those that it drops or forgets wait for the next round.
+#[derive(Default)]
+pub(crate) struct Replaced {
+    names: Mutex<BTreeSet<(TenantId, TableId, String)>>,
+    added: Notify,
+}
+
+impl Replaced {
+    pub(crate) fn add(&self, tenant: TenantId, bucket: TableId, name: &str) {
+        let mut names = self.names.lock();
+        if names.len() < NAMES_MAX {
+            names.insert((tenant, bucket, name.into()));
+            self.added.notify_one();
+        }
+    }
+}
+
+/// Runs until the node stops.
+pub(crate) async fn run(node: &Node, replaced: &Replaced) {
+    futures::join!(ask_for_purges(node, replaced), run_rounds(node));
+}
+
+async fn ask_for_purges(node: &Node, replaced: &Replaced) {
+    loop {
+        replaced.added.notified().await;
+        tokio::time::sleep(GATHER).await;
+        let mut buckets = BTreeMap::<_, Vec<String>>::new();
+        for (tenant, bucket, name) in std::mem::take(&mut *replaced.names.lock()) {
+            buckets.entry((tenant, bucket)).or_default().push(name);
+        }
+        for ((tenant, bucket), names) in buckets {
+            let Some(rows) = Rows::of(node, tenant, bucket) else { continue };
+            for some in names.chunks(NAMES_AT_ONCE) {
+                if let Err(error) = home::decide(&rows, Act::Collect(some.to_vec()), draft(&rows, audit::Action::RecordingPurge)).await {
+                    tracing::debug!(%error, "replaced recordings wait for the next round");
+                    break;
+                }
+            }
+        }
+    }
+}
+
+async fn run_rounds(node: &Node) {
+    let (mut changes, mut ended) = (node.control.machine.changes(), BTreeMap::new());
+    let began = Instant::now();
+    loop {
+        let control = node.control();
+        let buckets = control.table_details.iter().filter(|(_, details)| details.bucket.is_some() && details.dropped.is_none());
+        let (buckets, mut next): (Vec<_>, _) = (buckets.map(|(bucket, _)| *bucket).collect(), Instant::now() + PAUSE_MAX);
+        ended.retain(|bucket, _| buckets.binary_search(bucket).is_ok());
+        for (tenant, bucket) in buckets {
+            let pause = pause(&control, tenant, bucket);
+            let due = ended.get(&(tenant, bucket)).map_or(began + pause.min(PAUSE_FIRST), |at: &Instant| *at + pause);
+            if due <= Instant::now() {
+                let rows = Rows::of(node, tenant, bucket).filter(is_turn);
+                if let Some(rows) = rows
+                    && let Err(error) = round(&rows).await
+                {
+                    tracing::warn!(%error, %tenant, %bucket, "outdated recordings could not be purged; retrying");
+                }
+                ended.insert((tenant, bucket), Instant::now());
+                next = next.min(Instant::now() + pause);
+            } else {
+                next = next.min(due);
+            }
+        }
+        let _ = timeout_at(next, changes.changed()).await;
+    }
+}
+
+fn pause(control: &Control, tenant: TenantId, bucket: TableId) -> Duration {
+    let period = control.retention.tables.get(&(tenant, bucket));
+    period.map_or(PAUSE_MAX, |ms| (Duration::from_millis(*ms) / 8).clamp(PAUSE_MIN, PAUSE_MAX))
+}
+
+/// Returns whether this node leads the tenant's group, and has all its rows: a snapshot brings them in any order.
+fn is_turn(rows: &Rows<'_>) -> bool {
+    let (node, tenant) = (rows.node, rows.tenant.id);
+    let data = node.data_of(tenant);
+    data.group.is_leader()
+        && node.serves(tenant)
+        && node.resident(&rows.tenant).is_ok()
+        && !node.control().is_deleted(tenant)
+        && data.machine.transfers(node.partition_of(tenant)).is_ok_and(|transfers| transfers.is_empty())
+}
+
+fn draft(rows: &Rows<'_>, action: audit::Action) -> AuditDraft {
+    AuditDraft { tenant: Some(rows.tenant.name.clone()), node: rows.node.local.id, ..AuditDraft::new(action) }
+}
+
+async fn round(rows: &Rows<'_>) -> Result<()> {
+    let is_home = store::replication::home::of(rows.node, &rows.tenant) == rows.node.region.id;
+    abort_old_uploads(rows, is_home).await?;
+    if is_home && !rows.node.control().retention.holds.contains_key(&rows.tenant.id) {
+        finish_leaving(rows).await?;
+        purge_versions(rows).await?;
+        delete_unused_parts(rows).await?;
+    }
+    Ok(())
+}
+
+/// Only an upload's own region aborts it, or a completion there would race that. The home stands in for one that left.
+async fn abort_old_uploads(rows: &Rows<'_>, is_home: bool) -> Result<()> {
+    let (mut scan, now_ms) = (rows.scan(Kind::Upload.with_prefix("")), rows.node.world.clock.wall_ms());
+    while let Some(stored) = scan.next().await? {
+        let Row::Upload(upload) = &stored.row else { continue };
+        let is_own = upload.region == rows.node.region.id || is_home && !rows.tenant.allows(upload.region);
+        if is_own && upload.created_ms + UPLOAD_MS_MAX < now_ms {
+            let resource = Some(rows.resource(&stored.row.key()));
+            purge::abort(rows, &stored, AuditDraft { resource, ..draft(rows, audit::Action::RecordingUpload) }).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes discarded rows, and begins the erasure of hidden versions whose request has not.
+async fn finish_leaving(rows: &Rows<'_>) -> Result<()> {
+    let (mut scan, mut keys) = (rows.scan(Kind::Leaving.named("")), BTreeSet::new());
+    let now_ms = grounds(rows, false).await?.now_ms;
+    while let Some(stored) = scan.next().await?.filter(|_| keys.len() < KEYS_MAX) {
+        match &stored.row {
+            Row::Discarded(id) => purge::finish(rows, *id).await?,
+            Row::Erasing(version, at_ms) if at_ms + ERASURE_MS_MAX < now_ms && !is_erased(rows, &stored.row.key()) => {
+                keys.extend(keys_of(rows, version).await?);
+            }
+            _ => {}
+        }
+    }
+    if !keys.is_empty() {
+        let resource = Some(format!("tenants/{}/erasures", rows.tenant.name));
+        let draft = AuditDraft { resource, ..draft(rows, audit::Action::RecordErase) };
+        let change = ErasureChange::Records(rows.tenant.id, BTreeMap::from([(rows.table, keys)]));
+        rows.node.submit(&ControlCommand::Erase { change, draft }).await?;
+    }
+    Ok(())
+}
+
+/// Returns whether an open erasure names a row.
+fn is_erased(rows: &Rows<'_>, key: &str) -> bool {
+    let control = rows.node.control();
+    let mut open = control.erasures.values().filter(|erasure| erasure.tenant == rows.tenant.id && erasure.ended_ms.is_none());
+    open.any(|erasure| matches!(&erasure.subject, Subject::Records(all) if all.get(&rows.table).is_some_and(|keys| keys.contains(key))))
+}
+
+async fn purge_versions(rows: &Rows<'_>) -> Result<()> {
+    let expired_ms = |now_ms: u64| {
+        let period = rows.node.control().retention.tables.get(&(rows.tenant.id, rows.table)).copied();
+        period.map_or(0, |period_ms| now_ms.saturating_sub(period_ms))
+    };
+    let name_of = |stored: &Stored| if let Row::Version(version) = &stored.row { Some(version.name.clone()) } else { None };
+    let (mut scan, mut versions, mut due) = (rows.scan(Kind::Version.with_prefix("")), Vec::<Stored>::new(), Vec::new());
+    loop {
+        let next = scan.next().await?;
+        if next.as_ref().and_then(name_of) != versions.first().and_then(name_of) {
+            let reasons = purge::reasons(&versions, expired_ms(rows.node.world.clock.wall_ms()));
+            let complete = std::mem::take(&mut versions);
+            due.extend(reasons.iter().any(Option::is_some).then_some(complete));
+        }
+        if due.len() >= NAMES_AT_ONCE || next.is_none() && !due.is_empty() {
+            let grounds = grounds(rows, false).await?;
+            for versions in std::mem::take(&mut due) {
+                purge::outdated(rows, &versions, grounds, expired_ms(grounds.now_ms)).await?;
+            }
+        }
+        match next {
+            Some(stored) => versions.push(stored),
+            None => return Ok(()),
+        }
+    }
+}
+
+/// Deletes the parts that a completed upload does not list.
+async fn delete_unused_parts(rows: &Rows<'_>) -> Result<()> {
+    let (mut scan, mut owner) = (rows.scan(Kind::Part.with_prefix("")), None::<(Id, Option<BTreeSet<Id>>)>);
+    while let Some(stored) = scan.next().await? {
+        let Row::Part(part) = stored.row else { continue };
+        if owner.as_ref().is_none_or(|(id, _)| *id != part.upload) {
+            let used = match rows.get(part.upload).await?.map(|stored| stored.row) {
+                Some(Row::Version(version)) => Some(version.parts().iter().map(|part| part.id).collect()),
+                _ => None,
+            };
+            owner = Some((part.upload, used));
+        }
+        if matches!(&owner, Some((_, Some(used))) if !used.contains(&part.id)) {
+            purge::delete_rows(rows, &[part.id]).await?;
+        }
+    }
+    Ok(())
+}

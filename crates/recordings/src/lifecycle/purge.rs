@@ -1,0 +1,130 @@
+//! Deletes the rows of a version or an upload. The bytes go once their rows have (`repair`).
+//!
+//! Parts may be too many for one change. So their owner is first replaced by [`Row::Discarded`], which is deleted last:
+//! a part is never deleted merely because its owner cannot be found.
+
+use super::lock::{Grounds, obstacle};
+use crate::error::{Error, Result};
+use crate::row::{Kind, Part, Row, Version};
+use crate::rows::{Rows, Stored, Write};
+use blobs::Id;
+use machine::draft::AuditDraft;
+use model::Defect;
+use model::limit::TRANSACTION_OPERATIONS_MAX;
+use replication::Op;
+use serde_json::json;
+
+/// Returns the grounds for removals, once this node knows every legal hold that was acknowledged before the call.
+pub(super) async fn grounds(rows: &Rows<'_>, bypasses: bool) -> Result<Grounds> {
+    let unconfirmed = || Error::unavailable("no majority of all regions confirms the legal holds; nothing was removed");
+    let now_ms = rows.node.confirmed_now().await.ok_or_else(unconfirmed)?;
+    Ok(Grounds { now_ms, is_tenant_held: rows.node.control().retention.holds.contains_key(&rows.tenant.id), bypasses })
+}
+
+/// Returns the draft of an entry about one version, with its name among the values that an erasure removes.
+pub(super) fn about(draft: &AuditDraft, rows: &Rows<'_>, version: &Version, reason: &str) -> AuditDraft {
+    let values = json!({"recording": {"name": version.name, "reason": reason}}).to_string();
+    AuditDraft { resource: Some(rows.resource(&version.id.to_string())), values: Some((Some(values), None)), ..draft.clone() }
+}
+
+/// Purges a version. Returns `false` if it has changed since it was read, and [`Error::Locked`] if it must stay.
+pub(super) async fn version(rows: &Rows<'_>, stored: &Stored, grounds: Grounds, draft: AuditDraft) -> Result<bool> {
+    let Row::Version(version) = &stored.row else { return Ok(false) };
+    if let Some(reason) = obstacle(version.lock, grounds) {
+        return Err(Error::Locked(reason));
+    }
+    let is_bypassed = obstacle(version.lock, Grounds { bypasses: false, ..grounds }).is_some();
+    let bypass = is_bypassed.then(|| AuditDraft { action: audit::Action::RecordingUnlock, ..draft.clone() });
+    let mut ops: Vec<Op> = version.subject_rows().iter().map(|row| Op::delete(rows.table, row.key())).collect();
+    let has_parts = !version.parts().is_empty();
+    ops.push(match has_parts {
+        true => Row::Discarded(version.id).write(rows.table, Some(&stored.row)),
+        false => Op::delete(rows.table, stored.row.key()),
+    });
+    let is_strong = !rows.node.home().machine.has(Defect::PurgedAnywhere);
+    let write = Write { guards: vec![stored.guard()], ops, drafts: bypass.into_iter().chain([draft]).collect(), is_strong };
+    let is_done = rows.write(write).await?.is_some();
+    if is_done && has_parts {
+        // The collector finishes it if this fails.
+        let _ = finish(rows, version.id).await;
+    }
+    Ok(is_done)
+}
+
+/// Aborts an upload. Returns `false` if it was completed or aborted since it was read.
+pub(crate) async fn abort(rows: &Rows<'_>, stored: &Stored, draft: AuditDraft) -> Result<bool> {
+    let Row::Upload(upload) = &stored.row else { return Ok(false) };
+    let ops = vec![Row::Discarded(upload.id).write(rows.table, Some(&stored.row))];
+    let is_done = rows.write(Write { guards: vec![stored.guard()], ops, drafts: vec![draft], is_strong: false }).await?.is_some();
+    if is_done {
+        // The collector finishes it if this fails.
+        let _ = finish(rows, upload.id).await;
+    }
+    Ok(is_done)
+}
+
+/// Deletes a discarded row, after its parts.
+pub(super) async fn finish(rows: &Rows<'_>, id: Id) -> Result<()> {
+    let ids: Vec<Id> = parts_of(rows, id).await?.iter().map(|part| part.id).chain([id]).collect();
+    delete_rows(rows, &ids).await
+}
+
+/// Returns all parts of an upload by number, the newest of each number first.
+pub(crate) async fn parts_of(rows: &Rows<'_>, upload: Id) -> Result<Vec<Part>> {
+    let all = rows.scan(Kind::Part.with_prefix(&upload.to_string())).all().await?;
+    Ok(all.into_iter().filter_map(|stored| if let Row::Part(part) = stored.row { Some(part) } else { None }).collect())
+}
+
+/// Deletes rows that no version needs, in order.
+pub(crate) async fn delete_rows(rows: &Rows<'_>, ids: &[Id]) -> Result<()> {
+    for some in ids.chunks(TRANSACTION_OPERATIONS_MAX) {
+        let ops = some.iter().map(|id| Op::delete(rows.table, id.to_string())).collect();
+        rows.write(Write { ops, ..Write::default() }).await?;
+    }
+    Ok(())
+}
+
+/// Purges the versions of one name that are replaced, or were created before `expired_ms`, as far as locks allow.
+/// `versions` has all of them, newest first. They go oldest first, so that none that was hidden shows again.
+pub(super) async fn outdated(rows: &Rows<'_>, versions: &[Stored], grounds: Grounds, expired_ms: u64) -> Result<()> {
+    let (tenant, node) = (Some(rows.tenant.name.clone()), rows.node.local.id);
+    let draft = AuditDraft { tenant, node, ..AuditDraft::new(audit::Action::RecordingPurge) };
+    let (mut is_any_left, mut is_null_left) = (false, false);
+    for (at, reason) in reasons(versions, expired_ms).into_iter().enumerate().rev() {
+        let Row::Version(one) = &versions[at].row else { continue };
+        let hides_another = one.content().is_none() && is_any_left || one.is_null && is_null_left;
+        let is_purged = match reason.filter(|reason| *reason == REPLACED || !hides_another) {
+            Some(reason) => match version(rows, &versions[at], grounds, about(&draft, rows, one, reason)).await {
+                Err(Error::Locked(_)) => false,
+                done => done?,
+            },
+            None => false,
+        };
+        is_any_left |= !is_purged;
+        is_null_left |= !is_purged && one.is_null;
+    }
+    Ok(())
+}
+
+const REPLACED: &str = "replaced";
+
+/// Returns for each version of a name, newest first, the reason to purge it, if there is one.
+pub(super) fn reasons(versions: &[Stored], expired_ms: u64) -> Vec<Option<&'static str>> {
+    let mut follows_null = false;
+    let reason = |stored: &Stored| {
+        let Row::Version(version) = &stored.row else { return None };
+        let is_replaced = version.is_null && std::mem::replace(&mut follows_null, true);
+        match version.body {
+            _ if is_replaced => Some(REPLACED),
+            crate::row::Body::Deletion => Some("deleted"),
+            _ => (version.created_ms < expired_ms).then_some("expired"),
+        }
+    };
+    versions.iter().map(reason).collect()
+}
+
+/// Returns the ids of the versions that the version `null` with this id has replaced, newest first.
+pub(super) fn replaced_by(versions: &[Stored], id: Id) -> Vec<Id> {
+    let all = versions.iter().filter_map(|stored| if let Row::Version(one) = &stored.row { Some(one) } else { None });
+    all.filter(|one| one.is_null).map(|one| one.id).skip_while(|other| *other != id).skip(1).collect()
+}

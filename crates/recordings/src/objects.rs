@@ -1,0 +1,22 @@
+//! The handlers of requests about buckets and their objects.
+//!
+//! Each begins with [`Recordings::bucket`](crate::Recordings::bucket), which checks the session's rights, and audits
+//! what it shows or changes.
+
+mod buckets;
+mod delete;
+mod erase;
+mod incoming;
+mod list;
+mod listen;
+mod lock;
+mod multipart;
+mod put;
+
+pub use buckets::Bucket;
+pub use delete::Deleted;
+pub use incoming::{BLOB_BYTES_MAX, Incoming};
+pub use list::{Listed, Listing, Page};
+pub use listen::Download;
+pub use multipart::Assembly;
+pub use put::{NewObject, Precondition};

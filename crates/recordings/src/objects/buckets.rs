@@ -1,0 +1,211 @@
+//! Access to a bucket, and its creation, settings and deletion, which change the control plane.
+
+use crate::Recordings;
+use crate::error::{Error, Result};
+use crate::row::{Body, Kind, Row};
+use crate::rows::Rows;
+use api::Problem;
+use api::types::Who;
+use identity::Action;
+use machine::compat::since;
+use machine::control::table::TableChange;
+use machine::control::{ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+use machine::fence::Fence;
+use model::bucket::{self, BucketSettings};
+use model::{Table, TableId, Tenant};
+use replica::audit_log::record::described;
+use replica::control::OLD_NODES;
+use std::sync::Arc;
+use store::replication::fence;
+
+/// The highest number of buckets of a tenant. Every node keeps all of them in memory.
+const BUCKETS_MAX: usize = 1_000;
+
+/// A bucket on which a session may take an action.
+#[derive(Clone)]
+pub struct Bucket {
+    pub tenant: Arc<Tenant>,
+    pub id: TableId,
+    pub name: String,
+    pub settings: BucketSettings,
+    /// The version of the settings.
+    version: u32,
+    action: Action,
+}
+
+impl Recordings {
+    /// Checks that a session may take an action on a bucket of its own tenant: `RecordRead`, `RecordWrite`,
+    /// `RecordDelete`, or `TableRead` for its settings.
+    pub async fn bucket(&self, who: &Who, action: Action, name: &str) -> Result<Bucket> {
+        let tenant = self.tenant_with(who, name).await?;
+        let target = match self.node.target_by(Tenant::bucket, who, action, &tenant.name, name).await {
+            Err(Problem::NotFound { .. }) => return Err(Error::NoSuchBucket),
+            target => target?,
+        };
+        if !target.table.is_bucket() {
+            let (resource, problem) = (target.resource("*"), Problem::forbidden("the grant covers no field of the bucket"));
+            return Err(self.node.deny(who, resource, "no field", problem).await.into());
+        }
+        self.describe(&target.tenant, &target.table, action).ok_or(Error::NoSuchBucket)
+    }
+
+    /// Checks the session and its rights again, for a request that has run for some time.
+    pub(super) async fn confirm(&self, who: &Who, bucket: &Bucket) -> Result<Bucket> {
+        let who = Who { session: self.node.verified(&who.caller).await?, caller: who.caller.clone() };
+        let now = self.bucket(&who, bucket.action, &bucket.name).await?;
+        if now.id == bucket.id { Ok(now) } else { Err(Error::NoSuchBucket) }
+    }
+
+    /// Returns the rows of a bucket, if it was checked for this action.
+    pub(crate) fn rows(&self, bucket: &Bucket, action: Action) -> Result<Rows<'_>> {
+        if bucket.action != action {
+            return Err(replica::problems::internal("a bucket was checked for another action", &action).into());
+        }
+        Ok(Rows::new(&self.node, Arc::clone(&bucket.tenant), bucket.id))
+    }
+
+    /// Returns the draft of an entry about a row, or with the key `*` about many.
+    pub(crate) fn draft(&self, who: &Who, action: audit::Action, rows: &Rows<'_>, key: &str) -> AuditDraft {
+        let fields = vec![bucket::field().name];
+        AuditDraft { resource: Some(rows.resource(key)), fields, ..self.node.draft(who, action) }
+    }
+
+    /// Lists the buckets that a session may see, by name.
+    pub async fn buckets(&self, who: &Who) -> Result<Vec<Bucket>> {
+        let (tenant, capability) = (self.own_tenant(who).await?, self.node.capability(&who.session));
+        self.node.viewed(who, &format!("tenants/{}/buckets", tenant.name)).await?;
+        let visible = tenant.tables.iter().filter(|table| capability.allows(Action::TableRead, table.id).is_ok());
+        let mut all: Vec<_> = visible.filter_map(|table| self.describe(&tenant, table, Action::TableRead)).collect();
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(all)
+    }
+
+    /// Creates a bucket. A session that can see an existing one gets [`Error::BucketExists`] whatever its roles,
+    /// because clients try to create a bucket before they upload.
+    pub async fn create_bucket(&self, who: &Who, name: &str, settings: BucketSettings) -> Result<Bucket> {
+        bucket::check_name(name).map_err(Error::BucketName)?;
+        let (tenant, capability) = (self.own_tenant(who).await?, self.node.capability(&who.session));
+        if tenant.bucket(name).is_some_and(|table| capability.allows(Action::TableRead, table.id).is_ok()) {
+            return Err(Error::BucketExists);
+        }
+        let resource = format!("tenants/{}/tables/{name}", tenant.name);
+        self.node.permit(who, Action::BucketManage, tenant.id, &resource).await?;
+        if self.node.control().edition < since::RECORDINGS {
+            return Err(Error::BucketState(OLD_NODES.into()));
+        }
+        if tenant.tables.iter().filter(|table| table.is_bucket()).count() >= BUCKETS_MAX {
+            return Err(Error::Invalid(format!("a tenant has at most {BUCKETS_MAX} buckets")));
+        }
+        check_copies(&tenant, &settings)?;
+        let draft = described(self.node.draft(who, audit::Action::TableCreate), resource, &serde_json::json!({"bucket": settings}));
+        let changes = vec![TableChange::SetBucket(BucketSettings { created_ms: self.node.world.clock.wall_ms(), ..settings })];
+        match self.node.submit(&ControlCommand::MakeTable { tenant: tenant.id, name: name.into(), changes, draft }).await? {
+            ControlOutcome::Exists if self.own_tenant(who).await?.bucket(name).is_some() => Err(Error::BucketExists),
+            ControlOutcome::Exists => Err(Error::NameTaken),
+            outcome => self.changed(&tenant, outcome),
+        }
+    }
+
+    /// Changes the settings of a bucket.
+    pub async fn configure(&self, who: &Who, name: &str, change: impl FnOnce(&mut BucketSettings)) -> Result<Bucket> {
+        let (bucket, resource) = self.managed(who, name).await?;
+        let mut settings = bucket.settings;
+        change(&mut settings);
+        if settings == bucket.settings {
+            return Ok(bucket);
+        }
+        if settings.remote_copies > bucket.settings.remote_copies {
+            check_copies(&bucket.tenant, &settings)?;
+        }
+        let draft = described(self.node.draft(who, audit::Action::TableUpdate), resource, &serde_json::json!({"bucket": settings}));
+        let (tenant, changes) = (bucket.tenant.id, vec![TableChange::SetBucket(settings)]);
+        let command = ControlCommand::ChangeTable { tenant, table: bucket.id, version: bucket.version, changes, draft };
+        self.changed(&bucket.tenant, self.node.submit(&command).await?)
+    }
+
+    /// Drops an empty bucket. It can be restored like a table, with any upload that raced the deletion.
+    pub async fn delete_bucket(&self, who: &Who, name: &str) -> Result<()> {
+        let (bucket, resource) = self.managed(who, name).await?;
+        self.node.resident(&bucket.tenant)?;
+        let rows = self.rows(&bucket, Action::TableRead)?;
+        require_empty(&rows).await?;
+        if bucket.tenant.allowed_regions.len() > 1 {
+            // This fence forbids nothing, but each region has the others' earlier writes once it is raised.
+            if let Some(region) = fence::raise(&self.node, &bucket.tenant, Fence::Constraints(bucket.id, 0)).await.first() {
+                let region = self.node.region_name(*region);
+                return Err(Error::unavailable(format!("region {region} may have recordings in it, and cannot be reached")));
+            }
+            require_empty(&self.rows(&bucket, Action::TableRead)?).await?;
+        }
+        let draft = AuditDraft { resource: Some(resource), ..self.node.draft(who, audit::Action::TableDelete) };
+        match self.node.submit(&ControlCommand::DropTable { tenant: bucket.tenant.id, table: bucket.id, draft }).await? {
+            ControlOutcome::Table(_) => Ok(()),
+            ControlOutcome::Invalid(reason) => Err(Error::BucketState(reason)),
+            _ => Err(Error::NoSuchBucket),
+        }
+    }
+
+    pub(crate) async fn own_tenant(&self, who: &Who) -> Result<Arc<Tenant>> {
+        let name = self.node.tenant_name(who.session.tenant()).unwrap_or_default();
+        Ok(self.node.own_tenant(who, &name).await?)
+    }
+
+    /// Returns the session's tenant. If it lacks the bucket, first makes sure that this node's copy does not lag.
+    async fn tenant_with(&self, who: &Who, bucket: &str) -> Result<Arc<Tenant>> {
+        let tenant = self.own_tenant(who).await?;
+        if tenant.bucket(bucket).is_some() || !self.node.control.group.is_led() {
+            return Ok(tenant);
+        }
+        self.node.confirmed_now().await;
+        self.own_tenant(who).await
+    }
+
+    /// Returns a bucket that a session may manage, with its name in the audit log.
+    async fn managed(&self, who: &Who, name: &str) -> Result<(Bucket, String)> {
+        let tenant = self.tenant_with(who, name).await?;
+        let shown: String = name.chars().take(model::limit::NAME_BYTES_MAX).collect();
+        let resource = format!("tenants/{}/tables/{shown}", tenant.name);
+        self.node.permit(who, Action::BucketManage, tenant.id, &resource).await?;
+        let bucket = tenant.bucket(name).and_then(|table| self.describe(&tenant, table, Action::TableRead));
+        Ok((bucket.ok_or(Error::NoSuchBucket)?, resource))
+    }
+
+    fn describe(&self, tenant: &Arc<Tenant>, table: &Table, action: Action) -> Option<Bucket> {
+        let (tenant, settings) = (Arc::clone(tenant), self.node.control().details(tenant.id, table.id)?.bucket?);
+        Some(Bucket { tenant, id: table.id, name: table.name.clone(), settings, version: table.version, action })
+    }
+
+    fn changed(&self, tenant: &Arc<Tenant>, outcome: ControlOutcome) -> Result<Bucket> {
+        match outcome {
+            ControlOutcome::Table(table) => self
+                .describe(tenant, &table, Action::TableRead)
+                .ok_or_else(|| Error::unavailable("the bucket was created, and this node does not know it yet")),
+            ControlOutcome::Exists => Err(Error::unavailable("the bucket was changed concurrently; nothing was done")),
+            ControlOutcome::Invalid(reason) => Err(Error::BucketState(reason)),
+            _ => Err(Error::NoSuchBucket),
+        }
+    }
+}
+
+fn check_copies(tenant: &Tenant, settings: &BucketSettings) -> Result<()> {
+    let others = tenant.allowed_regions.len().saturating_sub(1);
+    if usize::from(settings.remote_copies) > others {
+        return Err(Error::Invalid(format!("this tenant's data may be in {others} other regions only")));
+    }
+    Ok(())
+}
+
+/// Fails if a list of the bucket's versions would show any.
+async fn require_empty(rows: &Rows<'_>) -> Result<()> {
+    let (mut scan, mut deleted) = (rows.scan(Kind::Version.with_prefix("")), None);
+    while let Some(stored) = scan.next().await? {
+        let Row::Version(version) = stored.row else { continue };
+        let is_replaced = version.is_null && deleted.as_ref() == Some(&version.name);
+        if version.body != Body::Deletion && !is_replaced {
+            return Err(Error::BucketNotEmpty);
+        }
+        deleted = Some(version.name);
+    }
+    Ok(())
+}

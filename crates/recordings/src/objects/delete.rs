@@ -1,0 +1,63 @@
+//! Deletions. One without a version id only adds a marker, which any region can do; the home region purges versions.
+
+use super::buckets::Bucket;
+use super::listen::resolve;
+use super::put::{Addition, Precondition, check_name};
+use crate::Recordings;
+use crate::error::Result;
+use crate::lifecycle::home::{self, Act};
+use crate::row::{Body, Lock, Version};
+use crate::rows::{ATTEMPTS_MAX, Write, contended};
+use api::types::Who;
+use blobs::Id;
+use identity::Action;
+use machine::draft::AuditDraft;
+use model::bucket::Versioning;
+
+/// The result of a deletion.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Deleted {
+    /// The id in S3 of the marker that was added, or of the version that was purged.
+    pub version_id: Option<String>,
+    /// Whether that version is a delete marker.
+    pub is_marker: bool,
+}
+
+impl Recordings {
+    /// Hides the current version of a name. It is no error if there is none.
+    pub async fn delete(&self, who: &Who, bucket: &Bucket, name: &str) -> Result<Deleted> {
+        check_name(name)?;
+        let (rows, id) = (self.rows(bucket, Action::RecordDelete)?, Id::generate(&*self.node.world.entropy));
+        let is_marker = bucket.settings.versioning != Versioning::Off;
+        if !is_marker && resolve(&rows, name, None).await?.as_ref().and_then(Version::content).is_none() {
+            let draft = self.draft(who, audit::Action::RecordingDelete, &rows, "*");
+            self.node.record(bucket.tenant.id, AuditDraft { refused: Some("not found".into()), ..draft }).await?;
+            return Ok(Deleted::default());
+        }
+        for _ in 0..ATTEMPTS_MAX {
+            let (body, mut write) = (if is_marker { Body::Marker } else { Body::Deletion }, Write::default());
+            let addition = Addition { id, name, body, lock: Lock::default(), precondition: &Precondition::Nothing };
+            let (marker, replaces) = self.add_version(who, (bucket, &rows), addition, None, &mut write).await?;
+            if rows.write(write).await?.is_some() {
+                self.note_replaced(bucket, &marker, replaces);
+                return Ok(Deleted { version_id: is_marker.then(|| marker.version_id()), is_marker });
+            }
+        }
+        Err(contended())
+    }
+
+    /// Removes a version or a marker for good, unless a hold or a retention keeps it. It is no error if it is gone.
+    /// `bypasses` asks to ignore a governance retention, which needs the permission `lock.bypass`.
+    pub async fn purge(&self, who: &Who, bucket: &Bucket, name: &str, version_id: &str, bypasses: bool) -> Result<Deleted> {
+        let rows = self.rows(bucket, Action::RecordDelete)?;
+        let deleted = |is_marker| Deleted { version_id: Some(version_id.into()), is_marker };
+        let Some(version) = resolve(&rows, name, Some(version_id)).await? else {
+            let draft = self.draft(who, audit::Action::RecordingPurge, &rows, "*");
+            self.node.record(bucket.tenant.id, AuditDraft { refused: Some("not found".into()), ..draft }).await?;
+            return Ok(deleted(false));
+        };
+        let act = Act::Purge { id: version.id, bypasses: bypasses && self.may_unlock(who) };
+        home::decide(&rows, act, self.draft(who, audit::Action::RecordingPurge, &rows, "*")).await?;
+        Ok(deleted(version.body == Body::Marker))
+    }
+}

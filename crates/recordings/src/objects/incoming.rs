@@ -1,0 +1,128 @@
+//! The bytes of one upload on their way to the nodes that keep them. They are encrypted before they leave this node.
+
+use super::buckets::Bucket;
+use crate::Recordings;
+use crate::copies::Writer;
+use crate::error::{Error, Result};
+use crate::keys::TenantKey;
+use crate::row::Blob;
+use crate::rows::{ATTEMPTS_MAX, Rows, Write, contended};
+use blobs::format::{Sealer, sealed_size};
+use blobs::{BlobName, Id};
+use identity::Action;
+use keyring::Secret;
+use machine::command::Guard;
+use md5::{Digest as _, Md5};
+use model::VersionVector;
+use model::duration::MINUTE_MS;
+
+/// The size limit of an upload in one request, or of a part, as in S3.
+pub const BLOB_BYTES_MAX: u64 = 5 << 30;
+/// The time in which the row of a durable blob must be committed. Files without a row are kept far longer.
+const COMMIT_MS_MAX: u64 = 10 * MINUTE_MS;
+
+/// An upload in progress. Dropping it removes what was written.
+pub struct Incoming {
+    name: BlobName,
+    secret: Secret,
+    sealer: Sealer,
+    writer: Writer,
+    md5: Md5,
+    size: u64,
+}
+
+/// A blob of which a majority of copies is durable, and that has no row yet.
+pub(super) struct Durable {
+    pub(super) name: BlobName,
+    pub(super) md5: [u8; 16],
+    pub(super) size: u64,
+    secret: Secret,
+    hash: [u8; 32],
+}
+
+impl Incoming {
+    pub async fn write(&mut self, mut plaintext: &[u8]) -> Result<()> {
+        self.size += plaintext.len() as u64;
+        if self.size > BLOB_BYTES_MAX {
+            return Err(Error::TooLarge);
+        }
+        self.md5.update(plaintext);
+        while let Some(frame) = self.sealer.push(&mut plaintext) {
+            self.writer.write(frame).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the number of bytes so far.
+    pub const fn size(&self) -> u64 {
+        self.size
+    }
+
+    /// Returns the MD5 of the bytes so far.
+    pub fn md5(&self) -> [u8; 16] {
+        self.md5.clone().finalize().into()
+    }
+
+    /// Waits until a majority of the copies is durable.
+    pub(super) async fn finish(mut self) -> Result<Durable> {
+        let (md5, (last, hash)) = (self.md5(), self.sealer.finish());
+        self.writer.write(last).await?;
+        self.writer.finish().await?;
+        Ok(Durable { name: self.name, md5, size: self.size, secret: self.secret, hash })
+    }
+}
+
+impl Recordings {
+    /// Begins to receive bytes for a bucket that was checked for writing. `size` is the announced one, if any.
+    pub async fn receive(&self, bucket: &Bucket, size: Option<u64>) -> Result<Incoming> {
+        if size.is_some_and(|size| size > BLOB_BYTES_MAX) {
+            return Err(Error::TooLarge);
+        }
+        let entropy = &*self.node.world.entropy;
+        let name = self.rows(bucket, Action::RecordWrite)?.blob_name(Id::generate(entropy));
+        let (secret, writer) = (Secret::generate(entropy), self.copies.create(name, size.map(sealed_size)).await?);
+        Ok(Incoming { name, sealer: Sealer::new(&secret), secret, writer, md5: Md5::new(), size: 0 })
+    }
+}
+
+/// The commit of a durable blob's row, which may take several attempts.
+pub(super) struct Commit<'a> {
+    topic: &'a Recordings,
+    durable: &'a Durable,
+    limit_ms: u64,
+    attempts: usize,
+    /// Whether a write was proposed whose outcome is unknown, or that took effect.
+    may_exist: bool,
+}
+
+impl<'a> Commit<'a> {
+    pub(super) fn new(topic: &'a Recordings, durable: &'a Durable) -> Self {
+        let limit_ms = topic.node.world.clock.wall_ms() + COMMIT_MS_MAX;
+        Self { topic, durable, limit_ms, attempts: 0, may_exist: false }
+    }
+
+    /// Begins an attempt. Returns the description of the blob, and the write to which the caller adds its row.
+    pub(super) async fn begin(&mut self, rows: &Rows<'_>) -> Result<(Blob, Write)> {
+        self.attempts += 1;
+        if self.attempts > ATTEMPTS_MAX {
+            return Err(contended());
+        }
+        let (Durable { name, size, secret, hash, .. }, (key, op)) = (self.durable, TenantKey::current(rows).await?);
+        let guards = vec![Guard::Before(self.limit_ms), Guard::Unused(name.id.to_string())];
+        Ok((key.wrap(*name, secret, *size, *hash), Write { guards, ops: op.into_iter().collect(), ..Write::default() }))
+    }
+
+    pub(super) async fn write(&mut self, rows: &Rows<'_>, write: Write) -> Result<Option<VersionVector>> {
+        self.may_exist = true;
+        let written = rows.write(write).await?;
+        self.may_exist = written.is_some();
+        Ok(written)
+    }
+
+    /// Removes the files if it is certain that they have no row. Otherwise repair decides later.
+    pub(super) async fn end(self) {
+        if !self.may_exist {
+            self.topic.copies.discard(vec![self.durable.name]).await;
+        }
+    }
+}

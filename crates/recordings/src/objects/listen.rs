@@ -1,0 +1,179 @@
+//! Finds a version, and sends its bytes. [`Recordings::listen`] is the only way to plaintext, and commits the listen
+//! to the audit log before it returns a byte.
+
+use super::buckets::Bucket;
+use super::put::check_name;
+use crate::error::{Error, Result};
+use crate::row::{Blob, Body, Kind, Layout, NULL, Part, Row, Version};
+use crate::rows::{Rows, Stored};
+use crate::{Recordings, keys};
+use api::Problem;
+use api::types::Who;
+use blobs::Id;
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
+use identity::Action;
+use machine::draft::AuditDraft;
+use model::Defect;
+use serde_json::json;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The interval at which a download checks that its session still has the right to it.
+const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Verified plaintext. After an error the response must be cut off, so that no client takes it for complete.
+pub type Download = BoxStream<'static, Result<Bytes>>;
+
+/// Returns a version of a name by its id in S3, or without one the newest. It may be a marker, or a replaced one.
+pub(super) async fn resolve(rows: &Rows<'_>, name: &str, version: Option<&str>) -> Result<Option<Version>> {
+    check_name(name)?;
+    let of_name = |stored: Stored| match stored.row {
+        Row::Version(version) if version.name == name => Some(version),
+        _ => None,
+    };
+    match version {
+        None => Ok(rows.first(&Kind::Version.named(name)).await?.and_then(of_name)),
+        Some(NULL) => {
+            let mut scan = rows.scan(Kind::Version.named(name));
+            while let Some(stored) = scan.next().await? {
+                if let Some(found) = of_name(stored).filter(|version| version.is_null) {
+                    return Ok(Some(found));
+                }
+            }
+            Ok(None)
+        }
+        Some(id) => {
+            let id = Id::parse(id).ok_or_else(|| Error::Invalid("a version id has 32 hexadecimal digits".into()))?;
+            Ok(rows.get(id).await?.and_then(of_name))
+        }
+    }
+}
+
+/// Returns a resolved version if it has content.
+pub(super) fn with_content(found: Option<Version>, is_by_id: bool) -> Result<Version> {
+    match found.filter(|version| version.body != Body::Deletion) {
+        Some(version) if version.content().is_some() => Ok(version),
+        Some(marker) if is_by_id => Err(Error::DeleteMarker(marker.version_id())),
+        None if is_by_id => Err(Error::NoSuchVersion),
+        marker => Err(Error::NoSuchKey { marker: marker.as_ref().map(Version::version_id) }),
+    }
+}
+
+impl Recordings {
+    /// Returns a version that has content, by its id or else the current one. It audits only a failure: the caller goes
+    /// on with [`Recordings::viewed`] or [`Recordings::listen`] before it shows anything.
+    pub async fn find(&self, who: &Who, bucket: &Bucket, name: &str, version: Option<&str>) -> Result<Version> {
+        let rows = self.rows(bucket, Action::RecordRead)?;
+        let found = with_content(resolve(&rows, name, version).await?, version.is_some());
+        match &found {
+            Ok(version) if self.node.control().is_restricted(bucket.tenant.id, bucket.id, name) => {
+                let problem = Problem::NotInstructed { detail: "a data subject has had this recording restricted".into() };
+                return Err(self.node.deny(who, rows.resource(&version.id.to_string()), "restricted", problem).await.into());
+            }
+            Ok(_) => {}
+            Err(_) => {
+                let draft = self.draft(who, audit::Action::RecordingView, &rows, "*");
+                self.node.record(bucket.tenant.id, AuditDraft { refused: Some("not found".into()), ..draft }).await?;
+            }
+        }
+        found
+    }
+
+    /// Audits that the metadata of a version is shown.
+    pub async fn viewed(&self, who: &Who, bucket: &Bucket, version: &Version) -> Result<()> {
+        let rows = self.rows(bucket, Action::RecordRead)?;
+        let draft = self.draft(who, audit::Action::RecordingView, &rows, &version.id.to_string());
+        Ok(self.node.record(bucket.tenant.id, draft).await?)
+    }
+
+    /// Returns some of the parts of a version, for their checksums.
+    pub async fn part_rows(&self, bucket: &Bucket, ids: &[Id]) -> Result<Vec<Part>> {
+        self.rows(bucket, Action::RecordRead)?.get_all(ids).await?.into_iter().map(part).collect()
+    }
+
+    /// Audits a listen to a range of a version, and returns its bytes. `via` is the way by which they leave: `s3`,
+    /// `link`, `copy` or `api`. It fails without a response if the first of them cannot be read.
+    pub async fn listen(
+        self: &Arc<Self>,
+        who: &Who,
+        bucket: &Bucket,
+        version: &Version,
+        range: Range<u64>,
+        via: &'static str,
+    ) -> Result<Download> {
+        let rows = self.rows(bucket, Action::RecordRead)?;
+        let values = json!({"recording": {"name": version.name, "from": range.start, "to": range.end, "via": via}});
+        let mut draft = self.draft(who, audit::Action::RecordingListen, &rows, &version.id.to_string());
+        draft.values = Some((None, Some(values.to_string())));
+        let is_skipped = range.start > 0 && self.node.home().machine.has(Defect::ListenUnrecorded);
+        let recorded = async { if is_skipped { Ok(()) } else { self.node.record(bucket.tenant.id, draft).await } };
+        let mut download = self.download(who, bucket, version, range.clone());
+        let (recorded, first) = futures::join!(recorded, download.try_next());
+        recorded?;
+        Ok(stream::iter(first?.map(Ok)).chain(download).boxed())
+    }
+
+    fn download(self: &Arc<Self>, who: &Who, bucket: &Bucket, version: &Version, range: Range<u64>) -> Download {
+        let reader = Arc::new((Arc::clone(self), who.clone(), bucket.clone()));
+        let (opener, clock) = (Arc::clone(&reader), Arc::clone(&self.node.world.clock));
+        let open = move |piece: Piece| {
+            let opener = Arc::clone(&opener);
+            async move { opener.0.open(&opener.2, piece).await }
+        };
+        let mut confirmed = clock.monotonic();
+        let confirm = move |bytes: Bytes| {
+            let is_due = clock.monotonic() >= confirmed + CONFIRM_INTERVAL;
+            let reader = is_due.then(|| Arc::clone(&reader)).inspect(|_| confirmed = clock.monotonic());
+            async move {
+                if let Some(reader) = reader {
+                    Box::pin(reader.0.confirm(&reader.1, &reader.2)).await?;
+                }
+                Ok(bytes)
+            }
+        };
+        stream::iter(pieces(version, &range)).then(open).try_flatten().and_then(confirm).boxed()
+    }
+
+    async fn open(&self, bucket: &Bucket, Piece { id, blob, range }: Piece) -> Result<Download> {
+        let rows = self.rows(bucket, Action::RecordRead)?;
+        let blob = match blob {
+            Some(blob) => blob,
+            None => part(rows.get(id).await?)?.blob,
+        };
+        let key = keys::of_blob(&rows, id, &blob).await?;
+        Ok(self.copies.read(rows.blob_name(id), &blob, &key, range))
+    }
+}
+
+fn part(stored: Option<Stored>) -> Result<Part> {
+    match stored {
+        Some(Stored { row: Row::Part(part), .. }) => Ok(part),
+        _ => Err(Error::unavailable("the recording was deleted while it was read, or has not arrived in this region")),
+    }
+}
+
+/// A range of one blob. The description of a part is read when its turn comes.
+struct Piece {
+    id: Id,
+    blob: Option<Blob>,
+    range: Range<u64>,
+}
+
+/// Returns the pieces that make up a range of a version. None is empty.
+fn pieces(version: &Version, range: &Range<u64>) -> Vec<Piece> {
+    let blobs: Vec<(Id, u64, Option<Blob>)> = match version.content().map(|content| &content.layout) {
+        Some(Layout::Whole(blob)) => vec![(version.id, blob.size, Some(blob.clone()))],
+        _ => version.parts().iter().map(|part| (part.id, part.size, None)).collect(),
+    };
+    let mut start = 0;
+    let piece = |(id, size, blob)| {
+        let within = |offset: u64| offset.saturating_sub(start).min(size);
+        let range = within(range.start)..within(range.end);
+        start += size;
+        (!range.is_empty()).then_some(Piece { id, blob, range })
+    };
+    blobs.into_iter().filter_map(piece).collect()
+}

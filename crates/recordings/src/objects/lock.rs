@@ -1,0 +1,47 @@
+//! Requests that read and change the retention and the legal hold of a version.
+
+use super::buckets::Bucket;
+use super::listen::{resolve, with_content};
+use super::put::check_retention;
+use crate::Recordings;
+use crate::error::{Error, Result};
+use crate::lifecycle::home::{self, Act};
+use crate::lifecycle::lock::LockChange;
+use api::types::Who;
+use identity::{Action, Resource};
+
+impl Recordings {
+    /// Changes the lock of a version, by its id or else the current one. Every writer may tighten a lock. Releasing a
+    /// hold needs the permission `lock.bypass`; shortening a governance retention needs that and `bypasses`.
+    pub async fn lock(
+        &self,
+        who: &Who,
+        bucket: &Bucket,
+        (name, version): (&str, Option<&str>),
+        change: LockChange,
+        bypasses: bool,
+    ) -> Result<()> {
+        let rows = self.rows(bucket, Action::RecordWrite)?;
+        if !bucket.settings.has_lock {
+            return Err(Error::NoLock);
+        }
+        if let LockChange::Retain(Some(retention)) = change {
+            check_retention(retention, self.node.world.clock.wall_ms())?;
+        }
+        let id = with_content(resolve(&rows, name, version).await?, version.is_some())?.id;
+        let bypasses = (bypasses || change == LockChange::Hold(false)) && self.may_unlock(who);
+        let draft = self.draft(who, audit::Action::RecordingLock, &rows, "*");
+        home::decide(&rows, Act::Lock { id, change, bypasses }, draft).await.map(drop)
+    }
+
+    /// Returns whether a session may loosen locks. Clients ask for a bypass that they do not need, so a lack of the
+    /// permission is a refusal only if a lock is in the way.
+    pub(super) fn may_unlock(&self, who: &Who) -> bool {
+        let tenant = who.session.tenant();
+        let may = self.node.capability(&who.session).permits(Action::LockBypass, tenant).is_ok();
+        if may {
+            self.node.auth.uses.note(&who.session, Action::LockBypass, Resource::Tenant(tenant));
+        }
+        may
+    }
+}

@@ -1,0 +1,215 @@
+//! Commits new versions. An upload never changes an earlier one: the newest version of a name is its current one, and
+//! the home region later purges those that it has replaced.
+
+use super::buckets::Bucket;
+use super::incoming::{Commit, Durable, Incoming};
+use crate::Recordings;
+use crate::error::{Error, Result};
+use crate::row::{Body, Checksum, Content, Kind, Layout, Lock, Metadata, Retention, Row, Version};
+use crate::rows::{Rows, Write, is_first};
+use api::types::Who;
+use blobs::Id;
+use identity::Action;
+use model::VersionVector;
+use model::bucket::{RETENTION_DAYS_MAX, Versioning};
+use model::duration::DAY_MS;
+use model::register::safeguard;
+use serde_json::json;
+use store::replication::home;
+
+const NAME_BYTES_MAX: usize = 1_024;
+const METADATA_BYTES_MAX: usize = 8 * 1_024;
+const SUBJECTS_MAX: usize = 16;
+const SUBJECT_BYTES_MAX: usize = 256;
+
+/// The description of an object that is about to be uploaded.
+#[derive(Clone, Debug, Default)]
+pub struct NewObject {
+    pub name: String,
+    pub metadata: Metadata,
+    pub lock: Lock,
+    /// The checksum that the caller has verified.
+    pub checksum: Option<Checksum>,
+}
+
+/// A condition on the current version of a name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Precondition {
+    #[default]
+    Nothing,
+    Absent,
+    Exists,
+    /// It exists with this entity tag, without quotes.
+    Matches(String),
+}
+
+impl Precondition {
+    fn check(&self, current: Option<&Content>) -> Result<()> {
+        match (self, current) {
+            (Self::Exists | Self::Matches(_), None) => Err(Error::NoSuchKey { marker: None }),
+            (Self::Absent, Some(_)) => Err(Error::Precondition),
+            (Self::Matches(etag), Some(current)) if current.etag != *etag => Err(Error::Precondition),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Checks the name of an object. Sort keys end names with a zero byte.
+pub(super) fn check_name(name: &str) -> Result<()> {
+    if name.len() > NAME_BYTES_MAX {
+        return Err(Error::NameTooLong);
+    }
+    if name.is_empty() || name.contains('\0') {
+        return Err(Error::Invalid("the name of a recording is not empty, and has no zero byte".into()));
+    }
+    Ok(())
+}
+
+/// Checks the end of a retention that is being set.
+pub(super) fn check_retention(retention: Retention, now_ms: u64) -> Result<()> {
+    if (now_ms..=now_ms + u64::from(RETENTION_DAYS_MAX) * DAY_MS).contains(&retention.until_ms) {
+        return Ok(());
+    }
+    Err(Error::Invalid("a retention ends in the future, and within a hundred years".into()))
+}
+
+/// A version that is about to be added to its name.
+pub(super) struct Addition<'a> {
+    pub(super) id: Id,
+    pub(super) name: &'a str,
+    pub(super) body: Body,
+    pub(super) lock: Lock,
+    pub(super) precondition: &'a Precondition,
+}
+
+impl Recordings {
+    /// Checks an object before its bytes are received, so that a refusal costs no upload.
+    pub fn check_object(&self, bucket: &Bucket, new: &NewObject) -> Result<()> {
+        check_name(&new.name)?;
+        let Metadata { headers, user } = &new.metadata;
+        if headers.iter().chain(user).map(|(name, value)| name.len() + value.len()).sum::<usize>() > METADATA_BYTES_MAX {
+            return Err(Error::MetadataTooLarge);
+        }
+        let is_bad = |subject: &str| subject.len() > SUBJECT_BYTES_MAX || subject.contains('\0');
+        if new.metadata.subjects().count() > SUBJECTS_MAX || new.metadata.subjects().any(is_bad) {
+            let limits = format!("at most {SUBJECTS_MAX} people, each in at most {SUBJECT_BYTES_MAX} bytes");
+            return Err(Error::Invalid(format!("the metadata `subject` names {limits}")));
+        }
+        if new.lock != Lock::default() && !bucket.settings.has_lock {
+            return Err(Error::NoLock);
+        }
+        new.lock.retention.map_or(Ok(()), |retention| check_retention(retention, self.node.world.clock.wall_ms()))
+    }
+
+    /// Checks that this region can decide a precondition. Two regions that did so could both create one name.
+    pub fn check_precondition(&self, bucket: &Bucket, precondition: &Precondition) -> Result<()> {
+        let home = home::of(&self.node, &bucket.tenant);
+        if *precondition == Precondition::Nothing || home == self.node.region.id {
+            return Ok(());
+        }
+        let home = self.node.region_name(home);
+        Err(Error::Invalid(format!("a conditional upload goes to the tenant's home region, {home}")))
+    }
+
+    /// Makes the received bytes durable, and commits them as the current version of a name.
+    pub async fn put(
+        &self,
+        who: &Who,
+        bucket: &Bucket,
+        new: NewObject,
+        precondition: &Precondition,
+        incoming: Incoming,
+    ) -> Result<Version> {
+        self.check_object(bucket, &new)?;
+        self.check_precondition(bucket, precondition)?;
+        let durable = incoming.finish().await?;
+        let mut commit = Commit::new(self, &durable);
+        let committed = self.commit_whole(who, bucket, (&new, precondition), &durable, &mut commit).await;
+        commit.end().await;
+        let (bucket, version, changes) = committed?;
+        self.acknowledge(&bucket, &version, changes).await?;
+        Ok(version)
+    }
+
+    async fn commit_whole(
+        &self,
+        who: &Who,
+        bucket: &Bucket,
+        (new, precondition): (&NewObject, &Precondition),
+        durable: &Durable,
+        commit: &mut Commit<'_>,
+    ) -> Result<(Bucket, Version, VersionVector)> {
+        let bucket = self.confirm(who, bucket).await?;
+        let rows = self.rows(&bucket, Action::RecordWrite)?;
+        loop {
+            let (blob, mut write) = commit.begin(&rows).await?;
+            let (etag, checksum, metadata) = (hex::encode(durable.md5), new.checksum.clone(), new.metadata.clone());
+            let body = Body::Content(Content { size: durable.size, etag, checksum, metadata, layout: Layout::Whole(blob) });
+            let addition = Addition { id: durable.name.id, name: &new.name, body, lock: new.lock, precondition };
+            let (version, replaces) = self.add_version(who, (&bucket, &rows), addition, None, &mut write).await?;
+            if let Some(changes) = commit.write(&rows, write).await? {
+                self.note_replaced(&bucket, &version, replaces);
+                return Ok((bucket.clone(), version, changes));
+            }
+        }
+    }
+
+    /// Adds to a write what makes a version the current one, in the place of the row `old`. Also returns whether the
+    /// name has earlier versions.
+    pub(super) async fn add_version(
+        &self,
+        who: &Who,
+        (bucket, rows): (&Bucket, &Rows<'_>),
+        Addition { id, name, body, mut lock, precondition }: Addition<'_>,
+        old: Option<&Row>,
+        write: &mut Write,
+    ) -> Result<(Version, bool)> {
+        let span = Kind::Version.named(name);
+        let first = rows.first(&span).await?;
+        let newest = first.as_ref().and_then(|stored| if let Row::Version(one) = &stored.row { Some(one) } else { None });
+        precondition.check(newest.and_then(Version::content))?;
+        let created_ms = self.node.world.clock.wall_ms();
+        if let (Body::Content(_), None, Some(default)) = (&body, lock.retention, bucket.settings.default_retention) {
+            lock.retention = Some(Retention { mode: default.mode, until_ms: created_ms + u64::from(default.days) * DAY_MS });
+        }
+        let order = newest.map_or(0, |newest| newest.order + 1).max(created_ms << 16);
+        let (is_null, region) = (bucket.settings.versioning != Versioning::Enabled, self.node.region.id);
+        let version = Version { id, name: name.into(), order, created_ms, region, is_null, body, lock };
+        let (action, values) = match version.content() {
+            Some(content) => {
+                (audit::Action::RecordingPut, json!({"name": name, "bytes": content.size, "etag": content.etag, "lock": lock}))
+            }
+            None => (audit::Action::RecordingDelete, json!({"name": name})),
+        };
+        let mut draft = self.draft(who, action, rows, &id.to_string());
+        draft.values = Some((None, Some(json!({"recording": values}).to_string())));
+        write.drafts.push(draft);
+        write.guards.push(is_first(&span, first.as_ref()));
+        write.is_strong = *precondition != Precondition::Nothing;
+        write.ops.push(Row::Version(version.clone()).write(rows.table, old));
+        write.ops.extend(version.subject_rows().iter().map(|row| row.write(rows.table, None)));
+        Ok((version, first.is_some()))
+    }
+
+    /// Has the versions purged soon that a committed one may have replaced.
+    pub(super) fn note_replaced(&self, bucket: &Bucket, version: &Version, has_earlier: bool) {
+        if version.is_null && has_earlier {
+            self.replaced.add(bucket.tenant.id, bucket.id, &version.name);
+        }
+    }
+
+    /// Waits until as many other regions have a committed version, with its bytes, as the bucket or the tenant's
+    /// recovery point demands. Missing that is an error, because S3 clients take every 2xx for full success.
+    pub(super) async fn acknowledge(&self, bucket: &Bucket, version: &Version, changes: VersionVector) -> Result<()> {
+        let is_guarded = self.node.control().safeguard(bucket.tenant.id, safeguard::RECOVERY_POINT).is_some();
+        let wanted = usize::from(bucket.settings.remote_copies).max(is_guarded.into());
+        let name = blobs::BlobName { id: version.id, tenant: bucket.tenant.id, bucket: bucket.id };
+        if wanted == 0 || self.repair.replicate(&bucket.tenant, name, changes, wanted).await {
+            return Ok(());
+        }
+        Err(Error::unavailable(format!(
+            "the recording is stored in this region, but fewer than {wanted} other regions have confirmed it: keep your \
+             copy, and upload it again"
+        )))
+    }
+}

@@ -1,0 +1,355 @@
+//! The rows of a bucket, and their form as records.
+//!
+//! The key of a row is a random id, so tombstones, erasures and the audit log name no recording. The bucket's index
+//! orders the rows by a *sort key*: their kind, a name, and for one name the newest first. Each row has one writer at a
+//! time, so no merge pairs the bytes of one upload with the metadata of another.
+
+use blobs::Id;
+use model::bucket::{LockMode, SORT_FIELDS};
+use model::codec::{CodecError, decode, encode};
+use model::index::{TEXT_BYTES_MAX, append, value_of};
+use model::limit::VALUE_BYTES_MAX;
+use model::{FieldId, Merge, Record, RegionId, TableId, Value};
+use replication::{FieldWrite, Op, OpKind};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The version id of an object that was written without versioning.
+pub const NULL: &str = "null";
+
+/// New variants go last.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Row {
+    Version(Version),
+    /// An upload in parts. Its completion replaces this row by the version.
+    Upload(Upload),
+    Part(Part),
+    /// The entry by which an erasure finds a version: the `number`th of its subjects.
+    Subject { subject: String, version: Id, number: u8 },
+    /// A version or upload that is purged, and whose parts are still being deleted.
+    Discarded(Id),
+    /// A version that no request sees any more, and that an erasure deletes. The time is that of the decision.
+    Erasing(Version, u64),
+}
+
+/// A version of an object, or a delete marker.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Version {
+    pub id: Id,
+    pub name: String,
+    /// Greater than that of every version of the name that its region had.
+    pub order: u64,
+    pub created_ms: u64,
+    /// The region that acknowledged it.
+    pub region: RegionId,
+    /// Whether it was written without versioning, and so replaces the earlier versions that were.
+    pub is_null: bool,
+    pub body: Body,
+    pub lock: Lock,
+}
+
+/// New variants go last.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Body {
+    Content(Content),
+    Marker,
+    /// The marker of a deletion in a bucket without versioning. No list shows it.
+    Deletion,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Content {
+    pub size: u64,
+    /// The entity tag, without quotes.
+    pub etag: String,
+    pub checksum: Option<Checksum>,
+    pub metadata: Metadata,
+    pub layout: Layout,
+}
+
+/// The place of a version's bytes. New variants go last.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Layout {
+    /// In one blob, which has the id of the version.
+    Whole(Blob),
+    /// In the blobs of these parts, in order.
+    Parts(Vec<PartRef>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartRef {
+    pub id: Id,
+    pub number: u16,
+    pub size: u64,
+}
+
+/// The description of a blob, which has the id of its row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Blob {
+    /// The size of the plaintext.
+    pub size: u64,
+    /// The BLAKE3 hash of the file, by which a node checks its copy without a key.
+    pub hash: [u8; 32],
+    /// The tenant's key that wraps the blob's own.
+    pub tenant_key: Id,
+    pub wrapped_key: Vec<u8>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Metadata {
+    /// The standard headers that a download repeats, such as `content-type`, by their names in lower case.
+    pub headers: BTreeMap<String, String>,
+    /// The user's own, by their names in lower case and without `x-amz-meta-`.
+    pub user: BTreeMap<String, String>,
+}
+
+/// A checksum of S3, kept as its client knows it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checksum {
+    /// The name in S3, such as `CRC32`.
+    pub algorithm: String,
+    /// Whether it is made of the checksums of the parts, and not of the bytes.
+    pub is_composite: bool,
+    /// In base64; empty for an upload that has only chosen its algorithm.
+    pub value: String,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lock {
+    pub retention: Option<Retention>,
+    /// Whether the version is under a legal hold of its own.
+    pub is_held: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retention {
+    pub mode: LockMode,
+    pub until_ms: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Upload {
+    pub id: Id,
+    pub name: String,
+    pub created_ms: u64,
+    /// The only region that adds parts to it, completes or aborts it.
+    pub region: RegionId,
+    pub metadata: Metadata,
+    pub lock: Lock,
+    pub checksum: Option<Checksum>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Part {
+    pub id: Id,
+    pub upload: Id,
+    pub number: u16,
+    /// Greater than that of earlier uploads of this number.
+    pub order: u64,
+    pub created_ms: u64,
+    pub md5: [u8; 16],
+    pub checksum: Option<Checksum>,
+    pub blob: Blob,
+}
+
+impl Metadata {
+    /// The user's metadata that names the people in a recording, separated by commas.
+    pub const SUBJECT: &'static str = "subject";
+
+    pub fn subjects(&self) -> impl Iterator<Item = &str> {
+        let all = self.user.get(Self::SUBJECT).into_iter().flat_map(|list| list.split(','));
+        all.map(str::trim).filter(|subject| !subject.is_empty())
+    }
+}
+
+impl Version {
+    /// Returns the id by which S3 knows it.
+    pub fn version_id(&self) -> String {
+        if self.is_null { NULL.into() } else { self.id.to_string() }
+    }
+
+    /// Returns `None` for a marker.
+    pub const fn content(&self) -> Option<&Content> {
+        match &self.body {
+            Body::Content(content) => Some(content),
+            Body::Marker | Body::Deletion => None,
+        }
+    }
+
+    pub fn parts(&self) -> &[PartRef] {
+        match self.content().map(|content| &content.layout) {
+            Some(Layout::Parts(parts)) => parts,
+            _ => &[],
+        }
+    }
+
+    pub fn subject_rows(&self) -> Vec<Row> {
+        let subjects = (0..).zip(self.content().into_iter().flat_map(|content| content.metadata.subjects()));
+        subjects.map(|(number, subject)| Row::Subject { subject: subject.into(), version: self.id, number }).collect()
+    }
+}
+
+/// The first byte of a sort key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Kind {
+    Version = 1,
+    Upload = 2,
+    Part = 3,
+    Subject = 4,
+    /// Rows on their way out: discarded, or being erased.
+    Leaving = 5,
+}
+
+/// A range of sort keys, without its end.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Span {
+    pub from: Vec<u8>,
+    pub to: Vec<u8>,
+}
+
+impl Kind {
+    /// Returns the rows whose names begin with `prefix`. No text has the byte `0xff`.
+    pub fn with_prefix(self, prefix: &str) -> Span {
+        let from = [&[self as u8], prefix.as_bytes()].concat();
+        Span { to: [&from[..], &[0xff]].concat(), from }
+    }
+
+    /// Returns the rows of one name. No name has a zero byte.
+    pub fn named(self, name: &str) -> Span {
+        let with = |end: u8| [&[self as u8], name.as_bytes(), &[end]].concat();
+        Span { from: with(0), to: with(1) }
+    }
+}
+
+impl Part {
+    /// Returns the name under which the uploads of one part are sorted.
+    pub fn name(upload: Id, number: u16) -> String {
+        format!("{upload}{number:05}")
+    }
+}
+
+/// Returns the position of a sort key in the bucket's index. Positions are ordered as the sort keys are.
+pub fn index_key(sort_key: &[u8]) -> Vec<u8> {
+    let (mut key, mut pieces) = (Vec::new(), sort_key.chunks(TEXT_BYTES_MAX));
+    for _ in 0..SORT_FIELDS {
+        append(&mut key, &pieces.next().map_or(Value::Null, |piece| Value::Bytes(piece.to_vec())));
+    }
+    key
+}
+
+impl Row {
+    /// Returns the key of its record.
+    pub fn key(&self) -> String {
+        match self {
+            Self::Version(Version { id, .. })
+            | Self::Erasing(Version { id, .. }, _)
+            | Self::Upload(Upload { id, .. })
+            | Self::Part(Part { id, .. })
+            | Self::Discarded(id) => id.to_string(),
+            Self::Subject { version, number, .. } => format!("{version}s{number}"),
+        }
+    }
+
+    /// Returns the blob of this row, with its id.
+    pub const fn blob(&self) -> Option<(Id, &Blob)> {
+        match self {
+            Self::Version(version) | Self::Erasing(version, _) => match version.content() {
+                Some(Content { layout: Layout::Whole(blob), .. }) => Some((version.id, blob)),
+                _ => None,
+            },
+            Self::Part(part) => Some((part.id, &part.blob)),
+            Self::Upload(_) | Self::Subject { .. } | Self::Discarded(_) => None,
+        }
+    }
+
+    pub fn sort_key(&self) -> Vec<u8> {
+        let (span, rank) = match self {
+            Self::Version(version) => (Kind::Version.named(&version.name), !version.order),
+            Self::Upload(upload) => (Kind::Upload.named(&upload.name), upload.created_ms),
+            Self::Part(part) => (Kind::Part.named(&Part::name(part.upload, part.number)), !part.order),
+            Self::Subject { subject, .. } => (Kind::Subject.named(subject), 0),
+            Self::Discarded(_) | Self::Erasing(..) => (Kind::Leaving.named(""), 0),
+        };
+        [&span.from[..], &rank.to_be_bytes()].concat()
+    }
+
+    /// Returns the fields of its record: the pieces of the sort key, then those of the encoded row.
+    fn fields(&self) -> BTreeMap<FieldId, Value> {
+        let (sort_key, encoded) = (self.sort_key(), encode(self));
+        let pieces = (1..).zip(sort_key.chunks(TEXT_BYTES_MAX)).chain((SORT_FIELDS + 1..).zip(encoded.chunks(VALUE_BYTES_MAX)));
+        pieces.map(|(id, piece)| (FieldId::new(id), Value::Bytes(piece.to_vec()))).collect()
+    }
+
+    /// Returns the operation that writes this row, in the place of `old` if it replaces one.
+    pub fn write(&self, table: TableId, old: Option<&Self>) -> Op {
+        let mut fields = self.fields();
+        for id in old.into_iter().flat_map(|old| old.fields().into_keys()) {
+            fields.entry(id).or_insert(Value::Null);
+        }
+        let set = |(id, value)| (id, FieldWrite::Set { value, merge: Merge::Lww });
+        Op::upsert(table, self.key(), fields.into_iter().map(set).collect())
+    }
+
+    /// Decodes a record of a bucket that exists.
+    pub fn of_record(record: &Record) -> Result<Self, CodecError> {
+        Self::of_fields(|id| value_of(record, id))
+    }
+
+    /// Decodes the row that an operation on a bucket writes. Returns `None` for a deletion.
+    pub fn of_op(op: &Op) -> Option<Self> {
+        let OpKind::Upsert { fields } = &op.kind else { return None };
+        let value = |id| match fields.iter().find(|(written, _)| *written == id) {
+            Some((_, FieldWrite::Set { value, .. })) => value.clone(),
+            _ => Value::Null,
+        };
+        Self::of_fields(value).ok()
+    }
+
+    fn of_fields(value: impl Fn(FieldId) -> Value) -> Result<Self, CodecError> {
+        let piece = |id| if let Value::Bytes(piece) = value(FieldId::new(id)) { Some(piece) } else { None };
+        decode(&(SORT_FIELDS + 1..).map_while(piece).collect::<Vec<_>>().concat())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn marker(name: &str, order: u64) -> Row {
+        let (id, name, region) = (Id::default(), name.to_owned(), RegionId::new(1));
+        let (body, lock) = (Body::Marker, Lock::default());
+        Row::Version(Version { id, name, order, created_ms: 0, region, is_null: false, body, lock })
+    }
+
+    proptest! {
+        #[test]
+        fn the_index_sorts_long_names_as_s3_does(
+            shared in 0..1_020_usize, one in "[\u{1}a/é]{0,2}", other in "[\u{1}a/é]{0,2}", orders: (u64, u64),
+        ) {
+            let (one, other) = ("x".repeat(shared) + &one, "x".repeat(shared) + &other);
+            let position = |name: &str, order| index_key(&marker(name, order).sort_key());
+            let expected = (&one, !orders.0).cmp(&(&other, !orders.1));
+            prop_assert_eq!(position(&one, orders.0).cmp(&position(&other, orders.1)), expected);
+            let is_in = |span: Span| (index_key(&span.from)..index_key(&span.to)).contains(&position(&one, orders.0));
+            prop_assert_eq!(is_in(Kind::Version.named(&other)), one == other);
+            prop_assert_eq!(is_in(Kind::Version.with_prefix(&other)), one.starts_with(&other));
+        }
+    }
+
+    #[test]
+    fn a_version_of_ten_thousand_parts_fits_one_change_and_leaves_nothing_when_it_is_replaced() {
+        let parts = (1..=10_000).map(|number| PartRef { id: Id([9; 16]), number, size: 5 << 30 }).collect();
+        let Row::Version(version) = marker(&"x".repeat(1_024), 1) else { unreachable!() };
+        let (metadata, layout) = (Metadata::default(), Layout::Parts(parts));
+        let body = Body::Content(Content { size: 1, etag: String::new(), checksum: None, metadata, layout });
+        let (row, table) = (Row::Version(Version { body, ..version }), TableId::new(1));
+        let written = row.write(table, None);
+        assert_eq!(replication::op::check(std::slice::from_ref(&written)), Ok(()));
+        assert!(written.weight() < model::limit::TRANSACTION_BYTES_MAX / 2);
+        assert_eq!(Row::of_op(&written).as_ref(), Some(&row));
+        let discarded = Row::Discarded(Id::default());
+        assert_eq!(Row::of_op(&discarded.write(table, Some(&row))), Some(discarded));
+    }
+}

@@ -1,0 +1,269 @@
+//! Reads and writes the rows of a bucket in this region, from any of its nodes.
+//!
+//! Reads are linearizable. A handler decides on what it has read, and writes with guards that fail if that has changed.
+
+use crate::error::{Error, Result};
+use crate::row::{Kind, Row, Span, index_key};
+use blobs::{BlobName, Id};
+use machine::command::{Command, Deferral, Found, Guard, Guarded, IndexRange, Outcome, Refusal, Select};
+use machine::draft::AuditDraft;
+use model::limit::PAGE_RECORDS_MAX;
+use model::{Record, Stamp, TableId, Tenant, TenantId, VersionVector, bucket};
+use replica::Node;
+use replica::call::{Call, Calls};
+use replica::problems::{failed, internal};
+use replica::wait::{SEEN_WAIT, reach, until};
+use replication::Op;
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use store::replication::home;
+use transport::Peer;
+
+/// The number of times that a handler decides anew because other writers were first.
+pub const ATTEMPTS_MAX: usize = 64;
+/// The time for which a request waits until a new bucket has its index.
+const INDEX_WAIT: Duration = Duration::from_secs(3);
+/// The number of rows that a scan reads first. Each further read has four times as many.
+const SCAN_ROWS_MIN: usize = 4;
+
+/// A row, with the version of its record.
+#[derive(Clone, Debug)]
+pub struct Stored {
+    pub row: Row,
+    pub version: Stamp,
+}
+
+impl Stored {
+    /// Returns the guard that the row is still as it was read.
+    pub fn guard(&self) -> Guard {
+        Guard::At(self.row.key(), self.version)
+    }
+}
+
+/// Returns the guard that `first` is still the first row of a span.
+pub fn is_first(span: &Span, first: Option<&Stored>) -> Guard {
+    let (from, to, key) = (index_key(&span.from), index_key(&span.to), first.map(|stored| stored.row.key()));
+    Guard::First { index: bucket::INDEX, from, to, key }
+}
+
+/// The error after [`ATTEMPTS_MAX`] attempts.
+pub fn contended() -> Error {
+    Error::unavailable("too many requests change this recording at once; nothing was done")
+}
+
+/// A write of rows. It takes effect as a whole.
+#[derive(Default)]
+pub struct Write {
+    pub guards: Vec<Guard>,
+    pub ops: Vec<Op>,
+    pub drafts: Vec<AuditDraft>,
+    /// Whether only the tenant's home region may make it.
+    pub is_strong: bool,
+}
+
+/// Reads rows on a node that has the tenant.
+#[derive(Serialize, Deserialize)]
+struct Query {
+    tenant: TenantId,
+    table: TableId,
+    selects: Vec<Select>,
+    /// The changes to wait for.
+    seen: VersionVector,
+}
+
+impl Call for Query {
+    const NAME: &'static str = "recordings.query";
+    const TIMEOUT: Duration = Duration::from_secs(8);
+    /// The error is the reason for clients.
+    type Response = Result<Vec<Found>, String>;
+}
+
+pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, |node, _: Peer, query: Query| async move { Some(query.run(&node, false).await) });
+}
+
+impl Query {
+    /// With `is_current`, this node is known to have all that the region had acknowledged when the request began.
+    async fn run(&self, node: &Node, is_current: bool) -> Result<Vec<Found>, String> {
+        const MOVING: &str = "the tenant is moving to other nodes";
+        let (data, place) = (node.data_of(self.tenant), node.place(self.tenant));
+        if !node.serves(self.tenant) {
+            return Err(MOVING.into());
+        }
+        if !is_current {
+            let index = data.group.read_index().await.ok_or("no majority of this region can be reached")?;
+            reach(data, index).await.map_err(|problem| problem.to_string())?;
+        }
+        if !self.seen.is_empty() && !node.has_seen(self.tenant, &self.seen, SEEN_WAIT).await {
+            return Err("this region has not caught up with the tenant's other regions".into());
+        }
+        let read = || -> std::io::Result<Vec<Found>> {
+            self.selects.iter().map(|select| data.machine.read_local(self.tenant, self.table, select)).collect()
+        };
+        let lacks_index = |found: &std::io::Result<_>| found.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound);
+        let mut found = read();
+        if lacks_index(&found) {
+            until(&data.machine, INDEX_WAIT, || !lacks_index(&read())).await;
+            found = read();
+        }
+        match found {
+            _ if node.place(self.tenant) != place => Err(MOVING.into()),
+            Ok(found) => Ok(found),
+            Err(error) if error.kind() == ErrorKind::NotFound => Err("the bucket is not ready in this region".into()),
+            Err(error) if error.kind() == machine::tenure::MOVED => Err(MOVING.into()),
+            Err(error) => Err(internal("the rows of a bucket cannot be read", &error).to_string()),
+        }
+    }
+}
+
+/// The rows of one bucket, for one request or one round of a task. It checks no permission.
+pub struct Rows<'a> {
+    pub node: &'a Node,
+    pub tenant: Arc<Tenant>,
+    pub table: TableId,
+    /// Whether a read has made sure that this node does not lag. A write ends that.
+    is_current: AtomicBool,
+}
+
+impl<'a> Rows<'a> {
+    pub const fn new(node: &'a Node, tenant: Arc<Tenant>, table: TableId) -> Self {
+        Self { node, tenant, table, is_current: AtomicBool::new(false) }
+    }
+
+    /// Returns the rows of a bucket, also of a dropped one; `None` if this node does not know the tenant.
+    pub fn of(node: &'a Node, tenant: TenantId, table: TableId) -> Option<Self> {
+        Some(Self::new(node, Arc::clone(node.control().tenants.get(&tenant)?), table))
+    }
+
+    pub fn blob_name(&self, id: Id) -> BlobName {
+        BlobName { id, tenant: self.tenant.id, bucket: self.table }
+    }
+
+    /// Returns the name of a row in the audit log. It is that of a record, so that erasures find its entries.
+    pub fn resource(&self, key: &str) -> String {
+        let control = self.node.control();
+        let bucket = control.all_tables(self.tenant.id).find(|table| table.id == self.table);
+        let bucket = bucket.map_or_else(|| self.table.to_string(), |table| table.name.clone());
+        format!("tenants/{}/tables/{bucket}/records/{key}", self.tenant.name)
+    }
+
+    /// Reads records of any table of the tenant, once this region has the changes `seen`.
+    pub async fn query(&self, table: TableId, selects: Vec<Select>, seen: VersionVector) -> Result<Vec<Found>> {
+        let (node, query) = (self.node, Query { tenant: self.tenant.id, table, selects, seen });
+        let found = if node.serves(query.tenant) {
+            let found = query.run(node, self.is_current.load(Ordering::Relaxed)).await;
+            self.is_current.store(found.is_ok(), Ordering::Relaxed);
+            found
+        } else {
+            let response = node.call_other_holder(node.group_of(query.tenant), &query).await;
+            response.unwrap_or_else(|_| Err("no node that has the tenant can be reached".into()))
+        };
+        found.map_err(Error::unavailable)
+    }
+
+    /// Waits until this region has the changes `seen`, and returns all that it has.
+    pub async fn catch_up(&self, seen: VersionVector) -> Result<VersionVector> {
+        let found = self.query(self.table, vec![Select::Key(String::new())], seen).await?;
+        Ok(found.into_iter().next().unwrap_or_default().vector)
+    }
+
+    pub async fn get(&self, id: Id) -> Result<Option<Stored>> {
+        Ok(self.get_all(&[id]).await?.pop().flatten())
+    }
+
+    /// Returns the rows with these ids, in order. Callers ask for a few hundred at most.
+    pub async fn get_all(&self, ids: &[Id]) -> Result<Vec<Option<Stored>>> {
+        let selects = ids.iter().map(|id| Select::Key(id.to_string())).collect();
+        let found = self.query(self.table, selects, VersionVector::new()).await?;
+        found.iter().map(|found| found.records.first().map(|(_, record)| stored(record)).transpose()).collect()
+    }
+
+    pub fn scan(&self, span: Span) -> Scan<'_> {
+        Scan { rows: self, span, after: None, read: VecDeque::new(), is_done: false, limit: SCAN_ROWS_MIN }
+    }
+
+    pub async fn first(&self, span: &Span) -> Result<Option<Stored>> {
+        Scan { limit: 1, ..self.scan(span.clone()) }.next().await
+    }
+
+    /// Returns all versions of a name, newest first, also those that are replaced.
+    pub async fn versions(&self, name: &str) -> Result<Vec<Stored>> {
+        self.scan(Kind::Version.named(name)).all().await
+    }
+
+    /// Commits a write, and returns the changes up to it. Returns `None` if a guard failed; the caller reads again.
+    pub async fn write(&self, Write { guards, ops, drafts, is_strong }: Write) -> Result<Option<VersionVector>> {
+        let moving = || Error::unavailable("the tenant is moving to other regions, or was deleted; nothing was done");
+        let is_allowed = !is_strong || home::of(self.node, &self.tenant) == self.node.region.id;
+        let residence = home::known_residence(self.node, &self.tenant, is_strong).filter(|_| is_allowed);
+        let (tenant, table, residence) = (self.tenant.id, self.table, residence.ok_or_else(moving)?);
+        let command = Command::Guarded(Guarded { tenant, table, residence, guards, ops, drafts });
+        let outcome = self.node.propose(self.node.group_of(tenant), &command).await;
+        self.is_current.store(false, Ordering::Relaxed);
+        match outcome.map_err(failed)? {
+            Outcome::Written(written) => Ok(Some(written.vector)),
+            Outcome::Refused(Refusal::PreconditionFailed(_)) | Outcome::Deferred(Deferral::Index) => Ok(None),
+            Outcome::Deferred(_) => Err(moving()),
+            other => Err(internal("a write of a bucket had an unexpected result", &format!("{other:?}")).into()),
+        }
+    }
+}
+
+fn stored(record: &Record) -> Result<Stored> {
+    let row = Row::of_record(record).map_err(|error| internal("a row of a bucket cannot be decoded", &error))?;
+    Ok(Stored { row, version: record.version() })
+}
+
+/// The rows of a span in order, read a page at a time. Pages are not of one moment.
+pub struct Scan<'a> {
+    rows: &'a Rows<'a>,
+    span: Span,
+    /// The position in the index after which the next page begins.
+    after: Option<Vec<u8>>,
+    read: VecDeque<Stored>,
+    is_done: bool,
+    limit: usize,
+}
+
+impl Scan<'_> {
+    pub async fn next(&mut self) -> Result<Option<Stored>> {
+        while self.read.is_empty() && !self.is_done {
+            if self.after.is_some() {
+                // Local pages never wait, and a long scan must leave the thread to other requests.
+                tokio::task::yield_now().await;
+            }
+            let (from, to) = (index_key(&self.span.from), Some(index_key(&self.span.to)));
+            let (after, limit) = (self.after.clone(), self.limit as u32);
+            let range = IndexRange { index: bucket::INDEX, from, to, after, limit, ..IndexRange::default() };
+            let found = self.rows.query(self.rows.table, vec![Select::Index(range)], VersionVector::new()).await?;
+            let page = found.into_iter().next().unwrap_or_default();
+            self.read = page.records.iter().map(|(_, record)| stored(record)).collect::<Result<_>>()?;
+            self.after = page.more.and_then(|position| hex::decode(position).ok());
+            (self.is_done, self.limit) = (self.after.is_none(), PAGE_RECORDS_MAX.min(4 * self.limit));
+        }
+        Ok(self.read.pop_front())
+    }
+
+    /// Skips the rows whose sort keys are before `from`.
+    pub fn seek(&mut self, from: Vec<u8>) {
+        while self.read.pop_front_if(|next| next.row.sort_key() < from).is_some() {}
+        if self.read.is_empty() && from > self.span.from {
+            // The rest of a page would be skipped too.
+            self.limit = SCAN_ROWS_MIN.max(self.limit / 4);
+            self.after.take_if(|after| *after < index_key(&from));
+            self.span.from = from;
+        }
+    }
+
+    pub async fn all(mut self) -> Result<Vec<Stored>> {
+        let mut all = Vec::new();
+        while let Some(next) = self.next().await? {
+            all.push(next);
+        }
+        Ok(all)
+    }
+}
