@@ -3,6 +3,7 @@
 //! The node that replaced a version asks for its purge at once. The leader of the tenant's group also walks through
 //! each bucket in rounds, which find everything else.
 
+use machine::snapshot::Transfer;
 use super::home::{self, Act};
 use super::purge::{self, grounds};
 use super::withdraw::{KEYS_MAX, keys_of};
@@ -115,12 +116,14 @@ fn pause(control: &Control, tenant: TenantId, bucket: TableId) -> Duration {
 /// Returns whether this node leads the tenant's group, and has all its rows: a snapshot brings them in any order.
 fn is_turn(rows: &Rows<'_>) -> bool {
     let (node, tenant) = (rows.node, rows.tenant.id);
-    let data = node.data_of(tenant);
+    let (data, partition) = (node.data_of(tenant), node.partition_of(tenant));
+    let applied = data.machine.vector(partition);
+    let is_joined = |transfer: &Transfer| transfer.positions.iter().all(|(origin, at)| at.sequence <= applied.get(*origin));
     data.group.is_leader()
         && node.serves(tenant)
         && node.resident(&rows.tenant).is_ok()
         && !node.control().is_deleted(tenant)
-        && data.machine.transfers(node.partition_of(tenant)).is_ok_and(|transfers| transfers.is_empty())
+        && data.machine.transfers(partition).is_ok_and(|transfers| transfers.values().all(is_joined))
 }
 
 fn draft(rows: &Rows<'_>, action: audit::Action) -> AuditDraft {
