@@ -1,0 +1,323 @@
+//! Buckets, their recordings, and who has listened to them. No type here has a key of a recording.
+
+use model::bucket::{LockMode, Versioning};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+/// The size limit of content in JSON, before it is encoded, in bytes. Larger recordings travel over S3.
+pub const RECORDING_BYTES_MAX: u64 = 1 << 20;
+
+/// Whether a bucket keeps earlier versions of a name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum BucketVersioning {
+    /// An upload replaces the recording of its name. A bucket never returns to this state.
+    #[default]
+    Off,
+    /// An upload adds a version.
+    Enabled,
+    /// An upload replaces the version `null` of its name, and the other versions stay.
+    Suspended,
+}
+
+/// The strictness of a retention.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RetentionMode {
+    /// A custodian can shorten or bypass it.
+    Governance,
+    /// Nobody can shorten or bypass it.
+    Compliance,
+}
+
+/// The retention of new versions that do not bring their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BucketRetention {
+    /// The strictness.
+    pub mode: RetentionMode,
+    /// The number of days after the upload.
+    #[serde(deserialize_with = "crate::number::a_whole")]
+    #[schema(minimum = 1, maximum = 36500)]
+    pub days: u32,
+}
+
+/// A bucket to create.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(example = json!({"name": "recordings"}))]
+pub struct NewBucket {
+    /// The name, unique among the tenant's buckets and tables.
+    #[schema(pattern = "^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$", example = "recordings")]
+    pub name: String,
+    /// Whether earlier versions are kept. The default is `enabled` with object lock, and `off` without.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub versioning: Option<BucketVersioning>,
+    /// Whether versions can have a retention and a legal hold. It cannot be turned off.
+    #[serde(default)]
+    pub object_lock: bool,
+    /// The retention of new versions. It needs object lock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_retention: Option<BucketRetention>,
+    /// The number of other regions that must have an upload before it is acknowledged.
+    #[serde(default, deserialize_with = "crate::number::a_whole")]
+    #[schema(maximum = 16)]
+    pub remote_copies: u8,
+}
+
+/// Changes of a bucket: all are made, or none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[schema(min_properties = 1, example = json!({"versioning": "enabled"}))]
+pub struct BucketChanges {
+    /// Whether earlier versions are kept.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub versioning: Option<BucketVersioning>,
+    /// Whether versions can be locked. It needs versioning, and cannot be turned off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub object_lock: Option<bool>,
+    /// The retention of new versions. Existing versions keep theirs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub default_retention: Option<BucketRetention>,
+    /// Whether new versions get no retention any more.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub remove_default_retention: bool,
+    /// The number of other regions that must have an upload before it is acknowledged.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::number::optional_integer")]
+    #[schema(maximum = 16)]
+    pub remote_copies: Option<u8>,
+}
+
+/// A bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BucketView {
+    /// The name.
+    pub name: String,
+    /// The time of its creation, in Unix milliseconds.
+    pub created_ms: u64,
+    /// Whether earlier versions are kept.
+    pub versioning: BucketVersioning,
+    /// Whether versions can have a retention and a legal hold.
+    pub object_lock: bool,
+    /// The retention of new versions that do not bring their own.
+    pub default_retention: Option<BucketRetention>,
+    /// The number of other regions that must have an upload before it is acknowledged.
+    pub remote_copies: u8,
+}
+
+/// The buckets that a session may see.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BucketList {
+    /// The buckets, by name.
+    pub buckets: Vec<BucketView>,
+}
+
+/// The time until which a version cannot be removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RecordingRetention {
+    /// The strictness.
+    pub mode: RetentionMode,
+    /// The end, in Unix milliseconds.
+    #[serde(deserialize_with = "crate::number::a_moment")]
+    pub until_ms: u64,
+}
+
+/// The protection of a version against removal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct RecordingLock {
+    /// The retention, also if it has ended.
+    pub retention: Option<RecordingRetention>,
+    /// Whether the version is under a legal hold of its own.
+    pub hold: bool,
+}
+
+/// A change of a version's lock: exactly one of `hold`, `retention` and `remove_retention`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[schema(min_properties = 1, example = json!({"hold": true}))]
+pub struct RecordingLockChange {
+    /// Places or releases the legal hold. Only a custodian can release it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hold: Option<bool>,
+    /// Replaces the retention.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retention: Option<RecordingRetention>,
+    /// Removes the retention.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub remove_retention: bool,
+    /// Whether a custodian shortens, removes or changes the mode of a governance retention.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub bypass: bool,
+}
+
+/// A small recording to store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(example = json!({"name": "2026/12/c-9.wav", "content": "UklGRg==", "content_type": "audio/wav"}))]
+pub struct NewRecording {
+    /// The name, which is the object's key in S3: 1 to 1,024 bytes.
+    #[schema(min_length = 1, max_length = 1024)]
+    pub name: String,
+    /// At most 1 MiB, in base64 (RFC 4648, section 4).
+    pub content: String,
+    /// The media type, such as `audio/wav`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub content_type: Option<String>,
+    /// The user's metadata, by names in lower case. `subject` names the people in the recording, for erasures.
+    #[serde(default)]
+    pub metadata: BTreeMap<String, String>,
+    /// The initial lock, in a bucket with object lock.
+    #[serde(default)]
+    pub lock: RecordingLock,
+}
+
+/// A version of a recording, or a delete marker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RecordingView {
+    /// The id, by which the audit log names this version. The parameter `version` accepts it.
+    pub id: String,
+    /// The version id in S3: `id`, or `null` if it was written without versioning.
+    pub version_id: String,
+    /// The name, which is the object's key in S3.
+    pub name: String,
+    /// The size in bytes; 0 for a marker.
+    pub size: u64,
+    /// The entity tag in S3, without quotes; none for a marker.
+    pub etag: Option<String>,
+    /// The media type that was uploaded with it.
+    pub content_type: Option<String>,
+    /// The user's metadata.
+    pub metadata: BTreeMap<String, String>,
+    /// The protection against removal.
+    pub lock: RecordingLock,
+    /// The region that acknowledged it.
+    pub region: String,
+    /// The time of the upload, in Unix milliseconds.
+    pub created_ms: u64,
+    /// Whether it is a delete marker.
+    pub marker: bool,
+    /// Whether it is the newest version of its name.
+    pub latest: bool,
+    /// Whether an upload or a deletion without versioning has replaced it, so that it only waits for its purge.
+    pub replaced: bool,
+}
+
+/// A page of a bucket's recordings. It may be empty although another follows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RecordingList {
+    /// The recordings by name, and the versions of one name newest first.
+    pub recordings: Vec<RecordingView>,
+    /// The common beginnings of other names, each up to and including the delimiter.
+    pub prefixes: Vec<String>,
+    /// The token of the next page, for `page_token`; `null` at the end.
+    #[serde(rename = "next_page_token")]
+    pub next: Option<String>,
+}
+
+/// A range of a recording's bytes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RecordingContent {
+    /// The id of the version. Pass it as `version` to read further ranges of the same one.
+    pub id: String,
+    /// The size of the whole recording, in bytes.
+    pub size: u64,
+    /// The position of the first byte.
+    pub offset: u64,
+    /// The bytes, in base64.
+    pub content: String,
+}
+
+/// The result of a deletion.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RecordingDeletion {
+    /// The version id of the marker that was added, or of the version that was purged; none without versioning.
+    pub version_id: Option<String>,
+    /// Whether that version is a delete marker.
+    pub marker: bool,
+}
+
+/// A link by which a media player reads one version, as the session that asked for it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RecordingLink {
+    /// The path, on any node of the tenant's regions.
+    pub url: String,
+    /// The time at which it stops working, in Unix milliseconds.
+    pub expires_ms: u64,
+}
+
+/// The listens to a version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ListenList {
+    /// The id of the version.
+    pub id: String,
+    /// The listens, the latest first.
+    pub listens: Vec<Listen>,
+    /// The regions whose audit logs could not be read. Listens there are missing.
+    pub unreachable_regions: Vec<String>,
+    /// The regions whose audit logs were not searched to their ends. Listens there may be missing.
+    pub incomplete_regions: Vec<String>,
+}
+
+/// The requests by which one session has read a version, from one address and in one way and region.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Listen {
+    /// The login of the user, or the name of the service account.
+    pub account: String,
+    /// The client's address.
+    pub address: Option<String>,
+    /// The id of the session, or of the service account's secret.
+    pub session: Option<String>,
+    /// The way: `player`, `api`, `s3`, `link` (presigned) or `copy`; none if the entry's values are gone.
+    pub via: Option<String>,
+    /// The region that served it.
+    pub region: String,
+    /// The time of the first request, in Unix milliseconds.
+    pub first_ms: u64,
+    /// The time of the last request, in Unix milliseconds.
+    pub last_ms: u64,
+    /// The number of requests.
+    pub requests: u64,
+    /// The number of bytes that were requested. A client that disconnects receives fewer.
+    pub bytes: u64,
+}
+
+impl From<Versioning> for BucketVersioning {
+    fn from(versioning: Versioning) -> Self {
+        match versioning {
+            Versioning::Off => Self::Off,
+            Versioning::Enabled => Self::Enabled,
+            Versioning::Suspended => Self::Suspended,
+        }
+    }
+}
+
+impl From<BucketVersioning> for Versioning {
+    fn from(versioning: BucketVersioning) -> Self {
+        match versioning {
+            BucketVersioning::Off => Self::Off,
+            BucketVersioning::Enabled => Self::Enabled,
+            BucketVersioning::Suspended => Self::Suspended,
+        }
+    }
+}
+
+impl From<LockMode> for RetentionMode {
+    fn from(mode: LockMode) -> Self {
+        match mode {
+            LockMode::Governance => Self::Governance,
+            LockMode::Compliance => Self::Compliance,
+        }
+    }
+}
+
+impl From<RetentionMode> for LockMode {
+    fn from(mode: RetentionMode) -> Self {
+        match mode {
+            RetentionMode::Governance => Self::Governance,
+            RetentionMode::Compliance => Self::Compliance,
+        }
+    }
+}
