@@ -55,6 +55,10 @@ pub struct Manifest {
     /// The group of each partition that is not in the group `partition mod groups`. It is the same in a whole chain.
     #[serde(default, skip_serializing_if = "is_default")]
     pub moved: BTreeMap<u16, u16>,
+    /// The [tag](crate::blob::file::Tag) of the recipients, if there are buckets. Programs that would restore their
+    /// rows without their bytes do not know this member, and so refuse the manifest.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub recipients: Option<u32>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -70,6 +74,21 @@ pub struct Part {
     pub news: Option<Segment>,
     /// The state at the moment of this backup.
     pub state: State,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub blobs: Lists,
+}
+
+/// The [lists](crate::blob::list) of the blobs in a part's segments. A segment without blobs has none.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Lists {
+    pub whole: Option<Segment>,
+    pub news: Option<Segment>,
+}
+
+impl Lists {
+    pub const fn is_empty(&self) -> bool {
+        self.whole.is_none() && self.news.is_none()
+    }
 }
 
 /// The hashes of a group's state. They are compared with what comes out of a restore.
@@ -151,7 +170,8 @@ impl Manifest {
     }
 
     pub fn segments(&self) -> impl Iterator<Item = &Segment> {
-        self.parts.values().flat_map(|part| part.whole.iter().chain(&part.news)).chain(&self.archive)
+        let parts = self.parts.values().flat_map(|part| [&part.whole, &part.news, &part.blobs.whole, &part.blobs.news]);
+        parts.flatten().chain(&self.archive)
     }
 
     fn json(&self) -> String {

@@ -1,9 +1,11 @@
 //! Restores backups without a running cluster: a whole region into the data folder of a node ([`region`]; start there),
-//! or a tenant into a temporary folder, to read its records ([`scratch`]).
+//! or a tenant into a temporary folder, to read its records ([`scratch`]). The bytes of recordings follow their rows
+//! ([`buckets`]).
 //!
 //! Everything is compared with the hashes that were noted when the backup was written. Needs the private key of a
 //! recipient, which no node has, or the keys of single files that its holder has handed over.
 
+pub mod buckets;
 mod control;
 mod group;
 mod latest;

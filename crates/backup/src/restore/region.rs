@@ -3,6 +3,7 @@
 //! Each region is restored from its own backups. One node starts as if only it had kept its disk, and its control plane
 //! begins a new timeline (the history from this restore on). Other regions' restored nodes rejoin with their data.
 
+use super::buckets::Tally;
 use super::control::Plane;
 use super::latest::Latest;
 use super::{Progress, Source};
@@ -48,6 +49,9 @@ pub struct Restored {
     pub notes: Vec<String>,
     /// Whether the private key of the backups was on the node, instead of a handover.
     pub had_private_key: bool,
+    /// The outcome for the bytes of recordings, which `notes` describes too.
+    #[serde(skip)]
+    pub blobs: Tally,
 }
 
 /// The storage that a region is restored into.
@@ -117,7 +121,7 @@ pub fn rebuild(
     let (number, moment_ms) = (chain.last.number, source.at_ms.unwrap_or(chain.last.moment_ms));
     let last_timeline = latest.manifest.timeline;
     let incarnation = incarnation + 1;
-    Ok(Restored { number, moment_ms, incarnation, full_ms, last_timeline, restore, notes, had_private_key: false })
+    Ok(Restored { number, moment_ms, incarnation, full_ms, last_timeline, restore, notes, ..Restored::default() })
 }
 
 /// Returns the id of a region, or an error if the two descriptions of the cluster distribute data differently.
@@ -184,6 +188,11 @@ fn notes(chain: &Chain, plane: &Plane, latest: &Latest, cluster: &Cluster, here:
             "Later backups are damaged: repeat the erasures and legal holds that were requested after {since}."
         ));
     }
+    let has_locks = control.table_details.values().any(|details| details.bucket.is_some_and(|bucket| bucket.has_lock));
+    if has_locks && latest.manifest.number > chain.last.number {
+        notes
+            .push("Recordings have the locks of that moment: repeat later holds and retentions of single ones.".into());
+    }
     if chain.archive.is_none() {
         notes.push("The backups have no archive: only events that the region's log still had can be searched.".into());
     }
@@ -231,6 +240,12 @@ pub fn lead(engine: &dyn Engine, groups: u16, node: NodeId, starts: bool) -> io:
 }
 
 impl Restored {
+    /// Adds the outcome of [`Buckets::restore`](super::buckets::Buckets::restore).
+    pub fn add_blobs(&mut self, blobs: Tally) {
+        self.notes.extend(blobs.notes());
+        self.blobs = blobs;
+    }
+
     /// Returns why the region's data does not belong to the cluster that has this control plane, if it does not.
     pub fn misfit(&self, control: &Control) -> Option<String> {
         let local = &self.restore;

@@ -1,6 +1,7 @@
 //! Restores into a temporary folder: a tenant, to read its records, or a region, for a test. The folder is encrypted
 //! with a key that only this process has, so that nothing readable is left on the disk.
 
+use super::buckets::Buckets;
 use super::region::{self, Restored, Target};
 use super::{Progress, Source};
 use crate::Chain;
@@ -49,6 +50,7 @@ impl Temporary {
 }
 
 /// Restores a region below a folder and removes it again. Without `cluster`, the description in the backups counts.
+/// The bytes of recordings are checked as they are read, and need no room.
 pub fn rehearse(
     source: &Source,
     chain: &Chain,
@@ -59,7 +61,11 @@ pub fn rehearse(
     let temporary = Temporary::new(below)?;
     let archive = Some(Arc::new(Archive::open_with(&temporary.folder.path().join("archive"), &temporary.files)?));
     let target = Target { engine: &temporary.engine, archive, cluster, entropy: &SystemEntropy, now_ms: 0 };
-    region::rebuild(source, chain, &target, progress)
+    let mut restored = region::rebuild(source, chain, &target, progress)?;
+    if let Some(buckets) = Buckets::find(source, chain, &temporary.engine)? {
+        restored.add_blobs(buckets.restore(None, progress)?);
+    }
+    Ok(restored)
 }
 
 /// Returns the description of the cluster at the moment. The control plane is restored below a folder for that.

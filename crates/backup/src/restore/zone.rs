@@ -12,6 +12,8 @@ use std::path::Path;
 
 /// The number of backups whose files are checked at once.
 const AT_ONCE: usize = 128;
+/// The time after its upload from which a recording without a file is a failure, and no longer on its way.
+const COPY_MS_MAX: u64 = DAY_MS;
 
 /// Runs one test restore in a temporary folder under `below`, and stores the report beside the backups.
 ///
@@ -34,7 +36,11 @@ fn restore(source: &Source, below: &Path, key: &SigningKey, clock: &dyn Clock) -
     }
     ensure!(damage.is_empty(), damage.join("; "));
     let (began, chain) = (clock.monotonic(), source.chain()?);
-    scratch::rehearse(source, &chain, None, below, &|_| {})?;
+    let began_ms = clock.wall_ms();
+    let blobs = scratch::rehearse(source, &chain, None, below, &|_| {})?.blobs;
+    let is_overdue = blobs.missing_since_ms.is_some_and(|since_ms| since_ms + COPY_MS_MAX < began_ms);
+    ensure!(blobs.damaged.count == 0 && !is_overdue, blobs.notes().join(" "));
+    let files = files + blobs.intact;
     let restore_ms = clock.monotonic().saturating_sub(began).as_millis() as u64;
     Ok(Outcome::Restored { number: chain.last.number, manifest_blake3: chain.last.digest(), files, restore_ms })
 }

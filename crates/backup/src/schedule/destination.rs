@@ -4,6 +4,10 @@ use crate::store::Lock;
 use crate::{Access, Catalog, Credentials, Encrypt, Recipients, Store};
 use anyhow::{Context as _, bail};
 use audit::bia::Bia;
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::future::join;
+use futures::stream::BoxStream;
 use keyring::VerifyingKey;
 use model::TenantId;
 use model::address::Host;
@@ -16,10 +20,12 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 
 /// The business impact analysis that comes with Holdfast.
 pub const CONTINUITY: &str = include_str!("../../../../cluster/bia.toml");
+/// The number of frames that wait for a thread that writes them. Their source waits while there are more.
+const FRAMES_AHEAD: usize = 2;
 
 /// Backups of the region. The settings must be the same on all nodes of a region, since any of them may write.
 #[derive(Clone, Debug, Deserialize)]
@@ -285,6 +291,29 @@ impl Destination {
             Some(_) => work(),
             None => tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?,
         }
+    }
+
+    /// Like [`Self::with`], for work that consumes a stream. The frames end early if this future is dropped.
+    pub(super) async fn with_frames(
+        self: &Arc<Self>,
+        node: &Node,
+        mut frames: BoxStream<'static, io::Result<Bytes>>,
+        work: impl FnOnce(Catalog, &mut dyn Iterator<Item = io::Result<Bytes>>) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
+        if self.simulated.is_some() {
+            let frames: Vec<io::Result<Bytes>> = frames.collect().await;
+            return self.with(node, move |all| work(all, &mut frames.into_iter())).await;
+        }
+        let (sender, mut receiver) = mpsc::channel(FRAMES_AHEAD);
+        let send = async move {
+            while let Some(frame) = frames.next().await {
+                if sender.send(frame).await.is_err() {
+                    break;
+                }
+            }
+        };
+        let write = self.with(node, move |all| work(all, &mut std::iter::from_fn(|| receiver.blocking_recv())));
+        join(send, write).await.1
     }
 }
 

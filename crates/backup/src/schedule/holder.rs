@@ -5,6 +5,7 @@
 
 use super::destination::Destination;
 use super::part::{Order, PartWriter, Segments, Source};
+use crate::manifest::Lists;
 use consensus::Group;
 use model::{GroupId, NodeId, PartitionId, VersionVector};
 use parking_lot::Mutex;
@@ -99,7 +100,31 @@ impl Call for Write {
     type Response = Option<Written>;
 }
 
-type Written = Result<Segments, Failure>;
+/// The result of a [`Write`]. The first two variants are encoded as a `Result` is. New variants go last.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Written {
+    Done(Segments),
+    Failed(Failure),
+    WithBlobs(Segments, Lists),
+}
+
+impl Written {
+    fn of(node: &Node, written: io::Result<Segments>) -> Self {
+        match written {
+            Ok(segments) if segments.blobs.is_empty() => Self::Done(segments),
+            Ok(segments) => Self::WithBlobs(segments.clone(), segments.blobs),
+            Err(error) => Self::Failed(Failure::of(node, &error)),
+        }
+    }
+
+    pub(super) fn into_result(self) -> io::Result<Segments> {
+        match self {
+            Self::Done(segments) => Ok(segments),
+            Self::Failed(failure) => Err(failure.into_error()),
+            Self::WithBlobs(segments, blobs) => Ok(Segments { blobs, ..segments }),
+        }
+    }
+}
 
 /// An error between nodes, with the kinds that the task tells apart.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -217,5 +242,5 @@ async fn write_on_order(
         PartWriter { node: &own, to: &destination, store: &*all.store, order: &order }.write(&source)
     };
     let written = to.with(&node, write).await;
-    done.send_replace(Some(written.map_err(|error| Failure::of(&node, &error))));
+    done.send_replace(Some(Written::of(&node, written)));
 }

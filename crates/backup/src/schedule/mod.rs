@@ -1,6 +1,8 @@
 //! Backups of a running region. Start with [`task`], which decides when one is due; [`mod@write`] writes it.
+//! The `copier` then stores the bytes of its recordings.
 
 pub mod audit_log;
+mod copier;
 pub mod destination;
 mod holder;
 pub mod part;
@@ -17,6 +19,7 @@ pub mod write;
 
 use destination::Destination;
 use holder::Holder;
+use recordings::Recordings;
 use replica::Node;
 use replica::call::Calls;
 use std::sync::atomic::AtomicBool;
@@ -27,6 +30,7 @@ pub struct Scheduler {
     node: Arc<Node>,
     to: Option<Arc<Destination>>,
     holder: Arc<Holder>,
+    recordings: Arc<Recordings>,
     /// Set once the node knows whether it has an archive. Until then, a full backup would lack it.
     pub events: OnceLock<Option<Events>>,
 }
@@ -37,9 +41,9 @@ impl Scheduler {
         self.to.as_ref().filter(|_| self.events.get().is_some())
     }
 
-    pub fn new(node: Arc<Node>, to: Option<Arc<Destination>>) -> Self {
+    pub fn new(node: Arc<Node>, to: Option<Arc<Destination>>, recordings: Arc<Recordings>) -> Self {
         let holder = Arc::new(Holder::new(Arc::clone(&node), to.clone()));
-        Self { node, to, holder, events: Default::default() }
+        Self { node, to, holder, recordings, events: Default::default() }
     }
 
     /// Registers the handlers by which this node writes parts of another node's backups.

@@ -4,7 +4,8 @@
 //! A group that this node does not hold has an empty state, which is never written. Runs on a thread for blocking work.
 
 use super::destination::Destination;
-use crate::manifest::{Part, Partition, State};
+use crate::blob::list::ListWriter;
+use crate::manifest::{Lists, Part, Partition, State};
 use crate::segment::Segment;
 use crate::{SegmentWriter, Store};
 use machine::control::erasure::Subject;
@@ -18,8 +19,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
-use storage::StateStore;
-use storage::batch::Update;
+use storage::batch::{Update, Write};
+use storage::{Keyspace, StateStore};
 
 pub const CONTROL: &str = "control";
 
@@ -99,11 +100,14 @@ pub(super) struct Segments {
     pub(super) news: Option<Segment>,
     /// Whether they have everything since the last backup.
     pub(super) continues: bool,
+    /// The lists travel apart, and only if there are any, because nodes of earlier versions do not know them.
+    #[serde(skip)]
+    pub(super) blobs: Lists,
 }
 
 impl Segments {
     pub(super) fn into_part(self, state: State) -> Part {
-        Part { whole: self.whole, news: self.news, state }
+        Part { whole: self.whole, news: self.news, state, blobs: self.blobs }
     }
 }
 
@@ -120,10 +124,10 @@ impl PartWriter<'_> {
     /// # Errors
     /// Has the kind `NotFound` if rows since the last backup are not kept any more: then only a full one is possible.
     pub(super) fn write(&self, source: &Source) -> io::Result<Segments> {
-        let (mut news, mut continues) = (None, true);
+        let (mut news, mut continues, mut blobs) = (None, true, Lists::default());
         if self.order.continues && moment_of(&source.before) != moment_of(&source.now) {
             match self.write_increment(source) {
-                Ok(segment) => news = Some(segment),
+                Ok((segment, list)) => (news, blobs.news) = (Some(segment), list),
                 // A full backup does without the increment. Only moments since the previous backup are then lost.
                 Err(error) if self.order.is_full && error.kind() == io::ErrorKind::NotFound => continues = false,
                 Err(error) => return Err(error),
@@ -131,22 +135,48 @@ impl PartWriter<'_> {
         }
         let mut whole = None;
         if self.order.is_full {
-            let mut out = self.create_segment(&format!("{}-whole", part_name(source.group)))?;
+            let name = format!("{}-whole", part_name(source.group));
+            let mut out = self.create_segment(&name)?;
             self.write_description(source, &mut out)?;
-            moment::whole(&*source.space, source.is_control(), |row| out.push(row))?;
+            blobs.whole = self.with_list(source, &name, keys::DATA, &mut out, |emit| {
+                moment::whole(&*source.space, source.is_control(), emit)
+            })?;
             whole = Some(out.finish()?);
         }
         check_held(self.node, source.group, source.deletions)?;
-        Ok(Segments { whole, news, continues })
+        Ok(Segments { whole, news, continues, blobs })
     }
 
     pub(super) fn create_segment(&self, name: &str) -> io::Result<SegmentWriter> {
+        SegmentWriter::create(self.store, self.file(name, "age"), &*self.to.cipher)
+    }
+
+    fn file(&self, name: &str, ending: &str) -> String {
         // Two nodes may write a backup of the same number for a moment. Only one manifest is stored, and it names the
         // files of its own attempt.
         let mut tag = [0; 4];
         self.node.world.entropy.fill(&mut tag);
-        let file = format!("{}-{name}-{}.age", self.order.prefix, hex::encode(tag));
-        SegmentWriter::create(self.store, file, &*self.to.cipher)
+        format!("{}-{name}-{}.{ending}", self.order.prefix, hex::encode(tag))
+    }
+
+    /// Writes the rows that `read` emits to `out`. Returns the list of the blobs in those of one keyspace.
+    fn with_list(
+        &self,
+        source: &Source,
+        name: &str,
+        listed: Keyspace,
+        out: &mut SegmentWriter,
+        read: impl FnOnce(&mut dyn FnMut(Write<'_>) -> io::Result<()>) -> io::Result<()>,
+    ) -> io::Result<Option<Segment>> {
+        let (control, file) = (self.node.control(), || self.file(name, "list"));
+        let mut list = ListWriter::new(self.store, &file);
+        read(&mut |row| {
+            if row.0 == listed && !source.is_control() {
+                list.push_row(&control, row)?;
+            }
+            out.push(row)
+        })?;
+        list.finish()
     }
 
     /// Adds the cluster's description to the control plane's part, for those who restore without the cluster.
@@ -158,20 +188,23 @@ impl PartWriter<'_> {
     }
 
     /// Writes the changes since the last backup. If an object of the control plane has changed, all are written.
-    fn write_increment(&self, source: &Source) -> io::Result<Segment> {
+    /// Also returns the list of their blobs.
+    fn write_increment(&self, source: &Source) -> io::Result<(Segment, Option<Segment>)> {
         let (before, now) = (moment_of(&source.before), moment_of(&source.now));
         let mut out = self.create_segment(&part_name(source.group))?;
         if source.before.objects != source.now.objects {
             self.write_description(source, &mut out)?;
             rebuild::objects(&*source.space, |row| out.push(row))?;
         }
-        moment::news(&*source.space, (&before, &now), self.node.region.origin(), |row| out.push(row))?;
+        let list = self.with_list(source, &part_name(source.group), keys::CHANGE, &mut out, |emit| {
+            moment::news(&*source.space, (&before, &now), self.node.region.origin(), emit)
+        })?;
         if source.is_control() {
             undo::news(&*source.space, before.audit_size..now.audit_size, |row| out.push(row))?;
         } else {
             self.write_fences(source, &mut out)?;
         }
-        out.finish()
+        Ok((out.finish()?, list))
     }
 
     /// Adds the erasure fences that the control plane does not know of yet. They separate erased records from new ones.

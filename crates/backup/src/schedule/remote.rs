@@ -76,7 +76,7 @@ impl Remote {
         let (request, mut misses) = (Write { group: self.group, ticket: self.ticket, order }, 0);
         loop {
             match node.call(self.holder, &request).await {
-                Ok(Some(written)) => return written.map_err(Failure::into_error),
+                Ok(Some(written)) => return written.into_result(),
                 Ok(None) => misses = 0,
                 Err(error) if misses >= MISSES_MAX || matches!(error, LinkError::Refused(_)) => {
                     return Err(self.lost(node, &error));

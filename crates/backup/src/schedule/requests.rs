@@ -1,11 +1,11 @@
 //! The state of backups, and requests for one.
 
 use super::plan::Plan;
-use super::status::{Requested, Status};
+use super::status::{BlobStatus, Requested, Status};
 use super::{Scheduler, upkeep};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{BackupClass, Backups, LastBackup, Who};
+use api::types::{BackupClass, Backups, LastBackup, RecordingBackups, Who};
 use identity::Action;
 use machine::draft::AuditDraft;
 use model::TenantId;
@@ -61,6 +61,9 @@ impl Scheduler {
             failed_ms: failed.as_ref().map(|(at_ms, _)| *at_ms),
             failed: failed.map(|(_, reason)| reason),
             requested_ms: None,
+            recordings: BlobStatus::of(&self.node).map(|BlobStatus { through, missing, purged, failure }| {
+                RecordingBackups { through, missing, purged, failed: failure }
+            }),
         })
     }
 

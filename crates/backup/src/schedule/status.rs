@@ -17,6 +17,8 @@ use transport::Service;
 
 /// The row with the [`Status`].
 pub(super) const ROW: &[u8] = b"s";
+/// The row with the [`BlobStatus`].
+pub(super) const BLOBS_ROW: &[u8] = b"b";
 /// The request of another node for the [`Status`].
 const REQUEST: &str = "backups";
 const RESPONSE_WAIT: Duration = Duration::from_secs(1);
@@ -52,6 +54,26 @@ impl Status {
     pub(super) fn after(manifest: &Manifest) -> Self {
         let Manifest { number, moment_ms, full_ms, .. } = *manifest;
         Self { number, moment_ms, full_ms, size_bytes: manifest.size_bytes(), failed: None }
+    }
+}
+
+/// The progress of copying the blobs that the last full backup and its increments name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlobStatus {
+    /// The number of the backup up to which each blob is stored, or counted below.
+    pub through: u64,
+    /// The number of blobs that could not be copied, and are tried again.
+    pub missing: u64,
+    /// The number of blobs that were purged before they could be copied.
+    pub purged: u64,
+    /// The last reason why something was not copied.
+    pub failure: Option<String>,
+}
+
+impl BlobStatus {
+    /// Returns the status of this node's region; `None` until a backup has a bucket.
+    pub fn of(node: &Node) -> Option<Self> {
+        decode(&node.home().machine.task_rows(TASK, BLOBS_ROW).ok()?.first()?.1).ok()
     }
 }
 

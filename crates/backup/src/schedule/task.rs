@@ -4,11 +4,12 @@
 //! believe they have the lease do no harm: only one manifest of each number is stored.
 
 use super::audit_log::{RECORD_ATTEMPTS, record};
+use super::copier::Copier;
 use super::destination::Destination;
 use super::holder::is_current;
 use super::plan::{self, Plan};
 use super::remote::{Remote, without_leader};
-use super::status::{self, Requested, Status, TASK};
+use super::status::{self, BlobStatus, Requested, Status, TASK};
 use super::write::{self, BackupWriter, Delta};
 use super::{Scheduler, recipient, rehearsals, upkeep};
 use crate::{Catalog, Manifest, ManifestError};
@@ -84,27 +85,44 @@ impl LeasedTask for BackupTask {
         Some(&world.background)
     }
 
-    async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
+    async fn work(&self, lease: LeaseHandle) -> LeaseLost {
         let node = Arc::clone(&lease.node);
-        let status = Status::of(&node).unwrap_or_default();
-        let mut progress = Progress { covered_ms: node.world.clock.wall_ms(), status, ..Progress::default() };
-        loop {
-            let before = progress.status.clone();
-            if self.topic.events.get().is_some() {
-                self.tick(&node, &mut progress).await;
-            }
-            if progress.status != before {
-                let row = (status::ROW.to_vec(), Some(encode(&progress.status)));
-                if lease.report(vec![row], Vec::new()).await.is_err() {
-                    return LeaseLost;
-                }
-            }
-            let _ = tokio::time::timeout(node.world.until_beat(POLL_INTERVAL), self.to.requested.notified()).await;
+        let copier = Copier::new(&node, &self.to, &self.topic.recordings.copies);
+        tokio::select! {
+            biased;
+            lost = self.run(lease, &copier) => lost,
+            never = copier.run() => match never {},
         }
     }
 }
 
 impl BackupTask {
+    async fn run(&self, mut lease: LeaseHandle, copier: &Copier<'_>) -> LeaseLost {
+        let node = Arc::clone(&lease.node);
+        let (status, mut blobs) = (Status::of(&node).unwrap_or_default(), BlobStatus::of(&node));
+        let mut progress = Progress { covered_ms: node.world.clock.wall_ms(), status, ..Progress::default() };
+        loop {
+            let (before, mut rows) = (progress.status.clone(), Vec::new());
+            if self.topic.events.get().is_some() {
+                self.tick(&node, &mut progress).await;
+            }
+            if progress.status != before {
+                rows.push((status::ROW.to_vec(), Some(encode(&progress.status))));
+            }
+            if let Some((_, Some(last))) = &progress.last {
+                copier.observe(last);
+            }
+            if let Some(now) = copier.status().filter(|now| blobs.as_ref() != Some(now)) {
+                rows.push((status::BLOBS_ROW.to_vec(), Some(encode(&now))));
+                blobs = Some(now);
+            }
+            if !rows.is_empty() && lease.report(rows, Vec::new()).await.is_err() {
+                return LeaseLost;
+            }
+            let _ = tokio::time::timeout(node.world.until_beat(POLL_INTERVAL), self.to.requested.notified()).await;
+        }
+    }
+
     /// Makes a backup if one is due, and records its outcome.
     async fn tick(&self, node: &Arc<Node>, progress: &mut Progress) {
         let (plan, now_ms) = (Plan::of(node, &self.to.bia), node.world.clock.wall_ms());

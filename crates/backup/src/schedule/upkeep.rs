@@ -3,7 +3,10 @@
 use super::destination::Destination;
 use super::plan;
 use super::status::Status;
+use crate::blob::file::{Folder, Tag};
+use crate::blob::inventory;
 use crate::store::Lock;
+use crate::{Catalog, ManifestError};
 use async_trait::async_trait;
 use model::codec::{decode, encode};
 use replica::Node;
@@ -43,7 +46,7 @@ impl LeasedTask for Upkeep {
     }
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
-        let (node, mut last_round) = (Arc::clone(&lease.node), (0, 0));
+        let (node, mut last_round, mut cleared) = (Arc::clone(&lease.node), (0, 0), 0);
         loop {
             tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
             let (status, now_ms) = (Status::of(&node).unwrap_or_default(), node.world.clock.wall_ms());
@@ -63,6 +66,29 @@ impl LeasedTask for Upkeep {
                 Ok(files) => tracing::info!(files, "expired backups were removed"),
                 Err(error) => tracing::warn!(%error, "expired backups were not removed"),
             }
+            // Also if they were not: the credentials may permit the removal of recordings alone.
+            let tag = Tag::of(&self.0.config.recipients);
+            let remove = move |all: Catalog| remove_blobs(&all, keep_ms, cleared, tag).map_err(io::Error::other);
+            match self.0.with(&node, remove).await {
+                Ok(first) => cleared = first,
+                Err(error) => tracing::warn!(%error, "the recordings of expired backups were not removed"),
+            }
         }
     }
+}
+
+/// Removes the blobs that only expired backups name. Returns the first backup that is kept. Reading all lists takes
+/// long, so nothing is done while that is the one for which the store was `cleared` before.
+fn remove_blobs(catalog: &Catalog, keep_ms: u64, cleared: u64, tag: Tag) -> Result<u64, ManifestError> {
+    if Folder(catalog).is_empty()? {
+        return Ok(cleared);
+    }
+    let Some(numbers) = catalog.numbers(0)? else { return Ok(cleared) };
+    let first = catalog.first_needed(&numbers, keep_ms)?;
+    if first != cleared
+        && let files @ 1.. = inventory::remove_unneeded(catalog, first, tag)?
+    {
+        tracing::info!(files, "the recordings of expired backups were removed");
+    }
+    Ok(first)
 }

@@ -8,6 +8,7 @@ use super::destination::Destination;
 use super::holder::{Look, Positions};
 use super::part::{CONTROL, Order, PartWriter, Segments, Source, delayed, moment_of, part_name};
 use super::remote::Remote;
+use crate::blob::file::Tag;
 use crate::manifest::{Manifest, Part, State, VERSION};
 use crate::segment::Segment;
 use crate::{Catalog, Store};
@@ -144,7 +145,10 @@ impl BackupWriter {
             manifest.continues &= segments.continues;
             manifest.parts.insert(part_name(group), segments.into_part(states[&group].0.clone()));
         }
-        Ok(Manifest { archive, ..manifest })
+        let has_blobs = manifest.parts.values().any(|part| !part.blobs.is_empty())
+            || self.node.control().table_details.values().any(|details| details.bucket.is_some());
+        let recipients = has_blobs.then(|| Tag::of(&self.to.config.recipients).into());
+        Ok(Manifest { archive, recipients, ..manifest })
     }
 
     /// Returns the manifest without its parts.
@@ -170,6 +174,7 @@ impl BackupWriter {
             keep_days: if is_complete { self.to.config.keep_days } else { 0 },
             archive: None,
             moved: BTreeMap::new(),
+            recipients: None,
         }
     }
 

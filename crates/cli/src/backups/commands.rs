@@ -1,15 +1,17 @@
 //! `holdfast backups`: shows the schedule of backups, and creates, lists, verifies, describes and tests them.
 
-use super::options::{Backups, Opening, age, bar};
+use super::options::{Backups, Opening, advance, age, bar};
 use super::zone;
 use crate::connection::{Remote, Response};
 use crate::terminal::show::{self, cells, plain, span, time};
 use anyhow::{Context as _, Result, bail, ensure};
-use api::types::LastBackup;
+use api::types::{LastBackup, RecordingBackups};
+use backup::blob::inventory;
 use backup::restore::scratch;
 use backup::{Catalog, Manifest, ManifestError};
 use clap::Subcommand;
 use serde_json::json;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 use tokio::task::block_in_place;
 
@@ -115,7 +117,21 @@ async fn status(remote: &Remote, explain: bool) -> Result<()> {
         None => println!("there is no backup yet"),
         Some(last) => println!("last backup: {} at {}, {} bytes", last.number, time(last.moment_ms), last.bytes),
     }
+    if let Some(recordings) = &found.recordings {
+        println!("recordings are copied up to backup {}", recordings.through);
+        warnings(recordings).iter().for_each(|warning| println!("warning: {warning}"));
+    }
     found.failed.map_or(Ok(()), |reason| bail!("the latest attempt failed: {reason}"))
+}
+
+/// Describes the recordings that the backups lack.
+fn warnings(RecordingBackups { missing, purged, failed, .. }: &RecordingBackups) -> Vec<String> {
+    let all = [
+        (*missing > 0).then(|| format!("files of recordings that are missing, and are tried again: {missing}")),
+        (*purged > 0).then(|| format!("files of recordings that were deleted before they were copied: {purged}")),
+        failed.as_ref().map(|reason| format!("the last failure to copy recordings: {}", plain(reason))),
+    ];
+    all.into_iter().flatten().collect()
 }
 
 async fn create(remote: &Remote, is_full: bool) -> Result<()> {
@@ -129,6 +145,8 @@ async fn create(remote: &Remote, is_full: bool) -> Result<()> {
         None => before.last.as_ref().is_none_or(|earlier| last.number > earlier.number),
     };
     let made = async {
+        // The first backup that covers the request, and its number. Its recordings are copied after it.
+        let mut made = None;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let mut response = client.get("/v1/backups").await?;
@@ -137,8 +155,13 @@ async fn create(remote: &Remote, is_full: bool) -> Result<()> {
             if let Some(reason) = found.failed.filter(|_| found.failed_ms != before.failed_ms) {
                 bail!("the backup failed, and will be retried: {reason}");
             }
-            if found.last.as_ref().is_some_and(is_new) {
-                return Ok(Response(response.0["last"].take()));
+            if let Some(last) = found.last.as_ref().filter(|last| made.is_none() && is_new(last)) {
+                made = Some((Response(response.0["last"].take()), last.number));
+            }
+            let through = found.recordings.as_ref().map_or(u64::MAX, |recordings| recordings.through);
+            if let Some((last, _)) = made.take_if(|(_, number)| *number <= through) {
+                found.recordings.iter().flat_map(warnings).for_each(|warning| eprintln!("warning: {warning}"));
+                return Ok(last);
             }
         }
     };
@@ -191,12 +214,29 @@ fn list(catalog: &Catalog, as_json: bool) -> Result<()> {
         eprintln!("{} has no backup of {}/{}", catalog.store.location(), catalog.cluster, catalog.region);
     }
     faults.iter().take(FAULTS_SHOWN).for_each(|fault| eprintln!("{fault}"));
+    if let Some(last) = manifests.last().filter(|last| faults.is_empty() && last.recipients.is_some()) {
+        warn_of_absent(catalog, last.full..=last.number)?;
+    }
     ensure!(
         faults.is_empty(),
         "damaged or missing backups: {}; each blocks the moments up to the next full one",
         faults.len()
     );
     Ok(())
+}
+
+/// Warns if the store lacks files of recordings that a full backup and its increments name. Returns whether it does.
+fn warn_of_absent(catalog: &Catalog, numbers: RangeInclusive<u64>) -> Result<bool> {
+    let count = inventory::count_absent(catalog, numbers.clone())?;
+    if count > 0 {
+        eprintln!(
+            "warning: files of recordings that backups {} to {} name, and that are missing: {count}; they are not \
+             copied yet, or were deleted before that: see `holdfast backups status`",
+            numbers.start(),
+            numbers.end()
+        );
+    }
+    Ok(count > 0)
 }
 
 fn describe(backups: &Backups, opening: &Opening) -> Result<()> {
@@ -213,14 +253,26 @@ fn verify(backups: &Backups, opening: &Opening) -> Result<()> {
     let catalog = source.as_ref().map_or_else(|| backups.catalog(), |source| Ok(source.catalog.clone()))?;
     let chain = catalog.chain(source.as_ref().map_or(backups.at, |source| source.at_ms))?;
     let bar = bar("checking", chain.size_bytes())?;
+    let (number, progress) = (chain.last.number, |size_bytes| advance(&bar, size_bytes));
     let result = match &source {
-        Some(source) => scratch::rehearse(source, &chain, None, opening.scratch(), &|size_bytes| bar.inc(size_bytes))
-            .map(|_| ", and what comes out is what was backed up"),
-        None => backup::restore::check(&catalog, &chain, &|size_bytes| bar.inc(size_bytes))
-            .map(|()| "; only a restore with --identity proves that they open"),
+        Some(source) => {
+            scratch::rehearse(source, &chain, None, opening.scratch(), &progress).map(|done| Some(done.blobs))
+        }
+        None => backup::restore::check(&catalog, &chain, &progress).map(|()| None),
     };
     bar.finish_and_clear();
-    println!("backup {}: all files are there and as they were written{}", chain.last.number, result?);
+    let outcome = match result? {
+        Some(blobs) => {
+            let faults = blobs.notes();
+            ensure!(faults.is_empty(), "backup {number}: the records can be restored. {}", plain(&faults.join(" ")));
+            "all files are there and as they were written, and what comes out is what was backed up"
+        }
+        None if chain.last.recipients.is_some() && warn_of_absent(&catalog, chain.links[0].number..=number)? => {
+            "the files of the records are as they were written; --identity shows whether a restore lacks recordings"
+        }
+        None => "all files are there and as they were written; only a restore with --identity proves that they open",
+    };
+    println!("backup {number}: {outcome}");
     println!("{}", age(&chain.last));
     Ok(())
 }

@@ -81,6 +81,12 @@ pub fn bar(label: &'static str, size_bytes: u64) -> Result<ProgressBar> {
     Ok(ProgressBar::new(size_bytes).with_style(style).with_prefix(label))
 }
 
+/// Advances a bar. It grows with the bytes of recordings, which are not known beforehand.
+pub fn advance(bar: &ProgressBar, size_bytes: u64) {
+    bar.inc(size_bytes);
+    bar.set_length(bar.position().max(bar.length().unwrap_or(0)));
+}
+
 /// Formats the age of a backup. It is the only sign that later backups were removed from the location.
 pub fn age(of: &backup::Manifest) -> String {
     format!("it is of {}, {} ago", backup::time(of.moment_ms), show::span(show::now_ms().saturating_sub(of.moment_ms)))

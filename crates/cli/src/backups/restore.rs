@@ -1,6 +1,6 @@
 //! `holdfast restore`: restores a region, or tables beside the live ones, and hands keys over for a restore.
 
-use super::options::{Backups, Handover, Opening, STRICT_MODE, bar};
+use super::options::{Backups, Handover, Opening, STRICT_MODE, advance, bar};
 use super::tables;
 use crate::connection::{Client, Remote};
 use crate::data::name::TableName;
@@ -132,7 +132,7 @@ fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool) -> Result
         Job { source: &source, chain: &chain, config: &config, cluster: &cluster, has_private_key },
         bar("restoring", chain.size_bytes())?,
     );
-    let progress = |size_bytes| bar.inc(size_bytes);
+    let progress = |size_bytes| advance(&bar, size_bytes);
     let restored = if dry_run { job.rehearse(opening.scratch(), &progress) } else { job.run(&progress) };
     bar.finish_and_clear();
     let (restored, region) = (restored?, format!("{}/{}", cluster.name, source.catalog.region));
@@ -140,6 +140,9 @@ fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool) -> Result
     match dry_run {
         true => println!("{region} would be as it was at {moment}, from backups {first} to {}.", restored.number),
         false => println!("{}: {region} is as it was at {moment}.", config.data.display()),
+    }
+    if restored.blobs.intact > 0 {
+        println!("Files of recordings that match their hashes: {}.", restored.blobs.intact);
     }
     restored.notes.iter().for_each(|note| println!("{}", plain(note)));
     let (own, this) = cluster.node_named(&config.node).context("the configuration was checked")?;
@@ -177,7 +180,7 @@ fn hand_over(backups: &Backups, opening: &Opening, recipient: &str, out: &Path) 
     let chain = source.chain()?;
     let bar = bar("testing", chain.size_bytes())?;
     // The test restore also collects the key of each file that it opens; `identities.hand_over` exports those.
-    let restored = scratch::rehearse(&source, &chain, None, opening.scratch(), &|size_bytes| bar.inc(size_bytes));
+    let restored = scratch::rehearse(&source, &chain, None, opening.scratch(), &|size_bytes| advance(&bar, size_bytes));
     bar.finish_and_clear();
     let restored = restored?;
     restored.notes.iter().for_each(|note| println!("{}", plain(note)));

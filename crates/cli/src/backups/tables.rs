@@ -23,6 +23,7 @@ const BATCH_RECORDS: usize = 100;
 /// The size in bytes at which a transaction's JSON is full. It leaves room in the request for one more field.
 const BATCH_BYTES: usize = 256 * 1024;
 const CONCURRENCY: usize = 8;
+const BUCKET: &str = "it is a bucket, and recordings are restored only with their region, by `holdfast restore region`";
 
 /// The time of the last erasure of each record key, in Unix milliseconds.
 type Erased = BTreeMap<String, u64>;
@@ -75,10 +76,17 @@ pub(super) async fn restore(
 
 fn select_tables<'a>(scratch: &'a Scratch, names: &[String]) -> Result<Vec<&'a Table>> {
     let tenant = &scratch.tenant;
+    let tables = || tenant.tables.iter().filter(|table| !table.is_bucket());
     if names.is_empty() {
-        return Ok(tenant.tables.iter().collect());
+        for bucket in tenant.tables.iter().filter(|table| table.is_bucket()) {
+            eprintln!("holdfast: {}/{} is left out: {BUCKET}", tenant.name, bucket.name);
+        }
+        return Ok(tables().collect());
     }
-    let known = || tenant.tables.iter().map(|table| table.name.as_str()).collect::<Vec<_>>().join(", ");
+    if let Some(bucket) = names.iter().find(|name| tenant.bucket(name).is_some()) {
+        bail!("{}/{bucket}: {BUCKET}", tenant.name);
+    }
+    let known = || tables().map(|table| table.name.as_str()).collect::<Vec<_>>().join(", ");
     let find = |name: &String| {
         tenant
             .table(name)

@@ -2,11 +2,13 @@
 
 use super::files::remove;
 use super::label::Label;
+use super::s3_server::open_blobs;
 use crate::config::Config;
 use crate::keys::data_keys;
 use anyhow::{Context as _, bail, ensure};
 use archive::Archive;
 use backup::Chain;
+use backup::restore::buckets::Buckets;
 use backup::restore::region::{self, Restored, Target};
 use backup::restore::{Progress, Source, scratch};
 use backup::schedule::audit_log::record;
@@ -31,6 +33,8 @@ pub(crate) const UNFINISHED: &str = "restoring";
 const DONE: &str = "restored.json";
 /// Marks a restored folder whose node has started, and has not audited the restore yet.
 pub(crate) const STARTED: &str = "started";
+const NO_ROOT_KEY: &str = "the backups have recordings, which only a node with a root key keeps: set keys.root, empty \
+    the data folder, and restore again";
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Returns the description of a folder's restore, until it has been audited.
@@ -127,7 +131,11 @@ impl Job<'_> {
         let (archive, now_ms) = (archive.transpose()?.map(Arc::new), SystemClock::new().wall_ms());
         let target = Target { engine: &engine, archive, cluster: Some(cluster), entropy: &SystemEntropy, now_ms };
         let restored = region::rebuild(source, chain, &target, progress)?;
-        let restored = Restored { had_private_key: has_private_key, ..restored };
+        let mut restored = Restored { had_private_key: has_private_key, ..restored };
+        if let Some(buckets) = Buckets::find(source, chain, &engine)? {
+            let disk = open_blobs(config, &files)?.context(NO_ROOT_KEY)?;
+            restored.add_blobs(buckets.restore(Some(&*disk), progress)?);
+        }
         // Empties the marker: the progress marks are removed next, so from here on an attempt cannot resume.
         fs::File::create(&marker)?.sync_all()?;
         let (_, member) = cluster.node_named(&config.node).context("the configuration was checked")?;
@@ -145,7 +153,8 @@ impl Job<'_> {
     }
 }
 
-/// Prepares an empty folder. Keeps the data groups of an interrupted restore of the same backups and moment.
+/// Prepares an empty folder. Keeps the data groups and recordings of an interrupted restore of the same backups and
+/// moment.
 fn clear(data: &Path, subject: &str) -> anyhow::Result<()> {
     super::files::make_private(data)?;
     let marker = data.join(UNFINISHED);

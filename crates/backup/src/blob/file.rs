@@ -1,0 +1,176 @@
+//! The file of a blob: its ciphertext as nodes store it, inside an age file.
+//!
+//! Its name ends with a tag of the recipients. A node cannot open a file, and so could not tell otherwise that it has
+//! to write a blob again for new ones.
+
+use crate::catalog::Catalog;
+use crate::cipher::{Decrypt, Encrypt};
+use crate::invalid;
+use crate::store::parallel_map;
+use blobs::BlobName;
+use blobs::format::{FRAME_BYTES, sealed_size};
+use bytes::Bytes;
+use recordings::row::{Blob, Row};
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::ops::RangeInclusive;
+
+/// A blob, with all that is needed to check its bytes. It says nothing about the recording.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Entry {
+    pub name: BlobName,
+    /// The size of the plaintext, in bytes.
+    pub size: u64,
+    /// The BLAKE3 hash of the ciphertext.
+    pub hash: [u8; 32],
+}
+
+impl Entry {
+    pub const fn new(name: BlobName, blob: &Blob) -> Self {
+        Self { name, size: blob.size, hash: blob.hash }
+    }
+
+    fn compare(&self, found: &blake3::Hasher) -> io::Result<()> {
+        if found.count() == sealed_size(self.size) && *found.finalize().as_bytes() == self.hash {
+            return Ok(());
+        }
+        Err(invalid("it is damaged: its size or hash is another than in its row"))
+    }
+}
+
+/// Returns the blob of a row, unless it is being erased: such a one enters no backup, and leaves none.
+pub(crate) fn kept_blob(row: &Row) -> Option<(blobs::Id, &Blob)> {
+    row.blob().filter(|_| !matches!(row, Row::Erasing(..)))
+}
+
+/// A short digest of a set of recipients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Tag(u32);
+
+impl Tag {
+    pub fn of(recipients: &[String]) -> Self {
+        let sorted: BTreeSet<String> = recipients.iter().map(|one| one.trim().to_lowercase()).collect();
+        let hash = blake3::hash(Vec::from_iter(sorted).join("\n").as_bytes());
+        Self(u32::from_be_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes")))
+    }
+}
+
+impl From<u32> for Tag {
+    fn from(number: u32) -> Self {
+        Self(number)
+    }
+}
+
+impl From<Tag> for u32 {
+    fn from(tag: Tag) -> Self {
+        tag.0
+    }
+}
+
+/// The files in a store, each as its blob and its recipients.
+#[derive(Debug, Default)]
+pub struct Listing(pub BTreeSet<(BlobName, Tag)>);
+
+impl Listing {
+    /// Returns the recipients for which a blob is stored.
+    pub fn tags(&self, name: BlobName) -> impl Iterator<Item = Tag> {
+        self.0.range((name, Tag(0))..=(name, Tag(u32::MAX))).map(|(_, tag)| *tag)
+    }
+}
+
+/// The files of one region's blobs.
+#[derive(Clone, Copy)]
+pub struct Folder<'a>(pub &'a Catalog);
+
+impl Folder<'_> {
+    /// The names of regions have no dots, so this is no region's folder.
+    fn path(self) -> String {
+        format!("{}/{}.recordings", self.0.cluster, self.0.region)
+    }
+
+    pub fn file(self, name: BlobName, tag: Tag) -> String {
+        format!("{}/{:02x}/{name}.{:08x}.age", self.path(), name.slot(), tag.0)
+    }
+
+    fn parse(self, file: &str) -> Option<(BlobName, Tag)> {
+        let (name, tag) = file.rsplit('/').next()?.strip_suffix(".age")?.split_once('.')?;
+        let (name, tag) = (BlobName::parse(name)?, Tag(u32::from_str_radix(tag, 16).ok()?));
+        (self.file(name, tag) == file).then_some((name, tag))
+    }
+
+    pub fn is_empty(self) -> io::Result<bool> {
+        Ok(self.0.store.list(&self.path(), "")?.names.is_empty())
+    }
+
+    pub fn has(self, name: BlobName, tag: Tag) -> io::Result<bool> {
+        match self.0.store.open(&self.file(name, tag), None) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            opened => opened.map(|_| true),
+        }
+    }
+
+    /// Lists the files of some slots. Files of other names are ignored.
+    pub fn list(self, slots: RangeInclusive<u8>) -> io::Result<Listing> {
+        let (slots, mut all) = (Vec::from_iter(slots), Listing::default());
+        for found in parallel_map(&*self.0.store, &slots, |slot| self.list_slot(*slot)) {
+            all.0.extend(found?);
+        }
+        Ok(all)
+    }
+
+    fn list_slot(self, slot: u8) -> io::Result<Vec<(BlobName, Tag)>> {
+        let (folder, mut after, mut found) = (format!("{}/{slot:02x}", self.path()), String::new(), Vec::new());
+        loop {
+            let mut page = self.0.store.list(&folder, &after)?;
+            found.extend(page.names.iter().filter_map(|file| self.parse(file)));
+            let Some(last) = page.names.pop().filter(|_| page.has_more) else { return Ok(found) };
+            after = last;
+        }
+    }
+
+    /// Stores a blob, if the frames are its ciphertext. It is no error if another node was first.
+    pub fn write(
+        self,
+        entry: &Entry,
+        (tag, cipher): (Tag, &dyn Encrypt),
+        frames: &mut dyn Iterator<Item = io::Result<Bytes>>,
+    ) -> io::Result<()> {
+        let mut out = cipher.encrypt(self.0.store.create(&self.file(entry.name, tag))?)?;
+        let mut hasher = blake3::Hasher::new();
+        for frame in frames {
+            let frame = frame?;
+            hasher.update(&frame);
+            out.write_all(&frame)?;
+        }
+        entry.compare(&hasher)?;
+        match out.commit() {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+            committed => committed,
+        }
+    }
+
+    /// Passes the ciphertext in a version of a file to `take`, in frames. They must not be trusted unless it succeeds.
+    ///
+    /// # Errors
+    /// A file for other recipients counts as [damage](crate::segment::is_damage).
+    pub fn read(
+        self,
+        entry: &Entry,
+        (file, version): (&str, Option<&str>),
+        cipher: &dyn Decrypt,
+        mut take: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let content = match cipher.decrypt(self.0.store.open(file, version)?) {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => return Err(invalid(error)),
+            content => content?,
+        };
+        let mut content = content.take(sealed_size(entry.size) + 1);
+        let (mut hasher, mut frame) = (blake3::Hasher::new(), Vec::new());
+        while content.by_ref().take(FRAME_BYTES as u64).read_to_end(&mut frame)? > 0 {
+            hasher.update(&frame);
+            take(&frame)?;
+            frame.clear();
+        }
+        entry.compare(&hasher)
+    }
+}

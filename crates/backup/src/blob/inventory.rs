@@ -1,0 +1,136 @@
+//! Compares the blobs that backups name with the files in the store: finds the absent ones, and removes the others.
+//!
+//! Neither may fit into memory, so the work is done in passes, each for some slots.
+
+use super::file::{Entry, Folder, Tag};
+use super::list;
+use crate::catalog::Catalog;
+use crate::manifest::{Manifest, ManifestError};
+use crate::segment::{self, Segment};
+use blobs::BlobName;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+/// The number of blobs in a pass, as far as the last full backup tells.
+const PASS_BLOBS: u64 = 500_000;
+/// The number of lists that are fetched together, and of files that are removed together.
+const AT_ONCE: usize = 256;
+
+/// The result of reading lists.
+#[derive(Debug, Default)]
+pub struct Walk {
+    /// The recipients of the backups.
+    pub tags: BTreeSet<Tag>,
+    /// The first manifest or list that is damaged. Its blobs are not known.
+    pub damage: Option<ManifestError>,
+}
+
+impl Walk {
+    fn note(&mut self, error: ManifestError) -> Result<(), ManifestError> {
+        if !error.is_damage() {
+            return Err(error);
+        }
+        self.damage.get_or_insert(error);
+        Ok(())
+    }
+
+    fn read(&mut self, all: &Catalog, lists: &[Segment], each: &mut impl FnMut(Entry)) -> Result<(), ManifestError> {
+        let lists: Vec<&Segment> = lists.iter().collect();
+        for (one, file) in lists.iter().zip(segment::fetch(&*all.store, &lists)) {
+            if let Err(error) = file.and_then(|file| list::read(file, one, each)) {
+                self.note(error.into())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Passes the blobs that backups name to `each`, some of them repeatedly. Leaves whole states out if `is_news_only`.
+pub fn walk(
+    catalog: &Catalog,
+    numbers: RangeInclusive<u64>,
+    is_news_only: bool,
+    mut each: impl FnMut(Entry),
+) -> Result<Walk, ManifestError> {
+    let (mut walk, mut lists) = (Walk::default(), Vec::new());
+    for (_, manifest) in catalog.manifests(numbers) {
+        match manifest {
+            Ok(manifest) => {
+                walk.tags.extend(manifest.recipients.map(Tag::from));
+                for part in manifest.parts.into_values() {
+                    lists.extend(part.blobs.whole.filter(|_| !is_news_only).into_iter().chain(part.blobs.news));
+                }
+            }
+            Err(error) => walk.note(error)?,
+        }
+        if lists.len() >= AT_ONCE {
+            walk.read(catalog, &std::mem::take(&mut lists), &mut each)?;
+        }
+    }
+    walk.read(catalog, &lists, &mut each)?;
+    Ok(walk)
+}
+
+/// Returns the slots of each pass over the blobs of a full backup and its increments.
+pub fn passes(full: &Manifest) -> Vec<RangeInclusive<u8>> {
+    let count: u64 = full.parts.values().filter_map(|part| part.blobs.whole.as_ref()).map(|list| list.rows).sum();
+    let slots = Vec::from_iter(0..=u8::MAX);
+    let width = (256 * PASS_BLOBS / count.max(1)).clamp(1, 256) as usize;
+    slots.chunks(width).map(|slots| slots[0]..=slots[slots.len() - 1]).collect()
+}
+
+/// Returns the blobs of some slots that backups name, and that have no file for `tag`, or without one for anybody.
+pub fn absent(
+    catalog: &Catalog,
+    numbers: RangeInclusive<u64>,
+    slots: RangeInclusive<u8>,
+    tag: Option<Tag>,
+) -> Result<(BTreeMap<BlobName, Entry>, Walk), ManifestError> {
+    let (stored, mut absent) = (Folder(catalog).list(slots.clone())?, BTreeMap::new());
+    let walk = walk(catalog, numbers, false, |entry| {
+        let fits = |found: Tag| tag.is_none_or(|tag| tag == found);
+        if slots.contains(&entry.name.slot()) && !stored.tags(entry.name).any(fits) {
+            absent.insert(entry.name, entry);
+        }
+    })?;
+    Ok((absent, walk))
+}
+
+/// Returns the number of blobs that a full backup and those after it name, and that have no file.
+pub fn count_absent(catalog: &Catalog, numbers: RangeInclusive<u64>) -> Result<usize, ManifestError> {
+    let mut count = 0;
+    for slots in passes(&catalog.manifest(*numbers.start())?) {
+        let (absent, walk) = absent(catalog, numbers.clone(), slots, None)?;
+        count += walk.damage.map_or(Ok(absent.len()), Err)?;
+    }
+    Ok(count)
+}
+
+/// Removes the files that no backup from `first` on needs, and returns their number. `own` are this node's recipients.
+///
+/// # Errors
+/// One of these backups is damaged. Nothing is removed then, because any file might be one that it names.
+pub fn remove_unneeded(catalog: &Catalog, first: u64, own: Tag) -> Result<usize, ManifestError> {
+    let folder = Folder(catalog);
+    let Some(numbers) = catalog.numbers(first)? else { return Ok(0) };
+    let (full, mut count) = (catalog.manifest(*numbers.end())?.full, 0);
+    for slots in passes(&catalog.manifest(full)?) {
+        // A file is written after a manifest that names it. So the manifests are looked for after the files, and none
+        // is taken for unneeded that this or another node has just copied.
+        let stored = folder.list(slots)?;
+        let Some(numbers) = catalog.numbers(first)? else { break };
+        let mut unnamed: BTreeSet<BlobName> = stored.0.iter().map(|(name, _)| *name).collect();
+        let Walk { mut tags, damage } =
+            walk(catalog, first..=*numbers.end(), false, |one| _ = unnamed.remove(&one.name))?;
+        damage.map_or(Ok(()), Err)?;
+        tags.insert(own);
+        // The file for former recipients stays until their backups have expired, and it has a successor.
+        let is_replaced =
+            |name: BlobName, tag: Tag| !tags.contains(&tag) && stored.tags(name).any(|other| tags.contains(&other));
+        let unneeded = stored.0.iter().filter(|(name, tag)| unnamed.contains(name) || is_replaced(*name, *tag));
+        let files: Vec<String> = unneeded.map(|(name, tag)| folder.file(*name, *tag)).collect();
+        files.chunks(AT_ONCE).try_for_each(|files| catalog.store.remove(files))?;
+        count += files.len();
+    }
+    Ok(count)
+}

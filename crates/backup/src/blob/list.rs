@@ -1,0 +1,105 @@
+//! The lists of a backup's blobs: segments that are not encrypted, because nodes read them again.
+//!
+//! So a list must never have more than an [`Entry`]: a row's key is the blob's name, and its value the size and hash.
+
+use super::file::{Entry, kept_blob};
+use crate::cipher::{Decrypt, Encrypt};
+use crate::invalid;
+use crate::segment::{Segment, SegmentReader, SegmentWriter};
+use crate::store::{Download, Store, Upload};
+use blobs::{BlobName, Id};
+use machine::control::Control;
+use machine::keys;
+use model::codec::{decode, encode};
+use model::{Record, TableId, TenantId};
+use recordings::row::Row;
+use replication::Change;
+use std::io;
+use storage::batch::{Update, Write};
+
+struct Plain;
+
+impl Encrypt for Plain {
+    fn encrypt(&self, to: Box<dyn Upload>) -> io::Result<Box<dyn Upload>> {
+        Ok(to)
+    }
+}
+
+impl Decrypt for Plain {
+    fn decrypt(&self, from: Download) -> io::Result<Download> {
+        Ok(from)
+    }
+}
+
+/// Writes a list. Its file is begun with the first entry, so that a part without blobs has none.
+pub(crate) struct ListWriter<'a> {
+    store: &'a dyn Store,
+    name: &'a dyn Fn() -> String,
+    out: Option<SegmentWriter>,
+}
+
+impl<'a> ListWriter<'a> {
+    pub(crate) fn new(store: &'a dyn Store, name: &'a dyn Fn() -> String) -> Self {
+        Self { store, name, out: None }
+    }
+
+    pub(crate) fn push(&mut self, entry: &Entry) -> io::Result<()> {
+        if self.out.is_none() {
+            self.out = Some(SegmentWriter::create(self.store, (self.name)(), &Plain)?);
+        }
+        let (key, value) = (entry.name.to_string(), encode(&(entry.size, entry.hash)));
+        self.out.as_mut().expect("it was begun").push((keys::DATA, key.as_bytes(), Update::Put(&value)))
+    }
+
+    /// Adds the blobs in a row of a data group's segment: that of a record, or those that a change writes.
+    pub(crate) fn push_row(&mut self, control: &Control, (keyspace, key, value): Write<'_>) -> io::Result<()> {
+        let Some(value) = value.value() else { return Ok(()) };
+        if keyspace == keys::DATA {
+            let (tenant, table, key) = keys::parse_record(key);
+            if let Some(name) = blob_name(control, tenant, table, key) {
+                let record: Record = decode(value).map_err(invalid)?;
+                self.push_blob(name, Row::of_record(&record).ok().filter(|_| record.exists()))?;
+            }
+        } else if keyspace == keys::CHANGE {
+            let change: Change = decode(value).map_err(invalid)?;
+            for op in change.body().into_iter().flat_map(|body| &body.ops) {
+                if let Some(name) = blob_name(control, change.header.tenant, op.table, &op.key) {
+                    self.push_blob(name, Row::of_op(op))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn push_blob(&mut self, name: BlobName, row: Option<Row>) -> io::Result<()> {
+        match row.as_ref().and_then(kept_blob) {
+            Some((id, blob)) if id == name.id => self.push(&Entry::new(name, blob)),
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn finish(self) -> io::Result<Option<Segment>> {
+        self.out.map(SegmentWriter::finish).transpose()
+    }
+}
+
+/// Returns the name that a record's blob would have. An unknown table may be a bucket: the control plane can lag.
+fn blob_name(control: &Control, tenant: TenantId, table: TableId, key: &str) -> Option<BlobName> {
+    let id = Id::parse(key).filter(|_| tenant != TenantId::PLATFORM)?;
+    let known = control.all_tables(tenant).find(|known| known.id == table);
+    known.is_none_or(model::Table::is_bucket).then_some(BlobName { id, tenant, bucket: table })
+}
+
+/// Passes the entries of a list to `each`. They must not be trusted unless it succeeds.
+pub(super) fn read(file: Download, list: &Segment, each: &mut impl FnMut(Entry)) -> io::Result<()> {
+    let mut reader = SegmentReader::open(file, list, &Plain)?;
+    while let Some(batch) = reader.next_batch()? {
+        for (_, key, value) in batch.writes() {
+            let name = str::from_utf8(key).ok().and_then(BlobName::parse);
+            let found = name.zip(value.value().and_then(|value| decode::<(u64, [u8; 32])>(value).ok()));
+            let (name, (size, hash)) = found.ok_or_else(|| invalid(format!("{}: it is no list", list.file)))?;
+            each(Entry { name, size, hash });
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,289 @@
+//! Restores the blobs of a region whose rows are restored, or only checks them.
+//!
+//! The rows say which blobs are needed and have their hashes, so no list is read. A blob that is missing or damaged
+//! does not fail the restore: other regions may have it, and the records must not wait.
+
+use super::{Progress, Source, invalid};
+use crate::Chain;
+use crate::blob::file::{Entry, Folder, Listing, Tag, kept_blob};
+use crate::blob::inventory;
+use crate::schedule::part::{CONTROL, part_name};
+use crate::segment::is_damage;
+use crate::store::parallel_map;
+use anyhow::Context as _;
+use blobs::BlobName;
+use blobs::files::Files;
+use blobs::format::{self, SEALED_CHUNK_BYTES, sealed_size};
+use keyring::ChunkKey;
+use machine::control::Control;
+use machine::keys::{self, KEYSPACES};
+use model::cluster::Cluster;
+use model::codec::decode;
+use model::{Record, TableId, TenantId};
+use recordings::keys::TenantKey;
+use recordings::row::{Blob, Row};
+use std::io::{self, ErrorKind};
+use std::ops::{Bound, RangeInclusive};
+use std::sync::Arc;
+use storage::{Engine, StateStore};
+
+/// The number of rows that are read at once, and their size in bytes.
+const PAGE_ROWS: usize = 256;
+const PAGE_BYTES: usize = 4 << 20;
+/// The number of missing and of damaged blobs that are named.
+const NAMED_MAX: usize = 10;
+
+/// The outcome for the blobs of a restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tally {
+    pub intact: u64,
+    /// The blobs that have no file, and the time at which the first of them was uploaded, in Unix milliseconds.
+    pub missing: Faults,
+    pub missing_since_ms: Option<u64>,
+    /// The blobs whose files are not the ones that their rows describe, or do not open.
+    pub damaged: Faults,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Faults {
+    pub count: u64,
+    first: Vec<String>,
+}
+
+impl Faults {
+    fn add(&mut self, fault: String) {
+        self.count += 1;
+        self.first.extend((self.first.len() < NAMED_MAX).then_some(fault));
+    }
+
+    /// Returns a sentence for people, if there are any.
+    fn note(&self, what: &str) -> Option<String> {
+        let more = if self.count > self.first.len() as u64 { "; …" } else { "" };
+        (self.count > 0)
+            .then(|| format!("Files of recordings that {what}: {} ({}{more}).", self.count, self.first.join("; ")))
+    }
+}
+
+impl Tally {
+    /// Describes the missing and the damaged blobs.
+    pub fn notes(&self) -> Vec<String> {
+        self.missing.note("are not in the backups").into_iter().chain(self.damaged.note("are damaged")).collect()
+    }
+}
+
+/// The restored buckets of a region, also dropped ones.
+pub struct Buckets<'a> {
+    source: &'a Source,
+    chain: &'a Chain,
+    all: Vec<Bucket>,
+}
+
+struct Bucket {
+    space: Arc<dyn StateStore>,
+    tenant: TenantId,
+    table: TableId,
+    /// Whether the tenant's keys must be there. One that is being erased or moved may have any part of its rows.
+    has_keys: bool,
+}
+
+/// The blob of a restored row.
+struct Needed {
+    name: BlobName,
+    blob: Blob,
+    created_ms: u64,
+}
+
+impl<'a> Buckets<'a> {
+    /// Finds the buckets in the storage that [`rebuild`](super::region::rebuild) has filled; `None` if there are none.
+    pub fn find(source: &'a Source, chain: &'a Chain, engine: &dyn Engine) -> anyhow::Result<Option<Self>> {
+        let space = engine.space(CONTROL, &KEYSPACES)?;
+        let described = space.get(keys::META, keys::META_DESCRIPTION)?.context("the control plane is not restored")?;
+        let cluster = Cluster::parse(&String::from_utf8(described)?)?;
+        let (control, mut all) = (Control::load(&*space, &cluster)?, Vec::new());
+        for (&(tenant, table), _) in control.table_details.iter().filter(|(_, details)| details.bucket.is_some()) {
+            let group = chain.last.group_of(cluster.partition(tenant), cluster.groups);
+            let has_keys = !control.is_deleted(tenant) && !control.topology.residences.contains_key(&tenant);
+            all.push(Bucket { space: engine.space(&part_name(group), &KEYSPACES)?, tenant, table, has_keys });
+        }
+        Ok((!all.is_empty()).then_some(Self { source, chain, all }))
+    }
+
+    /// Writes the verified blobs into `files`, except those that an interrupted attempt has written. Without `files`,
+    /// verifies them, and decrypts the first chunk of each with the restored keys.
+    pub fn restore(&self, files: Option<&dyn Files>, progress: Progress<'_>) -> anyhow::Result<Tally> {
+        let (catalog, mut tally) = (&self.source.catalog, Tally::default());
+        for slots in inventory::passes(&catalog.manifest(self.chain.last.full)?) {
+            let (stored, last) = (Folder(catalog).list(slots.clone())?, self.chain.last.recipients.map(Tag::from));
+            let reader = Reader { source: self.source, stored, last, files };
+            for bucket in &self.all {
+                bucket.pages(&slots, |page| {
+                    let done = parallel_map(&*catalog.store, page, |needed| reader.restore(bucket, needed));
+                    page.iter().zip(done).try_for_each(|(needed, done)| count(&mut tally, needed, done, progress))
+                })?;
+            }
+        }
+        Ok(tally)
+    }
+}
+
+fn count(tally: &mut Tally, needed: &Needed, done: io::Result<()>, progress: Progress<'_>) -> io::Result<()> {
+    match done {
+        Ok(()) => {
+            tally.intact += 1;
+            progress(sealed_size(needed.blob.size));
+        }
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            tally.missing.add(needed.name.to_string());
+            tally.missing_since_ms = Some(tally.missing_since_ms.unwrap_or(u64::MAX).min(needed.created_ms));
+        }
+        Err(error) if is_damage(&error) => tally.damaged.add(error.to_string()),
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+impl Bucket {
+    /// Passes the blobs of some slots to `each`, a page at a time. The key of a row begins with its slot.
+    fn pages(&self, slots: &RangeInclusive<u8>, mut each: impl FnMut(&[Needed]) -> io::Result<()>) -> io::Result<()> {
+        let key = |text: String| keys::record(self.tenant, self.table, &text);
+        let (mut after, end) = (key(format!("{:02x}", slots.start())), key(format!("{:02x}~", slots.end())));
+        loop {
+            let (from, to) = (Bound::Excluded(&after[..]), Bound::Excluded(&end[..]));
+            let mut rows = self.space.scan_within(keys::DATA, from, to, false, PAGE_ROWS, PAGE_BYTES)?;
+            let page = rows.iter().filter_map(|(_, value)| self.needed(value).transpose());
+            each(&page.collect::<io::Result<Vec<Needed>>>()?)?;
+            let Some((last, _)) = rows.pop() else { return Ok(()) };
+            after = last;
+        }
+    }
+
+    fn needed(&self, record: &[u8]) -> io::Result<Option<Needed>> {
+        let record: Record = decode(record).map_err(io::Error::other)?;
+        if !record.exists() {
+            return Ok(None);
+        }
+        let row = Row::of_record(&record).map_err(io::Error::other)?;
+        let created_ms = match &row {
+            Row::Version(version) => version.created_ms,
+            Row::Part(part) => part.created_ms,
+            _ => 0,
+        };
+        let name = |id| BlobName { id, tenant: self.tenant, bucket: self.table };
+        Ok(kept_blob(&row).map(|(id, blob)| Needed { name: name(id), blob: blob.clone(), created_ms }))
+    }
+
+    /// Decrypts the first chunk of a blob, given its first frame.
+    fn decrypt(&self, Needed { name, blob, .. }: &Needed, frame: &[u8]) -> io::Result<()> {
+        let id = blob.tenant_key.to_string();
+        let record = self.space.get(keys::DATA, &keys::record(self.tenant, recordings::keys::TABLE, &id))?;
+        let key = record.and_then(|record| TenantKey::of_record(&id, &decode::<Record>(&record).ok()?));
+        if key.is_none() && !self.has_keys {
+            return Ok(());
+        }
+        let (secret, chunk) =
+            (key.and_then(|key| key.open(*name, blob)), &frame[..frame.len().min(SEALED_CHUNK_BYTES)]);
+        match secret.is_some_and(|secret| format::open(&ChunkKey::new(&secret), 0, blob.size, chunk.into()).is_ok()) {
+            true => Ok(()),
+            false => Err(invalid("the restored keys of its tenant do not open it".into())),
+        }
+    }
+}
+
+/// Reads the files of one pass.
+struct Reader<'a> {
+    source: &'a Source,
+    stored: Listing,
+    /// The recipients of the last backup. A bucket may have versions of a file for them that a delete marker hides.
+    last: Option<Tag>,
+    files: Option<&'a dyn Files>,
+}
+
+impl Reader<'_> {
+    /// Tries each file of a blob, and its earlier versions. The error has the kind `NotFound` if there is none.
+    fn restore(&self, bucket: &Bucket, needed: &Needed) -> io::Result<()> {
+        let (name, catalog) = (needed.name, &self.source.catalog);
+        if let Some(files) = self.files
+            && files.open(name).map_err(local)?.is_some_and(|file| file.size() == sealed_size(needed.blob.size))
+        {
+            return Ok(());
+        }
+        let mut fault = io::Error::from(ErrorKind::NotFound);
+        for tag in self.last.into_iter().chain(self.stored.tags(name).filter(|tag| Some(*tag) != self.last)) {
+            let file = Folder(catalog).file(name, tag);
+            let earlier = std::iter::once_with(|| catalog.store.versions(&file)).flatten().map(Some);
+            for version in std::iter::once(None).chain(earlier) {
+                match self.read(bucket, needed, (&file, version.as_deref())) {
+                    Err(error) if error.kind() == ErrorKind::NotFound => {}
+                    Err(error) if is_damage(&error) => fault = invalid(format!("{file}: {error}")),
+                    done => return done,
+                }
+            }
+        }
+        Err(fault)
+    }
+
+    fn read(&self, bucket: &Bucket, needed: &Needed, from: (&str, Option<&str>)) -> io::Result<()> {
+        let (folder, cipher) = (Folder(&self.source.catalog), &*self.source.cipher);
+        let entry = Entry::new(needed.name, &needed.blob);
+        let Some(files) = self.files else {
+            let mut first = None;
+            folder.read(&entry, from, cipher, |frame| {
+                first.get_or_insert_with(|| frame.to_vec());
+                Ok(())
+            })?;
+            return bucket.decrypt(needed, &first.unwrap_or_default());
+        };
+        let mut out = files.create(entry.name, Some(sealed_size(entry.size))).map_err(local)?;
+        folder.read(&entry, from, cipher, |frame| out.write(frame).map_err(local))?;
+        out.commit(true).map_err(local)
+    }
+}
+
+/// Keeps an error of the node's own disk from being taken for damage of the backups.
+fn local(error: io::Error) -> io::Error {
+    io::Error::other(format!("the recordings cannot be written: {error}; correct that, and run this again"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Identities;
+    use crate::blob::tests::{blob, copy, tag};
+    use crate::catalog::tests::written;
+    use crate::cipher::tests::IDENTITY;
+    use blobs::files::Disk;
+    use storage::MemoryEngine;
+
+    #[test]
+    fn only_verified_blobs_are_written_from_whichever_file_is_intact_and_none_is_read_twice() {
+        let (folder, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (catalog, disk) = (written(folder.path(), 0, &[]), Disk::open(data.path(), Some(0)).unwrap());
+        for (number, tag) in [(1, tag(1)), (2, tag(1)), (2, tag(2)), (3, tag(1))] {
+            copy(&catalog, blob(number), tag).unwrap();
+        }
+        let path = |number| folder.path().join(Folder(&catalog).file(blob(number).0.name, tag(1)));
+        [2, 3].into_iter().for_each(|number| _ = std::fs::copy(path(1), path(number)).unwrap());
+        let (cipher, defect) = (Arc::new(Identities::parse(IDENTITY).unwrap()), model::Planted::NONE);
+        let source = Source { catalog: catalog.clone(), cipher, at_ms: None, defect };
+        let stored = Folder(&catalog).list(0..=u8::MAX).unwrap();
+        let reader = Reader { source: &source, stored, last: Some(tag(1)), files: Some(&disk) };
+        let (space, name) = (MemoryEngine::new().space("data", &KEYSPACES).unwrap(), blob(1).0.name);
+        let bucket = Bucket { space, tenant: name.tenant, table: name.bucket, has_keys: true };
+        let restore = |reader: &Reader<'_>, number| {
+            let Entry { name, size, hash } = blob(number).0;
+            let blob = Blob { size, hash, tenant_key: name.id, wrapped_key: Vec::new() };
+            reader.restore(&bucket, &Needed { name, blob, created_ms: 0 }).map_err(|error| error.kind())
+        };
+        let outcomes = [1, 2, 3, 4].map(|number| restore(&reader, number));
+        assert_eq!(outcomes, [Ok(()), Ok(()), Err(ErrorKind::InvalidData), Err(ErrorKind::NotFound)]);
+        let content = |number| {
+            let file = disk.open(blob(number).0.name).unwrap()?;
+            Some(file.read_at(0, file.size() as usize).unwrap().freeze())
+        };
+        assert_eq!([1, 2, 3, 4].map(content), [Some(blob(1).1), Some(blob(2).1), None, None]);
+        let checker = Reader { source: &source, stored: Listing::default(), last: Some(tag(1)), files: None };
+        assert_eq!(restore(&checker, 1), Err(ErrorKind::InvalidData), "a test restore needs the tenant's key");
+        std::fs::remove_file(path(1)).unwrap();
+        assert_eq!(restore(&reader, 1), Ok(()));
+    }
+}

@@ -1,0 +1,275 @@
+//! Copies the blobs that backups name into the destination. It runs beside the backups, which never wait for it.
+//!
+//! One loop follows the increments. Another compares the chain with the store, under a new lease and after each full
+//! backup, and tries the missing blobs again. So nothing but a [`BlobStatus`] is remembered, and a file that was lost
+//! or is for former recipients is written again. Two nodes that copy the same blob do no harm.
+
+use super::destination::Destination;
+use super::recipient;
+use super::status::BlobStatus;
+use crate::blob::file::{Entry, Folder, Tag};
+use crate::blob::inventory;
+use crate::{Catalog, Manifest, ManifestError};
+use blobs::{BlobName, Id};
+use futures::future::join;
+use futures::{StreamExt as _, stream};
+use parking_lot::Mutex;
+use recordings::copies::Copies;
+use recordings::row::Blob;
+use recordings::rows::Rows;
+use replica::Node;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// The number of blobs that each loop copies at once. One for a bucket buffers up to 8 MiB.
+const BLOBS_AT_ONCE: usize = 8;
+/// The number of increments whose lists are read together.
+const BACKUPS_AT_ONCE: u64 = 64;
+/// The number of missing blobs that are remembered; another comparison finds the others. Purged ones count up to it.
+const REMEMBERED_MAX: usize = 100_000;
+/// The bounds of the pause between two attempts, which doubles.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// The numbers of a full backup and of the last one that continues it; 0 before the first.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Span {
+    full: u64,
+    last: u64,
+}
+
+#[derive(Default)]
+struct State {
+    chain: Span,
+    /// The last backup whose increment was copied, and the backups that were last compared with the store.
+    followed: u64,
+    compared: Span,
+    /// The highest [`BlobStatus::through`] so far.
+    through: u64,
+    missing: BTreeMap<BlobName, Entry>,
+    has_forgotten: bool,
+    purged: BTreeSet<BlobName>,
+    /// The last error, until nothing is left to do; and damage in the lists of this chain.
+    failure: Option<String>,
+    damage: Option<String>,
+}
+
+impl State {
+    const fn is_compared(&self) -> bool {
+        self.compared.full == self.chain.full && !self.has_forgotten
+    }
+
+    fn is_settled(&self) -> bool {
+        self.is_compared() && self.missing.is_empty()
+    }
+}
+
+pub(super) struct Copier<'a> {
+    node: &'a Node,
+    to: &'a Arc<Destination>,
+    copies: &'a Arc<Copies>,
+    tag: Tag,
+    state: Mutex<State>,
+    backed_up: Notify,
+    unsettled: Notify,
+}
+
+impl<'a> Copier<'a> {
+    pub(super) fn new(node: &'a Node, to: &'a Arc<Destination>, copies: &'a Arc<Copies>) -> Self {
+        let state = State { through: BlobStatus::of(node).map_or(0, |stored| stored.through), ..State::default() };
+        let (tag, state) = (Tag::of(&to.config.recipients), Mutex::new(state));
+        Self { node, to, copies, tag, state, backed_up: Notify::new(), unsettled: Notify::new() }
+    }
+
+    /// Takes note of the last stored backup. Nothing wakes up in a region that never had recordings.
+    pub(super) fn observe(&self, last: &Manifest) {
+        let (mut state, chain) = (self.state.lock(), Span { full: last.full, last: last.number });
+        let is_first = state.chain.last == 0;
+        if state.chain == chain || is_first && state.through == 0 && last.recipients.is_none() {
+            return;
+        }
+        // The first comparison covers all backups up to this one.
+        state.followed = if is_first { chain.last } else { state.followed.min(chain.last) };
+        state.chain = chain;
+        self.backed_up.notify_one();
+        self.unsettled.notify_one();
+    }
+
+    /// Returns the progress and updates the metrics, once there is a backup with recordings.
+    pub(super) fn status(&self) -> Option<BlobStatus> {
+        let mut state = self.state.lock();
+        if state.chain.last == 0 {
+            return None;
+        }
+        let compared = if state.compared.full == state.chain.full { u64::MAX } else { state.compared.last };
+        state.through = state.through.max(state.followed.min(compared));
+        if state.is_settled() && state.through >= state.chain.last {
+            state.failure = None;
+        }
+        let (through, missing, purged) = (state.through, state.missing.len() as u64, state.purged.len() as u64);
+        let behind = state.chain.last.saturating_sub(through);
+        for (what, count) in [("missing", missing), ("purged", purged), ("backups_behind", behind)] {
+            self.node.metrics.backup_recordings.with_label_values(&[what]).set(count as f64);
+        }
+        Some(BlobStatus { through, missing, purged, failure: state.failure.clone().or_else(|| state.damage.clone()) })
+    }
+
+    pub(super) async fn run(&self) -> Infallible {
+        join(self.follow(), self.settle()).await.0
+    }
+
+    async fn follow(&self) -> Infallible {
+        loop {
+            let (first, last) = {
+                let state = self.state.lock();
+                (state.followed + 1, state.chain.last.min(state.followed + BACKUPS_AT_ONCE))
+            };
+            if first > last {
+                self.backed_up.notified().await;
+                continue;
+            }
+            let read = move |all: Catalog| {
+                let mut named = BTreeMap::new();
+                let walk = inventory::walk(&all, first..=last, true, |entry| _ = named.insert(entry.name, entry));
+                Ok((named, walk.map_err(io::Error::other)?))
+            };
+            match self.to.with(self.node, read).await {
+                Ok((named, walk)) => {
+                    self.note_damage(walk.damage);
+                    self.copy_all(named).await;
+                    self.state.lock().followed = last;
+                }
+                Err(error) => {
+                    self.note_failure(&error);
+                    tokio::time::sleep(PAUSE_MAX).await;
+                }
+            }
+        }
+    }
+
+    async fn settle(&self) -> Infallible {
+        let mut pause = PAUSE_MIN;
+        loop {
+            while self.state.lock().is_settled() {
+                pause = PAUSE_MIN;
+                self.unsettled.notified().await;
+            }
+            let (is_compared, chain, missing) = {
+                let state = self.state.lock();
+                (state.is_compared(), state.chain, state.missing.clone())
+            };
+            if is_compared {
+                self.copy_all(missing).await;
+            } else if let Err(error) = self.compare(chain, missing).await {
+                self.note_failure(&error);
+                self.state.lock().has_forgotten = true;
+            }
+            if !self.state.lock().is_settled() {
+                tokio::time::sleep(pause).await;
+                pause = PAUSE_MAX.min(2 * pause);
+            }
+        }
+    }
+
+    /// Copies the blobs of a chain that the store lacks. Gives up the `missing` ones of earlier chains.
+    async fn compare(&self, chain: Span, missing: BTreeMap<BlobName, Entry>) -> io::Result<()> {
+        let read = move |all: Catalog| all.manifest(chain.full).map_err(io::Error::other);
+        let (passes, tag) = (inventory::passes(&self.to.with(self.node, read).await?), Some(self.tag));
+        {
+            let mut state = self.state.lock();
+            (state.has_forgotten, state.damage) = (false, None);
+            state.purged.clear();
+        }
+        for slots in passes {
+            let (numbers, asked) = (chain.full..=chain.last, slots.clone());
+            let find = move |all: Catalog| inventory::absent(&all, numbers, asked, tag).map_err(io::Error::other);
+            let (absent, walk) = self.to.with(self.node, find).await?;
+            self.note_damage(walk.damage);
+            self.state.lock().missing.retain(|name, _| {
+                absent.contains_key(name) || !slots.contains(&name.slot()) || !missing.contains_key(name)
+            });
+            self.copy_all(absent).await;
+        }
+        self.state.lock().compared = chain;
+        Ok(())
+    }
+
+    async fn copy_all(&self, entries: BTreeMap<BlobName, Entry>) {
+        let entries: Vec<Entry> = entries.into_values().collect();
+        stream::iter(entries).for_each_concurrent(BLOBS_AT_ONCE, |entry| self.attempt(entry)).await;
+    }
+
+    async fn attempt(&self, entry: Entry) {
+        let copied = self.copy(entry).await;
+        let is_purged = copied.is_err() && self.is_purged(entry.name).await;
+        let mut state = self.state.lock();
+        let was_missing = state.missing.remove(&entry.name).is_some();
+        match copied {
+            Ok(()) => {}
+            Err(_) if is_purged => {
+                if state.purged.len() < REMEMBERED_MAX {
+                    state.purged.insert(entry.name);
+                }
+            }
+            Err(error) => {
+                if !was_missing && state.missing.is_empty() {
+                    tracing::warn!(%error, blob = %entry.name, "a recording is not in the backups yet; retrying");
+                }
+                state.failure = Some(format!("{}: {error}", entry.name));
+                if state.missing.len() < REMEMBERED_MAX {
+                    state.missing.insert(entry.name, entry);
+                } else {
+                    state.has_forgotten = true;
+                }
+                self.unsettled.notify_one();
+            }
+        }
+    }
+
+    async fn copy(&self, entry: Entry) -> io::Result<()> {
+        let (tag, cipher) = (self.tag, Arc::clone(&self.to.cipher));
+        // A row is written again when its lock changes.
+        if self.to.with(self.node, move |all| Folder(&all).has(entry.name, tag)).await? {
+            return Ok(());
+        }
+        recipient::require(self.node, &self.to.config)?;
+        // Ciphertext is read without its key.
+        let blob = Blob { size: entry.size, hash: entry.hash, tenant_key: Id::default(), wrapped_key: Vec::new() };
+        let frames = self.copies.sealed(entry.name, &blob).map(|frame| frame.map_err(io::Error::other)).boxed();
+        let stored = self
+            .to
+            .with_frames(self.node, frames, move |all, frames| Folder(&all).write(&entry, (tag, &*cipher), frames));
+        stored.await?;
+        recipient::count(self.node, &self.to.config, blobs::format::sealed_size(entry.size));
+        Ok(())
+    }
+
+    /// Returns whether the row of a blob is known to be gone, so that its bytes will never come.
+    async fn is_purged(&self, name: BlobName) -> bool {
+        let Some(rows) = Rows::of(self.node, name.tenant, name.bucket) else { return false };
+        matches!(rows.get(name.id).await, Ok(None))
+    }
+
+    fn note_failure(&self, error: &io::Error) {
+        tracing::warn!(%error, "recordings are not being backed up; retrying");
+        self.state.lock().failure = Some(error.to_string());
+    }
+
+    fn note_damage(&self, damage: Option<ManifestError>) {
+        if let Some(error) = damage {
+            tracing::error!(%error, "the recordings of a damaged backup wait for the next full one");
+            self.state.lock().damage = Some(format!("{error}; run `holdfast backups create --full`"));
+        }
+    }
+}
+
+impl Drop for Copier<'_> {
+    fn drop(&mut self) {
+        // The next holder of the lease reports them.
+        self.node.metrics.backup_recordings.reset();
+    }
+}
