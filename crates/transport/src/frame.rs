@@ -1,11 +1,12 @@
 //! Encoding of the bytes on a QUIC stream, without any I/O. Input from a peer can neither cause a panic nor allocate
-//! more memory than the peer has sent.
+//! more memory than the peer has sent, except for [`Decoder::reserve`].
 //!
 //! ```text
 //! stream   = kind service frame*          kind: 1 call, 2 stream; service: the number of `Service`
 //! frame    = length:u32 (big endian) bytes
 //! response = 0 frame | 1 (refused) | 2 length:u32 (the request or the response is too large)
-//! hello    = frame of magic, version, boot:u64, expected node:u64;   welcome = frame of magic, version, boot:u64
+//! hello    = frame of magic, version, boot:u64, expected node:u64, and for a bulk connection 1
+//! welcome  = frame of magic, version, boot:u64
 //! ```
 
 use crate::link::{FRAME_BYTES_MAX, Service};
@@ -20,6 +21,10 @@ pub(crate) const OPENING_BYTES: usize = 2;
 pub(crate) const LENGTH_BYTES: usize = 4;
 /// Maximum size of a hello or welcome frame, including the header.
 pub(crate) const HELLO_BYTES_MAX: usize = 64;
+/// Maximum size of a frame for which memory is allocated before it arrives.
+const RESERVED_BYTES_MAX: usize = 1024 * 1024;
+/// Room behind such a frame for the rest of its last packet.
+const RESERVED_SLACK_BYTES: usize = 8 * 1024;
 
 /// A violation of the protocol by the other side. The stream is closed and counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -52,8 +57,9 @@ impl Opening {
 }
 
 pub(crate) fn service_from_number(number: u8) -> Option<Service> {
-    use Service::{Call, Forward, Home, Propose, Pull, Raft, Snapshot, Status};
-    [Raft, Snapshot, Propose, Home, Pull, Status, Call, Forward].into_iter().find(|service| *service as u8 == number)
+    use Service::{Blob, Call, Forward, Home, Propose, Pull, Raft, Snapshot, Status};
+    let all = [Raft, Snapshot, Propose, Home, Pull, Status, Call, Forward, Blob];
+    all.into_iter().find(|service| *service as u8 == number)
 }
 
 /// The response to a call.
@@ -78,6 +84,15 @@ pub(crate) struct Decoder {
 impl Decoder {
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
+    }
+
+    /// Makes room for the announced frame at once, because a growing buffer is copied again and again.
+    pub(crate) fn reserve(&mut self) {
+        if let Ok(Some(size_bytes @ ..=RESERVED_BYTES_MAX)) = self.announced()
+            && self.buffer.capacity() < LENGTH_BYTES + size_bytes
+        {
+            self.buffer.reserve(LENGTH_BYTES + size_bytes + RESERVED_SLACK_BYTES - self.buffer.len());
+        }
     }
 
     /// Returns whether all received bytes are decoded. Only then may a stream end.
@@ -146,16 +161,21 @@ fn announced(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
 pub(crate) struct Hello {
     pub boot: u64,
     pub expected: NodeId,
+    /// Whether the connection is for [`Service::Blob`]. Releases without that service refuse it.
+    pub is_bulk: bool,
 }
 
 impl Hello {
     pub(crate) fn encode(self) -> Vec<u8> {
-        [MAGIC.as_slice(), &[VERSION], &self.boot.to_be_bytes(), &self.expected.get().to_be_bytes()].concat()
+        let bulk: &[u8] = if self.is_bulk { &[1] } else { &[] };
+        [MAGIC.as_slice(), &[VERSION], &self.boot.to_be_bytes(), &self.expected.get().to_be_bytes(), bulk].concat()
     }
 
     pub(crate) fn decode(frame: &[u8]) -> Option<Self> {
         let (boot, rest) = boot_decode(frame)?;
-        Some(Self { boot, expected: NodeId::new(u64::from_be_bytes(rest.try_into().ok()?)) })
+        let (expected, rest) = rest.split_first_chunk()?;
+        let (expected, is_bulk) = (NodeId::new(u64::from_be_bytes(*expected)), matches!(rest, [1]));
+        (is_bulk || rest.is_empty()).then_some(Self { boot, expected, is_bulk })
     }
 }
 
@@ -226,8 +246,10 @@ mod tests {
 
     #[test]
     fn hellos_are_read_and_written() {
-        let hello = Hello { boot: 7, expected: NodeId::new(9) };
-        assert_eq!(Hello::decode(&hello.encode()), Some(hello));
+        let hello = Hello { boot: 7, expected: NodeId::new(9), is_bulk: true };
+        for hello in [hello, Hello { is_bulk: false, ..hello }] {
+            assert_eq!(Hello::decode(&hello.encode()), Some(hello));
+        }
         assert_eq!(welcome_decode(&welcome_encode(5)), Some(5));
         assert_eq!(welcome_decode(&hello.encode()), None);
         assert!(hello.encode().len() + LENGTH_BYTES <= HELLO_BYTES_MAX);

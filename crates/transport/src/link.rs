@@ -31,6 +31,8 @@ pub enum Service {
     Call = 7,
     /// Requests of clients, for a node that has their tenant (calls). They may wait long, so they have their own limit.
     Forward = 8,
+    /// The bytes of recordings (streams). Over QUIC they have a connection of their own.
+    Blob = 9,
 }
 
 /// The node at the other end, taken from its certificate.

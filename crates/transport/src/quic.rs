@@ -4,6 +4,9 @@
 //! time, both connections stay open, and the one dialled by the lower node id is used. A connection counts only after
 //! both sides have sent a hello: with TLS 1.3 a client is connected before the server has checked its certificate.
 //!
+//! [`Service::Blob`] has a second, *bulk* connection, dialled at its first use. Its windows, limit of streams and
+//! congestion control are its own, so that no number of transfers makes a call wait for them.
+//!
 //! Received data must never cause a panic, and each service has its own limits.
 //!
 //! Start at [`QuicLink`]. `slot` tracks the connection to one peer, `dial` opens connections, and `serve` accepts them.
@@ -35,6 +38,7 @@ use model::address::Address;
 use model::entropy::Entropy;
 use model::time::Clock;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
+use quinn::udp::UdpSocketState;
 use quinn::{Endpoint, EndpointConfig, MtuDiscoveryConfig, TransportConfig, VarInt};
 use shared::{Limits, Shared};
 use slot::Slot;
@@ -68,6 +72,9 @@ const SEND_WINDOW_BYTES: u64 = 16 * 1024 * 1024;
 /// Maximum UDP payload; each connection discovers the MTU of its path up to this. `quinn` hands the kernel up to ten
 /// packets at once, which fail silently if together they exceed the largest UDP packet.
 const PACKET_BYTES_MAX: u16 = 65_507 / 10;
+/// Requested size of the socket's receive buffer; Linux grants at most `net.core.rmem_max`. A burst that overflows it
+/// also loses packets of Raft.
+const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 /// Timeout for opening a stream, including dialling and waiting for another stream to end.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time that `close` waits until the other nodes have been notified.
@@ -257,7 +264,7 @@ impl Link for QuicLink {
             return Err(LinkError::TooLarge { size_bytes: request.len() });
         }
         let end = Instant::now() + deadline;
-        let opened = timeout_at(end, self.shared.open(to)).await;
+        let opened = timeout_at(end, self.shared.open(to, service)).await;
         let Ok(Ok((slot, send, receive))) = opened else {
             return Err(LinkError::Unreachable(to));
         };
@@ -268,7 +275,7 @@ impl Link for QuicLink {
     }
 
     async fn open(&self, to: NodeId, service: Service) -> Result<Box<dyn FrameStream>, LinkError> {
-        let opened = timeout(OPEN_TIMEOUT, self.shared.open(to)).await;
+        let opened = timeout(OPEN_TIMEOUT, self.shared.open(to, service)).await;
         let (slot, mut send, receive) = opened.unwrap_or(Err(LinkError::Unreachable(to)))?;
         let opening = Bytes::copy_from_slice(&Opening::Stream(service).encode());
         send.write_chunk(opening).await.map_err(|_| LinkError::Closed(to))?;
@@ -288,6 +295,7 @@ impl Link for QuicLink {
         for slot in self.shared.slots.lock().expect("no holder panics").values() {
             // Wakes callers that wait for a stopped dial.
             slot.failed("closing".to_owned(), 0);
+            Arc::clone(slot).select(true).failed("closing".to_owned(), 0);
         }
         let _ = timeout(CLOSE_TIMEOUT, self.shared.endpoint.wait_idle()).await;
     }
@@ -335,6 +343,8 @@ fn listen(
     endpoint.max_udp_payload_size(PACKET_BYTES_MAX).expect("QUIC allows packets of this size");
     endpoint.cid_generator(move || Box::new(tls::ConnectionIds(entropy.clone())));
     let socket = std::net::UdpSocket::bind(address)?;
+    // A system that refuses the size keeps its default.
+    let _ = UdpSocketState::new((&socket).into())?.set_recv_buffer_size((&socket).into(), SOCKET_BUFFER_BYTES);
     Endpoint::new(endpoint, Some(server_configuration(server)), socket, Arc::new(quinn::TokioRuntime))
 }
 
@@ -374,9 +384,10 @@ impl Shared {
     async fn open(
         self: &Arc<Self>,
         to: NodeId,
+        service: Service,
     ) -> Result<(Arc<Slot>, quinn::SendStream, quinn::RecvStream), LinkError> {
         let slot = self.slots.lock().expect("no holder panics").get(&to).cloned();
-        let slot = slot.ok_or(LinkError::Unreachable(to))?;
+        let slot = slot.ok_or(LinkError::Unreachable(to))?.select(service == Service::Blob);
         // The loss of a connection may only be detected on use. In that case one new connection is tried.
         for _ in 0..2 {
             let connection = dial::connection(self, &slot).await?;

@@ -9,7 +9,6 @@ use crate::frame::{Decoder, HELLO_BYTES_MAX, Hello, length, welcome_decode};
 use crate::identity::{Identity, IdentityError};
 use crate::link::LinkError;
 use bytes::Bytes;
-use model::NodeId;
 use model::address::{Address, Host};
 use quinn::Connection;
 use std::io;
@@ -63,7 +62,7 @@ pub(super) async fn connection(shared: &Arc<Shared>, slot: &Arc<Slot>) -> Result
 }
 
 async fn run(shared: Arc<Shared>, slot: Arc<Slot>, address: Address) {
-    let dialled = timeout(DIAL_TIMEOUT, dial(&shared, slot.node(), &address)).await;
+    let dialled = timeout(DIAL_TIMEOUT, dial(&shared, &slot, &address)).await;
     match dialled.unwrap_or(Err(DialError::Timeout)) {
         Ok((identity, established)) => {
             slot.register(established.clone());
@@ -86,7 +85,8 @@ async fn look_up(address: &Address, local: SocketAddr) -> Result<SocketAddr, Dia
     usable.next().ok_or_else(|| unknown(io::Error::new(io::ErrorKind::NotFound, "it has no address of this kind")))
 }
 
-async fn dial(shared: &Shared, to: NodeId, address: &Address) -> Result<(Identity, Established), DialError> {
+async fn dial(shared: &Shared, slot: &Slot, address: &Address) -> Result<(Identity, Established), DialError> {
+    let to = slot.node();
     let address = look_up(address, shared.endpoint.local_addr().map_err(DialError::Local)?).await?;
     let client = quinn::ClientConfig::clone(&shared.client.load());
     let connection = shared.endpoint.connect_with(client, address, SERVER_NAME)?.await?;
@@ -95,7 +95,7 @@ async fn dial(shared: &Shared, to: NodeId, address: &Address) -> Result<(Identit
         if found == to { Ok(identity) } else { Err(IdentityError::OtherNode { expected: to, found }) }
     });
     let identity = identity.inspect_err(|error| refuse(&connection, &error.to_string()))?;
-    let answer = hello(&connection, Hello { boot: shared.boot, expected: to }).await;
+    let answer = hello(&connection, Hello { boot: shared.boot, expected: to, is_bulk: slot.is_bulk() }).await;
     // Only a peer that is authenticated by now is believed.
     if let Err(quinn::ConnectionError::ApplicationClosed(close)) = &answer
         && close.reason == IdentityError::Removed(shared.identity.node).to_string()

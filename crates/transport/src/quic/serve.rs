@@ -115,7 +115,7 @@ async fn welcome(shared: &Shared, incoming: Incoming) -> Option<(Arc<Slot>, Peer
     send.write_all(&[length(&frame).as_slice(), &frame].concat()).await.ok()?;
     send.finish().ok()?;
     shared.accepted.fetch_add(1, Ordering::Relaxed);
-    let slot = shared.slot_or_new(identity.node);
+    let slot = shared.slot_or_new(identity.node).select(hello.is_bulk);
     slot.register(Established { connection: connection.clone(), boot: hello.boot, dialler: identity.node });
     Some((slot, identity.peer(), connection))
 }

@@ -15,6 +15,11 @@ use tokio::time::Instant;
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The longest delay between two attempts.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// Maximum number of unread bytes of a bulk connection.
+const BULK_RECEIVE_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
+/// Maximum number of unacknowledged bytes of a bulk connection. It is small, because they queue ahead of Raft's packets
+/// in the network and in the socket.
+const BULK_SEND_WINDOW_BYTES: u64 = 2 * 1024 * 1024;
 
 /// A connection after the hello exchange.
 #[derive(Clone)]
@@ -49,6 +54,8 @@ pub(super) enum Route {
 
 pub(super) struct Slot {
     node: NodeId,
+    /// The slot of the node's bulk connection; `None` in that slot itself.
+    bulk: Option<Arc<Slot>>,
     state: Mutex<State>,
     /// Notified when a connection is registered or a dial fails.
     pub changed: Notify,
@@ -69,8 +76,13 @@ struct State {
 
 impl Slot {
     pub(super) fn new(node: NodeId, address: Option<Address>) -> Arc<Self> {
+        Self::with_bulk(node, address.clone(), Some(Self::with_bulk(node, address, None)))
+    }
+
+    fn with_bulk(node: NodeId, address: Option<Address>, bulk: Option<Arc<Self>>) -> Arc<Self> {
         Arc::new(Self {
             node,
+            bulk,
             state: Mutex::new(State { address, phase: Phase::Down { retry_at: None }, failed: 0, error: None }),
             changed: Notify::new(),
             connects: AtomicU64::new(0),
@@ -85,7 +97,19 @@ impl Slot {
         self.node
     }
 
+    pub(super) fn is_bulk(&self) -> bool {
+        self.bulk.is_none()
+    }
+
+    /// Returns the slot of the node's bulk connection, or else this one.
+    pub(super) fn select(self: Arc<Self>, is_bulk: bool) -> Arc<Self> {
+        self.bulk.clone().filter(|_| is_bulk).unwrap_or(self)
+    }
+
     pub(super) fn set_address(&self, address: Option<Address>) {
+        if let Some(bulk) = &self.bulk {
+            bulk.set_address(address.clone());
+        }
         let mut state = self.state.lock().expect("no holder panics");
         if state.address != address {
             state.address = address;
@@ -118,6 +142,10 @@ impl Slot {
 
     /// Registers a new connection. If both nodes dialled at once, both keep using the one dialled by the lower node id.
     pub(super) fn register(&self, new: Established) {
+        if self.is_bulk() {
+            new.connection.set_receive_window(BULK_RECEIVE_WINDOW_BYTES.into());
+            new.connection.set_send_window(BULK_SEND_WINDOW_BYTES);
+        }
         let mut state = self.state.lock().expect("no holder panics");
         self.connects.fetch_add(1, Ordering::Relaxed);
         state.failed = 0;
@@ -166,6 +194,9 @@ impl Slot {
     }
 
     pub(super) fn close(&self, code: Code, reason: &str) {
+        if let Some(bulk) = &self.bulk {
+            bulk.close(code, reason);
+        }
         let mut state = self.state.lock().expect("no holder panics");
         state.address = None;
         if let Phase::Up(established) = &state.phase {
@@ -193,6 +224,7 @@ impl Slot {
             }
             _ => None,
         };
+        let bulk = self.bulk.as_ref().map(|bulk| bulk.status()).unwrap_or_default();
         PeerStatus {
             address: state.address.clone(),
             rtt: stats.map(|stats| stats.path.rtt),
@@ -201,9 +233,9 @@ impl Slot {
             connects: self.connects.load(Ordering::Relaxed),
             failures: self.failures.load(Ordering::Relaxed),
             error: state.error.clone(),
-            sent_bytes: self.sent_bytes.load(Ordering::Relaxed),
-            received_bytes: self.received_bytes.load(Ordering::Relaxed),
-            malformed: self.malformed.load(Ordering::Relaxed),
+            sent_bytes: self.sent_bytes.load(Ordering::Relaxed) + bulk.sent_bytes,
+            received_bytes: self.received_bytes.load(Ordering::Relaxed) + bulk.received_bytes,
+            malformed: self.malformed.load(Ordering::Relaxed) + bulk.malformed,
         }
     }
 }
@@ -214,7 +246,7 @@ fn backoff(failed: u32, random: u64) -> Duration {
     longest - Duration::from_millis(random % (half_ms + 1))
 }
 
-/// The status of the connection to another node.
+/// The status of the connection to another node. Only bytes and violations include those of its bulk connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerStatus {
     /// The address at which the node is dialled.

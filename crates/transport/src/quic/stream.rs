@@ -180,7 +180,14 @@ struct Source {
 #[async_trait]
 impl FrameSource for Source {
     async fn receive(&mut self) -> Result<Option<Bytes>, LinkError> {
-        match read(&mut self.decoder, &mut self.receive, Decoder::frame).await {
+        let is_bulk = self.slot.is_bulk();
+        let take = move |decoder: &mut Decoder| {
+            if is_bulk {
+                decoder.reserve();
+            }
+            decoder.frame()
+        };
+        match read(&mut self.decoder, &mut self.receive, take).await {
             Ok(frame) => {
                 self.slot.count_received(frame.as_ref().map_or(0, Bytes::len));
                 Ok(frame)

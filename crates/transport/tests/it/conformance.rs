@@ -45,7 +45,7 @@ impl Handler for Echo {
             match stream.receive().await {
                 Ok(Some(frame)) => {
                     self.streamed.fetch_add(1, Ordering::SeqCst);
-                    if service == Service::Pull && stream.send(frame).await.is_err() {
+                    if matches!(service, Service::Pull | Service::Blob) && stream.send(frame).await.is_err() {
                         break None;
                     }
                 }

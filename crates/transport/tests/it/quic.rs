@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 use transport::quic::IDLE_TIMEOUT;
-use transport::{Link, LinkError, QuicError, QuicLink, Service};
+use transport::{Admission, Link, LinkError, QuicError, QuicLink, Service};
 
 const ONE: NodeId = NodeId::new(1);
 const TWO: NodeId = NodeId::new(2);
@@ -159,4 +159,33 @@ async fn a_service_that_waits_does_not_starve_another() {
     }
     assert_eq!(b.status().overloaded, 88);
     assert_eq!(a.call(TWO, Service::Raft, body(1), DEADLINE).await, Ok(body(1)));
+}
+
+#[tokio::test]
+async fn blobs_have_their_own_connection_which_ends_with_the_peer_s_admission() {
+    let mesh = Mesh::new();
+    for is_revoked in [false, true] {
+        let b = mesh.server(2, &[]);
+        let a = mesh.server(1, &[]);
+        a.set_peer(TWO, address(&b));
+        assert_eq!(a.call(TWO, Service::Raft, body(1), DEADLINE).await, Ok(body(1)));
+        assert_eq!(b.status().accepted, 1);
+        let mut streams = Vec::new();
+        for (from, to) in [(&a, TWO), (&b, ONE)] {
+            let mut stream = from.open(to, Service::Blob).await.expect("opens");
+            for size in [300_000, 0, 7] {
+                stream.send(body(size)).await.expect("sends");
+                assert_eq!(stream.receive().await, Ok(Some(body(size))));
+            }
+            streams.push(stream);
+        }
+        assert_eq!((a.status().accepted, b.status().accepted, b.status().peers[&ONE].connects), (0, 2, 1));
+        if is_revoked {
+            let offline_roots_pem = mesh.authority.certificate_pem().into();
+            b.admit(Admission { offline_roots_pem, revoked: [ONE].into(), ..Admission::default() }).expect("has roots");
+        } else {
+            b.remove_peer(ONE);
+        }
+        assert_eq!(streams[0].receive().await, Err(LinkError::Closed(TWO)));
+    }
 }
