@@ -1,0 +1,258 @@
+//! Blobs in a folder: one subfolder for each slot, and `incoming` for files that are being written.
+//!
+//! They must never take the room that Raft needs, nor leave so much unwritten that their sync holds up Raft's.
+
+use super::{Entry, File, Files, NewFile};
+use crate::BlobName;
+use bytes::BytesMut;
+use parking_lot::Mutex;
+use rustix::fs::{Advice, fadvise, statvfs};
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::io::{self, ErrorKind, Write as _};
+use std::num::NonZeroU64;
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::UNIX_EPOCH;
+
+const INCOMING: &str = "incoming";
+/// The smallest default reserve, unless that is more than half of the disk.
+const RESERVE_BYTES_MIN: u64 = 2 << 30;
+/// The number of new bytes of a file at which the kernel is told to begin writing them.
+const WRITEBACK_BYTES: u64 = 2 << 20;
+/// The number of unsynced bytes of a file at which its writer waits for the disk.
+const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
+
+pub struct Disk(Arc<Folder>);
+
+struct Folder {
+    path: PathBuf,
+    reserve_bytes: u64,
+    /// The bytes that open files have announced and not written yet.
+    promised: Mutex<u64>,
+    /// The number of the next temporary file.
+    next: AtomicU64,
+    /// Whether the folder of each slot is known to be durable.
+    has_slot: [AtomicBool; 256],
+}
+
+impl Disk {
+    /// Opens or creates the folder, and removes unfinished files. `reserve_bytes` of its disk stay free: by default a
+    /// tenth, at least 2 GiB, and at most half.
+    pub fn open(folder: &Path, reserve_bytes: Option<u64>) -> io::Result<Self> {
+        found(fs::remove_dir_all(folder.join(INCOMING)))?;
+        create_folder(&folder.join(INCOMING))?;
+        let disk = statvfs(folder)?;
+        Ok(Self(Arc::new(Folder {
+            path: folder.to_owned(),
+            reserve_bytes: reserve_bytes.unwrap_or(default_reserve(disk.f_blocks.saturating_mul(disk.f_frsize))),
+            promised: Mutex::new(0),
+            next: AtomicU64::new(0),
+            has_slot: [const { AtomicBool::new(false) }; 256],
+        })))
+    }
+}
+
+impl Files for Disk {
+    fn create(&self, name: BlobName, size: Option<u64>) -> io::Result<Box<dyn NewFile>> {
+        let mut promise = Promise { folder: Arc::clone(&self.0), bytes: 0 };
+        // A full disk refuses a file of unknown size before its first byte.
+        promise.extend_to(size.unwrap_or(1))?;
+        let path = self.0.path.join(INCOMING).join(self.0.next.fetch_add(1, Ordering::Relaxed).to_string());
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
+        Ok(Box::new(Temporary { name, path, file, promise, size: 0, flushed: 0, synced: 0, is_renamed: false }))
+    }
+
+    fn open(&self, name: BlobName) -> io::Result<Option<Box<dyn File>>> {
+        let Some(file) = found(fs::File::open(self.0.file(name)))? else { return Ok(None) };
+        let size = file.metadata()?.len();
+        Ok(Some(Box::new(Opened { file, size })))
+    }
+
+    fn remove(&self, name: BlobName) -> io::Result<()> {
+        found(fs::remove_file(self.0.file(name))).map(drop)
+    }
+
+    fn list(&self, slot: u8) -> io::Result<Vec<Entry>> {
+        let mut entries = Vec::new();
+        for file in found(fs::read_dir(self.0.slot(slot)))?.into_iter().flatten() {
+            let file = file?;
+            let name = file.file_name().to_str().and_then(BlobName::parse).filter(|name| name.slot() == slot);
+            let (Some(name), Some(metadata)) = (name, found(file.metadata())?) else { continue };
+            let written = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+            entries.push(Entry { name, size: metadata.len(), written_ms: written.as_millis() as u64 });
+        }
+        entries.sort_unstable_by_key(|entry| entry.name);
+        Ok(entries)
+    }
+
+    fn room(&self) -> io::Result<u64> {
+        Ok(self.0.free()?.saturating_sub(*self.0.promised.lock()))
+    }
+}
+
+impl Folder {
+    fn slot(&self, slot: u8) -> PathBuf {
+        self.path.join(format!("{slot:02x}"))
+    }
+
+    fn file(&self, name: BlobName) -> PathBuf {
+        self.slot(name.slot()).join(name.to_string())
+    }
+
+    /// Returns the free bytes beyond the reserve.
+    fn free(&self) -> io::Result<u64> {
+        let disk = statvfs(&self.path)?;
+        Ok(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(self.reserve_bytes))
+    }
+
+    /// Makes the folder of a slot durable, at its first use: a node without recordings has none.
+    fn prepare(&self, slot: u8) -> io::Result<()> {
+        let has_slot = &self.has_slot[usize::from(slot)];
+        if !has_slot.load(Ordering::Acquire) {
+            create_folder(&self.slot(slot))?;
+            sync_folder(&self.path)?;
+            sync_folder(&self.path.join(".."))?;
+            has_slot.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+}
+
+/// Room that is set aside for one file.
+struct Promise {
+    folder: Arc<Folder>,
+    bytes: u64,
+}
+
+impl Promise {
+    /// Makes sure of room for `bytes`. Raft may have taken room that was promised.
+    fn extend_to(&mut self, bytes: u64) -> io::Result<()> {
+        let mut promised = self.folder.promised.lock();
+        let (more, free) = (bytes.saturating_sub(self.bytes), self.folder.free()?);
+        if bytes > free || more > free.saturating_sub(*promised) {
+            return Err(ErrorKind::StorageFull.into());
+        }
+        *promised += more;
+        self.bytes += more;
+        Ok(())
+    }
+
+    fn release(&mut self, bytes: u64) {
+        *self.folder.promised.lock() -= bytes;
+        self.bytes -= bytes;
+    }
+}
+
+impl Drop for Promise {
+    fn drop(&mut self) {
+        self.release(self.bytes);
+    }
+}
+
+struct Temporary {
+    name: BlobName,
+    path: PathBuf,
+    file: fs::File,
+    promise: Promise,
+    size: u64,
+    /// The size at which writeback last began.
+    flushed: u64,
+    /// The size at the last sync.
+    synced: u64,
+    is_renamed: bool,
+}
+
+impl NewFile for Temporary {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let length = bytes.len() as u64;
+        self.promise.extend_to(length)?;
+        self.file.write_all(bytes)?;
+        self.promise.release(length);
+        self.size += length;
+        if self.size - self.synced >= UNSYNCED_BYTES_MAX {
+            self.file.sync_data()?;
+            (self.flushed, self.synced) = (self.size, self.size);
+        } else if self.size - self.flushed >= WRITEBACK_BYTES && self.size > 2 * WRITEBACK_BYTES {
+            // On this advice Linux begins to write dirty pages, and does not wait. Small files get by with one sync.
+            let _ = fadvise(&self.file, self.flushed, NonZeroU64::new(self.size - self.flushed), Advice::DontNeed);
+            self.flushed = self.size;
+        }
+        Ok(())
+    }
+
+    fn commit(mut self: Box<Self>, syncs: bool) -> io::Result<()> {
+        let (folder, slot) = (Arc::clone(&self.promise.folder), self.name.slot());
+        if syncs {
+            self.file.sync_data()?;
+        }
+        folder.prepare(slot)?;
+        let path = folder.file(self.name);
+        if found(fs::rename(&self.path, &path))?.is_none() {
+            // The slot's folder was deleted while the node ran.
+            folder.has_slot[usize::from(slot)].store(false, Ordering::Release);
+            folder.prepare(slot)?;
+            fs::rename(&self.path, &path)?;
+        }
+        self.is_renamed = true;
+        if syncs { sync_folder(&folder.slot(slot)) } else { Ok(()) }
+    }
+}
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        if !self.is_renamed
+            && let Err(error) = found(fs::remove_file(&self.path))
+        {
+            tracing::warn!(%error, path = %self.path.display(), "an unfinished file stays until the next start");
+        }
+    }
+}
+
+struct Opened {
+    file: fs::File,
+    size: u64,
+}
+
+impl File for Opened {
+    fn size(&self) -> u64 {
+        self.size
+    }
+
+    fn read_at(&self, offset: u64, length: usize) -> io::Result<BytesMut> {
+        let mut bytes = BytesMut::zeroed(length);
+        self.file.read_exact_at(&mut bytes, offset)?;
+        Ok(bytes)
+    }
+}
+
+fn default_reserve(disk_bytes: u64) -> u64 {
+    (disk_bytes / 10).max(RESERVE_BYTES_MIN).min(disk_bytes / 2)
+}
+
+fn create_folder(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+fn sync_folder(path: &Path) -> io::Result<()> {
+    fs::File::open(path)?.sync_all()
+}
+
+/// Turns the absence of a file into `None`.
+fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_reserve_is_a_tenth_within_its_bounds() {
+        assert_eq!([2 << 30, 10 << 30, 100 << 30].map(default_reserve), [1 << 30, 2 << 30, 10 << 30]);
+    }
+}

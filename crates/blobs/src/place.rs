@@ -1,0 +1,111 @@
+//! The nodes of a region that keep a blob: rendezvous hashing of its slot, across racks.
+//!
+//! All nodes must compute the same places, in every release. A new or removed node moves only its share of the slots.
+
+use model::topology::{COPIES, NodeState};
+use model::{NodeId, RegionId, Topology};
+
+/// Returns all nodes of a region, the best place for a slot first. Nodes that are not active come last.
+pub fn ranked(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
+    let mut nodes = topology.nodes_in(region);
+    nodes.sort_by_cached_key(|node| (tier(topology, *node), score(*node, slot)));
+    let rack = |node: &NodeId| topology.members.get(node)?.rack.as_deref();
+    let active = nodes.partition_point(|node| tier(topology, *node) == 0);
+    for place in 1..COPIES.min(active) {
+        let (chosen, rest) = nodes[..active].split_at_mut(place);
+        let is_apart = |node: &NodeId| rack(node).is_none() || chosen.iter().all(|other| rack(other) != rack(node));
+        if let Some(next) = rest.iter().position(is_apart) {
+            rest[..=next].rotate_right(1);
+        }
+    }
+    nodes
+}
+
+/// Returns the nodes of a region that shall keep a slot: three, or all of a smaller region.
+pub fn holders(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
+    let mut nodes = ranked(topology, region, slot);
+    nodes.truncate(COPIES);
+    nodes
+}
+
+/// Returns the number of copies that make a blob durable.
+pub const fn majority(holders: usize) -> usize {
+    holders / 2 + 1
+}
+
+/// A draining node still has its files, and a leaving one is about to destroy them.
+fn tier(topology: &Topology, node: NodeId) -> u8 {
+    match topology.state_of(node) {
+        Some(NodeState::Active) => 0,
+        Some(NodeState::Draining) => 1,
+        Some(NodeState::Joining) => 2,
+        Some(NodeState::Leaving) | None => 3,
+    }
+}
+
+/// SplitMix64 (Steele, Lea and Flood, 2014).
+fn score(node: NodeId, slot: u8) -> u64 {
+    let mut mixed = ((node.get() << 8) | u64::from(slot)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    mixed ^ (mixed >> 31)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::cluster::Cluster;
+    use std::collections::BTreeSet;
+
+    const EU: RegionId = RegionId::new(1);
+
+    fn region_of(nodes: u64) -> Topology {
+        let mut text = String::from("name = 'test'\nenvironment = 'development'\npartitions = 4\ngroups = 1\n");
+        text += "detection_shards = 1\n[[regions]]\nid = 1\nname = 'eu'\n";
+        for id in 1..=nodes {
+            text += &format!("[[regions.nodes]]\nid = {id}\nname = 'eu-{id}'\nlink = '127.0.0.{id}:1'\n");
+            text += &format!("api = '127.0.0.{id}:2'\nmetrics = '127.0.0.{id}:3'\n");
+        }
+        Topology::seed(&Cluster::parse(&text).unwrap())
+    }
+
+    #[test]
+    fn nodes_share_the_slots_and_a_draining_one_gives_up_only_its_own() {
+        let (before, drained) = (region_of(5), NodeId::new(2));
+        let mut after = before.clone();
+        after.members.get_mut(&drained).unwrap().state = NodeState::Draining;
+        for node in before.nodes_in(EU) {
+            let share = (0..=u8::MAX).filter(|slot| holders(&before, EU, *slot).contains(&node)).count();
+            assert!((128..=180).contains(&share), "{node} has {share} slots");
+        }
+        for slot in 0..=u8::MAX {
+            let mut expected = ranked(&before, EU, slot);
+            expected.sort_by_key(|node| *node == drained);
+            assert_eq!(ranked(&after, EU, slot), expected);
+        }
+    }
+
+    #[test]
+    fn copies_are_in_different_racks_and_on_inactive_nodes_only_if_they_must_be() {
+        let mut topology = region_of(5);
+        for (member, rack) in topology.members.values_mut().zip(["a", "a", "a", "b", "c"]) {
+            member.rack = Some(rack.into());
+        }
+        for slot in 0..=u8::MAX {
+            let racks = holders(&topology, EU, slot).into_iter().map(|node| &topology.members[&node].rack);
+            assert_eq!(racks.collect::<BTreeSet<_>>().len(), 3);
+        }
+        let states = [NodeState::Leaving, NodeState::Joining, NodeState::Draining];
+        for (member, state) in topology.members.values_mut().zip(states) {
+            member.state = state;
+        }
+        assert_eq!(ranked(&topology, EU, 7)[2..], [3, 2, 1].map(NodeId::new));
+    }
+
+    #[test]
+    fn places_never_change() {
+        let topology = region_of(5);
+        let places = [0, 1, 255].map(|slot| holders(&topology, EU, slot));
+        assert_eq!(places, [[4, 5, 2], [3, 5, 4], [2, 1, 5]].map(|nodes| nodes.map(NodeId::new).to_vec()));
+    }
+}
