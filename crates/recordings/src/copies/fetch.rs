@@ -1,0 +1,151 @@
+//! Reads whole files without their keys, for repair and backups. The last segment is held back until the hash matches.
+
+use super::Copies;
+use super::receiving::Receiving;
+use super::sources::{Purpose, Sources};
+use super::wire::{Failure, SEGMENT_BYTES, segments};
+use crate::error::{Error, Result};
+use crate::row::Blob;
+use blobs::BlobName;
+use blobs::format::sealed_size;
+use bytes::{Bytes, BytesMut};
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
+use model::NodeId;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The number of segments that one file has in memory or on their way: 20 MB/s from a region that is 100 ms away.
+const SEGMENTS_AHEAD: usize = 4;
+/// The rate of all fetches of a node. It leaves half of a link of 1 Gbit/s to clients.
+const FETCH_BYTES_PER_SECOND: u64 = 64_000_000;
+/// The number of files with a wrong hash after which a fetch gives up.
+const MISMATCHES_MAX: usize = 3;
+/// The number of blobs whose distrusted sources are remembered. Beyond it, one is forgotten.
+const DISTRUSTED_MAX: usize = 1_024;
+
+impl Copies {
+    /// Returns the whole file of a blob, from anywhere. The stream ends with an error unless size and hash match; a
+    /// later call then tries other nodes first.
+    pub fn sealed(self: &Arc<Self>, name: BlobName, blob: &Blob) -> BoxStream<'static, Result<Bytes>> {
+        let next = |mut whole: Whole| async move {
+            let segment = whole.next().await?;
+            Ok::<_, Error>(segment.map(|segment| (segment, whole)))
+        };
+        stream::try_unfold(Whole::new(self, name, blob, Purpose::Export), next).boxed()
+    }
+
+    /// Stores a verified copy from other nodes on this one, in the place of any that it has.
+    pub async fn fetch(self: &Arc<Self>, name: BlobName, blob: &Blob) -> Result<()> {
+        let _permit = self.fetches.acquire().await.expect("it is never closed");
+        let mut mismatches = 0;
+        loop {
+            let mut whole = Whole::new(self, name, blob, Purpose::Fetch);
+            let result = self.keep(name, &mut whole).await;
+            mismatches += 1;
+            if !whole.is_mismatch || mismatches == MISMATCHES_MAX {
+                return result;
+            }
+        }
+    }
+
+    async fn keep(&self, name: BlobName, whole: &mut Whole) -> Result<()> {
+        let size = Some(whole.left);
+        let mut file = Some(Receiving::begin(Arc::clone(&self.shared), name, size).await.map_err(not_stored)?);
+        while let Some(open) = file {
+            // After the last segment comes the empty frame that commits.
+            let segment = whole.next().await?.unwrap_or_default();
+            self.pace(segment.len() as u64).await;
+            file = open.append(vec![segment]).await.map_err(not_stored)?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the rate allows more bytes.
+    async fn pace(&self, bytes: u64) {
+        let now = self.shared.node.world.clock.monotonic();
+        let start = {
+            let mut until = self.paced_until.lock();
+            let start = now.max(*until);
+            *until = start + Duration::from_micros(bytes * 1_000_000 / FETCH_BYTES_PER_SECOND);
+            start
+        };
+        if start > now && bytes > 0 {
+            tokio::time::sleep(start - now).await;
+        }
+    }
+}
+
+/// A file that is being read from its start.
+struct Whole {
+    sources: Arc<Sources>,
+    segments: BoxStream<'static, Result<(NodeId, BytesMut)>>,
+    hasher: Box<blake3::Hasher>,
+    hash: [u8; 32],
+    /// The number of bytes to come.
+    left: u64,
+    used: Vec<NodeId>,
+    is_mismatch: bool,
+}
+
+impl Whole {
+    fn new(copies: &Arc<Copies>, name: BlobName, blob: &Blob, purpose: Purpose) -> Self {
+        let size = sealed_size(blob.size);
+        let sources = Arc::new(Sources::new(copies, name, size, purpose));
+        for source in copies.distrusted.lock().get(&name).into_iter().flatten() {
+            sources.demote(*source);
+        }
+        let reader = Arc::clone(&sources);
+        let reads = stream::iter(segments(0..size, SEGMENT_BYTES)).map(move |range| {
+            let reader = Arc::clone(&reader);
+            async move { reader.read(range, &[]).await }
+        });
+        let (segments, hasher) = (reads.buffered(SEGMENTS_AHEAD).boxed(), Box::new(blake3::Hasher::new()));
+        Self { sources, segments, hasher, hash: blob.hash, left: size, used: Vec::new(), is_mismatch: false }
+    }
+
+    async fn next(&mut self) -> Result<Option<Bytes>> {
+        let Some((source, segment)) = self.segments.try_next().await? else { return Ok(None) };
+        if !self.used.contains(&source) {
+            self.used.push(source);
+        }
+        self.hasher.update(&segment);
+        self.left -= segment.len() as u64;
+        if self.left == 0 {
+            self.judge()?;
+        }
+        Ok(Some(segment.freeze()))
+    }
+
+    /// Compares the hash. It does not tell which of several sources was wrong, so each has to check its copy.
+    fn judge(&mut self) -> Result<()> {
+        self.is_mismatch = self.hasher.finalize() != self.hash;
+        let (sources, name) = (&self.sources, self.sources.name);
+        let mut distrusted = sources.copies.distrusted.lock().remove(&name).unwrap_or_default();
+        distrusted.retain(|source| !self.used.contains(source));
+        if !self.is_mismatch {
+            // A fetch reports damage only now that an intact copy is known.
+            if sources.purpose == Purpose::Fetch {
+                distrusted.into_iter().for_each(|source| sources.report(source));
+            }
+            return Ok(());
+        }
+        for source in &self.used {
+            sources.failed(*source, Failure::Damaged);
+            distrusted.push(*source);
+        }
+        let mut all = sources.copies.distrusted.lock();
+        if all.len() >= DISTRUSTED_MAX {
+            all.pop_first();
+        }
+        all.insert(name, distrusted);
+        Err(Error::unavailable("a copy of the recording is damaged; retry to read another one"))
+    }
+}
+
+fn not_stored(failure: Failure) -> Error {
+    match failure {
+        Failure::Full => Error::DiskFull,
+        _ => Error::unavailable("this node may not or cannot store the recording"),
+    }
+}

@@ -1,0 +1,141 @@
+//! The frames of an upload that wait for each of its copies. The majority sets the pace; a copy that holds it up is
+//! dropped, and left to repair.
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout};
+
+/// The number of frames that wait for one copy. The copies share their memory.
+const FRAMES_MAX: usize = 4;
+/// The time for which a copy may keep the majority idle at first.
+const PATIENCE: Duration = Duration::from_millis(500);
+/// The patience that each frame adds: a copy that takes 25 MB/s is never dropped for its rate.
+const PATIENCE_PER_FRAME: Duration = Duration::from_millis(10);
+const PATIENCE_MAX: Duration = Duration::from_secs(1);
+
+pub(super) struct Queues {
+    queues: Vec<Queue>,
+    majority: usize,
+}
+
+struct Queue {
+    frames: mpsc::Sender<Bytes>,
+    patience: Duration,
+}
+
+impl Queues {
+    pub(super) const fn new(majority: usize) -> Self {
+        Self { queues: Vec::new(), majority }
+    }
+
+    /// Adds a copy. One whose node has lately not responded begins without patience.
+    pub(super) fn add(&mut self, is_doubted: bool) -> mpsc::Receiver<Bytes> {
+        let (frames, receiver) = mpsc::channel(FRAMES_MAX);
+        self.queues.push(Queue { frames, patience: if is_doubted { Duration::ZERO } else { PATIENCE } });
+        receiver
+    }
+
+    /// Queues a frame for every copy that keeps up. Returns whether those are still a majority.
+    pub(super) async fn push(&mut self, frame: Bytes) -> bool {
+        let mut index = 0;
+        while index < self.queues.len() && self.queues.len() >= self.majority {
+            if self.queues[index].frames.capacity() == 0 {
+                self.wait_for(index).await;
+            }
+            let queue = &mut self.queues[index];
+            if queue.frames.try_send(frame.clone()).is_ok() {
+                queue.patience = PATIENCE_MAX.min(queue.patience + PATIENCE_PER_FRAME);
+                index += 1;
+            } else {
+                self.queues.remove(index);
+            }
+        }
+        self.queues.len() >= self.majority
+    }
+
+    /// Waits until a queue has room, is closed, or has used up its patience. That runs only while a majority is idle:
+    /// one of several equally busy nodes is always the last.
+    async fn wait_for(&mut self, index: usize) {
+        let queue = &self.queues[index];
+        tokio::select! {
+            biased;
+            _ = queue.frames.reserve() => return,
+            () = self.majority_is_idle(index) => {}
+        }
+        let start = Instant::now();
+        drop(timeout(queue.patience, queue.frames.reserve()).await);
+        self.queues[index].patience = self.queues[index].patience.saturating_sub(start.elapsed());
+    }
+
+    async fn majority_is_idle(&self, without: usize) {
+        let mut emptied = FuturesUnordered::new();
+        for (index, queue) in self.queues.iter().enumerate() {
+            if index != without {
+                emptied.push(async move { queue.frames.reserve_many(FRAMES_MAX).await.is_ok() });
+            }
+        }
+        let mut idle = 0;
+        while idle < self.majority {
+            match emptied.next().await {
+                Some(is_idle) => idle += usize::from(is_idle),
+                None => std::future::pending::<()>().await,
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::future::join_all;
+
+    const FRAMES: usize = 200;
+
+    /// Sends frames to copies that take these times for each. Returns the time that it took, and the frames of each.
+    async fn upload(frame_ms: [u64; 3]) -> (Duration, Vec<usize>) {
+        let (mut queues, start) = (Queues::new(2), Instant::now());
+        let copies = frame_ms.map(|frame_ms| {
+            let mut frames = queues.add(false);
+            async move {
+                let mut count = 0;
+                while frames.recv().await.is_some() {
+                    tokio::time::sleep(Duration::from_millis(frame_ms)).await;
+                    count += 1;
+                }
+                count
+            }
+        });
+        let sending = async move {
+            for _ in 0..FRAMES {
+                assert!(queues.push(Bytes::from_static(b"frame")).await);
+            }
+            start.elapsed()
+        };
+        tokio::join!(sending, join_all(copies))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_minority_that_keeps_the_others_idle_is_dropped() {
+        for slow_ms in [100, 60_000] {
+            let (time, counts) = upload([slow_ms, 1, 1]).await;
+            assert!(time < Duration::from_secs(2) && counts[0] < 20, "{time:?} {counts:?}");
+            assert_eq!(counts[1..], [FRAMES; 2]);
+        }
+        for frame_ms in [[1, 1, 8], [1, 500, 505], [505, 500, 500]] {
+            assert_eq!(upload(frame_ms).await.1, [FRAMES; 3], "{frame_ms:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_upload_ends_with_its_majority() {
+        let mut queues = Queues::new(2);
+        let [one, two, _three] = [(); 3].map(|()| queues.add(false));
+        drop(one);
+        assert!(queues.push(Bytes::new()).await);
+        drop(two);
+        assert!(!queues.push(Bytes::new()).await);
+    }
+}

@@ -1,0 +1,81 @@
+//! Reads a range of a blob's plaintext. No byte is returned before the tag of its chunk is verified.
+
+use super::Copies;
+use super::sources::{Purpose, Sources};
+use super::wire::{Failure, SEGMENT_CHUNKS, segments};
+use crate::error::{Error, Result};
+use crate::row::Blob;
+use blobs::BlobName;
+use blobs::format::{self, CHUNK_BYTES, SEALED_CHUNK_BYTES};
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
+use keyring::{ChunkKey, Secret};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The number of segments that a download has in memory or on their way.
+const SEGMENTS_AHEAD: usize = 2;
+
+struct Reader {
+    sources: Sources,
+    key: ChunkKey,
+    /// The size of the plaintext.
+    size: u64,
+    range: Range<u64>,
+}
+
+impl Copies {
+    /// Returns a range of the plaintext, from this node, its region, or the tenant's other regions. The stream ends
+    /// with its first error.
+    pub fn read(
+        self: &Arc<Self>,
+        name: BlobName,
+        blob: &Blob,
+        key: &Secret,
+        range: Range<u64>,
+    ) -> BoxStream<'static, Result<Bytes>> {
+        let range = range.start..range.end.min(blob.size);
+        if range.is_empty() {
+            return stream::empty().boxed();
+        }
+        let chunks = format::chunks_of(&range);
+        let sources = Sources::new(self, name, format::sealed_size(blob.size), Purpose::Listen);
+        let reader = Arc::new(Reader { sources, key: ChunkKey::new(key), size: blob.size, range });
+        let reads = stream::iter(segments(chunks, SEGMENT_CHUNKS)).map(move |chunks| Arc::clone(&reader).read(chunks));
+        let segments: BoxStream<'static, Result<Vec<Bytes>>> = reads.buffered(SEGMENTS_AHEAD).boxed();
+        let until_error = stream::try_unfold(segments, |mut segments| async move {
+            let chunks = segments.try_next().await?;
+            Ok::<_, Error>(chunks.map(|chunks| (stream::iter(chunks).map(Ok::<Bytes, Error>), segments)))
+        });
+        until_error.try_flatten().boxed()
+    }
+}
+
+impl Reader {
+    /// Returns the wanted plaintext of these chunks. At a damaged one it goes on with another copy.
+    async fn read(self: Arc<Self>, mut chunks: Range<u64>) -> Result<Vec<Bytes>> {
+        let (mut opened, mut damaged) = (Vec::new(), Vec::new());
+        while !chunks.is_empty() {
+            let (source, mut sealed) = self.sources.read(format::sealed_range(&chunks, self.size), &damaged).await?;
+            while !sealed.is_empty() {
+                let chunk = sealed.split_to(sealed.len().min(SEALED_CHUNK_BYTES));
+                let Ok(plaintext) = format::open(&self.key, chunks.start, self.size, chunk) else {
+                    self.sources.failed(source, Failure::Damaged);
+                    damaged.push(source);
+                    break;
+                };
+                opened.push(self.wanted(chunks.start, &plaintext));
+                chunks.start += 1;
+                // A copy with one damaged chunk may have the only intact one of the next.
+                damaged.clear();
+            }
+        }
+        Ok(opened)
+    }
+
+    fn wanted(&self, chunk: u64, plaintext: &Bytes) -> Bytes {
+        let within = |offset: u64| offset.saturating_sub(chunk * CHUNK_BYTES as u64).min(plaintext.len() as u64);
+        plaintext.slice(within(self.range.start) as usize..within(self.range.end) as usize)
+    }
+}

@@ -1,0 +1,74 @@
+//! Serves other nodes' requests for copies. Only nodes of this region may write or remove them.
+
+use super::Copies;
+use super::receiving::{BATCH_FRAMES_MAX, Receiving};
+use super::wire::{self, Discard, Failure, Reply, Request, Suspect};
+use blobs::BlobName;
+use bytes::Bytes;
+use futures::FutureExt as _;
+use model::codec::decode;
+use replica::call::Calls;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+use transport::{FrameStream, Peer};
+
+/// The time for which a file waits for its next frame, which a slow client takes minutes to fill. The link notices a
+/// dead sender in seconds.
+const FRAME_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+impl Copies {
+    pub fn register(self: &Arc<Self>, calls: &mut Calls) {
+        calls.on(&self.shared, |shared, _: Peer, Discard(names)| async move {
+            shared.remove(names).await;
+            Some(())
+        });
+        calls.on(&self.shared, |shared, peer: Peer, Suspect(name)| async move {
+            shared.may_travel(name, shared.node.region.id, peer.region).then(|| shared.suspect(name))
+        });
+    }
+
+    /// Serves a stream of [`transport::Service::Blob`].
+    pub async fn serve(self: Arc<Self>, peer: Peer, mut stream: Box<dyn FrameStream>) {
+        let (stream, here) = (&mut *stream, self.shared.node.region.id);
+        let Ok(request) = wire::receive(stream).await else { return };
+        let reply = match decode::<Request>(&request) {
+            Ok(Request::Write { name, size }) if peer.region == here => self.store(name, size, stream).await,
+            Ok(Request::Read { name, size, range }) if self.shared.may_travel(name, here, peer.region) => {
+                match self.shared.read(name, size, range).await {
+                    Ok(bytes) => return send_segment(stream, bytes.freeze()).await,
+                    Err(failure) => Err(failure),
+                }
+            }
+            _ => Err(Failure::Refused),
+        };
+        let _ = wire::send_reply(stream, reply).await;
+    }
+
+    async fn store(&self, name: BlobName, size: Option<u64>, stream: &mut dyn FrameStream) -> Reply {
+        let mut file = Some(Receiving::begin(Arc::clone(&self.shared), name, size).await?);
+        wire::send_reply(stream, Ok(())).await?;
+        while let Some(open) = file {
+            let frames = batch(stream).await.ok_or(Failure::Lost)?;
+            file = open.append(frames).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn send_segment(stream: &mut dyn FrameStream, bytes: Bytes) {
+    if wire::send_reply(stream, Ok(())).await.is_ok() {
+        let _ = wire::send(stream, bytes).await;
+    }
+}
+
+/// Waits for a frame, and adds those that have arrived with it. Returns `None` if the stream is cut or stalls.
+async fn batch(stream: &mut dyn FrameStream) -> Option<Vec<Bytes>> {
+    let first = timeout(FRAME_TIMEOUT, stream.receive()).await.ok()?.ok()??;
+    let mut frames = vec![first];
+    while frames.len() < BATCH_FRAMES_MAX && !frames.last().is_some_and(Bytes::is_empty) {
+        let Some(next) = stream.receive().now_or_never() else { break };
+        frames.push(next.ok()??);
+    }
+    Some(frames)
+}

@@ -1,0 +1,124 @@
+//! The task that takes the frames of one upload to its nodes, and removes the files if the upload fails.
+
+use super::receiving::{BATCH_FRAMES_MAX, Receiving};
+use super::shared::Shared;
+use super::wire::{self, Failure, Reply, Request, in_time};
+use blobs::BlobName;
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use model::NodeId;
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::{mpsc, oneshot};
+use transport::FrameStream;
+
+/// The progress of one copy. It has at most two events, the last of which is not `Accepted`.
+pub(super) enum Event {
+    Accepted,
+    Durable,
+    Failed(Failure),
+}
+
+pub(super) struct Transfer {
+    pub(super) shared: Arc<Shared>,
+    pub(super) name: BlobName,
+    pub(super) size: Option<u64>,
+    /// The nodes that take a copy in the place of one that does not accept it, the best first.
+    pub(super) stand_ins: Mutex<VecDeque<NodeId>>,
+    pub(super) events: mpsc::UnboundedSender<Event>,
+    /// Whether a node was told to commit.
+    pub(super) may_exist: AtomicBool,
+}
+
+enum Target {
+    Local(Receiving),
+    Remote(Box<dyn FrameStream>),
+}
+
+impl Transfer {
+    /// Makes a copy from each queue, in which an empty frame is the end. The files stay only if `kept` gets a value.
+    pub(super) async fn run(self, copies: Vec<(NodeId, mpsc::Receiver<Bytes>)>, mut kept: oneshot::Receiver<()>) {
+        let mut running = FuturesUnordered::new();
+        for (node, frames) in copies {
+            running.push(self.copy(node, frames));
+        }
+        let is_kept = loop {
+            tokio::select! {
+                biased;
+                kept = &mut kept => break kept.is_ok(),
+                Some(()) = running.next() => {}
+            }
+        };
+        if is_kept && let Ok(_permit) = self.shared.lingering.try_acquire() {
+            while running.next().await.is_some() {}
+        }
+        drop(running);
+        if !is_kept && self.may_exist.load(Ordering::Relaxed) {
+            self.shared.discard(vec![self.name]).await;
+        }
+    }
+
+    async fn copy(&self, first: NodeId, mut frames: mpsc::Receiver<Bytes>) {
+        let result = match self.place(first).await {
+            Ok(target) => {
+                let _ = self.events.send(Event::Accepted);
+                match target {
+                    Target::Local(file) => self.write(file, &mut frames).await,
+                    Target::Remote(mut stream) => self.send(&mut *stream, &mut frames).await,
+                }
+            }
+            Err(failure) => Err(failure),
+        };
+        // The reason goes out before the queue closes, so that the writer finds it.
+        let _ = self.events.send(result.map_or_else(Event::Failed, |()| Event::Durable));
+    }
+
+    /// Finds a node that accepts the copy. The failure is `Full` if any was.
+    async fn place(&self, first: NodeId) -> Result<Target, Failure> {
+        let (mut node, mut reason) = (first, Failure::Refused);
+        loop {
+            let opened = in_time(self.open(node)).await;
+            self.shared.observe(node, !matches!(opened, Err(Failure::Lost)));
+            match opened {
+                Ok(target) => return Ok(target),
+                Err(Failure::Full) => reason = Failure::Full,
+                Err(_) => {}
+            }
+            node = self.stand_ins.lock().pop_front().ok_or(reason)?;
+        }
+    }
+
+    async fn open(&self, node: NodeId) -> Result<Target, Failure> {
+        let (name, size) = (self.name, self.size);
+        if node == self.shared.node.local.id {
+            return Receiving::begin(Arc::clone(&self.shared), name, size).await.map(Target::Local);
+        }
+        wire::open(&*self.shared.node.world.link, node, &Request::Write { name, size }).await.map(Target::Remote)
+    }
+
+    async fn write(&self, file: Receiving, frames: &mut mpsc::Receiver<Bytes>) -> Reply {
+        let mut file = Some(file);
+        while let Some(open) = file {
+            let mut batch = Vec::with_capacity(BATCH_FRAMES_MAX);
+            frames.recv_many(&mut batch, BATCH_FRAMES_MAX).await;
+            self.may_exist.fetch_or(batch.last().ok_or(Failure::Lost)?.is_empty(), Ordering::Relaxed);
+            file = in_time(open.append(batch)).await?;
+        }
+        Ok(())
+    }
+
+    async fn send(&self, stream: &mut dyn FrameStream, frames: &mut mpsc::Receiver<Bytes>) -> Reply {
+        loop {
+            let frame = frames.recv().await.ok_or(Failure::Lost)?;
+            let is_end = frame.is_empty();
+            self.may_exist.fetch_or(is_end, Ordering::Relaxed);
+            // A node that stops reading sends its reason first.
+            if wire::send(stream, frame).await.is_err() || is_end {
+                return wire::receive_reply(stream).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Writes a new blob to the holders of its slot in this region, and waits for a majority of them.
+
+use super::Copies;
+use super::queues::Queues;
+use super::transfer::{Event, Transfer};
+use super::wire::Failure;
+use crate::error::{Error, Result};
+use blobs::{BlobName, place};
+use bytes::Bytes;
+use model::topology::COPIES;
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use tokio::sync::{mpsc, oneshot};
+
+/// A blob that is being written. Dropping it removes all copies.
+pub struct Writer {
+    queues: Queues,
+    tally: Tally,
+    kept: oneshot::Sender<()>,
+}
+
+/// The events of a blob's copies so far.
+struct Tally {
+    events: mpsc::UnboundedReceiver<Event>,
+    majority: usize,
+    /// The number of copies that may fail.
+    spare: usize,
+    accepted: usize,
+    durable: usize,
+    failed: usize,
+    full: usize,
+}
+
+impl Copies {
+    /// Begins a blob, whose file has `sealed_size` bytes if that is known. Returns once a majority has room for it.
+    pub async fn create(&self, name: BlobName, sealed_size: Option<u64>) -> Result<Writer> {
+        let (shared, region) = (Arc::clone(&self.shared), self.shared.node.region.id);
+        if shared.files.is_none() {
+            let detail = "this node has no root key, and stores no recordings without one: set up encryption at rest";
+            return Err(Error::BucketState(detail.into()));
+        }
+        if !shared.may_have(name, region) {
+            return Err(Error::unavailable("this region may not store the tenant's recordings; nothing was done"));
+        }
+        let mut stand_ins = VecDeque::from(shared.candidates(name, region));
+        let wanted = stand_ins.len().min(COPIES);
+        let majority = place::majority(wanted);
+        let mut queues = Queues::new(majority);
+        let copies = stand_ins.drain(..wanted).map(|node| (node, queues.add(shared.avoids(node)))).collect();
+        let ((sender, events), (kept, is_kept)) = (mpsc::unbounded_channel(), oneshot::channel());
+        let (stand_ins, may_exist) = (Mutex::new(stand_ins), AtomicBool::new(false));
+        let transfer = Transfer { shared, name, size: sealed_size, stand_ins, events: sender, may_exist };
+        self.spawn(transfer.run(copies, is_kept));
+        let spare = wanted.saturating_sub(majority);
+        let mut tally = Tally { events, majority, spare, accepted: 0, durable: 0, failed: 0, full: 0 };
+        while tally.accepted < majority && wanted > 0 {
+            tally.next().await?;
+        }
+        Ok(Writer { queues, tally, kept })
+    }
+}
+
+impl Writer {
+    /// Appends a frame. Waits while a majority is behind.
+    pub async fn write(&mut self, frame: Bytes) -> Result<()> {
+        if frame.is_empty() || self.queues.push(frame).await { Ok(()) } else { Err(self.tally.error()) }
+    }
+
+    /// Returns once a majority of the copies is durable; the last one goes on. After an error no file is left on a node
+    /// that responds.
+    pub async fn finish(self) -> Result<()> {
+        let Self { mut queues, mut tally, kept } = self;
+        let result = if queues.push(Bytes::new()).await { tally.until_durable().await } else { Err(tally.error()) };
+        if result.is_ok() {
+            let _ = kept.send(());
+        } else {
+            drop(kept);
+            // The transfer ends once it has removed the files.
+            while tally.events.recv().await.is_some() {}
+        }
+        result
+    }
+}
+
+impl Tally {
+    async fn until_durable(&mut self) -> Result<()> {
+        while self.durable < self.majority {
+            self.next().await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for an event. Fails once no majority is left.
+    async fn next(&mut self) -> Result<()> {
+        let Some(event) = self.events.recv().await else { return Err(self.error()) };
+        self.count(&event);
+        if self.failed > self.spare { Err(self.error()) } else { Ok(()) }
+    }
+
+    fn count(&mut self, event: &Event) {
+        match event {
+            Event::Accepted => self.accepted += 1,
+            Event::Durable => self.durable += 1,
+            Event::Failed(failure) => {
+                self.failed += 1;
+                self.full += usize::from(*failure == Failure::Full);
+            }
+        }
+    }
+
+    fn error(&mut self) -> Error {
+        while let Ok(event) = self.events.try_recv() {
+            self.count(&event);
+        }
+        if self.full > self.spare {
+            return Error::DiskFull;
+        }
+        Error::unavailable("too few nodes of this region can store the recording; nothing was done")
+    }
+}
