@@ -12,6 +12,7 @@ spec:
     - {name: link, port: 7400, protocol: UDP, targetPort: link}
     - {name: api, port: 7401, targetPort: api}
     - {name: metrics, port: 7402, targetPort: metrics}
+    - {name: s3, port: 7403, targetPort: s3}
 ---
 # For clients: the nodes of the region that are ready.
 apiVersion: v1
@@ -23,3 +24,4 @@ spec:
   selector: {app.kubernetes.io/name: holdfast, app.kubernetes.io/instance: eu}
   ports:
     - {name: api, port: 7401, targetPort: api}
+    - {name: s3, port: 7403, targetPort: s3}

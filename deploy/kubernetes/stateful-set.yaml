@@ -69,6 +69,7 @@ spec:
             - {name: link, containerPort: 7400, protocol: UDP}
             - {name: api, containerPort: 7401}
             - {name: metrics, containerPort: 7402}
+            - {name: s3, containerPort: 7403}
           # The port opens after the storage. A node that joins, is drained or has no quorum is alive and not ready:
           # only the readiness probe may use /readyz.
           startupProbe:
@@ -108,6 +109,7 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: 1Gi}}
+    # It also has the node's copies of recordings: size it for them.
     - metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]

@@ -16,7 +16,9 @@ permit (
 @id("tenant-admin")
 permit (
   principal in Role::"tenant-admin",
-  action in [Action::"table.read", Action::"table.manage", Action::"user.manage", Action::"tenant.read"],
+  action in [
+    Action::"table.read", Action::"table.manage", Action::"bucket.manage", Action::"user.manage", Action::"tenant.read"
+  ],
   resource
 ) when { context.role == Role::"tenant-admin" };
 
@@ -58,3 +60,11 @@ when { context.role == Role::"provisioner" };
 @id("firewall")
 permit (principal in Role::"firewall", action == Action::"block.read", resource)
 when { context.role == Role::"firewall" };
+
+@id("bucket-admin")
+permit (principal in Role::"bucket-admin", action in [Action::"bucket.manage", Action::"table.read"], resource)
+when { context.role == Role::"bucket-admin" };
+
+@id("custodian")
+permit (principal in Role::"custodian", action == Action::"lock.bypass", resource)
+when { context.role == Role::"custodian" };

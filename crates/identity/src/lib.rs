@@ -6,11 +6,13 @@
 //!
 //! The crate has no side effects: time is passed as `now_ms` (Unix milliseconds) and randomness as
 //! [`model::entropy::Entropy`]; nothing here reads a clock, generates randomness, waits or stores.
-//! It must never create a [`Session`] or a [`TenantScope`] from anything but a verified token, or derive a permission
-//! from anything but a role.
+//! It must never create a [`Session`] or a [`TenantScope`] from anything but a verified token or signature, or derive a
+//! permission from anything but a role.
 
 pub mod access;
+pub mod access_key;
 pub mod account;
+mod base32;
 mod base64url;
 pub mod capability;
 pub mod challenge;

@@ -160,11 +160,12 @@ impl Account {
     }
 }
 
-/// Enforces a limit on the tables of a tenant's administrator, which released versions stored and ignored. Tables are
-/// managed for the whole tenant, so the grant loses that action.
+/// Enforces a limit on the tables of a tenant's administrator, which released versions stored and ignored. Tables and
+/// buckets are managed for the whole tenant, so the grant loses those actions.
 fn with_limit_enforced(mut grant: Grant) -> Grant {
     if grant.role == Role::TenantAdmin && grant.tables.is_some() {
-        grant.actions.get_or_insert_with(|| Action::ALL.iter().copied().collect()).remove(&Action::TableManage);
+        let actions = grant.actions.get_or_insert_with(|| Action::ALL.iter().copied().collect());
+        actions.retain(|action| !matches!(action, Action::TableManage | Action::BucketManage));
     }
     grant
 }

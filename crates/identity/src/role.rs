@@ -54,6 +54,10 @@ words! {
         Provisioner = "provisioner",
         /// Fetches the list of blocked addresses: the role of a firewall or SIP proxy.
         Firewall = "firewall",
+        /// Creates, changes and deletes buckets. Cannot access the recordings in them.
+        BucketAdmin = "bucket-admin",
+        /// Bypasses the governance locks of recordings that its other roles reach.
+        Custodian = "custodian",
     }
 }
 
@@ -97,6 +101,10 @@ words! {
         UserProvision = "user.provision",
         /// Reads a tenant's list of blocked addresses.
         BlockRead = "block.read",
+        /// Creates, changes and deletes a tenant's buckets.
+        BucketManage = "bucket.manage",
+        /// Shortens or bypasses the governance retention of a recording.
+        LockBypass = "lock.bypass",
     }
 }
 

@@ -50,7 +50,18 @@ pub fn verify(
     let key = MacKey::of_bytes(&hash);
     let tag = key.sign(&hash);
     let secret = program.secrets.iter().find(|secret| key.verify(&secret.hash, &tag).is_ok());
-    let secret = secret.ok_or(SessionError::Malformed)?;
+    admit(account, program, secret.ok_or(SessionError::Malformed)?, peer, now_ms, revoked)
+}
+
+/// Checks a secret, which the client has proved to know, against the request and the present state of the account.
+pub(crate) fn admit(
+    account: Arc<Account>,
+    program: &ServiceAccount,
+    secret: &ServiceAccountSecret,
+    peer: IpAddr,
+    now_ms: u64,
+    revoked: impl FnOnce(SessionId) -> bool,
+) -> Result<Session, SessionError> {
     let session = secret.session();
     let holder = Holder { session, user: account.id, tenant: account.tenant };
     let expires_ms = secret.expires_ms.min(program.expires_ms);

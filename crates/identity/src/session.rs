@@ -1,10 +1,10 @@
 //! Sessions prove that a token was verified; scopes prove that a session belongs to a tenant.
 //!
-//! They can only be created by [`SessionKeys::verify`], [`crate::service_account::verify`] and [`Session::scope`]:
-//! their fields are private, and they cannot be deserialised.
+//! They can only be created by [`SessionKeys::verify`], [`crate::service_account::verify`], a signed request's
+//! [`crate::access_key`] and [`Session::scope`]: their fields are private, and they cannot be deserialised.
 
 use crate::token::{Kind, OpenError};
-use crate::{Account, SessionKeys, Subject};
+use crate::{Account, KeyId, SessionKeys, Subject};
 use model::entropy::Entropy;
 use model::{RegionId, SessionId, TenantId, UserId};
 use serde::{Deserialize, Serialize};
@@ -102,7 +102,9 @@ impl SessionError {
 /// Proof that a request has a valid token and comes from the address that the token is bound to.
 #[derive(Clone, Debug)]
 pub struct Session {
-    claims: Claims,
+    pub(crate) claims: Claims,
+    /// The key that signed the token; `None` for a service account.
+    pub(crate) key: Option<KeyId>,
     account: Arc<Account>,
 }
 
@@ -172,35 +174,47 @@ impl SessionKeys {
         revoked: impl FnOnce(SessionId) -> bool,
         account: impl FnOnce(UserId) -> Option<Arc<Account>>,
     ) -> Result<Session, SessionError> {
-        let claims: Claims = self.open(Kind::Session, token).map_err(|error| match error {
+        let (key, claims) = self.open_with_key::<Claims>(Kind::Session, token).map_err(|error| match error {
             OpenError::Malformed => SessionError::Malformed,
             OpenError::UnknownKey => SessionError::UnknownKey,
         })?;
-        let holder = Holder { session: claims.session, user: claims.user, tenant: claims.tenant };
-        if now_ms >= claims.expires_ms {
-            return Err(SessionError::Expired(holder));
-        }
-        if peer.to_canonical() != claims.address {
-            return Err(SessionError::AddressMismatch(holder));
-        }
-        if revoked(claims.session) {
-            return Err(SessionError::Revoked(holder));
-        }
-        let account = account(claims.user)
-            .filter(|account| account.id == claims.user && !account.disabled)
-            .ok_or(SessionError::AccountDisabled(holder))?;
-        // The epoch rises when the account's credentials or grants change, which ends its older sessions.
-        if account.epoch != claims.epoch || account.tenant != claims.tenant {
-            return Err(SessionError::Revoked(holder));
-        }
-        Ok(Session { claims, account })
+        admit(key, claims, peer, now_ms, revoked, account)
     }
 }
 
+/// Checks authentic claims against the request and the present state of the account.
+pub(crate) fn admit(
+    key: KeyId,
+    claims: Claims,
+    peer: IpAddr,
+    now_ms: u64,
+    revoked: impl FnOnce(SessionId) -> bool,
+    account: impl FnOnce(UserId) -> Option<Arc<Account>>,
+) -> Result<Session, SessionError> {
+    let holder = Holder { session: claims.session, user: claims.user, tenant: claims.tenant };
+    if now_ms >= claims.expires_ms {
+        return Err(SessionError::Expired(holder));
+    }
+    if peer.to_canonical() != claims.address {
+        return Err(SessionError::AddressMismatch(holder));
+    }
+    if revoked(claims.session) {
+        return Err(SessionError::Revoked(holder));
+    }
+    let account = account(claims.user)
+        .filter(|account| account.id == claims.user && !account.disabled)
+        .ok_or(SessionError::AccountDisabled(holder))?;
+    // The epoch rises when the account's credentials or grants change, which ends its older sessions.
+    if account.epoch != claims.epoch || account.tenant != claims.tenant {
+        return Err(SessionError::Revoked(holder));
+    }
+    Ok(Session { claims, key: Some(key), account })
+}
+
 impl Session {
-    /// Creates a session from the claims of a verified token. Only for [`crate::service_account::verify`].
+    /// Creates a session from the claims of a verified token. Only for [`crate::service_account`].
     pub(crate) const fn from_verified(claims: Claims, account: Arc<Account>) -> Self {
-        Self { claims, account }
+        Self { claims, key: None, account }
     }
     pub const fn id(&self) -> SessionId {
         self.claims.session

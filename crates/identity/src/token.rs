@@ -64,6 +64,8 @@ pub(crate) enum Kind {
     Session,
     Vector,
     Challenge,
+    /// No token: the key derives the secrets of access keys.
+    AccessKey,
 }
 
 #[derive(Clone)]
@@ -71,6 +73,7 @@ struct Keys {
     session: MacKey,
     vector: MacKey,
     challenge: MacKey,
+    access_key: MacKey,
 }
 
 impl Keys {
@@ -80,6 +83,7 @@ impl Keys {
             session: derived("holdfast session token 1"),
             vector: derived("holdfast vector token 1"),
             challenge: derived("holdfast challenge 1"),
+            access_key: derived("holdfast access key 1"),
         };
         (key.id, keys)
     }
@@ -89,6 +93,7 @@ impl Keys {
             Kind::Session => &self.session,
             Kind::Vector => &self.vector,
             Kind::Challenge => &self.challenge,
+            Kind::AccessKey => &self.access_key,
         }
     }
 }
@@ -141,9 +146,11 @@ impl SessionKeys {
         Self { announced: announced.map(Keys::derive), ended: ended.iter().map(Keys::derive).collect(), ..self }
     }
 
-    fn verifying(&self, kind: Kind, id: KeyId) -> Option<&Keys> {
+    /// Returns the key of this id, if it still verifies tokens of this kind.
+    pub(crate) fn key(&self, kind: Kind, id: KeyId) -> Option<&MacKey> {
         let announced = self.announced.as_ref().filter(|(announced, _)| *announced == id).map(|(_, keys)| keys);
-        self.keys.get(&id).or(announced).or_else(|| self.ended.get(&id).filter(|_| kind == Kind::Vector))
+        let keys = self.keys.get(&id).or(announced).or_else(|| self.ended.get(&id).filter(|_| kind == Kind::Vector));
+        keys.map(|keys| keys.of(kind))
     }
 
     /// Returns the id of the key that signs.
@@ -162,6 +169,11 @@ impl SessionKeys {
     }
 
     pub(crate) fn open<T: DeserializeOwned>(&self, kind: Kind, token: &str) -> Result<T, OpenError> {
+        self.open_with_key(kind, token).map(|(_, body)| body)
+    }
+
+    /// Like [`Self::open`], and also returns the id of the key that signed.
+    pub(crate) fn open_with_key<T: DeserializeOwned>(&self, kind: Kind, token: &str) -> Result<(KeyId, T), OpenError> {
         if token.len() > TOKEN_CHARACTERS_MAX {
             return Err(OpenError::Malformed);
         }
@@ -172,9 +184,11 @@ impl SessionKeys {
         if *version != model::codec::VERSION {
             return Err(OpenError::Malformed);
         }
-        let keys = self.verifying(kind, KeyId(u32::from_be_bytes(*id))).ok_or(OpenError::UnknownKey)?;
-        keys.of(kind).verify(signed, &Tag::from_bytes(*tag)).map_err(|_| OpenError::Malformed)?;
-        model::codec::decode(&[&[*version], body].concat()).map_err(|_| OpenError::Malformed)
+        let id = KeyId(u32::from_be_bytes(*id));
+        let key = self.key(kind, id).ok_or(OpenError::UnknownKey)?;
+        key.verify(signed, &Tag::from_bytes(*tag)).map_err(|_| OpenError::Malformed)?;
+        let body = model::codec::decode(&[&[*version], body].concat()).map_err(|_| OpenError::Malformed)?;
+        Ok((id, body))
     }
 }
 

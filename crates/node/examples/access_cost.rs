@@ -208,6 +208,7 @@ async fn start(folder: &Path) -> Result<Running> {
             addresses: None,
             sinks: Vec::new(),
             backup: None,
+            blobs: None,
             blocks: Default::default(),
         },
         journals: Arc::new(MemoryJournals::default()),

@@ -15,6 +15,9 @@ use std::path::{Path, PathBuf};
 
 /// The upper bound of `stop.notice_ms`. A service manager would not wait longer either.
 const NOTICE_MS_MAX: u64 = 10 * 60 * 1_000;
+/// The upper bound of `s3.link_minutes`: a week, as in S3.
+const LINK_MINUTES_MAX: u32 = 7 * 24 * 60;
+const STALL_SECONDS_MAX: u32 = 3_600;
 
 /// The configuration file. Paths are relative to its folder.
 #[derive(Clone, Debug, Deserialize)]
@@ -55,6 +58,10 @@ pub struct Config {
     /// Access to the API from web pages and through proxies.
     #[serde(default)]
     pub api: Api,
+    /// The S3 endpoint. Without this section the node has none, and still keeps its copies of recordings.
+    pub s3: Option<S3>,
+    #[serde(default)]
+    pub recordings: Recordings,
     #[serde(default)]
     pub stop: Stop,
 }
@@ -81,21 +88,8 @@ pub struct Sockets {
     pub api: SocketAddr,
     /// The address for metrics and health checks (TCP).
     pub metrics: SocketAddr,
-}
-
-impl Listen {
-    /// Returns the addresses to listen on. `member` is the node's entry in the cluster's description.
-    pub fn sockets(&self, member: &Node) -> Sockets {
-        let or_described = |given: Option<SocketAddr>, described: &Address| {
-            let any = || SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), described.port);
-            given.or_else(|| described.socket()).unwrap_or_else(any)
-        };
-        Sockets {
-            link: or_described(self.link, &member.link),
-            api: or_described(self.api, &member.api),
-            metrics: or_described(self.metrics, &member.metrics),
-        }
-    }
+    /// The address for clients of S3 (TCP), if there is one.
+    pub s3: Option<SocketAddr>,
 }
 
 /// Paths of certificates and keys (PEM).
@@ -240,6 +234,63 @@ pub struct Api {
     pub proxies: api::Proxies,
 }
 
+/// The S3 endpoint. It has the certificate and the proxies of the API.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a section: [s3]")]
+pub struct S3 {
+    pub listen: SocketAddr,
+    /// The URL that clients are told. The default is the API's host with the port of `listen`.
+    pub url: Option<String>,
+    /// The time for which a presigned link works at most, whatever it declares.
+    #[serde(default = "S3::default_link_minutes")]
+    pub link_minutes: u32,
+    /// The time after which a transfer that makes no progress is ended.
+    #[serde(default = "S3::default_stall_seconds")]
+    pub stall_seconds: u32,
+}
+
+impl S3 {
+    /// Returns the default settings for an address.
+    pub const fn on(listen: SocketAddr) -> Self {
+        let (link_minutes, stall_seconds) = (Self::default_link_minutes(), Self::default_stall_seconds());
+        Self { listen, url: None, link_minutes, stall_seconds }
+    }
+
+    const fn default_link_minutes() -> u32 {
+        15
+    }
+
+    const fn default_stall_seconds() -> u32 {
+        30
+    }
+
+    fn check(&self) -> Result<(), String> {
+        // Clients sign the path, so the endpoint cannot be below one.
+        let is_origin = |url: &str| {
+            let host = url.strip_prefix("https://").unwrap_or_default();
+            !host.is_empty() && !host.contains(['/', '?', '#', '@', ' '])
+        };
+        if let Some(url) = self.url.as_deref().filter(|url| !is_origin(url)) {
+            return Err(format!("s3.url = '{url}': write https://HOST or https://HOST:PORT"));
+        }
+        if !(1..=LINK_MINUTES_MAX).contains(&self.link_minutes) {
+            return Err(format!("s3.link_minutes = {}: between 1 and {LINK_MINUTES_MAX}", self.link_minutes));
+        }
+        if !(1..=STALL_SECONDS_MAX).contains(&self.stall_seconds) {
+            return Err(format!("s3.stall_seconds = {}: between 1 and {STALL_SECONDS_MAX}", self.stall_seconds));
+        }
+        Ok(())
+    }
+}
+
+/// This node's copies of recordings.
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default, expecting = "a section: [recordings]")]
+pub struct Recordings {
+    /// The room that recordings leave free on their disk. The default follows from the disk's size.
+    pub reserve_mib: Option<u32>,
+}
+
 /// The behaviour when the node stops.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [stop]")]
@@ -275,6 +326,20 @@ pub enum ConfigError {
 }
 
 impl Config {
+    /// Returns the addresses to listen on. `member` is the node's entry in the cluster's description.
+    pub fn sockets(&self, member: &Node) -> Sockets {
+        let or_described = |given: Option<SocketAddr>, described: &Address| {
+            let any = || SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), described.port);
+            given.or_else(|| described.socket()).unwrap_or_else(any)
+        };
+        Sockets {
+            link: or_described(self.listen.link, &member.link),
+            api: or_described(self.listen.api, &member.api),
+            metrics: or_described(self.listen.metrics, &member.metrics),
+            s3: self.s3.as_ref().map(|s3| s3.listen),
+        }
+    }
+
     /// Returns the source of the detection rules, if there is one.
     pub fn rule_source(&self) -> Option<RuleSource> {
         RuleSource::new(self.rule_pack, self.detection.rules.clone())
@@ -344,6 +409,7 @@ impl Config {
             return Err(format!("telemetry.trace_ratio = {}: between 0 and 1", self.telemetry.trace_ratio));
         }
         self.telemetry.check()?;
+        self.s3.as_ref().map_or(Ok(()), S3::check)?;
         if !(1..=24 * 60).contains(&self.sessions.lifetime_minutes) {
             return Err(format!("sessions.lifetime_minutes = {}: between 1 and 1440", self.sessions.lifetime_minutes));
         }
@@ -412,6 +478,15 @@ impl RootKeyLocation {
 mod tests {
     use super::*;
     use siem::config::Webhook;
+
+    #[test]
+    fn a_mistake_in_the_section_of_s3_is_named() {
+        let check = |more: &str| toml::from_str::<S3>(&format!("listen = '[::]:7403'\n{more}")).unwrap().check();
+        assert_eq!(check("url = 'https://s3.example.com'"), Ok(()));
+        for wrong in ["url = 'http://a'", "url = 'https://a/s3'", "link_minutes = 0", "stall_seconds = 3601"] {
+            assert!(check(wrong).unwrap_err().starts_with(&format!("s3.{wrong}: ")), "{wrong}");
+        }
+    }
 
     #[test]
     fn a_webhook_in_plain_text_is_on_this_machine() {

@@ -19,6 +19,7 @@ use iam::accounts::Accounts;
 use iam::audit::Auditor;
 use pipeline::sink::Sink;
 use pipeline::transform::enrich::Addresses;
+use recordings::Recordings;
 use replica::Node;
 use replica::call::Calls;
 use replica::leases::assign::LeasedTasks;
@@ -55,6 +56,8 @@ pub struct Settings {
     pub sinks: Vec<Arc<dyn Sink>>,
     /// The destination of the region's backups, if there is one.
     pub backup: Option<Arc<Destination>>,
+    /// The store of the bytes of recordings. A node without a root key has none.
+    pub blobs: Option<Arc<dyn blobs::files::Files>>,
 }
 
 /// A node's Raft groups, and the topics on them.
@@ -63,6 +66,7 @@ pub struct Topics {
     pub links: Arc<Links>,
     pub records: Arc<Records>,
     pub catalog: Arc<Catalog>,
+    pub recordings: Arc<Recordings>,
     pub retention: Arc<Retention>,
     pub accounts: Arc<Accounts>,
     pub workflow: Arc<Workflow>,
@@ -104,6 +108,7 @@ impl Topics {
         replica::audit_log::holder::register(&mut calls, &self.node);
         crate::cluster::groups::register(&mut calls, &self.node);
         store::retention::erasure::register(&mut calls, &self.node);
+        self.recordings.register(&mut calls);
         self.backups.register(&mut calls);
         crate::relay::register(&mut calls, &self.node, &self.relays);
         controls::status::register(&mut calls, &self.node);
@@ -112,7 +117,7 @@ impl Topics {
     }
 
     fn connect(node: &Arc<Node>, settings: &Settings) -> Self {
-        let Settings { session_ms, password_cost, rules, addresses, sinks, backup, .. } = settings.clone();
+        let Settings { session_ms, password_cost, rules, addresses, sinks, backup, blobs, .. } = settings.clone();
         let node = || Arc::clone(node);
         let links = Arc::new(Links::default());
         let auditor = Arc::new(Auditor::new(node()));
@@ -120,8 +125,10 @@ impl Topics {
         let search = Arc::new(Search::new(node(), rules.clone(), addresses));
         let incidents = Arc::new(Incidents::new(node(), rules.clone(), Arc::clone(&search), sinks));
         let needs = Needs { node: node(), search: Arc::clone(&search), incidents: Arc::clone(&incidents) };
-        let retention = Arc::new(Retention::new(node(), Arc::new(needs), backup.as_ref().map(|to| to.kept_ms())));
-        let backups = Arc::new(Scheduler::new(node(), backup));
+        let recordings = Arc::new(Recordings::new(node(), blobs));
+        let kept_ms = backup.as_ref().map(|to| to.kept_ms());
+        let retention = Arc::new(Retention::new(node(), Arc::new(needs), kept_ms, Arc::clone(&recordings) as _));
+        let backups = Arc::new(Scheduler::new(node(), backup, Arc::clone(&recordings)));
         let ingestion = Arc::new(Ingestion::new(node(), settings.rules.clone()));
         let overview = Overview {
             ingestion: Arc::clone(&ingestion),
@@ -155,6 +162,7 @@ impl Topics {
             calls: Arc::new(Calls::new(node().region.id)),
             relays: Arc::default(),
             records,
+            recordings,
             retention,
             detection,
             assessor,

@@ -18,6 +18,10 @@ pub struct Caller {
     pub trace: Option<TraceParent>,
     /// The bearer token as received, not verified.
     pub bearer: Option<String>,
+    /// The id of the access key that signed the request, which then counts instead of a token.
+    ///
+    /// Ids are public: set it only after the signature was verified with the key's secret.
+    pub access_key: Option<String>,
     /// The recipient of an export, from `Holdfast-Recipient`.
     pub recipient: Option<String>,
     /// The traffic that the request causes.
@@ -36,7 +40,13 @@ pub struct Who {
 impl Caller {
     /// Returns the caller of a request that did not come over HTTP.
     pub fn new(address: IpAddr, bearer: Option<String>) -> Self {
-        Self { address, request: 0, trace: None, bearer, recipient: None, traffic: Traffic::default() }
+        let traffic = Traffic::default();
+        Self { address, request: 0, trace: None, bearer, access_key: None, recipient: None, traffic }
+    }
+
+    /// Returns the id of the access key, or else the bearer token.
+    pub fn credential(&self) -> Option<&str> {
+        self.access_key.as_deref().or(self.bearer.as_deref())
     }
 }
 
@@ -76,6 +86,7 @@ impl fmt::Debug for Caller {
             .field("request", &format_args!("{:032x}", self.request))
             .field("trace", &self.trace)
             .field("bearer", &self.bearer.as_ref().map(|_| "…"))
+            .field("access_key", &self.access_key)
             .finish()
     }
 }

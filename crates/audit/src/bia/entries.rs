@@ -156,9 +156,9 @@ impl Flow {
         self.from.get_ref() == PROTECTED_ZONE
     }
 
-    /// Returns whether the cluster's description has its port.
+    /// Returns whether its port follows from the cluster's description.
     pub(super) fn is_described(&self) -> bool {
-        self.is_inbound() && [LINK, "api", "metrics"].contains(&self.service.as_str())
+        self.is_inbound() && [LINK, "api", "metrics", "s3"].contains(&self.service.as_str())
     }
 
     /// Returns its port at a node: its own, or else the described one.
@@ -167,6 +167,8 @@ impl Flow {
             LINK => Some(Port { protocol: Protocol::Udp, number: node.link.port }),
             "api" => Some(Port { protocol: Protocol::Tcp, number: node.api.port }),
             "metrics" => Some(Port { protocol: Protocol::Tcp, number: node.metrics.port }),
+            // Only the node's own configuration has it. This is its default on a machine with one node.
+            "s3" => node.metrics.port.checked_add(1).map(|number| Port { protocol: Protocol::Tcp, number }),
             _ => None,
         })
     }

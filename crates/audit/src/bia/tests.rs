@@ -140,7 +140,8 @@ fn differences_are_found_in_both_directions() {
         tables: tables.chain(["acme/orders", "acme/recordings", "acme/leads"].map(String::from)).collect(),
         listeners: vec![listener("link", "udp/1"), listener("api", "tcp/2"), listener("sources.x", "udp/514")],
     };
-    let found = diff(&Bia::parse(REAL).unwrap(), &real);
+    let text = REAL.replace("name = \"call-recordings\"", "name = \"call-recordings\"\nstatus = \"planned\"");
+    let found = diff(&Bia::parse(&text).unwrap(), &real);
     let found: Vec<String> =
         found.iter().map(|one| format!("{:?} {}: {}", one.subject, one.name, one.detail)).collect();
     let expected = [
@@ -150,6 +151,7 @@ fn differences_are_found_in_both_directions() {
         "Listener metrics: does not exist, and asset 'metrics' covers it",
         "Listener sources.x: exists, and no asset covers it",
         "Flow sources.x: node eu-1 listens on udp/514, and no existing flow leads there",
+        "Flow s3: flow 'recordings' leads there, and no node listens",
         "Flow metrics: flow 'monitoring' leads there, and no node listens",
     ];
     assert_eq!(found, expected);
@@ -169,6 +171,7 @@ fn the_firewall_passes_existing_flows_and_drops_the_rest() {
         "ip6 saddr 2001:db8::2 udp dport 10",
         "ip saddr \"n3.example\" udp dport 10",
         "ip saddr 10.20.0.0/16 tcp dport 11",
+        "ip saddr 10.20.0.0/16 tcp dport 13",
         "ip saddr 10.30.0.0/16 tcp dport 11",
         "ip saddr 10.30.0.0/16 tcp dport 12",
         "ip saddr 10.30.0.0/16 tcp dport 22",

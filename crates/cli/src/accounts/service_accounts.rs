@@ -26,7 +26,8 @@ pub enum Command {
         /// The tenant, or `platform`. Default: that of --table, or your own.
         #[arg(long)]
         tenant: Option<String>,
-        /// A role: agent, reader, soc, auditor, provisioner for SCIM, or firewall for blocks. Can be repeated.
+        /// A role: agent, reader, soc, auditor, provisioner for SCIM, firewall for blocks, or bucket-admin and
+        /// custodian for recordings. Can be repeated.
         #[arg(long, required = true)]
         role: Vec<String>,
         /// A table to which the roles agent, reader and auditor are limited, with all fields unless some are named.

@@ -1,8 +1,9 @@
-//! Threads for the work that no client waits for. Raft and the links to other nodes must never run here.
+//! Threads beside those of Raft, the links to other nodes and the Core API, which must never run here.
 //!
-//! The archive and backups have a low priority, so the kernel gives them all the time that requests leave, and little
-//! else. Detection has to keep up, so its threads get the same share as those that serve requests.
+//! The archive, backups and the S3 endpoint have a low priority, so the kernel gives them all the time that requests
+//! leave, and little else. Detection has to keep up, so its threads get the same share as those that serve requests.
 
+use node::host::Threads;
 use std::io;
 use tokio::runtime::{Builder, Runtime};
 
@@ -10,20 +11,34 @@ use tokio::runtime::{Builder, Runtime};
 /// a tenth of the time of one that serves requests.
 const NICENESS: i32 = 10;
 
-/// Starts the threads of detection.
-pub fn detection() -> io::Result<Runtime> {
-    Builder::new_multi_thread().thread_name("detection").enable_all().build()
+/// The runtimes of these threads. They must be dropped outside of any other runtime.
+pub struct Runtimes {
+    background: Runtime,
+    detection: Runtime,
+    /// Clients wait for it, so it does not queue behind the archive and backups.
+    s3: Runtime,
 }
 
-/// Starts the threads of low priority.
-pub fn runtime() -> io::Result<Runtime> {
+impl Runtimes {
+    pub fn start() -> io::Result<Self> {
+        let detection = Builder::new_multi_thread().thread_name("detection").enable_all().build()?;
+        Ok(Self { background: low_priority("background")?, detection, s3: low_priority("s3")? })
+    }
+
+    pub fn threads(&self) -> Threads {
+        let [background, detection, s3] = [&self.background, &self.detection, &self.s3].map(|one| one.handle().clone());
+        Threads { background, detection, s3 }
+    }
+}
+
+fn low_priority(name: &str) -> io::Result<Runtime> {
     // Read here, because a thread inherits the priority of the one that starts it.
     let niceness = rustix::process::getpriority_process(None)? + NICENESS;
     let lower = move || {
         // On Linux this is the calling thread. If it is refused, the work has the usual priority.
         let _ = rustix::process::setpriority_process(None, niceness);
     };
-    Builder::new_multi_thread().thread_name("background").on_thread_start(lower).enable_all().build()
+    Builder::new_multi_thread().thread_name(name).on_thread_start(lower).enable_all().build()
 }
 
 #[cfg(test)]
@@ -33,7 +48,7 @@ mod tests {
     #[test]
     fn tasks_and_their_blocking_work_have_a_lower_priority_than_the_process() {
         let niceness = || rustix::process::getpriority_process(None).unwrap();
-        let (usual, background) = (niceness(), runtime().unwrap());
+        let (usual, background) = (niceness(), low_priority("test").unwrap());
         let both = background.spawn(async move { [niceness(), tokio::task::spawn_blocking(niceness).await.unwrap()] });
         assert_eq!(background.block_on(both).unwrap(), [(usual + NICENESS).min(19); 2]);
         assert_eq!(niceness(), usual);

@@ -1,11 +1,15 @@
 //! `holdfast dev`: starts a one-node cluster with sample data, and removes it at the end unless it is kept.
 
+mod recorder;
+
 use super::init::{self, Init};
 use crate::accounts::grants::grant;
+use crate::accounts::s3_credentials;
 use crate::connection::Client;
 use anyhow::{Context, bail};
-use api::types::{ChangePassword, CreatedUser, NewTenant, NewUser};
+use api::types::{ChangePassword, CreatedUser, NewTenant, NewUser, S3Credentials};
 use clap::Args;
+use encryption::key_file::replace_secret;
 use identity::totp::{STEP_SECONDS, TotpSecret};
 use model::time::Clock as _;
 use node::bootstrap::Bootstrap;
@@ -18,7 +22,6 @@ use replica::world::{SystemClock, SystemEntropy};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, TcpListener};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -45,7 +48,7 @@ pub struct Dev {
     /// Keep all data in this folder, and continue with it the next time.
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
-    /// The first of three consecutive ports on 127.0.0.1, for nodes, clients and metrics; 0 picks free ports.
+    /// The first of four consecutive ports on 127.0.0.1, for nodes, clients, metrics and S3; 0 picks free ports.
     #[arg(long, default_value_t = 7400)]
     port: u16,
     /// When the cluster is ready, print one line of JSON instead of text.
@@ -63,6 +66,8 @@ struct Access {
     token: String,
     admin: Administrator,
     soc: Analyst,
+    /// The secret of the service account for S3. The folders of earlier releases have none.
+    recorder: Option<String>,
 }
 
 /// The administrator of the platform, who can create more tenants.
@@ -101,7 +106,8 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
     let (_, node) =
         cluster.node_named(NODE).with_context(|| format!("{}: not made by this command", folder.display()))?;
     let (api, ready) = (format!("https://{}", node.api), format!("http://{}/readyz", node.metrics));
-    let (background, detection) = (super::background::runtime()?, super::background::detection()?);
+    recorder::listen(&mut config, node.metrics.port);
+    let runtimes = super::background::Runtimes::start()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
         let gate = Gate::new(Passage::Undecided);
@@ -109,14 +115,23 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
         let secrets = folder.join("bootstrap.toml");
         let flags = StartFlags { first: is_new, rejoin: false, secrets: is_new.then_some(secrets.as_path()) };
         let prepared = Prepared::read(config, cluster, flags)?;
-        let mut node =
-            std::pin::pin!(host::run(prepared, gate, background.handle().clone(), detection.handle().clone()));
+        let mut node = std::pin::pin!(host::run(prepared, gate, runtimes.threads()));
         let announced = async {
             wait_until_ready(&ready).await?;
             let client = Client::new(&api, Some(&folder.join("ca.pem")))?;
-            let (access, session) =
+            let (mut access, session) =
                 if is_new { populate(&client, &folder).await? } else { resume(&client, &folder).await? };
-            announce(dev, &folder, &access, &session)
+            let s3 = recorder::set_up(&session, TENANT, &mut access.recorder).await;
+            save(&folder, &access)?;
+            let s3 = match s3 {
+                // The user may have changed a kept cluster in any way, and its records are still of use.
+                Err(error) if !is_new => {
+                    eprintln!("holdfast: S3 is not set up: {error:#}");
+                    None
+                }
+                s3 => Some(s3?),
+            };
+            announce(dev, &folder, &access, &session, s3.as_ref())
         };
         // The node runs while the sample data is set up. After the announcement it runs on, and handles signals itself.
         tokio::select! {
@@ -131,7 +146,7 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
 
 /// Checks that the ports are free before any file is created.
 fn check_ports_free(port: u16) -> anyhow::Result<()> {
-    for port in (port..=port.saturating_add(2)).filter(|_| port != 0) {
+    for port in (port..=port.saturating_add(3)).filter(|_| port != 0) {
         if let Err(error) = TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
             bail!("port {port}: {error}; --port 0 picks free ones");
         }
@@ -203,11 +218,14 @@ async fn populate(client: &Client, folder: &Path) -> anyhow::Result<(Access, Cli
     let soc = Analyst { login: ANALYST.into(), password: own, token };
     let admin = Administrator { login: first.login, password: first.password, totp: first.totp };
     let token = session.token().to_owned();
-    let access = Access { login: USER.into(), password, totp: totp.to_owned(), token, admin, soc };
-    let path = folder.join(ACCESS);
-    std::fs::write(&path, "").and_then(|()| std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)))?;
-    std::fs::write(&path, serde_json::to_string_pretty(&access)?)?;
+    let access = Access { login: USER.into(), password, totp: totp.to_owned(), token, admin, soc, recorder: None };
+    save(folder, &access)?;
     Ok((access, session))
+}
+
+fn save(folder: &Path, access: &Access) -> anyhow::Result<()> {
+    let path = folder.join(ACCESS);
+    replace_secret(&path, serde_json::to_string_pretty(access)?).with_context(|| path.display().to_string())
 }
 
 /// Logs in to an existing cluster, with the saved sessions if they are still valid.
@@ -238,15 +256,25 @@ fn record(key: &str) -> String {
     format!("/v1/tenants/{TENANT}/tables/{TABLE}/records/{key}")
 }
 
-fn announce(dev: &Dev, folder: &Path, access: &Access, session: &Client) -> anyhow::Result<()> {
+fn announce(
+    dev: &Dev,
+    folder: &Path,
+    access: &Access,
+    session: &Client,
+    s3: Option<&S3Credentials>,
+) -> anyhow::Result<()> {
     let (api, ca, token) = (session.api(), folder.join("ca.pem"), session.token());
     if dev.json {
         let mut output: Value = serde_json::to_value(access)?;
-        let more = json!({"api": api, "ca": ca, "token": token, "tenant": TENANT, "table": TABLE});
+        let more = json!({"api": api, "ca": ca, "token": token, "tenant": TENANT, "table": TABLE,
+            "bucket": s3.map(|_| recorder::BUCKET), "s3": s3});
         output.as_object_mut().context("an object")?.extend(more.as_object().cloned().unwrap_or_default());
         println!("{output}");
         return Ok(());
     }
+    let bucket = s3.map(|_| format!("Clients of S3 find the bucket '{}'.\n", recorder::BUCKET)).unwrap_or_default();
+    let aws = s3.map(|s3| format!("export {}\n", s3_credentials::variables(s3, Some(&ca)).join(" ")));
+    let aws = aws.unwrap_or_default();
     let (ca, soc, record, kept) = (
         ca.display(),
         &access.soc.token,
@@ -263,11 +291,11 @@ fn announce(dev: &Dev, folder: &Path, access: &Access, session: &Client) -> anyh
     // Passkeys need a name: browsers refuse them for an IP address.
     let (console, password) = (api.replace("127.0.0.1", "localhost"), &access.soc.password);
     println!(
-        "Holdfast runs at {api}, with the tenant '{TENANT}' and its table '{TABLE}'.\n{kept}\n\n\
+        "Holdfast runs at {api}, with the tenant '{TENANT}' and its table '{TABLE}'.\n{bucket}{kept}\n\n\
          The console is at {console}/console: log in as the analyst {ANALYST} with {password}\n\n\
          In another terminal:\n\n\
          export HOLDFAST_API={api} HOLDFAST_CA={ca} HOLDFAST_TOKEN={token} \
-         HOLDFAST_SOC_TOKEN={soc}\n{path}\
+         HOLDFAST_SOC_TOKEN={soc}\n{aws}{path}\
          ask() {{ curl -sS --cacert $HOLDFAST_CA -H \"authorization: Bearer $HOLDFAST_TOKEN\" \
          -H 'content-type: application/json' \"$@\"; echo; }}\n\n\
          ask $HOLDFAST_API{record}\n\

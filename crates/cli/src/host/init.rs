@@ -15,8 +15,10 @@ pub use options::Init;
 
 use anyhow::bail;
 use files::METRICS_TOKEN;
+use model::address::Address;
 use model::cluster::Cluster;
 use node::bootstrap::Bootstrap;
+use plan::Plan;
 use replica::world::SystemEntropy;
 use std::path::Path;
 
@@ -25,13 +27,13 @@ const KEEP_ROOT_KEYS: &str =
 
 /// Writes the files of a new cluster and prints what to do next.
 pub fn run(init: &Init) -> anyhow::Result<()> {
-    let (cluster, bootstrap) = create(init)?;
+    let (plan, bootstrap) = write(init)?;
     if init.json {
-        print_json(&init.folder, &cluster, &bootstrap);
+        print_json(&init.folder, &plan, &bootstrap);
     } else {
-        print_text(init, &cluster, &bootstrap);
+        print_text(init, &plan.cluster, &bootstrap);
         if init.strict {
-            print_strict(init, &cluster);
+            print_strict(init, &plan.cluster);
         }
     }
     Ok(())
@@ -39,20 +41,28 @@ pub fn run(init: &Init) -> anyhow::Result<()> {
 
 /// Writes the files of a new cluster and prints nothing.
 pub fn create(init: &Init) -> anyhow::Result<(Cluster, Bootstrap)> {
+    write(init).map(|(plan, bootstrap)| (plan.cluster, bootstrap))
+}
+
+fn write(init: &Init) -> anyhow::Result<(Plan, Bootstrap)> {
     if init.folder.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
         bail!("{}: the folder is not empty: name a new one", init.folder.display());
     }
     let plan = plan::plan(init)?;
     let bootstrap = bootstrap::generate(&init.admin, init.strict, &SystemEntropy)?;
     files::write(init, &plan, &bootstrap)?;
-    Ok((plan.cluster, bootstrap))
+    Ok((plan, bootstrap))
 }
 
-fn print_json(folder: &Path, cluster: &Cluster, bootstrap: &Bootstrap) {
-    let nodes: Vec<_> = cluster
-        .nodes()
-        .map(|(region, node)| serde_json::json!({"region": region.name, "node": node.name, "api": node.api, "metrics": node.metrics, "link": node.link}))
-        .collect();
+fn print_json(folder: &Path, Plan { cluster, members }: &Plan, bootstrap: &Bootstrap) {
+    let mut nodes = Vec::new();
+    for ((region, node), member) in cluster.nodes().zip(members) {
+        let s3 = Address { host: node.api.host.clone(), port: member.s3_port };
+        nodes.push(serde_json::json!({
+            "region": region.name, "node": node.name, "api": node.api, "metrics": node.metrics, "link": node.link,
+            "s3": s3,
+        }));
+    }
     let made = serde_json::json!({
         "folder": folder, "cluster": cluster.name, "login": bootstrap.login, "password": bootstrap.password,
         "totp": bootstrap.totp, "strict": bootstrap.strict, "nodes": nodes,

@@ -81,7 +81,7 @@ impl Start {
 /// Runs the node of a configuration. `adjust` lets the simulator plant a bug in a real node.
 pub fn run(config: &Path, flags: StartFlags<'_>, adjust: impl FnOnce(&mut Prepared)) -> anyhow::Result<()> {
     let (config, cluster) = Config::load(config)?;
-    let (background, detection) = (super::background::runtime()?, super::background::detection()?);
+    let runtimes = super::background::Runtimes::start()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
         let gate = Gate::new(Passage::Undecided);
@@ -92,7 +92,7 @@ pub fn run(config: &Path, flags: StartFlags<'_>, adjust: impl FnOnce(&mut Prepar
             }
             let mut prepared = Prepared::read(config, cluster, flags)?;
             adjust(&mut prepared);
-            host::run(prepared, gate, background.handle().clone(), detection.handle().clone()).await
+            host::run(prepared, gate, runtimes.threads()).await
         };
         let ended: anyhow::Result<()> = running.await;
         if let Err(error) = &ended {

@@ -3,6 +3,7 @@
 //! Start with `sessions` (login) and `credentials` (passwords, codes, lockout). `routes` only maps HTTP to handlers.
 //! `open_sessions` is a background task.
 
+mod access_keys;
 mod credentials;
 pub mod hashing;
 pub mod leaked;
@@ -39,6 +40,8 @@ pub struct Accounts {
     pub leaked: OnceLock<Arc<Leaked>>,
     /// The settings of passkeys and identity providers. Simulated nodes have none.
     pub logins: OnceLock<Logins>,
+    /// The URL of this node's S3 endpoint, if it has one.
+    pub s3_url: OnceLock<String>,
 }
 
 impl Accounts {
@@ -54,6 +57,7 @@ impl Accounts {
             hashing: Hashing::new(cost),
             leaked: Default::default(),
             logins: Default::default(),
+            s3_url: Default::default(),
         }
     }
 }

@@ -13,6 +13,7 @@ use identity::service_account::{self, LIFETIME_MS_MAX, NETWORKS_MAX, Network, Se
 use identity::{Account, Action, Grant, Login, Profile, Role, Session};
 use machine::control::{Control, ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
+use model::cluster::Environment;
 use model::{TenantId, UserId};
 use replica::audit_log::record::described;
 use replica::auth::authorize::ABSENT;
@@ -208,12 +209,15 @@ impl Accounts {
         if grants.is_empty() {
             return Err(Problem::invalid("grants", "at least one, with the tables that the account needs"));
         }
+        // Tools and tests of S3 use the buckets that they create, which no grant can name in advance.
+        let may_use_all = self.node.cluster().environment == Environment::Development
+            && grants.iter().any(|grant| grant.role == Role::BucketAdmin);
         for (index, grant) in grants.iter().enumerate() {
             if !grant.role.is_for_service_accounts() {
                 let message = format!("'{}' cannot be granted to a service account", grant.role);
                 return Err(Problem::invalid(format!("grants[{index}].role"), message));
             }
-            if matches!(grant.role, Role::Agent | Role::Reader) && grant.tables.is_none() {
+            if matches!(grant.role, Role::Agent | Role::Reader) && grant.tables.is_none() && !may_use_all {
                 return Err(Problem::invalid(format!("grants[{index}].tables"), "name the tables that it needs"));
             }
         }

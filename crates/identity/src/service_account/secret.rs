@@ -3,7 +3,7 @@
 use crate::Login;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use keyring::mac::sha256;
+use keyring::mac::{MacKey, Tag, sha256};
 use model::duration::DAY_MS;
 use model::entropy::Entropy;
 use model::network::Network;
@@ -55,9 +55,19 @@ impl ServiceAccountSecret {
         id.copy_from_slice(&sha256(&self.hash)[..16]);
         SessionId::new(id)
     }
+
+    /// Returns a tag that only the cluster and the holder of the secret can compute.
+    pub(crate) fn sign(&self, message: &[u8]) -> Tag {
+        MacKey::of_bytes(&self.hash).sign(message)
+    }
 }
 
 impl ServiceAccount {
+    /// Returns the secret whose requests have this session id.
+    pub(crate) fn secret(&self, session: SessionId) -> Option<&ServiceAccountSecret> {
+        self.secrets.iter().find(|secret| secret.session() == session)
+    }
+
     /// Returns whether its secrets work from some networks only.
     pub fn is_bound(&self) -> bool {
         !self.networks.is_empty() && self.networks.iter().all(|network| network.parts().1 > 0)

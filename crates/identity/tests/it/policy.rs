@@ -19,13 +19,15 @@ fn own(action: Action) -> Resource {
 fn each_role_may_do_this_in_its_tenant_and_nothing_else() {
     use Action::*;
     let table: &[(Role, &[Action])] = &[
-        (Role::TenantAdmin, &[TableRead, TableManage, UserManage, TenantRead]),
+        (Role::TenantAdmin, &[TableRead, TableManage, BucketManage, UserManage, TenantRead]),
         (Role::Agent, &[RecordRead, RecordWrite, RecordDelete, TableRead]),
         (Role::Reader, &[RecordRead, TableRead]),
         (Role::Soc, &[IncidentRead, IncidentManage, EventIngest, EventSearch, BlockRead]),
         (Role::Auditor, &[AuditRead, AuditValues]),
         (Role::Provisioner, &[UserProvision]),
         (Role::Firewall, &[BlockRead]),
+        (Role::BucketAdmin, &[BucketManage, TableRead]),
+        (Role::Custodian, &[LockBypass]),
     ];
     for (role, expected) in table {
         let account = account(5, vec![Grant::whole(*role)]);

@@ -233,4 +233,5 @@ fn an_administrator_who_is_limited_to_tables_manages_no_tables() {
     case.account.grants = vec![limited(Role::TenantAdmin, &[1]).grant];
     let grants = case.grants();
     assert!(grants[0].omits(Action::TableManage) && !grants[0].omits(Action::UserManage));
+    assert!(grants[0].omits(Action::BucketManage));
 }

@@ -2,18 +2,24 @@
 //!
 //! Its findings never have the path of a file, because that of an archived file may name a tenant.
 
+use super::s3_server;
+use blobs::BlobName;
 use encryption::head::{MARKER, is_marked};
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-/// The folders with data: Raft logs, state, past events, reads that are not audited yet, and buffers.
-const FOLDERS: [&str; 5] = ["log", "spaces", "archive", "reads", "pipeline"];
+/// The folders with data: Raft logs, state, past events, reads that are not audited yet, buffers, and blobs.
+const FOLDERS: [&str; 6] = ["log", "spaces", "archive", "reads", "pipeline", s3_server::FOLDER];
 /// The highest number of files that are read in one of them. The finding says so if there are more.
 const FILES_MAX: usize = 100_000;
 /// The part of a buffer's segment in which its first record is looked for, in bytes.
 const SEGMENT_BYTES_MAX: u64 = 256 * 1024;
+/// The part of a blob that is read, in bytes.
+const SAMPLE_BYTES: u64 = 4_096;
+/// The most that one value may occur in that part: four times its mean, which ciphertext exceeds once in 10^17 files.
+const REPEATS_MAX: u16 = 64;
 /// The last bytes of a plain table of RocksDB (`kBlockBasedTableMagicNumber`), and of a plain Parquet file.
 const PLAIN_ENDS: [&[u8]; 2] = [&0x88e2_41b7_85f4_cff7_u64.to_le_bytes(), b"PAR1"];
 
@@ -44,7 +50,8 @@ pub(super) fn take(data: &Path) -> io::Result<Result<String, String>> {
         return Err(io::Error::other("there is no file with data"));
     }
     let rest = if is_cut { format!("; at most {FILES_MAX} were read in each folder") } else { String::new() };
-    Ok(Ok(format!("{encrypted} files of logs, state, archive and buffers were read, and all are encrypted{rest}")))
+    let kinds = "logs, state, archive, buffers and recordings";
+    Ok(Ok(format!("{encrypted} files of {kinds} were read, and all are encrypted{rest}")))
 }
 
 fn count(top: &Path) -> io::Result<Count> {
@@ -79,6 +86,7 @@ fn is_encrypted(path: &Path) -> io::Result<Option<bool>> {
             return Ok(pipeline::buffer::is_sealed(&start));
         }
         _ if path.ends_with("commit.json") => {}
+        _ if path.file_name().and_then(|name| BlobName::parse(name.to_str()?)).is_some() => return looks_random(path),
         _ => return Ok(None),
     }
     let (file, mut start, mut end) = (File::open(path)?, [0; MARKER.len()], [0; MARKER.len()]);
@@ -87,6 +95,16 @@ fn is_encrypted(path: &Path) -> io::Result<Option<bool>> {
     file.read_exact_at(&mut end, last)?;
     let has_plain_end = PLAIN_ENDS.iter().any(|plain| end.ends_with(plain));
     Ok((start != [0; MARKER.len()]).then_some(is_marked(&start) && !has_plain_end))
+}
+
+/// A blob has no marker, so it is judged by the distribution of its first bytes. Well compressed plaintext passes too.
+fn looks_random(path: &Path) -> io::Result<Option<bool>> {
+    let (mut sample, mut counts) = (Vec::new(), [0_u16; 256]);
+    File::open(path)?.take(SAMPLE_BYTES).read_to_end(&mut sample)?;
+    for byte in &sample {
+        counts[usize::from(*byte)] += 1;
+    }
+    Ok(sample.iter().any(|byte| *byte != 0).then(|| counts.iter().all(|count| *count <= REPEATS_MAX)))
 }
 
 /// Turns the error for a file that was removed or shortened meanwhile into `None`. The node keeps working.
@@ -100,6 +118,7 @@ fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use blobs::format::Sealer;
     use encryption::Files;
     use encryption::suite::encrypted;
     use pipeline::buffer::{Buffer, BufferConfig, Sync, WhenFull};
@@ -127,10 +146,17 @@ mod tests {
         journal(&data.join("reads/0"), &encrypted(1));
         assert!(take(data).unwrap().unwrap().starts_with("2 files "));
 
+        let blob = format!("recordings/00/{:032}-1-2", 0);
+        let (audio, mut sealer) = (b"RIFF silence".repeat(400), Sealer::new(&keyring::Secret::from_bytes([7; 32])));
+        assert!(sealer.push(&mut audio.as_slice()).is_none());
+        write(data, &blob, &sealer.finish().0);
+        assert!(take(data).unwrap().unwrap().starts_with("3 files "));
+        write(data, &blob, &audio);
+
         write(data, "log/000009.sst", &[MARKER.as_slice(), b"rows behind a marker", PLAIN_ENDS[0]].concat());
         write(data, "archive/tenant=acme/1.parquet", b"PAR1 events PAR1");
         journal(&data.join("reads/1"), &Files::plain());
         let found = take(data).unwrap().unwrap_err();
-        assert_eq!(found, "there are files that are not encrypted in log/, archive/, reads/");
+        assert_eq!(found, "there are files that are not encrypted in log/, archive/, reads/, recordings/");
     }
 }

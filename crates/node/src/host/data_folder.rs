@@ -9,6 +9,7 @@
 use super::files::{can_be_written, contents, make_private, remove};
 use super::label::{Found, Label};
 use super::restore::{self, STARTED};
+use super::s3_server;
 use super::stored_topology::{self, StoredTopology};
 use crate::bootstrap;
 use crate::config::Config;
@@ -125,8 +126,9 @@ impl FolderState {
                 make_private(data)?;
                 // If this start is interrupted, the next one continues to rejoin without the option.
                 std::fs::write(data.join(LOST), "").with_context(|| data.display().to_string())?;
-                // Partly fetched data is useless, so rejoining always begins with none.
-                let stays = |path: &Path| path.ends_with(LOST) || path.ends_with(stored_topology::FILE);
+                // Partly fetched state is useless, so rejoining begins with none. Blobs never change, and stay valid.
+                let kept = [LOST, stored_topology::FILE, s3_server::FOLDER];
+                let stays = |path: &Path| kept.iter().any(|name| path.ends_with(name));
                 contents(data)?.iter().filter(|path| !stays(path)).try_for_each(|path| remove(path))
             }
             StartMode::Restored(_) => {
@@ -174,8 +176,9 @@ pub fn format(path: &Path, secrets: Option<&Path>, rejoin: bool) -> anyhow::Resu
     let data = &config.data;
     make_private(data)?;
     let is_restored = restore::restored(data).is_some() && !data.join(STARTED).exists();
-    // The folder must be empty, except for a restore that has never started and is to rejoin.
-    if let Some(found) = contents(data)?.first().filter(|_| !(rejoin && is_restored)) {
+    // The folder must be empty, unless the node rejoins: with its blobs, or with a restore that has never started.
+    let may_stay = |path: &Path| rejoin && (is_restored || path.ends_with(s3_server::FOLDER));
+    if let Some(found) = contents(data)?.iter().find(|path| !may_stay(path)) {
         bail!("{}: the data folder is not empty; only an empty one is formatted", found.display());
     }
     if rejoin {

@@ -143,7 +143,7 @@ pub async fn resume(config: &Config, described: &Cluster) -> anyhow::Result<bool
     } else {
         let known = KnownTopology::new(stored.topology.clone());
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-        let link = certificates::bind_link(config, &known, config.listen.sockets(own).link, &clock)?;
+        let link = certificates::bind_link(config, &known, config.sockets(own).link, &clock)?;
         let mut following = stored.follow(config, &known, &link);
         report(marker, data, &*link, &known, own.id).await?;
         following.shutdown().await;

@@ -19,6 +19,7 @@ pub mod prepared;
 mod program;
 pub mod restore;
 mod run;
+mod s3_server;
 mod scrapers;
 mod stored_topology;
 mod struck_off;
@@ -26,5 +27,5 @@ mod tasks;
 pub mod telemetry;
 pub mod user_recovery;
 
-pub use run::run;
+pub use run::{Threads, run};
 pub use tasks::{recover, signal};

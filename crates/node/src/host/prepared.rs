@@ -3,9 +3,10 @@
 
 use super::certificates::{self, ApiCertificate};
 use super::data_folder::{FolderState, StartFlags, StartMode};
+use super::files::can_be_written;
 use super::label::Found;
 use super::stored_topology::{self, StoredTopology};
-use super::{exposure, leaving, scrapers, telemetry};
+use super::{exposure, leaving, s3_server, scrapers, telemetry};
 use crate::bootstrap::{self, FirstState};
 use crate::config::{self, Config, Sockets};
 use crate::keys::data_keys;
@@ -37,6 +38,9 @@ use transport::{Identity, QuicLink};
 /// The warning of a node without a root key.
 const NOT_ENCRYPTED: &str =
     "the data is not encrypted: anyone with access to this node's disk can read it; set a root key in keys.root";
+
+/// The warning of a node that has an S3 endpoint and no root key.
+const NO_RECORDINGS: &str = "this node takes no uploads and keeps no recordings: set a root key in keys.root";
 
 /// The warning about a description that was changed after the adoption.
 const ADOPTED: &str =
@@ -108,6 +112,7 @@ impl Prepared {
         let logins = Logins::open(&config.sessions, member.api.port)?;
         if root_key.is_none() {
             concerns.push(NOT_ENCRYPTED.into());
+            concerns.extend(config.s3.as_ref().map(|_| NO_RECORDINGS.to_owned()));
         }
         let destination = |backup| Destination::new(backup, &region.name, cluster.environment, &config.data);
         let backup = config.backup.as_ref().map(destination).transpose()?.map(Arc::new);
@@ -164,6 +169,7 @@ impl Prepared {
         if !is_running {
             inspected.map_err(|error| open_error(&self.config.data, error))?;
         }
+        can_be_written(&self.config.data.join(s3_server::FOLDER))?;
         let unusable = self.backup.as_ref().and_then(|backup| backup.store().err());
         self.concerns.extend(unusable.map(|error| format!("backup.to: {error}")));
         let is_unexplained = self.folder_state.mode == StartMode::Unexplained;
@@ -203,7 +209,7 @@ impl Prepared {
         }
         config.detection.addresses.as_deref().map(Addresses::open).transpose().context("detection.addresses")?;
         let (_, member) = self.cluster.node_named(&config.node).context("the configuration was checked")?;
-        let exposures = exposure::find(config, config.listen.sockets(member), &topology);
+        let exposures = exposure::find(config, config.sockets(member), &topology);
         self.concerns.extend(exposures.iter().map(|exposure| format!("{exposure}; strict mode refuses it")));
         listens(config, &self.cluster, &topology)
     }
@@ -216,8 +222,9 @@ fn entropy() -> Arc<dyn Entropy> {
 /// Returns all addresses that a node listens on, or an error if two of them clash.
 fn listens(config: &Config, cluster: &Cluster, topology: &Topology) -> anyhow::Result<Vec<Resource>> {
     let (_, member) = cluster.node_named(&config.node).context("the configuration was checked")?;
-    let Sockets { link, api, metrics } = config.listen.sockets(member);
+    let Sockets { link, api, metrics, s3 } = config.sockets(member);
     let mut all = vec![Resource::Udp(link), Resource::Tcp(api), Resource::Tcp(metrics)];
+    all.extend(s3.map(Resource::Tcp));
     all.extend(topology.sources.iter().flat_map(|source| source.config.resources()));
     for (index, one) in all.iter().enumerate() {
         if let Some(other) = all[..index].iter().find(|other| one.clashes(other)) {

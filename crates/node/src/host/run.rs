@@ -9,7 +9,7 @@ use super::pipeline_metrics::PipelineMetrics;
 use super::prepared::{Prepared, open_error};
 use super::scrapers::Scrapers;
 use super::tasks::{self, Signals};
-use super::{certificates, exposure, leaving, membership, monitor, restore, stored_topology, struck_off};
+use super::{certificates, exposure, leaving, membership, monitor, restore, s3_server, stored_topology, struck_off};
 use crate::bootstrap;
 use crate::config::Config;
 use crate::keys::data_keys;
@@ -55,25 +55,34 @@ const LISTEN_BACKLOG: u32 = 1024;
 /// The maximum number of open files of a database. Each takes some memory.
 const OPEN_TABLES_MAX: i32 = 8_192;
 
-/// Runs a node until a signal or its removal. Work that no client waits for runs on `background` and `detection`. The
-/// node opens `gate`, which must be undecided, for its exposed listeners and sinks while the cluster is not strict.
+/// The threads beside those of Raft, the links and the Core API.
+pub struct Threads {
+    /// For work that no client waits for.
+    pub background: Handle,
+    pub detection: Handle,
+    /// For the S3 endpoint, whose hashing and encryption can occupy every core.
+    pub s3: Handle,
+}
+
+/// Runs a node until a signal or its removal. The node opens `gate`, which must be undecided, for its exposed listeners
+/// and sinks while the cluster is not strict.
 #[inline(never)]
 pub fn run(
     prepared: Prepared,
     gate: Gate,
-    background: Handle,
-    detection: Handle,
+    threads: Threads,
 ) -> futures::future::LocalBoxFuture<'static, anyhow::Result<()>> {
     // A plain future would be compiled with all of the node's tasks in each crate that awaits it.
     Box::pin(async move {
         let config = prepared.config.clone();
-        serve(prepared, gate, background, detection).await?;
+        serve(prepared, gate, threads).await?;
         leaving::conclude(&config).await
     })
 }
 
 /// Opens the disk and the sockets, starts the Raft groups, starts the tasks and the API, serves, and stops in order.
-async fn serve(mut prepared: Prepared, gate: Gate, background: Handle, detection: Handle) -> anyhow::Result<()> {
+async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::Result<()> {
+    let Threads { background, detection, s3: s3_threads } = threads;
     for concern in &prepared.concerns {
         tracing::warn!("{concern}");
     }
@@ -83,14 +92,18 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle, detection
     let files = data_keys::open(&prepared.config, prepared.root_key.as_ref(), &entropy)?;
     let engine = open_engine(&prepared, &files)?;
     let rocks = Arc::clone(&engine);
+    // The engine has locked the data folder by now, so no other node is writing blobs there.
+    let blobs = s3_server::open_blobs(&prepared.config, &files)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     // The event pipeline. Its sinks are opened now, and its sources start last.
     let intake = Intake::load(&prepared.config.detection, (&prepared.config.data, &files), &clock, &gate)?;
     let (_, member) = prepared.cluster.node_named(&prepared.config.node).context("the configuration was checked")?;
-    let (own, sockets) = (member.id, prepared.config.listen.sockets(member));
+    let (own, sockets) = (member.id, prepared.config.sockets(member));
     // All addresses are bound before anything that other nodes could notice, so that a port in use ends the start here.
     let api_context = || format!("the API's address {}", sockets.api);
     let api = bind_only(sockets.api).with_context(api_context)?;
+    let s3_context = |address: SocketAddr| format!("the S3 endpoint's address {address}");
+    let s3_socket = sockets.s3.map(|address| bind_only(address).with_context(|| s3_context(address))).transpose()?;
     let metrics = TcpListener::bind(sockets.metrics)
         .await
         .with_context(|| format!("the metrics' address {}", sockets.metrics))?;
@@ -107,7 +120,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle, detection
     let world =
         World { clock, entropy, engine, background, detection, link: Arc::clone(&link) as Arc<dyn transport::Link> };
     let (rules_sender, rules) = watch::channel(RuleSnapshot::of(std::mem::take(&mut prepared.rules)));
-    let start = start_parameters(&mut prepared, &known, world, &intake, rules, &files);
+    let start = start_parameters(&mut prepared, &known, world, &intake, rules, &files, blobs);
     let (stop, stopped) = watch::channel(false);
     let until = |mut stopped: watch::Receiver<bool>| async move {
         let _ = stopped.wait_for(|stopped| *stopped).await;
@@ -218,6 +231,14 @@ async fn serve(mut prepared: Prepared, gate: Gate, background: Handle, detection
     let origins = api::Origins::parse(&config.api.origins).map_err(anyhow::Error::msg)?;
     let api = api.listen(LISTEN_BACKLOG).with_context(api_context)?;
     let (router, gateway) = crate::http::router(&topics, origins);
+    if let Some((socket, settings)) = s3_socket.zip(config.s3.as_ref()) {
+        // A socket is polled by the runtime in which it begins to listen.
+        let _inside = s3_threads.enter();
+        let listener = socket.listen(LISTEN_BACKLOG).with_context(|| s3_context(settings.listen))?;
+        let (tls, proxies, stop) = (certificate.config()?, config.api.proxies.clone(), until(stopped.clone()));
+        let served = s3_server::serve(listener, settings, tls, proxies, Arc::clone(&gateway), &topics, stop)?;
+        serving.spawn_on(served, &s3_threads);
+    }
     serving.spawn(api::serve(
         api,
         certificate.config()?,
@@ -298,6 +319,7 @@ fn start_parameters(
     intake: &Intake,
     rules: watch::Receiver<RuleSnapshot>,
     files: &Files,
+    blobs: Option<Arc<dyn blobs::files::Files>>,
 ) -> Start {
     let config = &prepared.config;
     let (raft, cluster) = (config.raft, Arc::new(prepared.cluster.clone()));
@@ -322,6 +344,7 @@ fn start_parameters(
             addresses: intake.addresses.clone(),
             sinks: intake.outbound(),
             backup: prepared.backup.clone(),
+            blobs,
         },
         journals: Arc::new(DiskJournals { folder: config.data.join("reads"), files: files.clone() }),
         disk: disk(config, &cluster, &prepared.folder_state),

@@ -24,6 +24,7 @@ use model::time::Clock;
 use model::topology::RegionState;
 use model::{GroupId, NodeId};
 use parameters::Recovery;
+use recordings::Recordings;
 use replica::audit_log::pending::PendingReads;
 use replica::audit_log::refusals::Refusals;
 use replica::audit_log::{anchor, reads, record};
@@ -39,6 +40,7 @@ use replica::{ControlGroup, DataGroup, Node, leases};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 use store::catalog::{copy_task, index_task};
 use store::replication::{pull, silence};
@@ -286,7 +288,7 @@ impl Running {
         self.tasks.spawn(silence::run(Arc::clone(node), Arc::clone(&self.topics.links)));
         self.tasks.spawn(record::run(Arc::clone(node)));
         self.tasks.spawn(siem::sources::watch::run(Arc::clone(&self.topics.ingestion.sources)));
-        self.tasks.spawn(index_task::run(Arc::clone(node)));
+        self.tasks.spawn(run_indexes_and_recordings(Arc::clone(&self.topics.recordings)));
         self.tasks.spawn(copy_task::run(Arc::clone(node)));
         self.tasks.spawn(retention::task::run(Arc::clone(&self.topics.retention)));
         self.tasks.spawn(erasure::task::run(Arc::clone(&self.topics.retention)));
@@ -346,6 +348,26 @@ impl Running {
         self.node.world.link.close().await;
         self.gates.clear();
     }
+}
+
+/// Works on indexes, and from the first bucket on also on recordings.
+///
+/// The task of indexes wakes up for every change of the control plane, so the wait for a bucket needs no waker. Tokio
+/// draws a random number for each wait on a `watch`, which would change the simulated runs of clusters without buckets.
+async fn run_indexes_and_recordings(recordings: Arc<Recordings>) {
+    let (node, mut checked) = (Arc::clone(&recordings.node), None::<u64>);
+    let indexes = index_task::run(Arc::clone(&node));
+    let first_bucket = std::future::poll_fn(move |_| {
+        let control = node.control();
+        let is_changed = checked.replace(control.version) != Some(control.version);
+        let has_bucket = is_changed && control.table_details.values().any(|details| details.bucket.is_some());
+        if has_bucket { Poll::Ready(()) } else { Poll::Pending }
+    });
+    let recordings = async move {
+        first_bucket.await;
+        recordings.run().await;
+    };
+    futures::future::join(indexes, recordings).await;
 }
 
 /// Initialises all groups at the first start. Every node proposes the same members, so any of them may be first.

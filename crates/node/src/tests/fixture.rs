@@ -231,6 +231,7 @@ pub(crate) fn start_of(
             addresses: None,
             sinks: Vec::new(),
             backup: None,
+            blobs: Some(Arc::new(blobs::files::Memory::new(Arc::new(Virtual(began))))),
             blocks: Default::default(),
         },
         journals: Arc::new(MemoryJournals::default()),

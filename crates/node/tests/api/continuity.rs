@@ -19,7 +19,7 @@ async fn apply(client: &Client, text: &str) -> crate::fixture::Answer {
 async fn publish(client: &Client, bia: &str) {
     let listener =
         |(service, port): (&str, &str)| Listener { service: service.into(), port: port.to_owned().try_into().unwrap() };
-    let listeners = [("link", "udp/1"), ("api", "tcp/2"), ("metrics", "tcp/3")].map(listener).to_vec();
+    let listeners = [("link", "udp/1"), ("api", "tcp/2"), ("metrics", "tcp/3"), ("s3", "tcp/4")].map(listener).to_vec();
     controls::continuity::publish(&client.node, listeners, &Bia::parse(bia).unwrap()).await.unwrap();
 }
 

@@ -166,6 +166,7 @@ impl Client {
             addresses: None,
             sinks: Vec::new(),
             backup: None,
+            blobs: Some(Arc::new(blobs::files::Memory::new(Arc::clone(&clock)))),
             blocks: Default::default(),
         };
         let carol = account("carol", TenantId::PLATFORM, &[Role::PlatformAdmin, Role::Soc, Role::Auditor]);

@@ -1,6 +1,7 @@
 //! Authentication and authorisation, which every request passes: [`session`] verifies the caller, and [`authorize`]
 //! decides what it may do. Accounts and grants are managed in the crate `iam`.
 
+mod access_keys;
 pub mod authorize;
 pub mod confirmation;
 pub mod quota;

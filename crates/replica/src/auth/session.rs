@@ -3,6 +3,7 @@
 //! A token is a user's signed session or a service account's secret. Both are checked against the account's *standing*
 //! (its current roles and password expiry) and the revocations. If no majority of all nodes has confirmed this node's
 //! copy of the accounts for [`VALIDITY`], the node is *cut off*, and honours only the sessions configured for that.
+//! An access key stands for the token that it was made from, and passes the same checks.
 
 use super::confirmation::{Confirmation, Honoured};
 use super::quota::Exceeded;
@@ -11,10 +12,11 @@ use crate::problems::{RETRY_AFTER, starting};
 use api::ApiResult;
 use api::problem::{Problem, Unauthenticated, Unavailable};
 use api::types::{Caller, Who};
+use identity::access_key::{AccessKeyId, SERVICE_ACCOUNT_PREFIX};
 use identity::lockout::subscriber;
 use identity::service_account::{self, PREFIX};
 use identity::session::Holder;
-use identity::{Account, Session, SessionError};
+use identity::{Account, Session, SessionError, SessionKeys};
 use machine::command::Select;
 use machine::compat::since;
 use machine::control::{Control, platform};
@@ -35,27 +37,41 @@ const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
 const VALIDITY: Duration = Duration::from_secs(50);
 
 impl Node {
-    /// Verifies the token of a service account. Returns `None` if it is not one.
-    pub(super) fn service_account_session(
-        &self,
-        caller: &Caller,
-        token: &str,
-        is_live: impl Fn(SessionId) -> bool,
-    ) -> Option<Result<Session, SessionError>> {
-        token.starts_with(PREFIX).then(|| {
-            let (control, now_ms) = (self.control(), self.world.clock.wall_ms());
-            let find = |name: &str| {
-                let id = control.user(name)?.id;
-                Some((self.auth.standings.get(&control, id, now_ms)?, control.profile(id)))
-            };
-            let session = service_account::verify(token, caller.address, now_ms, |session| !is_live(session), find)?;
-            let (user, tenant) = (session.user(), session.tenant());
-            // Outside strict mode, a secret that a leaver may know works until it expires.
-            if control.is_strict(tenant) && control.is_exposed(user, session.id()) {
-                return Err(SessionError::Revoked(Holder { session: session.id(), user, tenant }));
+    /// Checks a caller's token or access key against the present accounts and revocations.
+    fn session_of(&self, caller: &Caller, keys: &SessionKeys) -> Result<Session, SessionError> {
+        let (control, now_ms) = (self.control(), self.world.clock.wall_ms());
+        let is_revoked = |session: SessionId| {
+            let key = Select::Key(session.to_string());
+            // If the revocations cannot be read, treat the session as revoked.
+            !self.platform_records(platform::REVOCATIONS, &key).is_ok_and(|found| found.records.is_empty())
+        };
+        let account = |user: UserId| self.auth.standings.get(&control, user, now_ms);
+        let with_profile = |user: UserId| Some((account(control.account(user)?.id)?, control.profile(user)));
+        let token = caller.bearer.as_deref().unwrap_or_default();
+        let verify = |address| match &caller.access_key {
+            Some(id) => {
+                let id = AccessKeyId::parse(id).ok_or(SessionError::Malformed)?;
+                id.signed_session(keys, address, now_ms, is_revoked, with_profile)
             }
-            Ok(session)
-        })
+            None if token.starts_with(PREFIX) => {
+                let find = |name: &str| with_profile(control.user(name)?.id);
+                service_account::verify(token, address, now_ms, is_revoked, find)
+            }
+            None => keys.verify(token, address, now_ms, is_revoked, account),
+        };
+        if !is_service_account(caller) {
+            return match verify(caller.address) {
+                Err(_) if self.home().machine.has(Defect::AddressIgnored) => verify(subscriber(caller.address)),
+                verified => verified,
+            };
+        }
+        let session = verify(caller.address)?;
+        let (user, tenant) = (session.user(), session.tenant());
+        // Outside strict mode, a secret that a leaver may know works until it expires.
+        if control.is_strict(tenant) && control.is_exposed(user, session.id()) {
+            return Err(SessionError::Revoked(Holder { session: session.id(), user, tenant }));
+        }
+        Ok(session)
     }
 
     /// Delays or refuses a request if its tenant has used up its quota.
@@ -79,7 +95,7 @@ impl Node {
         Err(Problem::OverQuota { detail, retry_after })
     }
 
-    /// Verifies `caller.bearer` for `caller.address`, and applies the tenant's quota.
+    /// Verifies [`Caller::credential`] for `caller.address`, and applies the tenant's quota.
     ///
     /// A session whose password must be changed is accepted here. Authorisation then refuses it with
     /// [`Problem::MustChangePassword`], except for `me`, `change_password`, `change_second_factor` and `logout`.
@@ -98,23 +114,9 @@ impl Node {
 
     /// Verifies a caller's token against the current state. Uses no quota, so a request may call it repeatedly.
     pub async fn verified(&self, caller: &Caller) -> ApiResult<Session> {
-        let token = caller.bearer.as_deref().ok_or(Problem::unauthenticated())?;
+        caller.credential().ok_or(Problem::unauthenticated())?;
         let keys = self.session_keys().ok_or_else(starting)?;
-        let (control, now_ms) = (self.control(), self.world.clock.wall_ms());
-        let is_live = |session: model::SessionId| {
-            let key = Select::Key(session.to_string());
-            // If the revocations cannot be read, treat the session as revoked.
-            self.platform_records(platform::REVOCATIONS, &key).is_ok_and(|found| found.records.is_empty())
-        };
-        let verify_user = || {
-            let account = |user| self.auth.standings.get(&control, user, now_ms);
-            let verify = |address| keys.verify(token, address, now_ms, |session| !is_live(session), account);
-            match verify(caller.address) {
-                Err(_) if self.home().machine.has(Defect::AddressIgnored) => verify(subscriber(caller.address)),
-                verified => verified,
-            }
-        };
-        match self.service_account_session(caller, token, is_live).unwrap_or_else(verify_user) {
+        match self.session_of(caller, &keys) {
             Ok(session) => {
                 if let Some(problem) = self.unconfirmed_problem(&session) {
                     let who = Who { caller: caller.clone(), session };
@@ -165,7 +167,7 @@ impl Node {
             ..AuditDraft::new(audit::Action::SessionRefused)
         };
         let tenant = holder.map_or(TenantId::PLATFORM, |holder| holder.tenant);
-        let is_secret = caller.bearer.as_ref().is_some_and(|token| token.starts_with(PREFIX));
+        let is_secret = is_service_account(caller);
         match self.record_refusal(tenant, caller.address, holder.map(|holder| holder.user), draft).await {
             Ok(()) if is_secret && matches!(error, SessionError::Revoked(_) | SessionError::AccountDisabled(_)) => {
                 Problem::Unauthenticated(Unauthenticated::SecretRevoked)
@@ -186,6 +188,12 @@ impl Node {
         let is_recent = self.world.clock.monotonic() < Duration::from_millis(at_ms.load(Ordering::Relaxed)) + VALIDITY;
         if is_recent { Honoured::All } else { *when_cut_off }
     }
+}
+
+/// Returns whether a caller's credential has the form of a service account's.
+fn is_service_account(caller: &Caller) -> bool {
+    let prefix = if caller.access_key.is_some() { SERVICE_ACCOUNT_PREFIX } else { PREFIX };
+    caller.credential().is_some_and(|credential| credential.starts_with(prefix))
 }
 
 /// Returns the owner of a service account; `None` if the account is that of a person.

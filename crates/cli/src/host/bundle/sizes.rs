@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result};
 use serde_json::{Map, Value, json};
 use std::path::Path;
 
-const PARTS: [&str; 5] = ["log", "archive", "reads", "pipeline", "spaces/control"];
+const PARTS: [&str; 6] = ["log", "archive", "reads", "pipeline", "recordings", "spaces/control"];
 
 /// The largest number of data groups of a region.
 const GROUPS_MAX: usize = 64;

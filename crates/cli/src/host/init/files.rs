@@ -128,13 +128,13 @@ impl Writer<'_> {
             Some(_) => format!("\n[metrics]\n# Scrapers send it over HTTPS.\ntoken = \"{METRICS_TOKEN}\"\n"),
             None => String::new(),
         };
-        write_text(&folder.join("node.toml"), &config("init", member, shared, has_pack, &(metrics + rules)))
+        write_text(&folder.join("node.toml"), &config("init", member, shared, has_pack, "", &(metrics + rules)))
     }
 }
 
-/// Returns the text of node.toml. `shared` is the relative path to cluster.toml and ca.pem; `more` has its last
-/// sections.
-pub(super) fn config(command: &str, member: &Member, shared: &str, has_pack: bool, more: &str) -> String {
+/// Returns the text of node.toml. `shared` is the relative path to cluster.toml and ca.pem; `s3` has further keys of
+/// that section, and `more` the last sections.
+pub(super) fn config(command: &str, member: &Member, shared: &str, has_pack: bool, s3: &str, more: &str) -> String {
     let pack = if has_pack { "# Detect by the rules that come with the program.\nrule_pack = true\n" } else { "" };
     let mut listen = String::new();
     for (name, address) in ["link", "api", "metrics"].iter().zip(member.listen) {
@@ -148,11 +148,13 @@ pub(super) fn config(command: &str, member: &Member, shared: &str, has_pack: boo
     format!(
         "# Made by `holdfast {command}`. Check it with `holdfast check-config`.\n\
          node = \"{}\"\ncluster = \"{shared}cluster.toml\"\ndata = {:?}\n{pack}\n{listen}\
+         [s3]\nlisten = \"{}\"\n{s3}\n\
          [tls]\nauthority = \"{shared}ca.pem\"\ncertificate = \"node.pem\"\nkey = \"node.key\"\n\
          api_certificate = \"api.pem\"\napi_key = \"api.key\"\n\n\
          [keys]\naudit = \"audit.key\"\n# Encrypts this node's data. Without it nobody can read the data.\nroot = \"root.key\"\n{more}",
         member.name,
-        member.data.display().to_string()
+        member.data.display().to_string(),
+        member.s3()
     )
 }
 

@@ -53,7 +53,8 @@ pub struct Join {
     /// The address at which nodes and clients reach this machine. Default: 127.0.0.1, if the cluster is there too.
     #[arg(long)]
     host: Option<Host>,
-    /// The first of the ports for nodes (UDP), clients and metrics; 0 picks free ones. Default: 7400; 0 on 127.0.0.1.
+    /// The first of the ports for nodes (UDP), clients, metrics and S3; 0 picks free ones. Default: 7400; 0 on
+    /// 127.0.0.1.
     #[arg(long, value_name = "PORT")]
     base_port: Option<u16>,
     /// The address for other nodes, instead of --host and --base-port.
@@ -91,7 +92,8 @@ impl Join {
         }
         let is_taken = is_complete || (begun.is_none() && folder.join("node.key").exists());
         ensure!(!is_taken, "{}: this is the folder of another node: name a new one", folder.display());
-        let (like, endpoints) = (self.like.as_deref().map(Like::read).transpose()?, self.endpoints(&token)?);
+        let like = self.like.as_deref().map(Like::read).transpose()?;
+        let (endpoints, s3_port) = self.endpoints(&token)?;
         let is_first = FIRST_FILES.iter().all(|name| !folder.join(name).exists());
         std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
         write_text(&folder.join(TOKEN_HASH), &hash)?;
@@ -113,7 +115,8 @@ impl Join {
             }
         }
         let response = response?;
-        self.write(response, endpoints, like).context("the token is redeemed: repeat this command within its hour")?;
+        let written = self.write(response, endpoints, s3_port, like);
+        written.context("the token is redeemed: repeat this command within its hour")?;
         self.report()
     }
 
@@ -129,11 +132,12 @@ impl Join {
         Ok(text.parse()?)
     }
 
-    fn endpoints(&self, token: &Token) -> Result<Endpoints> {
+    /// Returns the node's addresses, and the port of its S3 endpoint.
+    fn endpoints(&self, token: &Token) -> Result<(Endpoints, u16)> {
         let loopback = is_loopback(&token.address.host).then_some(Host::Ip(Ipv4Addr::LOCALHOST.into()));
         let host = self.host.clone().or(loopback);
         let base = self.base_port.unwrap_or(if host.as_ref().is_some_and(is_loopback) { 0 } else { BASE_PORT });
-        let ports = plan::ports(base, usize::from(PORTS))?;
+        let ports = plan::ports(base, usize::from(PORTS + 1))?;
         let address = |given: &Option<Address>, index: usize| -> Result<Address> {
             let derived = host.clone().map(|host| Address { host, port: ports[index] });
             let address = given.clone().or(derived).context("name the address of this machine with --host")?;
@@ -142,11 +146,12 @@ impl Join {
             }
             Ok(address)
         };
-        Ok(Endpoints {
-            link: address(&self.link, 0)?,
-            api: address(&self.api, 1)?,
-            metrics: address(&self.metrics, 2)?,
-        })
+        let (link, api, metrics) = (address(&self.link, 0)?, address(&self.api, 1)?, address(&self.metrics, 2)?);
+        let s3_port = match base {
+            0 => ports[usize::from(PORTS)],
+            _ => link.port.max(api.port).max(metrics.port).checked_add(1).context("no port is left for S3")?,
+        };
+        Ok((Endpoints { link, api, metrics }, s3_port))
     }
 
     /// Returns the secret in a file of the folder, after storing a new one if there is none.
@@ -158,7 +163,7 @@ impl Join {
         std::fs::read_to_string(&path).with_context(|| path.display().to_string())
     }
 
-    fn write(&self, response: JoinResponse, endpoints: Endpoints, like: Option<Like>) -> Result<()> {
+    fn write(&self, response: JoinResponse, endpoints: Endpoints, s3_port: u16, like: Option<Like>) -> Result<()> {
         let (folder, cluster) = (&self.folder, Cluster::parse(&response.cluster)?);
         write_text(&folder.join("cluster.toml"), &response.cluster)?;
         write_text(&folder.join("ca.pem"), &response.authorities.concat())?;
@@ -177,10 +182,11 @@ impl Join {
         let topology = topology.context("the topology cannot be read: use `holdfast` of the cluster's version")?;
         data_folder::format_joined(&folder.join(&data), topology, &cluster)?;
         let listen = [None; PORTS as usize];
-        let member = Member { name: response.name, zone: None, endpoints, names: Vec::new(), listen, data };
+        let member = Member { name: response.name, zone: None, endpoints, names: Vec::new(), listen, s3_port, data };
         let has_pack = like.as_ref().is_none_or(Like::has_rule_pack);
+        let s3 = like.as_ref().map(Like::s3_limits).unwrap_or_default();
         let sections = like.map(|like| like.copy_to(folder)).transpose()?.unwrap_or_default();
-        let (path, text) = (folder.join(CONFIG), files::config("join", &member, "", has_pack, &sections));
+        let (path, text) = (folder.join(CONFIG), files::config("join", &member, "", has_pack, &s3, &sections));
         replace_secret(&path, text).with_context(|| path.display().to_string())
     }
 
@@ -193,7 +199,7 @@ impl Join {
         if self.json {
             let joined = serde_json::json!({
                 "config": path, "node": name, "region": region.name, "link": node.link, "api": node.api,
-                "metrics": node.metrics,
+                "metrics": node.metrics, "s3": config.s3.as_ref().map(|s3| s3.listen),
             });
             println!("{joined:#}");
         } else {

@@ -12,6 +12,8 @@ const OWN: [&str; 6] = ["node", "cluster", "data", "listen", "tls", "keys"];
 pub(super) struct Like {
     folder: PathBuf,
     has_rule_pack: bool,
+    /// The keys of `[s3]` other than its addresses, as text.
+    s3_limits: String,
     sections: Table,
 }
 
@@ -22,12 +24,18 @@ impl Like {
         let has_rule_pack = toml::from_str::<Config>(&text).with_context(named)?.rule_pack;
         let mut sections: Table = toml::from_str(&text).with_context(named)?;
         sections.retain(|key, _| !OWN.contains(&key) && key != "rule_pack");
+        let mut s3 = sections.remove("s3").and_then(|s3| s3.as_table().cloned()).unwrap_or_default();
+        s3.retain(|key, _| key != "listen" && key != "url");
         let folder = std::path::absolute(path)?.parent().context("a file is in a folder")?.to_owned();
-        Ok(Self { folder, has_rule_pack, sections })
+        Ok(Self { folder, has_rule_pack, s3_limits: toml::to_string(&s3)?, sections })
     }
 
     pub const fn has_rule_pack(&self) -> bool {
         self.has_rule_pack
+    }
+
+    pub fn s3_limits(&self) -> String {
+        self.s3_limits.clone()
     }
 
     /// Returns the sections as text for a node in another folder, and copies the files that they name.
@@ -69,12 +77,14 @@ mod tests {
         let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let text = "node = 'a'\ncluster = 'c'\ndata = 'd'\nrule_pack = true\nkeys = { audit = 'audit.key' }\n\
             tls = { authority = 'a', certificate = 'a', key = 'a', api_certificate = 'a', api_key = 'a' }\n\
+            s3 = { listen = '10.1.0.11:7403', url = 'https://a', link_minutes = 5 }\n\
             metrics = { token = 'metrics.token' }\nbackup = { to = 'backups', recipients = ['age1'] }\n";
         for (name, content) in [("node.toml", text), ("metrics.token", "t"), ("audit.key", "k")] {
             std::fs::write(from.path().join(name), content).unwrap();
         }
         let like = Like::read(&from.path().join("node.toml")).unwrap();
         assert!(like.has_rule_pack());
+        assert_eq!(like.s3_limits(), "link_minutes = 5\n");
         let taken: Table = toml::from_str(&like.copy_to(to.path()).unwrap()).unwrap();
         assert_eq!(taken.len(), 2, "{taken}");
         assert_eq!(taken["backup"]["to"].as_str(), from.path().join("backups").to_str());

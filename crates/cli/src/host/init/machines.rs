@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-/// The number of ports of each node: for other nodes, for clients, and for metrics.
+/// The number of ports of each node in the cluster's description: for other nodes, for clients, and for metrics.
 pub(super) const PORTS: u16 = 3;
 /// The maximum size of the file in bytes. A thousand nodes take a tenth of it.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -28,7 +28,17 @@ pub(super) struct Member {
     pub names: Vec<Host>,
     /// The addresses to listen on for nodes, clients and metrics, if they differ from `endpoints`.
     pub listen: [Option<SocketAddr>; PORTS as usize],
+    /// The port of the S3 endpoint, which is only in the node's own configuration.
+    pub s3_port: u16,
     pub data: PathBuf,
+}
+
+impl Member {
+    /// Returns the address on which the S3 endpoint listens: the API's, with its own port.
+    pub fn s3(&self) -> SocketAddr {
+        let api = self.listen[1].or_else(|| self.endpoints.api.socket());
+        SocketAddr::new(api.map_or(Ipv4Addr::UNSPECIFIED.into(), |api| api.ip()), self.s3_port)
+    }
 }
 
 #[derive(Deserialize)]
@@ -56,7 +66,7 @@ struct Machine {
     clients: Vec<Host>,
     /// The address to listen on, if it is not `address`: behind address translation, or `0.0.0.0` for all addresses.
     listen: Option<IpAddr>,
-    /// The first of the node's three ports.
+    /// The first of the node's four ports.
     port: Option<u16>,
     zone: Option<String>,
     data: Option<PathBuf>,
@@ -91,7 +101,7 @@ fn parse(text: &str, base_port: u16) -> Result<Vec<(String, Vec<Member>)>, Strin
     let document: Document = toml::from_str(text).map_err(|error| error.to_string())?;
     let mut owners: BTreeMap<Address, String> = BTreeMap::new();
     let count: usize = document.regions.iter().map(|region| region.nodes.len()).sum();
-    let mut regions = Vec::new();
+    let mut regions: Vec<(String, Vec<Member>)> = Vec::new();
     for region in document.regions {
         let mut members = Vec::new();
         for (number, machine) in (1..).zip(region.nodes) {
@@ -107,7 +117,20 @@ fn parse(text: &str, base_port: u16) -> Result<Vec<(String, Vec<Member>)>, Strin
         }
         regions.push((region.name, members));
     }
+    for member in regions.iter_mut().flat_map(|(_, members)| members) {
+        member.s3_port = take_s3_port(member, &mut owners)?;
+    }
     Ok(regions)
+}
+
+/// Returns a node's fourth port, or the next free one: the nodes of one machine may be described three ports apart.
+fn take_s3_port(member: &Member, owners: &mut BTreeMap<Address, String>) -> Result<u16, String> {
+    let Endpoints { link, api, .. } = &member.endpoints;
+    let addresses = |port: u16| [link, api].map(|address| Address { host: address.host.clone(), port });
+    let is_free = |port: &u16| addresses(*port).iter().all(|address| !owners.contains_key(address));
+    let port = (member.s3_port..=u16::MAX).find(is_free).ok_or_else(|| format!("{}: no port is left", member.name))?;
+    owners.extend(addresses(port).map(|address| (address, member.name.clone())));
+    Ok(port)
 }
 
 fn member(name: String, machine: Machine, base_port: u16, has_peers: bool) -> Result<Member, String> {
@@ -116,8 +139,8 @@ fn member(name: String, machine: Machine, base_port: u16, has_peers: bool) -> Re
         return Err(format!("node name '{name}' must be lower-case letters, digits, '_' or '-'"));
     }
     let first = machine.port.unwrap_or(base_port);
-    if first == 0 || first > u16::MAX - (PORTS - 1) {
-        return Err(format!("{name}: port {first}: {PORTS} ports are needed from there on, and 0 is none"));
+    if first == 0 || first > u16::MAX - PORTS {
+        return Err(format!("{name}: port {first}: {} ports are needed from there on, and 0 is none", PORTS + 1));
     }
     for host in std::iter::once(&machine.address).chain(&machine.clients) {
         if matches!(host, Host::Ip(ip) if ip.is_unspecified()) {
@@ -154,7 +177,7 @@ fn member(name: String, machine: Machine, base_port: u16, has_peers: bool) -> Re
     if !names.contains(&machine.address) {
         names.push(machine.address);
     }
-    Ok(Member { name, zone: machine.zone, endpoints, names, listen, data })
+    Ok(Member { name, zone: machine.zone, endpoints, names, listen, s3_port: first + PORTS, data })
 }
 
 #[cfg(test)]
@@ -187,6 +210,15 @@ mod tests {
     }
 
     #[test]
+    fn the_port_of_s3_is_the_fourth_unless_another_node_has_it() {
+        let text = "[[regions]]\nname = 'eu'\nnodes = [{ address = '10.1.0.11' }, \
+                    { address = '10.1.0.11', port = 7403 }, { address = 'eu-3.internal' }]";
+        let regions = parse(text, 7400).unwrap();
+        let found: Vec<String> = regions[0].1.iter().map(|member| member.s3().to_string()).collect();
+        assert_eq!(found, ["10.1.0.11:7406", "10.1.0.11:7407", "0.0.0.0:7403"]);
+    }
+
+    #[test]
     fn the_file_is_read_as_editors_save_it() {
         let plain = "[[regions]]\nname = \"eu\"\nnodes = [{ address = \"10.1.0.11\" }]\n";
         let wide: Vec<u8> = "\u{feff}".chars().chain(plain.chars()).flat_map(|c| (c as u16).to_le_bytes()).collect();
@@ -210,7 +242,7 @@ mod tests {
             ("{ address = \"https://eu-1\" }", "'https://eu-1' is neither an IP address nor a host name"),
             ("{ address = \"10.1.0.11\", name = \"../x\" }", "node name '../x' must be"),
             ("{ address = \"10.1.0.11\", ports = 1 }", "unknown field `ports`"),
-            ("{ address = \"10.1.0.11\", port = 65534 }", "3 ports are needed"),
+            ("{ address = \"10.1.0.11\", port = 65534 }", "4 ports are needed"),
         ] {
             assert!(refused(&region(nodes)).contains(says), "{nodes}: {}", refused(&region(nodes)));
         }

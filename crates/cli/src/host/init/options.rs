@@ -17,7 +17,7 @@ Several machines are described in a file:
   address   where the other nodes reach it: an IP address or a name
   clients   where clients reach it; all are in the API's certificate (default: address)
   listen    where it listens, if not there: 0.0.0.0 behind address translation
-  port      the first of its three ports: nodes (UDP), clients, metrics (default: --base-port)
+  port      the first of its four ports: nodes (UDP), clients, metrics, S3 (default: --base-port)
   name      by default the region's name and a number
   zone      its security zone (default: protected)
   data      its data folder (default: /var/lib/holdfast/NAME)
@@ -46,7 +46,7 @@ pub struct Init {
     /// as long as more than half of its nodes do.
     #[arg(long, value_delimiter = ',', default_value = "3", value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) nodes: Vec<u16>,
-    /// The first port. Each node needs three. 0 picks free ports on this machine.
+    /// The first port. Each node needs four. 0 picks free ports on this machine.
     #[arg(long, default_value_t = 7400)]
     pub(super) base_port: u16,
     /// The number of Raft groups in each region.

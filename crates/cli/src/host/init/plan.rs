@@ -93,7 +93,10 @@ fn on_this_machine(init: &Init) -> anyhow::Result<Vec<(String, Vec<Member>)>> {
         ),
     };
     let total: usize = counts.iter().map(|count| usize::from(*count)).sum();
-    let mut ports = ports(init.base_port, total * usize::from(PORTS))?.into_iter();
+    let mut described = ports(init.base_port, total * usize::from(PORTS + 1))?;
+    // The ports of S3 come last, so that the others are where scripts of earlier releases expect them.
+    let mut s3_ports = described.split_off(total * usize::from(PORTS)).into_iter();
+    let mut ports = described.into_iter();
     let mut next = || Address::from(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), ports.next().unwrap_or(0)));
     let mut member = |name: String| Member {
         name,
@@ -101,6 +104,7 @@ fn on_this_machine(init: &Init) -> anyhow::Result<Vec<(String, Vec<Member>)>> {
         endpoints: Endpoints { link: next(), api: next(), metrics: next() },
         names: vec![Host::Ip(IpAddr::V4(Ipv4Addr::LOCALHOST))],
         listen: [None; PORTS as usize],
+        s3_port: s3_ports.next().unwrap_or(0),
         data: "data".into(),
     };
     let regions = init.regions.iter().zip(counts);

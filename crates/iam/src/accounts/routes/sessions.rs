@@ -5,7 +5,9 @@ use api::ApiResult;
 use api::extract::{AnonymousJson, Anyone, Json, NoQuery, State};
 use api::headers::{PREFERENCE_APPLIED, PreferDoc, wants_representation};
 use api::response::{empty, json};
-use api::types::{ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes, Who};
+use api::types::{
+    ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes, S3Credentials, Who,
+};
 use axum::response::Response;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use std::sync::Arc;
@@ -22,6 +24,7 @@ pub(super) fn router() -> OpenApiRouter<Arc<Accounts>> {
         .routes(routes!(me))
         .routes(routes!(change_password))
         .routes(routes!(change_second_factor))
+        .routes(routes!(s3_credentials))
 }
 
 /// Start a session
@@ -91,4 +94,13 @@ async fn change_second_factor(
     request: Json<ChangeSecondFactor>,
 ) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.change_second_factor(&who, request.value).await?)
+}
+
+/// Get credentials for the S3 endpoint
+///
+/// They have the rights of this session or secret, end with it, and work from the same addresses. A person needs a
+/// second factor.
+#[utoipa::path(post, path = "/v1/s3-credentials", tag = "sessions", responses((status = 200, body = S3Credentials)))]
+async fn s3_credentials(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.s3_credentials(&who).await?)
 }

@@ -1,0 +1,39 @@
+//! The request for the access key of a session or of a service account's secret.
+
+use super::Accounts;
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{S3Credentials, Who};
+use machine::compat::since;
+use machine::draft::AuditDraft;
+use replica::control::OLD_NODES;
+
+const RESOURCE: &str = "s3-credentials";
+
+impl Accounts {
+    /// Returns the caller's credentials for S3, which are the same each time.
+    pub async fn s3_credentials(&self, who: &Who) -> ApiResult<S3Credentials> {
+        // Otherwise a ticket or a presigned link would lead to the secret behind it.
+        if who.caller.access_key.is_some() {
+            let why = "credentials for S3 need a bearer token";
+            return Err(self.node.deny(who, RESOURCE.to_owned(), why, Problem::forbidden(why)).await);
+        }
+        if who.session.account().must_change {
+            return Err(Problem::MustChangePassword);
+        }
+        if self.node.control().edition < since::RECORDINGS {
+            return Err(Problem::conflict(OLD_NODES));
+        }
+        let (access_key_id, secret_access_key) = self.node.access_key(&who.session)?;
+        let draft = self.node.draft(who, audit::Action::CredentialsCreate);
+        self.node.record(who.session.tenant(), AuditDraft { resource: Some(RESOURCE.into()), ..draft }).await?;
+        Ok(S3Credentials {
+            access_key_id,
+            secret_access_key,
+            expires_ms: who.session.expires_ms(),
+            // boto3 presigns with SigV2 for names such as `eu-west-1`, and refuses names with an underscore.
+            region: self.node.region.name.replace(['-', '_'], ""),
+            endpoint: self.s3_url.get().cloned(),
+        })
+    }
+}

@@ -1,0 +1,167 @@
+//! Access keys, for protocols in which clients sign requests instead of sending a token. None is stored.
+//!
+//! The id of a person's key has the claims of a session, and its secret is derived from the key that signed the session.
+//! The id of a service account's key names one of its secrets, and its secret is derived from the hash of that. So an
+//! access key is valid exactly as long as, and wherever, the token that it was made from.
+//!
+//! An id is public and proves nothing: anybody can write one for any claims. Only a signature with its secret does.
+
+use crate::session::{self, Claims};
+use crate::token::Kind;
+use crate::{Account, KeyId, Profile, Session, SessionError, SessionKeys, base32, service_account};
+use model::{SessionId, UserId};
+use serde::{Serialize, de::DeserializeOwned};
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// The longest id that clients of S3 accept. The longest claims just fit.
+pub const ID_CHARACTERS_MAX: usize = 128;
+const PERSON_PREFIX: &str = "HFU";
+/// The beginning of the ids of service accounts.
+pub const SERVICE_ACCOUNT_PREFIX: &str = "HFP";
+/// The size of a secret. In base32 it has 40 characters, as those of AWS do.
+const SECRET_BYTES: usize = 25;
+
+/// The use of a secret. An id has another secret for each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// Requests of S3. The client gets the secret, so a person needs a second factor.
+    S3,
+    /// Tickets that the server signs and verifies. The secret must never leave it.
+    Ticket,
+}
+
+/// The id of an access key. As text it has upper-case letters and digits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AccessKeyId(Origin);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Origin {
+    Session(KeyId, Claims),
+    /// A secret of a service account, by the session id of its requests.
+    Secret(UserId, SessionId),
+}
+
+impl AccessKeyId {
+    pub fn of(session: &Session) -> Self {
+        Self(match session.key {
+            Some(key) => Origin::Session(key, session.claims.clone()),
+            None => Origin::Secret(session.user(), session.id()),
+        })
+    }
+
+    /// Reads an id. Each has only one spelling.
+    pub fn parse(text: &str) -> Option<Self> {
+        if text.len() > ID_CHARACTERS_MAX {
+            return None;
+        }
+        let origin = match text.strip_prefix(PERSON_PREFIX) {
+            Some(rest) => decode(rest).map(|(key, claims)| Origin::Session(key, claims)),
+            None => decode(text.strip_prefix(SERVICE_ACCOUNT_PREFIX)?).map(|(user, id)| Origin::Secret(user, id)),
+        };
+        origin.map(Self).filter(|id| id.to_string() == text)
+    }
+
+    /// Derives the secret, also of a key that has expired or was revoked. Returns `None` if the session key or the
+    /// service account's secret is gone, and for S3 if a person has shown no second factor.
+    pub fn secret(
+        &self,
+        purpose: Purpose,
+        keys: &SessionKeys,
+        profile: impl FnOnce(UserId) -> Arc<Profile>,
+    ) -> Option<String> {
+        let label = match purpose {
+            Purpose::S3 => "s3",
+            Purpose::Ticket => "ticket",
+        };
+        let message = format!("holdfast {label} secret 1 {self}");
+        let tag = match &self.0 {
+            Origin::Session(_, claims) if purpose == Purpose::S3 && !claims.second_factor => return None,
+            Origin::Session(key, _) => keys.key(Kind::AccessKey, *key)?.sign(message.as_bytes()),
+            Origin::Secret(user, id) => profile(*user).program.as_ref()?.secret(*id)?.sign(message.as_bytes()),
+        };
+        Some(base32::encode(&tag.as_bytes()[..SECRET_BYTES]))
+    }
+
+    /// Returns the session of a request from `peer`, after the same checks as for the token.
+    ///
+    /// **The caller must have verified that the request is signed with [`Self::secret`].**
+    pub fn signed_session(
+        &self,
+        keys: &SessionKeys,
+        peer: IpAddr,
+        now_ms: u64,
+        revoked: impl FnOnce(SessionId) -> bool,
+        lookup: impl FnOnce(UserId) -> Option<(Arc<Account>, Arc<Profile>)>,
+    ) -> Result<Session, SessionError> {
+        match &self.0 {
+            Origin::Session(key, claims) => {
+                // A long request is checked again, and the key may have ended meanwhile.
+                keys.key(Kind::AccessKey, *key).ok_or(SessionError::UnknownKey)?;
+                let account = |user| lookup(user).map(|(account, _)| account);
+                session::admit(*key, claims.clone(), peer, now_ms, revoked, account)
+            }
+            Origin::Secret(user, id) => {
+                let (account, profile) = lookup(*user).ok_or(SessionError::Malformed)?;
+                let program = profile.program.as_ref().ok_or(SessionError::Malformed)?;
+                let secret = program.secret(*id).ok_or(SessionError::Malformed)?;
+                service_account::admit(account, program, secret, peer, now_ms, revoked)
+            }
+        }
+    }
+}
+
+impl fmt::Display for AccessKeyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Origin::Session(key, claims) => write!(f, "{PERSON_PREFIX}{}", encode(&(key, claims))),
+            Origin::Secret(user, id) => write!(f, "{SERVICE_ACCOUNT_PREFIX}{}", encode(&(user, id))),
+        }
+    }
+}
+
+/// There is no room for the version byte: another format gets another prefix.
+fn encode(body: &impl Serialize) -> String {
+    base32::encode(&model::codec::encode(body)[1..])
+}
+
+fn decode<T: DeserializeOwned>(text: &str) -> Option<T> {
+    let mut bytes = base32::decode(text)?;
+    bytes.insert(0, model::codec::VERSION);
+    model::codec::decode(&bytes).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::TenantId;
+    use proptest::prelude::*;
+
+    #[test]
+    fn the_longest_claims_fit() {
+        let (session, user, far_ms) = (SessionId::new([255; 16]), UserId::new(u64::MAX), 1 << 48);
+        let claims = Claims {
+            session,
+            user,
+            tenant: TenantId::new(u64::MAX),
+            epoch: u32::MAX,
+            address: "2001:db8::1".parse().unwrap(),
+            issued_ms: far_ms,
+            expires_ms: far_ms,
+            second_factor: true,
+        };
+        for id in [Origin::Session(KeyId::new(u32::MAX), claims), Origin::Secret(user, session)].map(AccessKeyId) {
+            let text = id.to_string();
+            assert!(text.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit()), "{text}");
+            assert_eq!(AccessKeyId::parse(&text), Some(id));
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_text_is_read_without_panic(text in "HF[UP][A-Z2-7]{0,130}|\\PC{0,40}") {
+            let _ = AccessKeyId::parse(&text);
+        }
+    }
+}
