@@ -8,7 +8,7 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
-use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, VARY};
+use http::header::{ACCEPT_ENCODING, ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, VARY};
 use http::{HeaderMap, HeaderValue};
 use http_body_util::BodyExt as _;
 use std::io::{Read as _, Write as _};
@@ -60,13 +60,13 @@ pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {
     named.or(any).unwrap_or(false)
 }
 
-/// Compresses a response, unless it is small or binary. The `ETag` stays the same: it names a version for `If-Match`,
-/// and responses are neither cached nor sent in ranges.
+/// Compresses a response, unless it is small, binary or sent in ranges. The `ETag` stays the same: it names a version
+/// for `If-Match`, and responses are not cached.
 pub(crate) async fn compress(response: Response) -> Response {
     let size = response.body().size_hint().exact().unwrap_or(0);
     let headers = response.headers();
     let is_binary = headers.get(CONTENT_TYPE).is_some_and(|kind| kind == "application/octet-stream");
-    if size < COMPRESS_BYTES_MIN as u64 || is_binary {
+    if size < COMPRESS_BYTES_MIN as u64 || is_binary || headers.contains_key(ACCEPT_RANGES) {
         return response;
     }
     let (mut head, body) = response.into_parts();

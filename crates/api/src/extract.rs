@@ -47,6 +47,24 @@ impl<S: Send + Sync> FromRequestParts<S> for Who {
     }
 }
 
+/// The caller of a route that verifies a signature itself, instead of a bearer token.
+pub struct Signer(Arrival);
+
+impl Signer {
+    /// Returns the session of an access key. The route must have verified that the key has signed the request.
+    pub async fn authenticate(self, access_key: String) -> Result<Who, Problem> {
+        let Arrival { caller, gateway } = self.0;
+        gateway.authenticate(Caller { bearer: None, access_key: Some(access_key), ..caller }).await
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Signer {
+    type Rejection = Problem;
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        arrival(parts).map(Self)
+    }
+}
+
 /// Refuses query parameters.
 pub struct NoQuery;
 

@@ -20,6 +20,10 @@ fn body(path: &str, method: &str) -> Option<Value> {
             {"op": "patch", "table": "contacts", "key": "k", "set": {"name": "stolen"}}]})),
         ("tables", "post") => Some(json!({"name": "other", "fields": [{"name": "a", "kind": "text"}]})),
         ("copy", "post") => Some(json!({"name": "copied"})),
+        ("buckets", "post") => Some(json!({"name": "other"})),
+        ("recordings", "post") => Some(json!({"name": "k", "content": ""})),
+        ("lock", "put") => Some(json!({"hold": true})),
+        ("{bucket}", "patch") => Some(json!({"versioning": "enabled"})),
         ("erasures", "post") => Some(json!({"records": {"contacts": ["k"]}})),
         ("strict", "patch") => Some(json!({"delegate_values_hours": 0})),
         ("{tenant}", "patch") => Some(json!({"quota": {"requests_per_second": 1_000}})),
@@ -39,8 +43,13 @@ async fn probe(who: &Client, tenant: &str, seen: &str) -> Vec<(String, u16, Stri
     {
         for method in operations.as_object().unwrap().keys() {
             let filled = path.replace("{tenant}", tenant).replace("{table}", "contacts").replace("{key}", "k");
+            let filled = filled.replace("{bucket}", "sound");
             let verb = Method::from_bytes(method.to_uppercase().as_bytes()).unwrap();
-            let query = if path.ends_with("/duplicates") { "?fields=name" } else { "" };
+            let query = match path.rsplit('/').next() {
+                Some("duplicates") => "?fields=name",
+                Some("recording" | "content" | "lock" | "links" | "listens") => "?name=k",
+                _ => "",
+            };
             let mut ask = who.ask(verb.clone(), &format!("{filled}{query}"));
             if path.ends_with("/durability") {
                 ask = ask.header("holdfast-session", seen);
@@ -68,6 +77,11 @@ async fn another_tenants_names_are_not_there() {
     let bolt = Tenant::create(&admin, "bolt").await;
     let path = record("acme", "k");
     let written = acme.agent.put(&path, json!({"fields": {"name": SECRET}})).await.is(201);
+    acme.admin.post("/v1/tenants/acme/buckets", json!({"name": "sound"})).await.is(201);
+    let recording = json!({"name": "k", "content": "", "metadata": {"subject": SECRET}});
+    acme.agent.post("/v1/tenants/acme/buckets/sound/recordings", recording).await.is(201);
+    // A route that ignored the tenant in its path would find this bucket.
+    bolt.admin.post("/v1/tenants/bolt/buckets", json!({"name": "sound"})).await.is(201);
     let acme_seen = written.header("holdfast-session").to_owned();
     let own = bolt.agent.put(&record("bolt", "k"), json!({"fields": {"name": "own"}})).await.is(201);
     let bolt_seen = own.header("holdfast-session").to_owned();

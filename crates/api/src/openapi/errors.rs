@@ -11,7 +11,7 @@ use utoipa::openapi::{ContentBuilder, Header, OpenApi, Ref, RefOr, Response, Res
 enum Scope {
     /// All operations.
     Always,
-    /// Operations that need a session, and the login.
+    /// Operations that need a session, the login, and links, which act as a session.
     Session,
     /// Operations that name an object in the path, in the body or as `tenant` in the query.
     Named,
@@ -110,7 +110,7 @@ fn applies(scope: Scope, path: &str, is_change: bool, operation: &Operation) -> 
     let has_session = operation.security.iter().flatten().any(|security| *security != Default::default());
     match scope {
         Scope::Always => true,
-        Scope::Session => has_session || path.starts_with("/v1/sessions"),
+        Scope::Session => has_session || path.starts_with("/v1/sessions") || path.starts_with("/v1/listen/"),
         Scope::Named => path.contains('{') || operation.request_body.is_some() || has(ParameterIn::Query, &["tenant"]),
         Scope::Body => operation.request_body.is_some(),
         Scope::Change => is_change || ["/records", "/count", "/duplicates"].iter().any(|query| path.ends_with(query)),

@@ -62,7 +62,6 @@ pub struct NewBucket {
     pub default_retention: Option<BucketRetention>,
     /// The number of other regions that must have an upload before it is acknowledged.
     #[serde(default, deserialize_with = "crate::number::a_whole")]
-    #[schema(maximum = 16)]
     pub remote_copies: u8,
 }
 
@@ -85,7 +84,6 @@ pub struct BucketChanges {
     pub remove_default_retention: bool,
     /// The number of other regions that must have an upload before it is acknowledged.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::number::optional_integer")]
-    #[schema(maximum = 16)]
     pub remote_copies: Option<u8>,
 }
 

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 const CASES: u32 = 400;
 
-const PLACES: [(&str, &str); 35] = [
+const PLACES: [(&str, &str); 41] = [
     ("POST", "/v1/sessions"),
     ("PUT", "/v1/me/password"),
     ("POST", "/v1/tenants"),
@@ -21,6 +21,12 @@ const PLACES: [(&str, &str); 35] = [
     ("DELETE", "/v1/tenants/acme/tables/calls/records/k"),
     ("GET", "/v1/tenants/acme/tables/calls/records"),
     ("POST", "/v1/tenants/acme/transactions"),
+    ("POST", "/v1/tenants/acme/buckets"),
+    ("PATCH", "/v1/tenants/acme/buckets/sound"),
+    ("POST", "/v1/tenants/acme/buckets/sound/recordings"),
+    ("GET", "/v1/tenants/acme/buckets/sound/recordings"),
+    ("PUT", "/v1/tenants/acme/buckets/sound/recording/lock?name=k"),
+    ("GET", "/v1/listen"),
     ("POST", "/v1/events"),
     ("POST", "/v1/events/search"),
     ("POST", "/v1/events/hunt"),

@@ -22,6 +22,7 @@ mod openapi;
 mod pages;
 mod probes;
 mod problems;
+mod recordings;
 mod records;
 mod registers;
 mod registers_between;

@@ -32,6 +32,8 @@ const EXCEPTIONS: &[(&str, Option<&str>, &str)] = &[
     ("/readyz", None, "has no caller"),
     ("/v1/endpoints", None, "has no caller"),
     ("/v1/join", None, "has no caller"),
+    ("/v1/listen/", None, "acts as the caller who has made the link, which none of these may"),
+    ("/v1/s3-credentials", None, "is about the caller's own credentials, with random secrets"),
     ("/v1/openapi.json", None, "has no caller"),
     ("/v1/sessions", None, "begins or ends a session, with random challenges and tokens"),
     ("/v1/me/", None, "is about the caller's own credentials, with random challenges and secrets"),
@@ -131,6 +133,7 @@ impl Route {
     fn sample(&self) -> Request {
         let part = |part: &'static str| match part {
             "{tenant}" => "acme",
+            "{bucket}" => "sound",
             "{login}" => "bob",
             "{program}" => "nobody",
             "{number}" | "{index}" | "{event}" => "1",
@@ -144,9 +147,14 @@ impl Route {
             _ => part,
         };
         let mut parameters = self.operation["parameters"].as_array().into_iter().flatten();
-        let needs_query = parameters.any(|one| one["in"] == "query" && one["required"] == true);
+        let query = if self.path.contains("{bucket}/recording") && !self.path.ends_with("/recordings") {
+            "?name=b"
+        } else {
+            ""
+        };
+        let needs_query = query.is_empty() && parameters.any(|one| one["in"] == "query" && one["required"] == true);
         assert!(!needs_query, "{}: add a request with its parameters, or an exception", self.path);
-        let path = self.path.split('/').map(part).collect::<Vec<_>>().join("/");
+        let path = self.path.split('/').map(part).collect::<Vec<_>>().join("/") + query;
         Request { body: instance(&self.operation["requestBody"]["content"]["application/json"]), ..Request::to(path) }
     }
 }
@@ -238,6 +246,7 @@ impl Store {
         }
         let table = json!({"name": "people", "fields": [text("name")]});
         succeed(&alice.of("gina"), "POST", Request::with("/v1/tenants/globex/tables", table)).await;
+        succeed(&alice, "POST", Request::with("/v1/tenants/acme/buckets", json!({"name": "sound"}))).await;
         alice.wait_for_indexes(PEOPLE).await;
         let token = alice.get(&format!("{PEOPLE}/changes")).await.header("holdfast-session").to_owned();
         Self { client: alice.of("bob"), began_ms: alice.node.now_ms() + SLOT_MS, token, visible: BTreeSet::new() }
@@ -280,7 +289,12 @@ impl Store {
 
     async fn change_hidden(&self, random: &mut Random) {
         let (key, number) = (random.pick(&KEYS), random.below(1_000));
-        let (login, tenant, operation) = match random.below(8) {
+        let (login, tenant, operation) = match random.below(9) {
+            8 => {
+                let recording = json!({"name": key, "content": "UklGRg==", "metadata": {"call": number.to_string()}});
+                let upload = Request::with("/v1/tenants/acme/buckets/sound/recordings", recording);
+                return succeed(&self.client, "POST", upload).await;
+            }
             0 => ("olga", "globex", overwrite("people", key, json!({"name": number.to_string()}))),
             1 => ("bob", "acme", overwrite("calls", key, json!({"a": number}))),
             2 | 3 if !self.visible.contains(key) => {

@@ -5,10 +5,11 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The operations that need no session. Each entry is a deliberate decision.
-const OPEN: [(&str, &str); 11] = [
+const OPEN: [(&str, &str); 12] = [
     ("get", "/healthz"),
     ("get", "/readyz"),
     ("get", "/v1/endpoints"),
+    ("get", "/v1/listen/{ticket}"),
     ("get", "/v1/openapi.json"),
     ("get", "/v1/sessions/oidc/providers"),
     ("post", "/v1/join"),

@@ -45,6 +45,8 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
         "needs a right to records, which the probes try",
         &["/v1/tenants/{tenant}/tables/{table}/records/", "/v1/tenants/{tenant}/transactions"],
     ),
+    ("needs a right to a bucket, which is granted as that to a table is", &["/v1/tenants/{tenant}/buckets"]),
+    ("gives the caller's own session in another form, and no right", &["/v1/s3-credentials"]),
     ("removes data or keeps it, and gives no right", &["/v1/tenants/{tenant}/erasures", "/v1/retention"]),
     ("exports only with the caller's own right to records, and gives no right", &["/v1/subject-requests"]),
     ("signs a program off, and gives no right", &["/v1/releases"]),

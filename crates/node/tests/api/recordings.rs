@@ -1,0 +1,143 @@
+//! Tests of the routes for recordings: what they show, the links of players, and the list of listeners.
+
+use crate::fixture::{Answer, Client, HOME, until};
+use crate::globex::{accepted, assert_refused, send};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use identity::{Grant, Role};
+use serde_json::Value::Null;
+use serde_json::{Value, json};
+use std::time::Duration;
+use transport::MemoryNetwork;
+
+const BUCKET: &str = "/v1/tenants/acme/buckets/sound";
+const NAME: &str = "41315550100.wav";
+
+/// Returns bytes that span several chunks, and differ in each.
+fn sound() -> Vec<u8> {
+    (0..150_000_u32).map(|index| (index % 251) as u8).collect()
+}
+
+async fn create_bucket(alice: &Client) {
+    accepted(&alice.post("/v1/tenants/acme/buckets", json!({"name": "sound", "object_lock": true})).await);
+}
+
+async fn upload(client: &Client, name: &str, content_type: &str, bytes: &[u8]) -> Value {
+    let body = json!({"name": name, "content": STANDARD.encode(bytes), "content_type": content_type});
+    accepted(&client.post(&format!("{BUCKET}/recordings"), body).await)
+}
+
+async fn link(client: &Client, name: &str) -> String {
+    let created = send(client, &format!("POST {BUCKET}/recording/links?name={name}"), &Null).await;
+    accepted(&created)["url"].as_str().unwrap().to_owned()
+}
+
+/// Sends a request as a player does: without a token.
+async fn play(client: &Client, url: &str, range: &str) -> Answer {
+    client.anonymous().send("GET", url, &[("range", range), ("accept-encoding", "gzip")], "").await
+}
+
+#[tokio::test(start_paused = true)]
+async fn versions_are_listed_in_pages_read_in_ranges_and_kept_by_a_hold() {
+    let alice = Client::start("alice").await;
+    create_bucket(&alice).await;
+    let first = upload(&alice, "a:1", "audio/wav", &sound()).await;
+    let second = upload(&alice, "a:1", "audio/wav", b"").await;
+    let other = upload(&alice, "b/1", "audio/wav", b"b").await;
+    let (mut listed, mut token) = (Vec::new(), String::new());
+    loop {
+        let page = accepted(&alice.get(&format!("{BUCKET}/recordings?versions=true&limit=1{token}")).await);
+        listed.extend(page["recordings"].as_array().unwrap().iter().cloned());
+        let Some(next) = page["next_page_token"].as_str() else { break };
+        token = format!("&page_token={next}");
+    }
+    let version = format!("name=a:1&version={}", first["id"].as_str().unwrap());
+    let earlier = accepted(&alice.get(&format!("{BUCKET}/recording?{version}")).await);
+    assert_eq!(earlier["latest"], false);
+    assert_eq!(listed, [second, earlier, other]);
+    assert_eq!(accepted(&alice.get(&format!("{BUCKET}/recordings?delimiter=/")).await)["prefixes"], json!(["b/"]));
+
+    let content = format!("{BUCKET}/recording/content?{version}&offset=65530&length=12");
+    assert_eq!(accepted(&alice.get(&content).await)["content"], STANDARD.encode(&sound()[65_530..65_542]));
+    let for_another = alice.send("GET", &content, &[("holdfast-recipient", "dialer")], "").await;
+    assert_refused(&for_another, 400, "Holdfast-Recipient");
+
+    let lock = format!("PUT {BUCKET}/recording/lock?{version}");
+    accepted(&send(&alice, &lock, &json!({"hold": true})).await);
+    assert_refused(&send(&alice, &format!("DELETE {BUCKET}/recording?{version}"), &Null).await, 409, "legal hold");
+    assert_refused(&send(&alice, &lock, &json!({"hold": false})).await, 409, "custodian");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_link_serves_ranges_as_its_session_and_nothing_that_runs() {
+    let alice = Client::start("alice").await;
+    create_bucket(&alice).await;
+    upload(&alice, NAME, "Audio/WAV; rate=8000", &sound()).await;
+    let (bob, url) = (alice.of("bob"), link(&alice, NAME).await);
+    let part = play(&alice, &url, "bytes=70000-").await;
+    assert_eq!((part.status.as_u16(), part.header("content-range")), (206, "bytes 70000-149999/150000"));
+    assert_eq!(part.header("content-type"), "audio/wav");
+    assert!(part.bytes == sound()[70_000..]);
+    assert_eq!(play(&alice, &url, "bytes=150000-").await.header("content-range"), "bytes */150000");
+
+    for content_type in ["text/html", "image/svg+xml", "audio/x+xml", "audio/wav, text/html"] {
+        upload(&alice, "page", content_type, b"<script>alert(1)</script>").await;
+        let page = alice.anonymous().get(&link(&alice, "page").await).await;
+        let headers = ["content-type", "content-disposition", "x-content-type-options", "cache-control"];
+        let headers = headers.map(|name| page.header(name));
+        assert_eq!(headers, ["application/octet-stream", "attachment", "nosniff", "no-store"], "{content_type}");
+        assert!(page.header("content-security-policy").starts_with("sandbox;"));
+    }
+
+    let mut elsewhere = alice.clone();
+    elsewhere.address = "198.51.100.7".parse().unwrap();
+    assert_eq!(play(&elsewhere, &url, "bytes=0-0").await.kind(), "session-ip-mismatch");
+    assert_eq!(play(&alice, &format!("{url}A"), "bytes=0-0").await.kind(), "not-found");
+    let of_bob = link(&bob, NAME).await;
+    accepted(&send(&bob, "DELETE /v1/sessions/current", &Null).await);
+    assert_eq!(play(&bob, &of_bob, "bytes=0-0").await.kind(), "session-revoked");
+    tokio::time::sleep(Duration::from_secs(15 * 60)).await;
+    assert_refused(&play(&alice, &url, "bytes=0-0").await, 403, "expired");
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_and_auditors_see_the_listens_of_all_regions_and_which_are_missing() {
+    let network = MemoryNetwork::new(7);
+    let [eu, us] = Client::start_regions(&network, ["eu", "us"]).await;
+    create_bucket(&eu).await;
+    upload(&eu, NAME, "audio/wav", &sound()).await;
+    upload(&eu, "another", "audio/wav", b"x").await;
+    accepted(&eu.get(&format!("{BUCKET}/recording/content?name=another")).await);
+    let url = link(&eu, NAME).await;
+    for range in ["bytes=0-99", "bytes=-20"] {
+        assert_eq!(play(&eu, &url, range).await.status, 206);
+    }
+    let (bob, recording) = (us.of("bob"), format!("{BUCKET}/recording?name={NAME}"));
+    until(async || (bob.get(&recording).await.status == 200).then_some(())).await;
+    accepted(&bob.get(&format!("{BUCKET}/recording/content?name={NAME}&length=7")).await);
+
+    let path = format!("{BUCKET}/recording/listens?name={NAME}");
+    let listens = |list: &Value| -> Vec<Value> {
+        let brief = |one: &Value| json!([one["account"], one["address"], one["region"], one["via"], one["bytes"]]);
+        let mut all: Vec<Value> = list["listens"].as_array().unwrap().iter().map(brief).collect();
+        all.sort_by_key(Value::to_string);
+        all
+    };
+    let all = [json!(["alice", HOME, "eu", "player", 120]), json!(["bob", HOME, "us", "api", 7])];
+    let auditor = eu.add_user("ivy", "acme", Grant::whole(Role::Auditor)).await;
+    for client in [&eu, &auditor] {
+        let list = accepted(&client.get(&path).await);
+        assert_eq!(listens(&list), all);
+        assert_eq!([&list["unreachable_regions"], &list["incomplete_regions"]], [&json!([]), &json!([])]);
+    }
+    assert_eq!(auditor.get(&format!("{BUCKET}/recording/content?name={NAME}")).await.status, 404);
+    for (login, role) in [("otto", Role::Auditor), ("rita", Role::Reader)] {
+        let limited = eu.add_user(login, "acme", eu.limited(role, &[("calls", "a")])).await;
+        assert_eq!(limited.get(&path).await.status, 404, "{login}");
+    }
+
+    network.partition(&[eu.node.local.id], &[us.node.local.id]);
+    let list = accepted(&eu.get(&path).await);
+    assert_eq!(listens(&list), all[..1]);
+    assert_eq!(list["unreachable_regions"], json!(["us"]));
+}

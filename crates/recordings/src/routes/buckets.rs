@@ -1,0 +1,105 @@
+//! The routes for buckets.
+
+use super::parameters::{InBucket, enter};
+use super::views;
+use crate::Recordings;
+use api::extract::{InTenant, Json, NoQuery, State};
+use api::openapi::parameters::TenantDoc;
+use api::response::{empty, json};
+use api::types::{BucketChanges, BucketList, BucketView, NewBucket, Who};
+use api::{ApiResult, Problem};
+use axum::response::Response;
+use http::StatusCode;
+use identity::Action;
+use model::bucket::{BucketSettings, Versioning};
+use std::sync::Arc;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(super) fn router() -> OpenApiRouter<Arc<Recordings>> {
+    OpenApiRouter::new().routes(routes!(create_bucket, buckets)).routes(routes!(bucket, change_bucket, delete_bucket))
+}
+
+/// Create a bucket
+#[utoipa::path(post, path = "/v1/tenants/{tenant}/buckets", tag = "recordings", request_body = NewBucket,
+    params(TenantDoc), responses((status = 201, body = BucketView)))]
+async fn create_bucket(
+    topic: State<Recordings>,
+    who: Who,
+    InTenant(tenant): InTenant,
+    _: NoQuery,
+    request: Json<NewBucket>,
+) -> ApiResult<Response> {
+    let NewBucket { name, versioning, object_lock, default_retention, remote_copies } = request.value;
+    let usual = if object_lock { Versioning::Enabled } else { Versioning::Off };
+    let settings = BucketSettings {
+        versioning: versioning.map_or(usual, Versioning::from),
+        has_lock: object_lock,
+        default_retention: default_retention.map(views::default_retention),
+        remote_copies,
+        ..BucketSettings::default()
+    };
+    settings.check(&BucketSettings::default()).map_err(|reason| Problem::invalid("body", reason))?;
+    enter(&topic, &who, &tenant).await?;
+    json(StatusCode::CREATED, &views::bucket(&topic.create_bucket(&who, &name, settings).await?))
+}
+
+/// List the buckets that the session may see
+#[utoipa::path(get, path = "/v1/tenants/{tenant}/buckets", tag = "recordings", params(TenantDoc),
+    responses((status = 200, body = BucketList)))]
+async fn buckets(topic: State<Recordings>, who: Who, InTenant(tenant): InTenant, _: NoQuery) -> ApiResult<Response> {
+    enter(&topic, &who, &tenant).await?;
+    let visible = topic.buckets(&who).await?;
+    json(StatusCode::OK, &BucketList { buckets: visible.iter().map(views::bucket).collect() })
+}
+
+/// Get a bucket
+#[utoipa::path(get, path = "/v1/tenants/{tenant}/buckets/{bucket}", tag = "recordings", params(InBucket),
+    responses((status = 200, body = BucketView)))]
+async fn bucket(topic: State<Recordings>, who: Who, at: InBucket, _: NoQuery) -> ApiResult<Response> {
+    let found = at.open(&topic, &who, Action::TableRead).await?;
+    let resource = format!("tenants/{}/tables/{}", at.tenant, at.bucket);
+    topic.node.viewed(&who, &resource).await?;
+    json(StatusCode::OK, &views::bucket(&found))
+}
+
+/// Change a bucket
+#[utoipa::path(patch, path = "/v1/tenants/{tenant}/buckets/{bucket}", tag = "recordings", request_body = BucketChanges,
+    params(InBucket), responses((status = 200, body = BucketView)))]
+async fn change_bucket(
+    topic: State<Recordings>,
+    who: Who,
+    at: InBucket,
+    _: NoQuery,
+    request: Json<BucketChanges>,
+) -> ApiResult<Response> {
+    let changes = request.value;
+    if changes == BucketChanges::default() {
+        return Err(Problem::invalid("body", "nothing to change"));
+    }
+    if changes.remove_default_retention && changes.default_retention.is_some() {
+        return Err(Problem::invalid("default_retention", "it cannot be both set and removed"));
+    }
+    enter(&topic, &who, &at.tenant).await?;
+    let changed = topic.configure(&who, &at.bucket, move |settings| apply(&changes, settings)).await?;
+    json(StatusCode::OK, &views::bucket(&changed))
+}
+
+/// Delete an empty bucket
+///
+/// It can be restored like a dropped table.
+#[utoipa::path(delete, path = "/v1/tenants/{tenant}/buckets/{bucket}", tag = "recordings", params(InBucket),
+    responses((status = 204)))]
+async fn delete_bucket(topic: State<Recordings>, who: Who, at: InBucket, _: NoQuery) -> ApiResult<Response> {
+    enter(&topic, &who, &at.tenant).await?;
+    topic.delete_bucket(&who, &at.bucket).await?;
+    Ok(empty(StatusCode::NO_CONTENT))
+}
+
+fn apply(changes: &BucketChanges, settings: &mut BucketSettings) {
+    settings.versioning = changes.versioning.map_or(settings.versioning, Versioning::from);
+    settings.has_lock = changes.object_lock.unwrap_or(settings.has_lock);
+    let kept = settings.default_retention.filter(|_| !changes.remove_default_retention);
+    settings.default_retention = changes.default_retention.map(views::default_retention).or(kept);
+    settings.remote_copies = changes.remote_copies.unwrap_or(settings.remote_copies);
+}

@@ -1,0 +1,74 @@
+//! The route that shows who has listened to a version, to the readers and the auditors of its bucket.
+
+use super::parameters::{InBucket, VersionQuery, enter};
+use super::search;
+use crate::Recordings;
+use crate::objects::resolve;
+use crate::rows::Rows;
+use api::extract::{Query, State};
+use api::response::json;
+use api::types::{ListenList, Who};
+use api::{ApiResult, Problem};
+use axum::response::Response;
+use http::StatusCode;
+use identity::{Action, Grant};
+use machine::draft::AuditDraft;
+use model::bucket::FIELD;
+use model::{TableId, Tenant};
+use replica::Node;
+use replica::release::Gate;
+use std::sync::Arc;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(super) fn router() -> OpenApiRouter<Arc<Recordings>> {
+    OpenApiRouter::new().routes(routes!(recording_listens))
+}
+
+/// List the listens to a version
+///
+/// They come from the audit logs of all regions of the tenant. Readers and auditors of the bucket may see them.
+#[utoipa::path(get, path = "/v1/tenants/{tenant}/buckets/{bucket}/recording/listens", tag = "recordings",
+    params(InBucket, VersionQuery), responses((status = 200, body = ListenList)))]
+async fn recording_listens(
+    topic: State<Recordings>,
+    who: Who,
+    at: InBucket,
+    Query(query): Query<VersionQuery>,
+) -> ApiResult<Response> {
+    let ((name, id), node) = (query.checked()?, &*topic.node);
+    let gate = Gate::open(node, &who);
+    let rows = permitted_rows(&topic, &who, &at).await?;
+    let Some(version) = resolve(&rows, name, id).await?.filter(|version| version.content().is_some()) else {
+        let draft = topic.draft(&who, audit::Action::RecordingView, &rows, "*");
+        node.record(rows.tenant.id, AuditDraft { refused: Some("not found".into()), ..draft }).await?;
+        return Err(Problem::not_found("recording"));
+    };
+    let mut draft = topic.draft(&who, audit::Action::RecordingView, &rows, &version.id.to_string());
+    draft.values = Some((None, Some(serde_json::json!({"recording": {"shown": "listens"}}).to_string())));
+    node.record(rows.tenant.id, draft).await?;
+    let list = search::listens(node, &rows.tenant, version.id, version.created_ms).await;
+    gate.confirm().await?;
+    json(StatusCode::OK, &list)
+}
+
+/// Returns the rows of a bucket that the session may audit or read.
+async fn permitted_rows<'a>(topic: &'a Recordings, who: &Who, at: &InBucket) -> ApiResult<Rows<'a>> {
+    let (node, tenant) = (&*topic.node, enter(topic, who, &at.tenant).await?);
+    let Some(table) = audited(node, who, &tenant, &at.bucket) else {
+        let bucket = topic.bucket(who, Action::RecordRead, &at.bucket).await?;
+        return Ok(topic.rows(&bucket, Action::RecordRead)?);
+    };
+    node.resident(&tenant)?;
+    let resource = format!("tenants/{}/tables/{}", at.tenant, at.bucket);
+    node.permit(who, Action::AuditRead, tenant.id, &resource).await?;
+    Ok(Rows::new(node, tenant, table))
+}
+
+/// Returns a bucket if the session may see its entries of the audit log with their values, which have the names.
+fn audited(node: &Node, who: &Who, tenant: &Tenant, bucket: &str) -> Option<TableId> {
+    let (table, capability) = (tenant.bucket(bucket)?.id, node.capability(&who.session));
+    let covers = |grant: &Grant| grant.mask(table).allows(FIELD);
+    let may = |action: Action| capability.permitting(action, tenant.id).any(covers);
+    (may(Action::AuditRead) && may(Action::AuditValues)).then_some(table)
+}

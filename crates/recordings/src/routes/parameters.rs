@@ -1,0 +1,88 @@
+//! The parameters that name a bucket and a recording, and the check with which every route begins.
+
+use crate::Recordings;
+use crate::objects::Bucket;
+use crate::row::NULL;
+use api::extract::Path;
+use api::types::Who;
+use api::{ApiResult, Problem};
+use axum::extract::FromRequestParts;
+use blobs::Id;
+use http::request::Parts;
+use identity::Action;
+use model::Tenant;
+use serde::Deserialize;
+use std::sync::Arc;
+use utoipa::IntoParams;
+
+/// The size limit of a name or a prefix.
+pub(super) const NAME_BYTES_MAX: usize = 1_024;
+
+/// The bucket in a path.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+pub(super) struct InBucket {
+    /// The tenant's name.
+    #[param(pattern = "^[a-z][a-z0-9_-]{0,63}$", example = "acme")]
+    pub(super) tenant: String,
+    /// The bucket's name.
+    #[param(pattern = "^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$", example = "recordings")]
+    pub(super) bucket: String,
+}
+
+/// The parameters that name a version of a recording.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(super) struct VersionQuery {
+    /// The recording's name, which is its key in S3.
+    #[param(min_length = 1, max_length = 1024)]
+    name: String,
+    /// The id of a version. Default: the current one.
+    #[param(pattern = "^(null|[0-9A-Fa-f]{32})$")]
+    version: Option<String>,
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for InBucket {
+    type Rejection = Problem;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let Path(at) = Path::<Self>::from_request_parts(parts, state).await?;
+        model::schema::check_name(&at.tenant).map_err(|_| Problem::not_found("tenant"))?;
+        model::bucket::check_name(&at.bucket).map_err(|_| Problem::not_found("bucket"))?;
+        Ok(at)
+    }
+}
+
+impl InBucket {
+    /// Checks that the session may take an action on the bucket.
+    pub(super) async fn open(&self, topic: &Recordings, who: &Who, action: Action) -> ApiResult<Bucket> {
+        enter(topic, who, &self.tenant).await?;
+        Ok(topic.bucket(who, action, &self.bucket).await?)
+    }
+}
+
+impl VersionQuery {
+    pub(super) fn checked(&self) -> ApiResult<(&str, Option<&str>)> {
+        checked(&self.name, self.version.as_deref())
+    }
+}
+
+/// Returns a name and a version id if a recording can have them.
+pub(super) fn checked<'a>(name: &'a str, version: Option<&'a str>) -> ApiResult<(&'a str, Option<&'a str>)> {
+    if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains('\0') {
+        return Err(Problem::invalid("name", format!("1 to {NAME_BYTES_MAX} bytes, none of them zero")));
+    }
+    if version.is_some_and(|version| version != NULL && Id::parse(version).is_none()) {
+        return Err(Problem::invalid("version", "32 hexadecimal digits, or null"));
+    }
+    Ok((name, version))
+}
+
+/// Returns the tenant of a path if it is the session's own, which the handlers of [`Recordings`] take for granted.
+pub(super) async fn enter(topic: &Recordings, who: &Who, tenant: &str) -> ApiResult<Arc<Tenant>> {
+    // An export promises that values are inspected and masked, which is impossible for sound.
+    if who.caller.recipient.is_some() {
+        return Err(Problem::malformed("Holdfast-Recipient does not apply to recordings: leave it out"));
+    }
+    topic.node.own_tenant(who, tenant).await
+}

@@ -1,0 +1,216 @@
+//! Links for media players, which seek with ranges and cannot send a bearer token.
+//!
+//! A link's *ticket* names one version and the session that asked for it. Each use acts as that session, so its
+//! address, end and rights are checked again. The bytes come from the console's origin, and must never run there.
+
+use super::parameters::{InBucket, VersionQuery};
+use super::range::{self, RESPONSE_BYTES_MAX, Wanted};
+use super::views;
+use crate::Recordings;
+use crate::row::Row;
+use api::extract::{NoQuery, Path, Query, Signer, State};
+use api::openapi::parameters::Octets;
+use api::response::{empty, header, json, raw};
+use api::types::{RecordingLink, Who};
+use api::{ApiResult, Problem};
+use axum::response::Response;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use blobs::Id;
+use bytes::Bytes;
+use http::header::{ACCEPT_RANGES, CONTENT_DISPOSITION, CONTENT_RANGE, CONTENT_SECURITY_POLICY, RANGE};
+use http::{HeaderMap, HeaderValue, StatusCode};
+use identity::Action;
+use keyring::{MacKey, Tag};
+use model::codec::{decode, encode};
+use model::duration::MINUTE_MS;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+const TICKET_MS: u64 = 15 * MINUTE_MS;
+/// The media types that are sent as they were uploaded. No browser runs a script in them; a playlist is none of them.
+const PLAYABLE: [&str; 19] = [
+    "audio/aac",
+    "audio/basic",
+    "audio/flac",
+    "audio/mp3",
+    "audio/mp4",
+    "audio/mpeg",
+    "audio/ogg",
+    "audio/opus",
+    "audio/vnd.wave",
+    "audio/wav",
+    "audio/wave",
+    "audio/webm",
+    "audio/x-flac",
+    "audio/x-m4a",
+    "audio/x-wav",
+    "video/mp4",
+    "video/ogg",
+    "video/quicktime",
+    "video/webm",
+];
+/// Gives the content no origin, scripts or requests, should a browser show it as a page.
+const POLICY: &str = "sandbox; default-src 'none'; frame-ancestors 'none'";
+
+pub(super) fn router() -> OpenApiRouter<Arc<Recordings>> {
+    OpenApiRouter::new().routes(routes!(link_recording)).routes(routes!(listen))
+}
+
+/// The ticket in a path.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Path)]
+#[allow(dead_code, reason = "only its description is used")]
+struct TicketDoc {
+    /// The last part of a link's `url`.
+    ticket: String,
+}
+
+/// The range of a request.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[allow(dead_code, reason = "only its description is used")]
+struct RangeDoc {
+    /// One range of bytes.
+    #[param(rename = "Range", required = false, example = "bytes=0-")]
+    range: String,
+}
+
+/// The signed part of a ticket. It has no name of a recording, because proxies log paths.
+#[derive(Serialize, Deserialize)]
+struct Claims {
+    /// The id of the session's key for tickets.
+    key: String,
+    bucket: String,
+    version: Id,
+    expires_ms: u64,
+}
+
+impl Claims {
+    fn sign(&self, secret: &str) -> String {
+        let signed = encode(self);
+        let tag = MacKey::of_bytes(secret.as_bytes()).sign(&signed);
+        format!("{}.{}", URL_SAFE_NO_PAD.encode(&signed), URL_SAFE_NO_PAD.encode(tag.as_bytes()))
+    }
+
+    /// Returns the claims of an authentic ticket, also of an expired one.
+    fn verify(ticket: &str, secret_of: impl FnOnce(&str) -> Option<String>) -> Option<Self> {
+        let (signed, tag) = ticket.split_once('.')?;
+        let signed = URL_SAFE_NO_PAD.decode(signed).ok()?;
+        let tag = Tag::from_slice(&URL_SAFE_NO_PAD.decode(tag).ok()?).ok()?;
+        let claims: Self = decode(&signed).ok()?;
+        MacKey::of_bytes(secret_of(&claims.key)?.as_bytes()).verify(&signed, &tag).ok()?;
+        Some(claims)
+    }
+}
+
+/// Create a link by which a media player reads a version
+///
+/// The link acts as this session for 15 minutes, and only where the session works. Creating it is not a listen.
+#[utoipa::path(post, path = "/v1/tenants/{tenant}/buckets/{bucket}/recording/links", tag = "recordings",
+    params(InBucket, VersionQuery), responses((status = 201, body = RecordingLink)))]
+async fn link_recording(
+    topic: State<Recordings>,
+    who: Who,
+    at: InBucket,
+    Query(query): Query<VersionQuery>,
+) -> ApiResult<Response> {
+    let (name, id) = query.checked()?;
+    let bucket = at.open(&topic, &who, Action::RecordRead).await?;
+    let version = topic.find(&who, &bucket, name, id).await?;
+    topic.viewed(&who, &bucket, &version).await?;
+    let (key, secret) = topic.node.ticket_key(&who.session)?;
+    let expires_ms = topic.node.world.clock.wall_ms() + TICKET_MS;
+    let ticket = Claims { key, bucket: bucket.name, version: version.id, expires_ms }.sign(&secret);
+    json(StatusCode::CREATED, &RecordingLink { url: format!("/v1/listen/{ticket}"), expires_ms })
+}
+
+/// Read the bytes of a recording through a link
+///
+/// Each request is a listen in the audit log. A response has at most 2 MiB: a longer range is shortened, and a larger
+/// recording needs one. Content other than sound and video is sent as an attachment.
+#[utoipa::path(get, path = "/v1/listen/{ticket}", tag = "recordings", security(()),
+    params(TicketDoc, RangeDoc),
+    responses(
+        (status = 200, body = inline(Octets), content_type = "application/octet-stream"),
+        (status = 206, body = inline(Octets), content_type = "application/octet-stream"),
+        (status = 416, description = "The range begins after the end, which `Content-Range` names."),
+    ))]
+async fn listen(
+    topic: State<Recordings>,
+    signer: Signer,
+    Path(ticket): Path<String>,
+    _: NoQuery,
+    headers: HeaderMap,
+) -> ApiResult<Response> {
+    let claims = Claims::verify(&ticket, |key| topic.node.ticket_secret(key)).ok_or(Problem::not_found("link"))?;
+    if topic.node.world.clock.wall_ms() >= claims.expires_ms {
+        return Err(Problem::forbidden("the link has expired: create another"));
+    }
+    let who = signer.authenticate(claims.key).await?;
+    let bucket = topic.bucket(&who, Action::RecordRead, &claims.bucket).await?;
+    let stored = topic.rows(&bucket, Action::RecordRead)?.get(claims.version).await?;
+    let Some(Row::Version(named)) = stored.map(|stored| stored.row) else {
+        return Err(Problem::not_found("recording"));
+    };
+    // The name may have been restricted since the link was created.
+    let id = named.id.to_string();
+    let version = topic.find(&who, &bucket, &named.name, Some(id.as_str())).await?;
+    let size = views::size(&version);
+    let (status, range) = match Wanted::of(headers.get(RANGE).and_then(|value| value.to_str().ok()), size) {
+        Wanted::Part(range) => (StatusCode::PARTIAL_CONTENT, range),
+        Wanted::Whole if size <= RESPONSE_BYTES_MAX => (StatusCode::OK, 0..size),
+        // A shortened response would pass for the whole recording.
+        Wanted::Whole => return Err(Problem::invalid("Range", "above 2 MiB, ask for one range, or download over S3")),
+        Wanted::Unsatisfiable => return with_range(empty(StatusCode::RANGE_NOT_SATISFIABLE), "*", size),
+    };
+    let download = topic.listen(&who, &bucket, &version, range.clone(), "player").await?;
+    let bytes = range::collect(download).await?;
+    let response = inert(status, views::content_type(&version), bytes);
+    if status == StatusCode::OK {
+        return Ok(response);
+    }
+    with_range(response, &format!("{}-{}", range.start, range.end - 1), size)
+}
+
+fn with_range(mut response: Response, range: &str, size: u64) -> ApiResult<Response> {
+    response.headers_mut().insert(CONTENT_RANGE, header(&format!("bytes {range}/{size}"))?);
+    Ok(response)
+}
+
+/// Returns a response that a browser can play or save, but not run. The guard adds `nosniff` and `no-store`.
+fn inert(status: StatusCode, uploaded_type: Option<&str>, bytes: Bytes) -> Response {
+    let essence = uploaded_type.unwrap_or_default().split(';').next().unwrap_or_default().trim();
+    let playable = PLAYABLE.into_iter().find(|known| known.eq_ignore_ascii_case(essence));
+    let mut response = raw(status, playable.unwrap_or("application/octet-stream"), bytes);
+    let headers = response.headers_mut();
+    if playable.is_none() {
+        headers.insert(CONTENT_DISPOSITION, HeaderValue::from_static("attachment"));
+    }
+    headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+    headers.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn a_ticket_with_any_changed_character_is_refused(at: prop::sample::Index, other in "[ -~]") {
+            let claims = Claims { key: "k".into(), bucket: "calls".into(), version: Id([7; 16]), expires_ms: 1 << 40 };
+            let ticket = claims.sign("secret");
+            let (mut changed, at) = (ticket.clone(), at.index(ticket.len()));
+            changed.replace_range(at..=at, &other);
+            prop_assert_eq!(Claims::verify(&changed, |_| Some("secret".into())).is_some(), changed == ticket);
+            prop_assert!(Claims::verify(&ticket, |_| Some("secret".into())).is_some());
+            prop_assert!(Claims::verify(&ticket, |_| Some("another".into())).is_none());
+        }
+    }
+}

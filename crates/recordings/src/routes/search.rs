@@ -1,0 +1,199 @@
+//! Searches the audit logs of a tenant's regions for the listens to one version. It checks no session's rights.
+//!
+//! Entries stay in the log that got them, so each group that has ever had the tenant is searched, on one of its nodes.
+
+use api::types::{Listen, ListenList};
+use audit::{AuditEvent, Detail, Outcome};
+use blobs::Id;
+use futures::future::join_all;
+use model::duration::MINUTE_MS;
+use model::{GroupId, RegionId, Tenant, TenantId};
+use replica::Node;
+use replica::audit_log::holder::{Freshness, GroupLog};
+use replica::audit_log::scan::{Part, Scan};
+use replica::call::{Call, Calls};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use transport::Peer;
+
+/// The time after which the search of one log ends, as incomplete.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
+/// The number of listeners after which the search of one log ends, as incomplete.
+const LISTENERS_MAX: usize = 1_000;
+/// The time after which a region counts as unreachable, whichever of its nodes are still to be tried.
+const REGION_TIME_MAX: Duration = Duration::from_secs(12);
+/// The time by which the clock that dated a version may have been ahead of that of a log.
+const SKEW_MS: u64 = 10 * MINUTE_MS;
+/// The number of entries that are read without yielding.
+const BATCH_ENTRIES: usize = 512;
+
+/// Searches the log of one group, from its end back to a time.
+#[derive(Serialize, Deserialize)]
+struct Search {
+    tenant: TenantId,
+    group: GroupId,
+    version: Id,
+    from_ms: u64,
+}
+
+impl Call for Search {
+    const NAME: &'static str = "recordings.listens";
+    const TIMEOUT: Duration = Duration::from_secs(6);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Found;
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Found {
+    listeners: BTreeMap<Listener, Requests>,
+    is_complete: bool,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Listener {
+    account: String,
+    address: Option<String>,
+    session: Option<String>,
+    via: Option<String>,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Requests {
+    first_ms: u64,
+    last_ms: u64,
+    count: u64,
+    bytes: u64,
+}
+
+pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, serve);
+}
+
+/// Returns the listens to a version that was created at a time.
+pub(super) async fn listens(node: &Node, tenant: &Tenant, version: Id, created_ms: u64) -> ListenList {
+    let search = |group| Search { tenant: tenant.id, group, version, from_ms: created_ms.saturating_sub(SKEW_MS) };
+    // Partitions move only in an adopted cluster.
+    let groups: Vec<GroupId> =
+        if node.is_adopted() { node.data.keys().copied().collect() } else { vec![node.group_of(tenant.id)] };
+    let mut asking = Vec::new();
+    for region in regions(node, tenant) {
+        asking.push(ask_region(node, region, groups.iter().copied().map(search).collect()));
+    }
+    let (mut listens, mut unreachable_regions, mut incomplete_regions) = (Vec::new(), Vec::new(), Vec::new());
+    for (region, Found { listeners, is_complete }, is_reached) in join_all(asking).await {
+        if !is_reached {
+            unreachable_regions.push(region.clone());
+        } else if !is_complete {
+            incomplete_regions.push(region.clone());
+        }
+        for (Listener { account, address, session, via }, Requests { first_ms, last_ms, count, bytes }) in listeners {
+            let region = region.clone();
+            listens.push(Listen { account, address, session, via, region, first_ms, last_ms, requests: count, bytes });
+        }
+    }
+    listens.sort_by_key(|listen| std::cmp::Reverse(listen.last_ms));
+    ListenList { id: version.to_string(), listens, unreachable_regions, incomplete_regions }
+}
+
+/// Returns the regions that have the tenant, and those of the cluster that had it.
+fn regions(node: &Node, tenant: &Tenant) -> BTreeSet<RegionId> {
+    let topology = node.topology();
+    let residence = topology.residences.get(&tenant.id);
+    let former = residence.into_iter().flat_map(|residence| residence.former.union(&residence.leaving));
+    let former = former.filter(|region| topology.cluster.region(**region).is_some());
+    former.chain(&tenant.allowed_regions).copied().collect()
+}
+
+/// Returns a region's name, the findings of its logs, and whether all of them were reached.
+async fn ask_region(node: &Node, region: RegionId, searches: Vec<Search>) -> (String, Found, bool) {
+    let mut asking = Vec::new();
+    for search in &searches {
+        asking.push(tokio::time::timeout(REGION_TIME_MAX, node.call_region(region, search.group, search)));
+    }
+    let (mut all, mut is_reached) = (Found { is_complete: true, ..Found::default() }, true);
+    for response in join_all(asking).await {
+        let Ok(Some(found)) = response else {
+            is_reached = false;
+            continue;
+        };
+        all.is_complete &= found.is_complete;
+        for (listener, requests) in found.listeners {
+            all.add(listener, requests);
+        }
+    }
+    (node.region_name(region), all, is_reached)
+}
+
+async fn serve(node: Arc<Node>, peer: Peer, search: Search) -> Option<Found> {
+    // Accounts and addresses of listeners go only where the tenant's data may be.
+    let tenant = node.control().tenants.get(&search.tenant).cloned()?;
+    if !tenant.allows(peer.region) || !node.holds(search.group) {
+        return None;
+    }
+    let (data, partition) = (node.data.get(&search.group)?, node.partition_of(tenant.id));
+    let log = GroupLog::open(&node, search.group, Freshness::Committed).await.ok()?;
+    if log.is_local() && !data.machine.owns(partition) && data.machine.generation(partition) == 0 {
+        return Some(Found { is_complete: true, ..Found::default() });
+    }
+    let found = search.run(&node, &log, &tenant.name).await;
+    found.inspect_err(|error| tracing::warn!(%error, "the audit log cannot be searched for listens")).ok()
+}
+
+impl Search {
+    async fn run(&self, node: &Node, log: &GroupLog, tenant: &str) -> io::Result<Found> {
+        let (head, deadline) = (log.head, node.world.clock.monotonic() + SEARCH_TIME_MAX);
+        let (mut found, mut end, suffix) = (Found::default(), head.size, format!("/records/{}", self.version));
+        while found.listeners.len() < LISTENERS_MAX && node.world.clock.monotonic() < deadline {
+            let leaves = log.scan(Scan::backwards(Part::Leaves, head.first..end, BATCH_ENTRIES), head.size).await?.rows;
+            let Some((oldest, oldest_leaf)) = leaves.last() else {
+                // Entries whose time was over may have had listens too.
+                return Ok(Found { is_complete: head.first == 0, ..found });
+            };
+            for (index, leaf) in &leaves {
+                let Some(event) = listen_in(leaf, tenant, &suffix) else { continue };
+                let details = log.scan(Scan::forwards(Part::Details, *index..*index + 1, 1), head.size).await?.rows;
+                found.note(event, details.first().and_then(|(_, bytes)| Detail::decode(bytes).ok()));
+            }
+            if AuditEvent::decode(oldest_leaf).is_ok_and(|event| event.time_ms < self.from_ms) {
+                return Ok(Found { is_complete: true, ..found });
+            }
+            end = *oldest;
+            tokio::task::yield_now().await;
+        }
+        Ok(found)
+    }
+}
+
+/// Decodes an entry if it is a listen to the resource with this suffix. Searching its text first is far faster.
+fn listen_in(leaf: &[u8], tenant: &str, suffix: &str) -> Option<AuditEvent> {
+    if !str::from_utf8(leaf).ok()?.contains(suffix) {
+        return None;
+    }
+    AuditEvent::decode(leaf).ok().filter(|event| {
+        event.action == audit::Action::RecordingListen
+            && event.outcome == Outcome::Success
+            && event.tenant.as_deref() == Some(tenant)
+            && event.resource.as_ref().is_some_and(|resource| resource.ends_with(suffix))
+    })
+}
+
+impl Found {
+    fn note(&mut self, event: AuditEvent, detail: Option<Detail>) {
+        let values = detail.and_then(|detail| detail.new).unwrap_or_default();
+        let position = |name: &str| values["recording"][name].as_u64().unwrap_or(0);
+        let via = values["recording"]["via"].as_str().map(str::to_owned);
+        let AuditEvent { user, address, session, time_ms, .. } = event;
+        let bytes = position("to").saturating_sub(position("from"));
+        let listener = Listener { account: user.unwrap_or_default(), address, session, via };
+        self.add(listener, Requests { first_ms: time_ms, last_ms: time_ms, count: 1, bytes });
+    }
+
+    fn add(&mut self, listener: Listener, more: Requests) {
+        let all = self.listeners.entry(listener).or_insert(Requests { count: 0, bytes: 0, ..more });
+        (all.first_ms, all.last_ms) = (all.first_ms.min(more.first_ms), all.last_ms.max(more.last_ms));
+        (all.count, all.bytes) = (all.count + more.count, all.bytes.saturating_add(more.bytes));
+    }
+}
