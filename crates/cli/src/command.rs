@@ -5,7 +5,7 @@ use crate::accounts::{account, login, service_accounts, users};
 use crate::backups::{commands as backups, restore};
 use crate::connection::Connected;
 use crate::controls::{self, bia, deliveries, registers, releases, sites, subjects};
-use crate::data::{erasures, records, retention, tables, tenants};
+use crate::data::{buckets, erasures, recordings, records, retention, tables, tenants};
 use crate::host::{bundle, certificates, cluster, dev, init, keys, root_key, start};
 use crate::incidents::{commands as incidents, escalation, mutes, notifications, soc, tickets};
 use crate::security::blocks;
@@ -88,6 +88,10 @@ enum Command {
     Tables(Connected<tables::Command>),
     /// Read, write, find, import and export records.
     Records(Connected<records::Command>),
+    /// Manage the buckets that hold recordings.
+    Buckets(Connected<buckets::Command>),
+    /// List recordings and their listeners, and lock them.
+    Recordings(Connected<recordings::Command>),
     /// Manage retention periods and legal holds.
     Retention(Connected<retention::Command>),
     /// Erase personal data, and show the progress in each region.
@@ -214,6 +218,8 @@ pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
         Command::Tenants(on) => block_on(tenants::run(&on.remote, on.command)),
         Command::Tables(on) => block_on(tables::run(&on.remote, on.command)),
         Command::Records(on) => block_on(records::run(&on.remote, on.command)),
+        Command::Buckets(on) => block_on(buckets::run(&on.remote, on.command)),
+        Command::Recordings(on) => block_on(recordings::run(&on.remote, on.command)),
         Command::Retention(on) => block_on(retention::run(&on.remote, on.command)),
         Command::Erasures(on) => block_on(erasures::run(&on.remote, on.command)),
         Command::Backups(command) => block_on(backups::run(&command)),

@@ -1,7 +1,9 @@
-//! Tenants and their tables and records, retention and erasure.
+//! Tenants and their tables, records and recordings, retention and erasure.
 
+pub mod buckets;
 pub mod erasures;
 pub mod name;
+pub mod recordings;
 pub mod records;
 pub mod retention;
 pub mod tables;

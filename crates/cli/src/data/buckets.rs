@@ -1,0 +1,161 @@
+//! `holdfast buckets`: the buckets of recordings, and their settings.
+
+use crate::connection::Remote;
+use crate::terminal::show::{self, cells, text, time, word};
+use anyhow::{Context as _, Result, bail, ensure};
+use api::types::{BucketChanges, BucketList, BucketRetention, BucketVersioning, BucketView, NewBucket};
+use clap::{Args, Subcommand};
+use holdfast_client::encode;
+use std::fmt;
+use std::str::FromStr;
+
+#[derive(Subcommand)]
+#[command(after_help = "Roles, retention periods and `holdfast tables restore` name a bucket like a table.\n\n\
+    Examples:\n  \
+    holdfast buckets create acme/recordings --remote-copies 1\n  \
+    holdfast buckets create acme/orders --object-lock --default-retention compliance:1825d")]
+pub enum Command {
+    /// List the buckets of a tenant.
+    List {
+        /// The tenant. Default: your own.
+        tenant: Option<String>,
+    },
+    /// Create a bucket.
+    Create {
+        #[command(flatten)]
+        settings: Settings,
+    },
+    /// Change the settings of a bucket. Either all changes are made, or none.
+    Change {
+        #[command(flatten)]
+        settings: Settings,
+        /// Give new versions no retention any more.
+        #[arg(long, conflicts_with = "default_retention")]
+        no_default_retention: bool,
+    },
+    /// Delete an empty bucket.
+    Delete {
+        /// The bucket.
+        #[arg(value_name = "TENANT/BUCKET")]
+        bucket: BucketName,
+    },
+}
+
+#[derive(Args)]
+pub struct Settings {
+    /// The bucket.
+    #[arg(value_name = "TENANT/BUCKET")]
+    bucket: BucketName,
+    /// Whether earlier versions are kept: off, enabled or suspended. It cannot return to off.
+    #[arg(long, value_name = "STATE", value_parser = word::<BucketVersioning>)]
+    versioning: Option<BucketVersioning>,
+    /// Allow retentions and legal holds of versions. It enables versioning, and cannot be turned off.
+    #[arg(long)]
+    object_lock: bool,
+    /// The retention of new versions, such as governance:90d. Nobody can shorten one of the mode compliance.
+    #[arg(long, value_name = "MODE:DAYS", value_parser = retention)]
+    default_retention: Option<BucketRetention>,
+    /// The number of other regions that must have an upload before it is acknowledged.
+    #[arg(long, value_name = "NUMBER")]
+    remote_copies: Option<u8>,
+}
+
+/// `TENANT/BUCKET`. Both parts are valid names, which need no escaping in a URL.
+#[derive(Clone)]
+pub struct BucketName {
+    tenant: String,
+    bucket: String,
+}
+
+impl BucketName {
+    /// Returns the bucket's path in the API.
+    pub fn path(&self) -> String {
+        format!("/v1/tenants/{}/buckets/{}", self.tenant, self.bucket)
+    }
+}
+
+impl FromStr for BucketName {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let parts = text.split_once('/').filter(|(tenant, _)| model::schema::check_name(tenant).is_ok());
+        let Some((tenant, bucket)) = parts else { bail!("'{text}' is not TENANT/BUCKET, such as acme/recordings") };
+        model::bucket::check_name(bucket).map_err(anyhow::Error::msg)?;
+        Ok(Self { tenant: tenant.into(), bucket: bucket.into() })
+    }
+}
+
+impl fmt::Display for BucketName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.tenant, self.bucket)
+    }
+}
+
+/// Parses `governance:90d`. It takes no other unit: `6m`, meant as months, must not end a retention early.
+fn retention(text: &str) -> Result<BucketRetention> {
+    let parts =
+        text.split_once(':').and_then(|(mode, days)| Some((mode, days.strip_suffix('d')?.parse::<u32>().ok()?)));
+    let (mode, days) = parts.context("expected a mode and days, such as governance:90d")?;
+    Ok(BucketRetention { mode: word(mode)?, days })
+}
+
+pub async fn run(remote: &Remote, command: Command) -> Result<()> {
+    let client = remote.connect().await?;
+    let (bucket, response) = match command {
+        Command::List { tenant } => {
+            let tenant = if tenant.is_some() { tenant } else { client.me().await?.user.tenant };
+            let tenant = tenant.context("your account belongs to no tenant: name one")?;
+            let found = client.get(&format!("/v1/tenants/{}/buckets", encode(&tenant))).await?;
+            return remote.print(&found, |found: BucketList| describe(&tenant, &found.buckets));
+        }
+        Command::Create {
+            settings: Settings { bucket, versioning, object_lock, default_retention, remote_copies },
+        } => {
+            let (name, remote_copies) = (bucket.bucket.clone(), remote_copies.unwrap_or(0));
+            let new = NewBucket { name, versioning, object_lock, default_retention, remote_copies };
+            let created = client.post(&format!("/v1/tenants/{}/buckets", bucket.tenant), &new).await?;
+            (bucket, created)
+        }
+        Command::Change { settings, no_default_retention } => {
+            let changes = BucketChanges {
+                versioning: settings.versioning.or(settings.object_lock.then_some(BucketVersioning::Enabled)),
+                object_lock: settings.object_lock.then_some(true),
+                default_retention: settings.default_retention,
+                remove_default_retention: no_default_retention,
+                remote_copies: settings.remote_copies,
+            };
+            ensure!(changes != BucketChanges::default(), "no change is given: see `holdfast buckets change --help`");
+            let changed = client.patch(&settings.bucket.path(), &changes).await?;
+            (settings.bucket, changed)
+        }
+        Command::Delete { bucket } => {
+            let deleted = client.delete(&bucket.path()).await?;
+            return remote.print(&deleted, |()| format!("{bucket} is deleted."));
+        }
+    };
+    remote.print(&response, |one: BucketView| describe(&bucket.tenant, &[one]))
+}
+
+fn describe(tenant: &str, buckets: &[BucketView]) -> String {
+    let row = |one: &BucketView| {
+        let retention = one.default_retention.map(|retention| format!("{}:{}d", text(&retention.mode), retention.days));
+        let name = format!("{tenant}/{}", one.name);
+        cells![name, one.versioning, one.object_lock, retention, one.remote_copies, time(one.created_ms)]
+    };
+    let header = ["bucket", "versioning", "object lock", "default retention", "remote copies", "created"];
+    show::table_or("No buckets.", header, buckets.iter().map(row))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use api::types::RetentionMode;
+
+    #[test]
+    fn a_default_retention_has_a_mode_and_whole_days() {
+        assert_eq!(retention("compliance:90d").unwrap(), BucketRetention { mode: RetentionMode::Compliance, days: 90 });
+        for wrong in ["90d", "compliance:90", "compliance:6m", "strict:90d", "governance:d"] {
+            assert!(retention(wrong).is_err(), "{wrong}");
+        }
+    }
+}
