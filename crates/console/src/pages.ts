@@ -14,6 +14,7 @@ import { Alerts } from "./pages/incidents/alerts";
 import { Incident } from "./pages/incidents/incident";
 import { Queue } from "./pages/incidents/queue";
 import { Measures } from "./pages/measures/measures";
+import { Recordings } from "./pages/recordings/recordings";
 import { Sources } from "./pages/sources";
 
 interface Page {
@@ -36,6 +37,7 @@ export const PAGES: Page[] = [
     isFor: ({ may, isPlatform }) => isPlatform && may("cluster.read"),
   },
   { name: "data", View: Data, menu: ["Data", "d"], isFor: ({ may }) => may("table.read") },
+  { name: "recordings", View: Recordings, menu: ["Recordings", "r"], isFor: ({ may }) => may("table.read") },
   { name: "audit", View: Audit, menu: ["Audit", "u"], isFor: ({ may }) => may("audit.read") },
   { name: "access", View: Access, menu: ["Access", "a"], isFor: () => true },
   {

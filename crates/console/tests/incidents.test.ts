@@ -126,6 +126,7 @@ test("a tenant's analyst gets neither the revision nor the events of the platfor
     "Events",
     "Sources",
     "Data",
+    "Recordings",
     "Audit",
     "Access",
     "Measures",

@@ -24,7 +24,8 @@ export function Data({ params }: { params: Params }) {
     <Loaded load={load}>
       {({ tables }) => {
         const table = tables.find(({ name }) => name === (params.table ?? name));
-        if (table && params.key) return <RecordPage table={table} recordKey={params.key} older={params.older} />;
+        if (table && params.key)
+          return <RecordPage table={table} tables={tables} recordKey={params.key} older={params.older} />;
         const tabs = Object.fromEntries(tables.map(({ name }) => [name, name]));
         return (
           <>

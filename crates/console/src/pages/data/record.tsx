@@ -7,16 +7,19 @@ import { useLoad } from "../../lib/load";
 import { here, link } from "../../lib/route";
 import { Badge, Card, Empty, Facts, Heading, Loaded, Table } from "../../ui/parts";
 import { Time } from "../../ui/time";
+import { ReferencedRecordings } from "../recordings/referenced";
 import { RECORD, RecordConflicts, type RecordPath } from "./conflicts";
 
 const PAGE_VERSIONS = 8;
 
 export function RecordPage({
   table,
+  tables,
   recordKey: key,
   older,
 }: {
   table: Schema<"TableView">;
+  tables: Schema<"TableView">[];
   recordKey: string;
   older?: string;
 }) {
@@ -61,6 +64,7 @@ export function RecordPage({
               </Card>
               <RecordConflicts path={path} record={record} done={load.reload} />
             </div>
+            {record && <ReferencedRecordings table={table} tables={tables} record={record} />}
             <Card
               title="History"
               tools={<span class="muted">newest first, kept for {count(table.history_days, "day")}</span>}
