@@ -59,6 +59,8 @@ pub struct Answer {
     pub is_replayed: bool,
     /// The body if it is JSON, else null.
     pub body: Value,
+    /// The body if it is not JSON, else nothing.
+    pub bytes: Vec<u8>,
 }
 
 impl Answer {
@@ -76,12 +78,14 @@ impl Answer {
 impl From<holdfast_client::Answer> for Answer {
     fn from(answer: holdfast_client::Answer) -> Self {
         let header = |name| answer.header(name).map(str::to_owned);
+        let is_json = answer.header("content-type").is_some_and(|kind| kind.ends_with("json"));
         Self {
             status: answer.status.as_u16(),
             request: header("holdfast-request").unwrap_or_default(),
             seen: header("holdfast-session"),
             is_replayed: header("idempotency-replayed").is_some(),
             body: answer.json().unwrap_or_default(),
+            bytes: if is_json { Vec::new() } else { answer.body.to_vec() },
         }
     }
 }

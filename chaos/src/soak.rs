@@ -91,7 +91,10 @@ async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> R
         }
     }
     let endpoints = Arc::new(Endpoints::of(&lab, options.verbose)?);
-    let played = play(&mut lab, &mut nemesis, &endpoints, seed).await;
+    let swarm = Swarm::new(seed).without(Feature::Backups);
+    // The first seed has recordings, because a short run may have no other.
+    let swarm = if seed % 2 == 1 && plant.is_none() { swarm.with(Feature::Recordings) } else { swarm };
+    let played = play(&mut lab, &mut nemesis, &endpoints, swarm).await;
     let report = played.unwrap_or_else(|error| Report { violations: vec![format!("{error:#}")], ..Report::default() });
     let verdict = if report.violations.is_empty() { "ok" } else { "FAILED" };
     let (requests, successes, seconds) = (report.requests, report.successes, began.elapsed().as_secs());
@@ -107,14 +110,13 @@ async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> R
     Ok(report)
 }
 
-async fn play(lab: &mut Lab, nemesis: &mut Nemesis, endpoints: &Arc<Endpoints>, seed: u64) -> Result<Report> {
+async fn play(lab: &mut Lab, nemesis: &mut Nemesis, endpoints: &Arc<Endpoints>, swarm: Swarm) -> Result<Report> {
     lab.found().await.context("setup")?;
     let first = lab.bootstrap().map(|first| Administrator {
         login: first.login,
         password: first.password,
         totp: first.totp,
     })?;
-    let swarm = Swarm::new(seed).without(Feature::Backups);
     let pause = Duration::from_millis(if swarm.has(Feature::Large) { 150 } else { 40 });
     let settings = Settings { skew: nemesis::SKEW_MAX, pause, large_bytes: LARGE_BYTES, patience: PATIENCE };
     let workload = Workload::start(Arc::clone(endpoints) as _, &first, swarm, settings).await;

@@ -1,7 +1,7 @@
 //! A cluster of processes as the reference workload sees it.
 
 use crate::access::Authenticator;
-use crate::client::{Client, Endpoint, endpoints};
+use crate::client::{Answer, Client, Endpoint, endpoints};
 use crate::cluster::Lab;
 use anyhow::Result;
 use holdfast_client::{Failure, Method};
@@ -48,7 +48,9 @@ impl reference::Cluster for Endpoints {
         let call = request.headers.iter().fold(call, |call, (name, value)| call.header(name, value));
         let call = request.body.iter().fold(call, |call, body| call.json(body));
         match self.client.send(endpoint, &call).await {
-            Ok(answer) => Sent::Answered(Response { status: answer.status, session: answer.seen, body: answer.body }),
+            Ok(Answer { status, seen, body, bytes, .. }) => {
+                Sent::Answered(Response { status, session: seen, body, bytes })
+            }
             Err(Failure::NotSent { .. }) => Sent::NotSent,
             Err(Failure::Lost(_)) => Sent::Lost,
         }

@@ -25,6 +25,8 @@ pub struct Response {
     pub session: Option<String>,
     /// The body if it is JSON, else null.
     pub body: Value,
+    /// The body if it is not JSON, else nothing.
+    pub bytes: Vec<u8>,
 }
 
 #[derive(Debug)]

@@ -15,9 +15,10 @@ pub mod topology;
 mod workload;
 
 pub use cluster::{Administrator, Cluster, Node, Request, Response, Sent};
+pub use model::recording::PLAINTEXT;
 pub use random::Random;
 pub use route::Route;
-pub use swarm::{Feature, Swarm};
+pub use swarm::{Feature, RECORDINGS_FROM, Swarm};
 pub use workload::{Report, Settings, Workload};
 
 /// A guarantee. Each violation names one, and each planted bug the one that must catch it.
@@ -53,6 +54,12 @@ pub enum Check {
     Service,
     /// A change of the topology ends once the faults have, and tenants are served meanwhile.
     Progress,
+    /// An acknowledged recording keeps all its bytes, and no response has other ones.
+    Bytes,
+    /// Every response with bytes of a recording has its entry in the audit log.
+    Listens,
+    /// An acknowledged lock prevents every removal of a recording, and a removed one does not return.
+    Locks,
 }
 
 impl Check {

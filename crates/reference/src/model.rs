@@ -1,11 +1,13 @@
 //! The model of a tenant: its clients' writes, their outcomes, and the writes that each region must have.
 //!
 //! `state` has the data, `record` the rules for what a read may return, and `rewind` the effect of a restore.
+//! `recording` has the versions in buckets.
 
 mod change;
 pub mod record;
 #[cfg(test)]
 mod record_tests;
+pub mod recording;
 pub mod rewind;
 pub mod seen;
 mod state;
@@ -43,6 +45,8 @@ impl Model {
 
     /// Records that a region loses all its disks, with the writes that no other region is known to have.
     pub fn lose(&mut self, region: usize) {
+        // Bytes follow their rows, so after an earlier loss or move no other region is known to have them.
+        self.recordings.lose(region, self.has_lost_past || self.moves > 1);
         (self.losses, self.has_lost_past) = (self.losses + 1, true);
         self.applied.remove(&region);
         self.shown.remove(&region);
@@ -63,6 +67,7 @@ impl Model {
     /// Records that the tenant's regions begin to change. A write that is on its way to `home` may reach another one.
     pub fn begin_move(&mut self, home: usize) {
         self.moves += 1;
+        self.recordings.forget_places();
         for write in self.writes.iter_mut().filter(|write| write.acknowledged.is_none() && write.region == Some(home)) {
             (write.region, write.saw) = (None, Seen::default());
         }
@@ -71,6 +76,7 @@ impl Model {
     /// Records that the change has ended, and that these regions do not have the tenant.
     pub fn end_move(&mut self, gone: &[usize]) {
         self.moves += 1;
+        self.recordings.forget_places();
         self.left.extend(gone);
         self.applied.retain(|region, _| !gone.contains(region));
         self.shown.retain(|region, _| !gone.contains(region));

@@ -62,6 +62,20 @@ routes! {
     BackUp = "POST" "/v1/backups",
     Retention = "GET" "/v1/retention",
     Convergence = "GET" "/v1/cluster/convergence",
+    Buckets = "GET" "/v1/tenants/{tenant}/buckets",
+    CreateBucket = "POST" "/v1/tenants/{tenant}/buckets",
+    Bucket = "GET" "/v1/tenants/{tenant}/buckets/{bucket}",
+    ChangeBucket = "PATCH" "/v1/tenants/{tenant}/buckets/{bucket}",
+    DeleteBucket = "DELETE" "/v1/tenants/{tenant}/buckets/{bucket}",
+    Recordings = "GET" "/v1/tenants/{tenant}/buckets/{bucket}/recordings",
+    Upload = "POST" "/v1/tenants/{tenant}/buckets/{bucket}/recordings",
+    Recording = "GET" "/v1/tenants/{tenant}/buckets/{bucket}/recording",
+    DeleteRecording = "DELETE" "/v1/tenants/{tenant}/buckets/{bucket}/recording",
+    Content = "GET" "/v1/tenants/{tenant}/buckets/{bucket}/recording/content",
+    Lock = "PUT" "/v1/tenants/{tenant}/buckets/{bucket}/recording/lock",
+    Link = "POST" "/v1/tenants/{tenant}/buckets/{bucket}/recording/links",
+    Listens = "GET" "/v1/tenants/{tenant}/buckets/{bucket}/recording/listens",
+    Play = "GET" "/v1/listen/{ticket}",
     Nodes = "GET" "/v1/nodes",
     Tenants = "GET" "/v1/tenants",
     Topology = "GET" "/v1/topology",
@@ -85,6 +99,11 @@ impl Route {
     /// Returns whether only runs that change the topology use the route. Those routes come last.
     pub fn is_of_topology(self) -> bool {
         self >= Self::Nodes
+    }
+
+    /// Returns whether only runs with recordings use the route.
+    pub fn is_of_recordings(self) -> bool {
+        (Self::Buckets..=Self::Play).contains(&self)
     }
 
     /// Returns a request with these values for the parameters of the path, in order.

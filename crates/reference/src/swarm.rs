@@ -49,7 +49,15 @@ pub enum Feature {
     Snapshots,
     /// Regions are backed up, and the cluster is destroyed and restored.
     Backups,
+    /// Recordings are uploaded, read, locked and removed.
+    Recordings,
 }
+
+/// The first seed with recordings. The seeds before it have no bucket.
+pub const RECORDINGS_FROM: u64 = 1_000_001;
+/// The features that those seeds may have too. The others concern records only, and would take most of their time.
+const BESIDE_RECORDINGS: [Feature; 6] =
+    [Feature::Durability, Feature::Leavers, Feature::Holds, Feature::Erasures, Feature::Snapshots, Feature::Backups];
 
 /// The percentage of seeds with backups, which take three times as long.
 const BACKUPS_PERCENT: u64 = 20;
@@ -98,7 +106,20 @@ impl Swarm {
             FEATURES.into_iter().filter(|(_, percent)| random.percent(*percent)).map(|(one, _)| one).collect();
         let (discarded, lifetime) = (random.between(3, 7), random.between(5, 9));
         features.extend(random.percent(BACKUPS_PERCENT).then_some(Feature::Backups));
+        if seed >= RECORDINGS_FROM {
+            features.retain(|feature| BESIDE_RECORDINGS.contains(feature));
+            features.push(Feature::Recordings);
+            let erases = random.percent(30) && !features.contains(&Feature::Erasures);
+            features.extend(erases.then_some(Feature::Erasures));
+        }
         Self { seed, features, discarded: Duration::from_secs(discarded), lifetime: Duration::from_secs(lifetime) }
+    }
+
+    #[must_use]
+    pub fn with(self, feature: Feature) -> Self {
+        let mut swarm = self.without(feature);
+        swarm.features.push(feature);
+        swarm
     }
 
     #[must_use]

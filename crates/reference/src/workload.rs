@@ -2,6 +2,7 @@
 //!
 //! Read `client` first; most other files add methods to its `Client`. `write` enters writes in the model, `judge`
 //! checks reads against it, and `verify` checks the cluster at the end. `operator` changes the topology meanwhile.
+//! `recordings` has the clients of buckets.
 
 mod admin;
 mod backups;
@@ -14,6 +15,7 @@ mod judge;
 mod operations;
 mod operator;
 mod pages;
+mod recordings;
 mod run;
 mod secrets;
 mod setup;
@@ -25,7 +27,7 @@ mod write;
 pub use run::{Report, Settings};
 
 use crate::topology::{Course, Machines};
-use crate::{Administrator, Cluster, Feature, Random, Swarm};
+use crate::{Administrator, Cluster, Feature, RECORDINGS_FROM, Random, Swarm};
 use client::Client;
 use operator::Operator;
 use parking_lot::Mutex;
@@ -74,6 +76,9 @@ impl Workload {
         setup::accounts(&mut run).await?;
         let mut workload = Self { run: Arc::new(run), tasks: JoinSet::new(), followers: JoinSet::new() };
         setup::tables(&workload.run).await?;
+        for tenant in (0..workload.run.tenants.len()).filter(|_| workload.run.swarm.has(Feature::Recordings)) {
+            Client::new(&workload.run, tenant, Random::new(workload.run.swarm.seed, 0xb0c7)).create_buckets().await?;
+        }
         workload.resume();
         Ok(workload)
     }
@@ -86,7 +91,8 @@ impl Workload {
         for tenant in 0..run.tenants.len() {
             let mut client = || Client::new(run, tenant, Random::new(random.next_u64(), 0));
             // The first tenant has more clients, so that their requests conflict.
-            for _ in 0..[5, 2][tenant] {
+            let clients = if run.swarm.seed < RECORDINGS_FROM { [5, 2][tenant] } else { 1 };
+            for _ in 0..clients {
                 tasks.spawn(client().work());
             }
             tasks.spawn(client().change_tables());
@@ -108,6 +114,9 @@ impl Workload {
             let mut client = || Client::new(run, 0, Random::new(random.next_u64(), 0));
             tasks.spawn(client().request_backups());
             tasks.spawn(client().note_points());
+        }
+        for tenant in [0, 0, 1, 1].into_iter().filter(|_| run.swarm.has(Feature::Recordings)) {
+            tasks.spawn(Client::new(run, tenant, Random::new(random.next_u64(), 0)).record());
         }
     }
 

@@ -59,6 +59,7 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
             "POST /v1/trust/session-keys",
         ],
     ),
+    ("gives a session its form for the S3 protocol, which has tests of its own", &["POST /v1/s3-credentials"]),
     ("replaces the keys of a node's files", &["GET /v1/keys/rotations", "POST /v1/keys/rotations"]),
     (
         "shows hashes and entries of the audit log, without old and new values",

@@ -8,6 +8,7 @@ pub mod evidence;
 pub mod groups;
 pub mod indexes;
 pub mod layout;
+pub mod recordings;
 pub mod records;
 pub mod residency;
 pub mod state;

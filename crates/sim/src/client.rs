@@ -68,6 +68,7 @@ impl ClientPool {
             request: (0x51 << 120) | u128::from(number),
             trace: None,
             bearer,
+            access_key: None,
             recipient: None,
             traffic: Traffic::default(),
         }

@@ -68,22 +68,28 @@ impl reference::Cluster for Endpoints {
         tokio::time::sleep(LATENCY + self.conditions.stall_left(id)).await;
         let Some(mut handle) = self.handles.lock().get(&id).cloned() else { return Sent::NotSent };
         let router = handle.router.get_or_init(|| node::http::router(&handle.topics, api::Origins::default()).0);
-        let responding = logging::on(id, router.clone().oneshot(self.encode(request)));
+        let begun = router.clone().oneshot(self.encode(request));
+        // A body that is cut off is no response.
+        let responding = logging::on(id, async move {
+            let (head, body) = begun.await.ok()?.into_parts();
+            Some((head, body.collect().await.ok()?.to_bytes()))
+        });
         let response = tokio::select! {
             biased;
             _ = handle.ended.wait_for(|ended| *ended) => None,
             response = tokio::time::timeout(TIMEOUT, responding) => response.ok(),
         };
-        let Some(Ok(response)) = response else { return Sent::Lost };
-        let (head, body) = response.into_parts();
-        let (status, body) = (head.status.as_u16(), body.collect().await.unwrap_or_default().to_bytes());
+        let Some((head, body)) = response.flatten() else { return Sent::Lost };
+        let status = head.status.as_u16();
         self.trace.event("told", &[id.get(), status.into()], &body);
         self.trace.detail(|| {
             let (sent, got) = (request.body.as_ref().map(ToString::to_string), String::from_utf8_lossy(&body));
             format!("{id} {} {} {:.600} -> {status} {got:.900}", request.method, request.path, sent.unwrap_or_default())
         });
         let session = head.headers.get("holdfast-session").and_then(|token| Some(token.to_str().ok()?.to_owned()));
-        Sent::Answered(Response { status, session, body: serde_json::from_slice(&body).unwrap_or_default() })
+        let is_json = head.headers.get("content-type").is_some_and(|kind| kind.as_bytes().ends_with(b"json"));
+        let bytes = if is_json { Vec::new() } else { body.to_vec() };
+        Sent::Answered(Response { status, session, body: serde_json::from_slice(&body).unwrap_or_default(), bytes })
     }
 
     fn unix_ms(&self) -> u64 {

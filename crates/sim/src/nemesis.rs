@@ -9,6 +9,7 @@ pub mod storm;
 use crate::random::Random;
 use crate::world::World;
 use model::{GroupId, NodeId};
+use reference::RECORDINGS_FROM;
 use reference::topology::region_name;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -49,9 +50,11 @@ pub enum Fault {
     SlowDisk,
     /// A node that holds a lease in its region crashes or is cut off.
     Hunt,
+    /// A copy of a recording changes on the disk.
+    Damage,
 }
 
-/// Every fault, with the percentage of seeds that have it.
+/// The faults that any seed may have, with the percentage of seeds that have it.
 const ALL: [(Fault, u64); 18] = [
     (Fault::Bounce, 35),
     (Fault::Crash, 35),
@@ -104,6 +107,7 @@ impl Nemesis {
             faults.extend([Fault::Bounce, Fault::Bounce]);
         }
         let pace_ms = random.between(200, 1_500);
+        faults.extend((seed >= RECORDINGS_FROM && random.percent(50)).then_some(Fault::Damage));
         Self {
             random,
             faults,
@@ -306,6 +310,7 @@ impl Nemesis {
                 self.sever(world);
             }
             Fault::Hunt => self.hunt(world).await,
+            Fault::Damage => self.damage(world),
             _ => self.disturb(world, fault),
         }
     }
@@ -361,6 +366,20 @@ impl Nemesis {
                 world.conditions.stall(node, time);
             }
             _ => {}
+        }
+    }
+
+    /// Damages some copies of a node: of blobs that have two more in the region, or in regions of one node.
+    fn damage(&mut self, world: &mut World) {
+        let node = self.pick_node(world);
+        let near = world.of_region(world.region_of(node));
+        let peers = if near.len() == 1 { world.all() } else { near };
+        let copies: Vec<_> = peers.into_iter().flat_map(|peer| world.blobs_of(peer)).collect();
+        for name in world.blobs_of(node) {
+            let is_spare = copies.iter().filter(|copy| **copy == name).count() >= 3 && !world.damaged.contains(&name);
+            if is_spare && self.random.percent(15) {
+                world.damage(node, name);
+            }
         }
     }
 

@@ -4,6 +4,7 @@
 //! the caller says.
 
 mod elastic;
+mod files;
 mod restore;
 
 use crate::backups::Vault;
@@ -18,6 +19,8 @@ use crate::setup;
 use crate::sink::ExternalSink;
 use crate::trace::Trace;
 use backup::schedule::destination::Destination;
+use blobs::BlobName;
+use blobs::files::Memory;
 use consensus::{Group, Timing};
 use keyring::SigningKey;
 use machine::known_topology::KnownTopology;
@@ -76,6 +79,8 @@ struct Machine {
     /// The time until which syncs are slow, in virtual microseconds.
     slow_until: Arc<AtomicU64>,
     disk: Option<MemoryEngine>,
+    /// The files of recordings, which are on the same disk.
+    blobs: Arc<Memory>,
     /// The journals of answered reads.
     journals: MemoryJournals,
     boots: u64,
@@ -89,8 +94,10 @@ struct Machine {
 
 impl Machine {
     fn new(began: Instant) -> Self {
+        let clock = Arc::new(SimulatedClock::new(began));
         Self {
-            clock: Arc::new(SimulatedClock::new(began)),
+            blobs: Arc::new(Memory::new(Arc::clone(&clock) as _)),
+            clock,
             slow_until: Arc::default(),
             disk: None,
             journals: MemoryJournals::default(),
@@ -99,6 +106,10 @@ impl Machine {
             known: None,
             is_new: Arc::default(),
         }
+    }
+
+    fn lose_blobs(&mut self) {
+        self.blobs = Arc::new(Memory::new(Arc::clone(&self.clock) as _));
     }
 
     /// Returns the description and the topology for its next start: those that it knew, or else the first ones.
@@ -145,6 +156,8 @@ pub struct World {
     pub monitor: Option<Arc<Monitor>>,
     /// The number of times that nodes have lost their disks.
     pub lost_disks: u64,
+    /// The blobs of which a copy was damaged.
+    pub damaged: BTreeSet<BlobName>,
     /// The nodes that have left, and report their destroyed keys.
     reporters: JoinSet<()>,
     began: Instant,
@@ -187,6 +200,7 @@ impl World {
             removed: setup::REGIONS.iter().map(|_| Removed::default()).collect(),
             monitor,
             lost_disks: 0,
+            damaged: BTreeSet::new(),
             reporters: JoinSet::new(),
             began,
             seed,
@@ -223,6 +237,7 @@ impl World {
     pub async fn replace(&mut self, nodes: &[NodeId]) {
         self.lost_disks += 1;
         nodes.iter().for_each(|id| self.machine(*id).disk = None);
+        nodes.iter().for_each(|id| self.machine(*id).lose_blobs());
         self.rejoin(nodes.iter().map(|id| (*id, start::Disk::Lost(Box::new(|_| Ok(())), None))).collect()).await;
     }
 
@@ -305,6 +320,7 @@ impl World {
                 sinks: vec![Arc::clone(&self.outside) as _],
                 backup: self.shape.has_backups.then(|| destination(&self.vault)),
                 blocks: Default::default(),
+                blobs: Some(Arc::clone(&machine.blobs) as _),
             },
             journals: Arc::new(machine.journals.clone()),
             bootstrap: is_founder.then(|| self.shape.bootstrap.clone()),
@@ -364,6 +380,7 @@ impl World {
         self.network.kill(id);
         let kept = usize::try_from(kept).unwrap_or(0).min(process.engine.pending());
         let disk = process.engine.crash_keeping(kept);
+        self.machine(id).blobs.crash();
         drop(process.tasks);
         process.ended.send_replace(true);
         let groups = groups_of(&process.node);

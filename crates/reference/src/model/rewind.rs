@@ -53,6 +53,7 @@ impl Model {
         self.losses += 1;
         self.applied.clear();
         self.shown.clear();
+        self.recordings.rewind(*from, *to);
         for (id, write) in self.writes.iter_mut().enumerate() {
             if write.is_refused || self.erasures.iter().any(|erasure| erasure.write == id) {
                 continue;

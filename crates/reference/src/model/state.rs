@@ -1,5 +1,6 @@
 //! The state of the model of a tenant.
 
+use super::recording::Recordings;
 use super::seen::{Seen, WriteId};
 use super::table::{Presence, Table};
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,6 +45,7 @@ pub struct Model {
     pub writes: Vec<Write>,
     pub tables: Vec<Table>,
     pub erasures: Vec<Erasure>,
+    pub recordings: Recordings,
     pub presence: Presence,
     /// Whether the tenant was deleted, and the time for restoring it is over.
     pub is_destroyed: bool,

@@ -25,7 +25,11 @@ impl Run {
         let is_made = async || {
             let now = self.attempt(node, &status).await?.body;
             let is_later = now["last"]["moment_ms"].as_u64() >= before["requested_ms"].as_u64();
-            is_later.then_some(()).ok_or_else(|| format!("{} is not backed up: {now}", self.region_name(region)))
+            // The files of recordings follow their backup. Those that went with a region or a restore stay missing.
+            let (files, may_miss) = (&now["recordings"], self.tenants.iter().any(|one| one.model.lock().losses > 0));
+            let is_through = files["through"].as_u64() >= now["last"]["number"].as_u64();
+            let is_made = is_later && (files.is_null() || is_through && (may_miss || files["missing"] == 0));
+            is_made.then_some(()).ok_or_else(|| format!("{} is not backed up: {now}", self.region_name(region)))
         };
         self.retry(&is_made).await
     }
@@ -127,6 +131,7 @@ impl Workload {
         let run = Arc::get_mut(&mut self.run).expect("the clients rest");
         run.restores += 1;
         run.report.get_mut().erased.clear();
+        run.report.get_mut().purged.clear();
         // Later moments are of a history that the model does not keep.
         run.points.get_mut().retain(|point| at_ms.is_none_or(|at_ms| point.unix_ms <= at_ms));
         let windows = match run.points.lock().last().filter(|_| at_ms.is_some()) {

@@ -91,6 +91,11 @@ impl Client {
         client
     }
 
+    /// Returns another client of the same tenant.
+    pub(super) fn companion(&mut self) -> Self {
+        Self::new(&self.run, self.tenant, Random::new(self.random.next_u64(), 0))
+    }
+
     pub(super) fn tenant(&self) -> &Tenant {
         &self.run.tenants[self.tenant]
     }

@@ -6,8 +6,8 @@ use crate::route::Call;
 use crate::{Administrator, Check, Cluster, Node, Response, Route, Sent, Swarm};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -39,6 +39,8 @@ pub struct Report {
     pub routes: BTreeSet<Route>,
     /// Texts of erased data, which no node may store any more.
     pub erased: Vec<String>,
+    /// The ids of recordings that were purged after all faults had ended. No node may keep their files.
+    pub purged: Vec<String>,
 }
 
 /// The outcome of a request, as far as the client can know it.
@@ -60,7 +62,16 @@ pub(super) struct Tenant {
     pub(super) admin: String,
     pub(super) agent: String,
     pub(super) auditor: String,
+    /// Present if the tenant has buckets.
+    pub(super) programs: OnceLock<Programs>,
     pub(super) model: Mutex<Model>,
+}
+
+/// The secrets of the service accounts that work with recordings.
+pub(super) struct Programs {
+    pub(super) custodian: String,
+    /// An agent whose grant names no bucket.
+    pub(super) stranger: String,
 }
 
 impl Tenant {

@@ -10,7 +10,7 @@ use crate::model::table::{Constraint, Role, Table};
 use crate::{Feature, Node, Random, Route};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// A time in seconds that no run reaches, even by a clock that is hours ahead.
@@ -86,7 +86,8 @@ pub async fn accounts(run: &mut Run) -> Result<(), String> {
         let program = run.must_send(FIRST, &Route::CreateProgram.call(&[]).bearer(&admin).json(body)).await?;
         let auditor = program.body["secret"].as_str().unwrap_or_default().to_owned();
         let model = Mutex::new(Model { skew: run.settings.skew, ..Model::default() });
-        run.tenants.push(Tenant { name, regions: Mutex::new(regions), admin, agent, auditor, model });
+        let (regions, programs) = (Mutex::new(regions), OnceLock::new());
+        run.tenants.push(Tenant { name, regions, admin, agent, auditor, programs, model });
     }
     run.must_send(FIRST, &Route::Retain.call(&[]).bearer(&run.admin).json(json!({"logs": logs}))).await.map(drop)
 }

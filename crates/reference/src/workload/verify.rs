@@ -8,7 +8,7 @@ use super::run::{Run, items, next_page};
 use super::write::{Condition, Operation};
 use crate::model::record::{Change, Effect};
 use crate::model::table::{Constraint, Role};
-use crate::{Check, Node, Random, Route};
+use crate::{Check, Feature, Node, Random, Route};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,8 +20,8 @@ pub(super) fn no_service(why: String) -> (Check, String) {
     (Check::Service, why)
 }
 
-/// Waits for replication, then checks feeds, tables, erasures and convergence. Tenants and tables that are or may be
-/// discarded (`is_in_doubt`) are skipped. Legal holds end first, because they block expiry and erasure.
+/// Waits for replication, then checks feeds, tables, erasures, recordings and convergence. Tenants and tables that are
+/// or may be discarded (`is_in_doubt`) are skipped. Legal holds end first, because they block expiry and erasure.
 pub async fn all(run: &Arc<Run>, followers: Vec<Follower>) -> Verdict {
     let client = |tenant| Client::new(run, tenant, Random::new(run.swarm.seed, 0xf1a1));
     let (mut present, discarded): (Vec<Client>, Vec<Client>) =
@@ -43,6 +43,9 @@ pub async fn all(run: &Arc<Run>, followers: Vec<Follower>) -> Verdict {
             }
         }
         client.verify_erasures().await?;
+        if client.has(Feature::Recordings) && !run.has_failed() {
+            client.verify_recordings().await?;
+        }
     }
     for client in discarded.iter().filter(|client| client.model().is_destroyed) {
         await_tenant_erasure(client).await?;

@@ -47,10 +47,11 @@ pub struct Storm {
 }
 
 impl Nemesis {
-    /// Leaves out wrong clocks, and the faults that outlast a change.
+    /// Leaves out wrong clocks, and the faults that outlast a change. A damaged copy could become the only one.
     #[must_use]
     pub fn for_changes(mut self) -> Self {
         self.faults.retain(|fault| !matches!(fault, Fault::Jump | Fault::Drift | Fault::Sever | Fault::LostRegion));
+        self.faults.retain(|fault| *fault != Fault::Damage);
         self.faults.extend([Fault::Bounce, Fault::Crash]);
         self.faults.extend(self.random.percent(30).then_some(Fault::LostDisk));
         self
@@ -225,5 +226,10 @@ fn may_lose_disk(world: &World, id: NodeId) -> bool {
         let own = world.region_of(node.local.id) == world.region_of(id);
         !own || groups_of(&node).iter().filter(|group| node.holds(group.id())).all(is_safe)
     };
-    keeps_nodes && topology.members.keys().all(|node| world.is_serving(*node)) && world.nodes().all(is_whole)
+    // The recordings of an earlier lost disk may still have one copy only.
+    let is_repaired = world.lost_disks == 0 || world.all().into_iter().all(|node| world.blobs_of(node).is_empty());
+    keeps_nodes
+        && is_repaired
+        && topology.members.keys().all(|node| world.is_serving(*node))
+        && world.nodes().all(is_whole)
 }

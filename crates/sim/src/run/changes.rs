@@ -3,6 +3,7 @@
 use super::fleet::Fleet;
 use super::model;
 use super::options::{HEAL_WITHIN, Options, Report};
+use super::settle::await_repair;
 use crate::check::residency::IN_FLIGHT_MAX;
 use crate::check::{self, layout, state};
 use crate::nemesis::storm::Storm;
@@ -64,6 +65,9 @@ async fn change_and_check(
     (report.operations, report.acknowledged, report.routes) = (result.requests, result.successes, result.routes);
     result.violations.into_iter().chain(world.fault()).for_each(|finding| world.trace.finding(finding));
     settle(world, &mut fleet, &result.erased).await?;
+    if options.swarm().has(Feature::Recordings) && world.trace.findings().is_empty() {
+        await_repair(world, &result.purged).await?;
+    }
     if let Some(topology) = world.topology().filter(|_| has_backups && world.trace.findings().is_empty()) {
         world.cluster = Arc::new(topology.cluster.clone());
         world.rebuild(None)?;

@@ -1,9 +1,9 @@
 //! A run of the reference model's workload. The model judges what clients see; the stored state is checked afterwards.
 
 use super::options::{HEAL_WITHIN, Options, Report};
-use super::settle::settle;
+use super::settle::{await_repair, settle};
 use crate::check::evidence::Findings;
-use crate::check::{self, state};
+use crate::check::{self, recordings, state};
 use crate::http::Endpoints;
 use crate::nemesis::Nemesis;
 use crate::plant::Plant;
@@ -108,7 +108,8 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
         state::nothing_is_left(world, &result.erased, &mut findings);
         findings.into_iter().next()
     };
-    settle(world, Instant::now() + HEAL_WITHIN, unsettled).await
+    settle(world, Instant::now() + HEAL_WITHIN, unsettled).await?;
+    if swarm.has(Feature::Recordings) { await_repair(world, &result.purged).await } else { Ok(()) }
 }
 
 /// Injects faults for a time, repairs everything, and has the workload check the cluster.
@@ -121,6 +122,7 @@ async fn disturb(world: &mut World, nemesis: &mut Nemesis, workload: &mut Worklo
         let mut findings = Findings::from_iter(world.fault());
         state::equal_vectors_mean_equal_digests(world, &mut findings);
         findings.into_iter().take(1).for_each(|finding| world.trace.finding(finding));
+        recordings::files_stay_in_their_regions(world).into_iter().for_each(|finding| world.trace.finding(finding));
     }
     world.trace.log("everything is mended".into());
     nemesis.heal(world).await;

@@ -55,7 +55,9 @@ impl Options {
             Load::Model | Load::Logs | Load::Hunt(_) => swarm,
             // A deleted tenant cannot move, and the check of secrets relies on the node that a request is sent to.
             Load::Topology(Scenario { script: Script::Drawn | Script::Walk, .. }) => {
-                swarm.without(Feature::Leavers).without(Feature::Secrets)
+                let swarm = swarm.without(Feature::Leavers).without(Feature::Secrets);
+                // A bucket with remote copies takes no uploads once its tenant has one region.
+                if swarm.has(Feature::Recordings) { swarm.without(Feature::Durability) } else { swarm }
             }
             Load::Topology(_) | Load::Scale { .. } => Swarm { features: Vec::new(), ..swarm },
         };

@@ -1,8 +1,30 @@
 //! Waits until a cluster has healed.
 
+use crate::check::recordings;
 use crate::world::World;
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// The time that a healthy cluster has to put all files of recordings in their places.
+const REPAIR_WITHIN: Duration = Duration::from_secs(120);
+
+/// Waits until every node reports that its repair is done, and the files of recordings pass all checks.
+pub(super) async fn await_repair(world: &World, purged: &[String]) -> Result<(), String> {
+    let (until, mut pause) = (Instant::now() + REPAIR_WITHIN, Duration::from_millis(250));
+    loop {
+        let why = match recordings::stored(world, purged) {
+            None => recordings::unsettled(world).await,
+            finding => finding,
+        };
+        let Some(why) = why else { return Ok(()) };
+        world.fault().map_or(Ok(()), Err)?;
+        if Instant::now() >= until {
+            return Err(why);
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(Duration::from_secs(8));
+    }
+}
 
 /// Waits until `unsettled` finds nothing, and returns its last finding if that takes too long.
 pub(super) async fn settle(

@@ -1,0 +1,142 @@
+//! Compares responses about recordings with the model, and enters what they prove.
+
+use super::request::Asked;
+use crate::Check;
+use crate::model::recording::{Lock, content};
+use crate::workload::client::Client;
+use serde_json::Value;
+use std::ops::Range;
+
+impl Client {
+    fn accuse(&self, check: Check, asked: Asked, number: usize, why: &str) {
+        let (node, tag) = (self.run.name(asked.node), self.tag_of(number));
+        self.run.violation(check, &format!("{node}: {tag} {why}"));
+    }
+
+    /// Judges the description of a version, and returns its number. Markers and replaced versions say nothing.
+    pub(super) fn judge_view(&self, asked: Asked, view: &Value) -> Option<usize> {
+        if view["marker"] == true || view["replaced"] == true {
+            return None;
+        }
+        let count = self.model().recordings.versions.len();
+        let tag = view["metadata"]["tag"].as_str().unwrap_or_default();
+        let number = tag.rsplit_once("upload").and_then(|(_, end)| end.strip_suffix('~')?.parse::<usize>().ok());
+        let is_right = |number: &usize| {
+            let version = self.version(*number);
+            tag == self.tag_of(*number)
+                && view["name"] == self.name_of(version.name)
+                && view["size"] == version.size
+                && version.id.is_none_or(|id| view["id"] == id)
+        };
+        let Some(number) = number.filter(|number| *number < count).filter(is_right) else {
+            self.run.violation(Check::Bytes, &format!("nobody uploaded {view} of {}", self.run.name(asked.node)));
+            return None;
+        };
+        self.model().recordings.versions[number].id = view["id"].as_str().map(str::to_owned);
+        self.judge_shown(asked, number);
+        Some(number)
+    }
+
+    /// Checks that a region may show a version.
+    pub(super) fn judge_shown(&self, asked: Asked, number: usize) {
+        let (mut model, region, now) = (self.model(), asked.node.region, self.run.now());
+        let is_certain = asked.is_certain(&model);
+        let version = &mut model.recordings.versions[number];
+        version.stored.get_or_insert(now);
+        if version.is_undone {
+            self.accuse(Check::Backups, asked, number, "was uploaded after the restore point, and is shown");
+        } else if is_certain && version.gone_in.get(&region).is_some_and(|since| *since <= asked.sent) {
+            self.accuse(Check::Locks, asked, number, "was removed, and is shown again");
+        } else if is_certain {
+            version.shown_in.entry(region).or_insert(now);
+        }
+    }
+
+    /// Checks that a region may lack a version.
+    pub(super) fn judge_missing(&self, asked: Asked, number: usize) {
+        let (mut model, region) = (self.model(), asked.node.region);
+        let is_certain = asked.is_certain(&model);
+        let version = &mut model.recordings.versions[number];
+        if !is_certain || !version.was_shown(region, asked.sent) {
+            return;
+        }
+        if version.must_stay() {
+            self.accuse(version.keeper(), asked, number, &format!("is missing; its locks are {:?}", version.locks));
+        } else if version.bucket.is_versioned {
+            version.gone_in.entry(region).or_insert(self.run.now());
+        }
+    }
+
+    /// Checks the current version of a name: `shown`, or none.
+    pub(super) fn judge_current(&self, asked: Asked, name: usize, shown: Option<usize>) {
+        let model = self.model();
+        for number in model.recordings.named(name).into_iter().filter(|_| asked.is_certain(&model)) {
+            let version = &model.recordings.versions[number];
+            let is_passed_over = shown.map_or(!version.is_closed, |shown| version.follows.contains(&shown));
+            if is_passed_over && version.must_stay() && version.was_shown(asked.node.region, asked.sent) {
+                self.accuse(version.keeper(), asked, number, &format!("exists, and its name shows {shown:?}"));
+            }
+        }
+    }
+
+    /// Checks bytes of the version with this id, which is one of a name, and counts the listen. `range` is `None` for
+    /// all of them. Returns the number of the version, if its id is known.
+    pub(super) fn judge_bytes(
+        &self,
+        asked: Asked,
+        (name, id): (usize, &str),
+        range: Option<Range<usize>>,
+        bytes: &[u8],
+    ) -> Option<usize> {
+        let mut model = self.model();
+        let (all, versions) = (model.recordings.named(name), &model.recordings.versions);
+        let known = all.iter().copied().find(|number| versions[*number].id.as_deref() == Some(id));
+        // An upload without a response has no known id.
+        let may_be_it = |number: &usize| known.map_or(versions[*number].id.is_none(), |known| known == *number);
+        let has_bytes = |number: usize| {
+            let whole = content(self.tenant().name, number, versions[number].size);
+            whole.get(range.clone().unwrap_or(0..whole.len())) == Some(bytes)
+        };
+        if !all.iter().copied().filter(may_be_it).any(has_bytes) {
+            let start = String::from_utf8_lossy(&bytes[..bytes.len().min(60)]);
+            let why = format!("has no range {range:?} of {} bytes that begins with '{start}' in {id}", bytes.len());
+            self.accuse(Check::Bytes, asked, known.unwrap_or(name), &why);
+        }
+        if !bytes.is_empty() && model.losses == asked.losses {
+            *model.recordings.listens.entry((asked.node.region, id.to_owned())).or_default() += 1;
+        }
+        drop(model);
+        known.inspect(|number| self.judge_shown(asked, *number))
+    }
+
+    /// Judges a successful request to remove a version. It proves a removal only if the region `by` had the version.
+    /// Returns whether it does.
+    pub(super) fn judge_removed(&self, asked: Asked, number: usize, by: usize) -> bool {
+        let (mut model, now) = (self.model(), self.run.now());
+        let (is_certain, is_held) = (asked.is_certain(&model), model.is_held(asked.sent, now) && !model.may_be_held);
+        let version = &mut model.recordings.versions[number];
+        if !is_certain || !version.was_shown(by, asked.sent) {
+            return false;
+        }
+        if version.is_locked() {
+            self.accuse(Check::Locks, asked, number, &format!("was removed in spite of {:?}", version.locks));
+        } else if is_held && version.removals == 1 {
+            self.accuse(Check::Locks, asked, number, "was removed while its tenant was under a legal hold");
+        }
+        version.removed.get_or_insert(now);
+        // Another region learns of it later.
+        version.gone_in.entry(asked.home).or_insert(now);
+        true
+    }
+
+    /// Enters an acknowledged lock. It proves that the version has existed until then.
+    pub(super) fn judge_locked(&self, asked: Asked, number: usize, lock: Lock) {
+        let mut model = self.model();
+        let (is_lossless, is_certain) = (model.losses == asked.losses, asked.is_certain(&model));
+        let version = &mut model.recordings.versions[number];
+        version.locks.extend(is_lossless.then_some((lock, Some(self.run.now()))));
+        if is_certain && version.is_locked() && version.removed.is_some() {
+            self.accuse(Check::Locks, asked, number, &format!("got the lock {lock:?}, and was removed"));
+        }
+    }
+}

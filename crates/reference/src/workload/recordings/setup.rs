@@ -1,0 +1,69 @@
+//! Creates a tenant's buckets and the service accounts that work with them.
+
+use crate::model::recording::Bucket;
+use crate::workload::client::Client;
+use crate::workload::run::{Programs, items};
+use crate::{Feature, Route};
+use serde_json::{Value, json};
+
+const PLAIN: Bucket = Bucket { name: "voicemail", is_versioned: false, has_lock: false, is_remote: false };
+const VERSIONED: Bucket = Bucket { name: "calls", is_versioned: true, ..PLAIN };
+const LOCKED: Bucket = Bucket { name: "evidence", has_lock: true, ..VERSIONED };
+const REMOTE: Bucket = Bucket { name: "mirrored", is_remote: true, ..VERSIONED };
+
+impl Client {
+    /// Creates the buckets, and waits until every node of the tenant lists them.
+    pub async fn create_buckets(&self) -> Result<(), String> {
+        let (run, tenant) = (&self.run, self.tenant());
+        let (first, mut buckets) = (run.first_node(tenant.home()), vec![PLAIN, VERSIONED]);
+        // A lock would keep a deleted tenant from being erased.
+        buckets.extend((!self.may_leave() || !self.has(Feature::Leavers)).then_some(LOCKED));
+        buckets.extend((self.has(Feature::Durability) && tenant.regions().len() > 1).then_some(REMOTE));
+        let create = |body: Value| self.as_admin(Route::CreateBucket.call(&[tenant.name])).json(body);
+        let of = |route: Route, name: &str| self.as_admin(route.call(&[tenant.name, name]));
+        for bucket in &buckets {
+            let copies = u8::from(bucket.is_remote);
+            let body = json!({"name": bucket.name, "object_lock": bucket.has_lock, "remote_copies": copies});
+            run.must_send(first, &create(body)).await?;
+            if bucket.is_versioned {
+                let body = json!({"versioning": "enabled"});
+                run.must_send(first, &of(Route::ChangeBucket, bucket.name).json(body)).await?;
+            }
+            let view = run.must_send(first, &of(Route::Bucket, bucket.name)).await?.body;
+            if view["object_lock"] != bucket.has_lock || (view["versioning"] == "enabled") != bucket.is_versioned {
+                return Err(format!("{bucket:?} is shown as {view}"));
+            }
+        }
+        run.must_send(first, &create(json!({"name": "unused"}))).await?;
+        let custodian = self.program("custodian", json!([{"role": "agent"}, {"role": "custodian"}])).await?;
+        let stranger = self.program("stranger", json!([{"role": "agent", "tables": {"marks": ["n"]}}])).await?;
+        tenant.programs.get_or_init(|| Programs { custodian, stranger });
+        run.must_send(first, &of(Route::DeleteBucket, "unused")).await?;
+        // All changes are in one log, so a node that lists these buckets and no other has their last settings.
+        let list = self.as_admin(Route::Buckets.call(&[tenant.name]));
+        let versioned = buckets.iter().filter(|bucket| bucket.is_versioned).count();
+        for node in run.nodes(tenant.regions()) {
+            let has_them = async || {
+                let list = run.attempt(node, &list).await?;
+                let listed = items(&list, "buckets");
+                let enabled = listed.iter().filter(|one| one["versioning"] == "enabled").count();
+                match (listed.len(), enabled) == (buckets.len(), versioned) {
+                    true => Ok(()),
+                    false => Err(format!("{} lists {}", run.name(node), list.body)),
+                }
+            };
+            run.retry(&has_them).await?;
+        }
+        self.model().recordings.buckets = buckets;
+        Ok(())
+    }
+
+    /// Creates a service account, and returns its secret.
+    async fn program(&self, name: &str, grants: Value) -> Result<String, String> {
+        let tenant = self.tenant();
+        let body = json!({"name": format!("{}-{name}", tenant.name), "tenant": tenant.name, "grants": grants});
+        let call = self.as_admin(Route::CreateProgram.call(&[])).json(body);
+        let created = self.run.must_send(self.run.first_node(tenant.home()), &call).await?;
+        Ok(created.body["secret"].as_str().unwrap_or_default().to_owned())
+    }
+}

@@ -1,0 +1,115 @@
+//! The end of a run: every region lists what must stay and nothing that is gone, and its audit log has every listen.
+
+use crate::model::recording::Version;
+use crate::workload::client::Client;
+use crate::workload::run::{items, next_page};
+use crate::{Check, Route};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The number of versions that are purged in the healthy cluster, and whose files must then go.
+const LAST_PURGES: usize = 3;
+/// The skew from which one clock may be wrong by hours. The search for listens trusts the time of a version.
+const JUMPING_SKEW: Duration = Duration::from_secs(3);
+
+impl Client {
+    /// All regions must have caught up, and all erasures must have ended.
+    pub async fn verify_recordings(&mut self) -> Result<(), (Check, String)> {
+        let (regions, buckets) = (self.tenant().regions(), self.model().recordings.buckets.clone());
+        self.model().recordings.spread(&regions, self.run.now());
+        for (region, bucket) in regions.iter().flat_map(|region| buckets.iter().map(move |bucket| (*region, *bucket))) {
+            self.region = region;
+            let asked = self.ask();
+            let list = async || {
+                let listed = self.list_versions(asked, bucket, self.tenant().name, 500).await;
+                listed.ok_or_else(|| format!("{} does not list {}", self.run.name(asked.node), bucket.name))
+            };
+            self.run.retry(&list).await.map_err(|why| (Check::Service, why))?;
+        }
+        let versions = self.model().recordings.versions.clone();
+        let kept = || versions.iter().enumerate().filter(|(_, version)| version.must_stay());
+        for (number, _) in kept() {
+            self.region = regions[self.random.index(regions.len())];
+            self.await_bytes(number).await?;
+        }
+        self.listens_are_recorded().await.map_err(|why| (Check::Listens, why))?;
+        for (number, version) in kept().filter(|(_, one)| one.bucket.is_versioned && !one.is_locked()).take(LAST_PURGES)
+        {
+            if self.purge(number, false, false).await {
+                self.run.report.lock().purged.extend(version.id.clone());
+            }
+        }
+        // The caller searches the nodes' storage for these tags.
+        let erased = (0..versions.len()).filter(|number| versions[*number].is_erased);
+        self.run.report.lock().erased.extend(erased.map(|number| self.tag_of(number)));
+        Ok(())
+    }
+
+    /// Reads all bytes of a version that must stay.
+    async fn await_bytes(&mut self, number: usize) -> Result<(), (Check, String)> {
+        let until = Instant::now() + self.run.settings.patience;
+        while let Err(why) = self.read_content(number, true, None).await {
+            if Instant::now() >= until || self.run.has_failed() {
+                return Err((Check::Bytes, why));
+            }
+            self.pause(1_000, 1_000).await;
+        }
+        Ok(())
+    }
+
+    /// Checks that each region has an entry for every response with bytes, and that a version's listens show them.
+    async fn listens_are_recorded(&self) -> Result<(), String> {
+        let (regions, mut listens) = (self.tenant().regions(), self.model().recordings.listens.clone());
+        // A region that the tenant has left may have erased its past.
+        listens.retain(|(region, _), _| regions.contains(region) && !self.model().left.contains(region));
+        for region in &regions {
+            // An entry is found at a node once that has applied it.
+            let has_all = async || {
+                let found = self.listen_entries(*region).await?;
+                let count = |id: &String| found.get(id).copied().unwrap_or(0);
+                match listens.iter().find(|((of, id), served)| of == region && count(id) < **served) {
+                    None => Ok(()),
+                    Some(((_, id), served)) => {
+                        let name = self.run.region_name(*region);
+                        Err(format!("{name} has served bytes of {id} {served} times, and has {} entries", count(id)))
+                    }
+                }
+            };
+            self.run.retry(&has_all).await?;
+        }
+        let served = |version: &Version| {
+            listens.iter().filter(|((_, id), _)| version.id.as_ref() == Some(id)).map(|(_, count)| count).sum::<u64>()
+        };
+        let versions = self.model().recordings.versions.clone();
+        let kept = versions.iter().filter(|version| version.must_stay() && version.bucket.is_versioned);
+        let Some(version) = kept.max_by_key(|version| served(version)) else { return Ok(()) };
+        let Some(call) = self.by_id(Route::Listens, version) else { return Ok(()) };
+        let call = call.bearer(&self.tenant().auditor);
+        let wanted = if self.run.settings.skew < JUMPING_SKEW { served(version) } else { 0 };
+        let shows_all = async || {
+            let list = self.run.attempt(self.run.first_node(regions[0]), &call).await?;
+            let shown: u64 = items(&list, "listens").iter().filter_map(|listen| listen["requests"].as_u64()).sum();
+            (shown >= wanted).then_some(()).ok_or_else(|| format!("{wanted} listens are shown as {}", list.body))
+        };
+        self.run.retry(&shows_all).await
+    }
+
+    /// Counts the entries of listens in a region, by the id of the version.
+    async fn listen_entries(&self, region: usize) -> Result<BTreeMap<String, u64>, String> {
+        let call = Route::AuditEntries.call(&[]).bearer(&self.tenant().auditor);
+        let call = call.query("action", "recording.listen").query("limit", 500);
+        let (node, mut token, mut found) = (self.run.first_node(region), None, BTreeMap::new());
+        loop {
+            let page = self.run.attempt(node, &call.clone().page(token.as_deref())).await?;
+            for entry in items(&page, "entries") {
+                let id = entry["event"]["resource"].as_str().and_then(|resource| resource.rsplit('/').next());
+                *found.entry(id.unwrap_or_default().to_owned()).or_default() += 1;
+            }
+            token = next_page(&page);
+            if token.is_none() {
+                return Ok(found);
+            }
+        }
+    }
+}

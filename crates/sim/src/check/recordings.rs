@@ -1,0 +1,143 @@
+//! Checks of the files of recordings: they have no plaintext, and are on the nodes that should have them.
+
+use super::evidence::rows;
+use crate::world::World;
+use blobs::BlobName;
+use machine::keys::{self, KEYSPACES};
+use model::codec::decode;
+use model::{NodeId, Record, TenantId};
+use recordings::row::{Blob, Row};
+use reference::PLAINTEXT;
+use replica::Node;
+use std::collections::{BTreeMap, BTreeSet};
+use storage::Keyspace;
+
+/// The files of every machine.
+type Files = BTreeMap<NodeId, BTreeMap<BlobName, Vec<u8>>>;
+
+/// Returns the first finding about a cluster at rest. `purged` has ids of versions whose files must be gone.
+pub fn stored(world: &World, purged: &[String]) -> Option<String> {
+    let files: Files = world.all().into_iter().map(|id| (id, world.files_of(id).into_iter().collect())).collect();
+    files_stay_in_their_regions(world)
+        .or_else(|| keys_stay_in_their_regions(world))
+        .or_else(|| no_disk_has_plaintext(world, &files))
+        .or_else(|| every_holder_has_its_copy(world, &files))
+        .or_else(|| no_purged_file_is_left(world, &files, purged))
+}
+
+/// Returns a node whose repair has work left. Bytes that went with a region or a restore never arrive, so nothing is
+/// expected while a row has none; the workload judges whether they were allowed to go.
+pub async fn unsettled(world: &World) -> Option<String> {
+    let present: BTreeSet<BlobName> = world.all().into_iter().flat_map(|id| world.blobs_of(id)).collect();
+    if world.nodes().flat_map(|node| live(&node)).any(|(name, _)| !present.contains(&name)) {
+        return None;
+    }
+    let handles: Vec<_> = world.handles.lock().values().cloned().collect();
+    for handle in handles {
+        if !handle.topics.recordings.repair.is_settled().await {
+            return Some(format!("files: the repair of {} does not end", handle.topics.node.local.name));
+        }
+    }
+    None
+}
+
+fn is_forbidden(node: &Node, tenant: TenantId) -> bool {
+    node.control().tenants.get(&tenant).is_some_and(|tenant| !tenant.allows(node.region.id))
+}
+
+fn has_bucket(node: &Node) -> bool {
+    node.control().table_details.values().any(|details| details.bucket.is_some())
+}
+
+/// Checks that no node has a file of a tenant that its region may not store. This holds whenever no tenant moves.
+pub fn files_stay_in_their_regions(world: &World) -> Option<String> {
+    world.nodes().filter(|node| has_bucket(node)).find_map(|node| {
+        let name = world.blobs_of(node.local.id).into_iter().find(|name| is_forbidden(&node, name.tenant))?;
+        Some(format!("files: {} has {name}, whose tenant may not be stored there", node.local.name))
+    })
+}
+
+/// Checks the same for the keys of tenants. Names are values like any other, which `residency` looks for.
+fn keys_stay_in_their_regions(world: &World) -> Option<String> {
+    for node in world.nodes() {
+        let control = node.control();
+        for tenant in control.tenants.keys().filter(|tenant| is_forbidden(&node, **tenant)) {
+            let start = keys::record(*tenant, recordings::keys::TABLE, "");
+            let mut all = node.data.values().flat_map(|data| rows(&*data.machine.read_space(), keys::DATA));
+            if all.any(|(key, _)| key.starts_with(&start)) {
+                return Some(format!("files: {} has a key of {tenant}, which may not be there", node.local.name));
+            }
+        }
+    }
+    None
+}
+
+/// Checks that neither a file nor a row has bytes of a recording in the clear.
+fn no_disk_has_plaintext(world: &World, files: &Files) -> Option<String> {
+    let has_it = |bytes: &[u8]| bytes.windows(PLAINTEXT.len()).any(|window| window == PLAINTEXT.as_bytes());
+    for node in world.nodes() {
+        if let Some((name, _)) = files[&node.local.id].iter().find(|(_, bytes)| has_it(bytes)) {
+            return Some(format!("files: {} has plaintext in {name}", node.local.name));
+        }
+        for (keyspace, name) in (0..).map(Keyspace).zip(KEYSPACES) {
+            let mut all = node.data.values().flat_map(|data| rows(&*data.machine.read_space(), keyspace));
+            if all.any(|(_, value)| has_it(&value)) {
+                return Some(format!("files: {} has plaintext in '{name}'", node.local.name));
+            }
+        }
+    }
+    None
+}
+
+/// Returns the blobs that a node's rows name, except those of deleted tenants.
+fn live(node: &Node) -> Vec<(BlobName, Blob)> {
+    let (control, mut blobs) = (node.control(), Vec::new());
+    let buckets = control.table_details.iter().filter(|(_, details)| details.bucket.is_some());
+    for (&(tenant, bucket), _) in
+        buckets.filter(|((tenant, _), _)| node.serves(*tenant) && !control.is_deleted(*tenant))
+    {
+        let (start, space) = (keys::record(tenant, bucket, ""), node.data_of(tenant).machine.read_space());
+        for (_, value) in rows(&*space, keys::DATA).into_iter().filter(|(key, _)| key.starts_with(&start)) {
+            let record = decode::<Record>(&value).ok().filter(Record::exists);
+            let row = record.and_then(|record| Row::of_record(&record).ok());
+            let blob = row.as_ref().and_then(Row::blob);
+            blobs.extend(blob.map(|(id, blob)| (BlobName { id, tenant, bucket }, blob.clone())));
+        }
+    }
+    blobs
+}
+
+/// Checks that each blob with an intact copy anywhere is on all its holders. A damaged copy waits for its next reader.
+fn every_holder_has_its_copy(world: &World, files: &Files) -> Option<String> {
+    let intact = |id: &NodeId, name: &BlobName, blob: &Blob| {
+        files.get(id)?.get(name).map(|bytes| *blake3::hash(bytes).as_bytes() == blob.hash)
+    };
+    for node in world.nodes() {
+        let topology = node.topology();
+        for (name, blob) in live(&node) {
+            for holder in blobs::place::holders(&topology, node.region.id, name.slot()) {
+                let why = match intact(&holder, &name, &blob) {
+                    Some(false) if !world.damaged.contains(&name) => "has other bytes in",
+                    None if files.keys().any(|id| intact(id, &name, &blob) == Some(true)) => "lacks",
+                    _ => continue,
+                };
+                return Some(format!("files: {} {why} {name}", topology.node_name(holder)));
+            }
+        }
+    }
+    None
+}
+
+/// Checks that the files of these versions are gone, and those of erased tenants. Any other file without a row may
+/// stay for a day: its node cannot tell a purge that it has missed from a row that has not arrived.
+fn no_purged_file_is_left(world: &World, files: &Files, purged: &[String]) -> Option<String> {
+    let control = world.newest()?.control();
+    let is_erased = |tenant: TenantId| {
+        let mut all = control.erasures.values().filter(|erasure| erasure.tenant == tenant);
+        all.any(|erasure| erasure.subject == machine::control::erasure::Subject::Tenant && erasure.ended_ms.is_some())
+    };
+    files.iter().find_map(|(id, files)| {
+        let name = files.keys().find(|name| purged.contains(&name.id.to_string()) || is_erased(name.tenant))?;
+        Some(format!("files: {id} still has {name}, which was purged"))
+    })
+}
