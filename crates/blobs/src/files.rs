@@ -1,0 +1,48 @@
+//! A node's store of blobs: on its [`Disk`], or in [`Memory`] with a crash model. Both pass the same tests.
+//!
+//! All methods may block. A file is there whole or not at all, and never changes.
+
+mod disk;
+mod memory;
+
+pub use disk::Disk;
+pub use memory::Memory;
+
+use crate::BlobName;
+use bytes::BytesMut;
+use std::io;
+
+pub trait Files: Send + Sync + 'static {
+    /// Begins a file, of `size` bytes if that is known. It replaces one of this name when it is committed.
+    ///
+    /// This and [`NewFile::write`] fail with `StorageFull` before the disk's reserve for Raft is touched.
+    fn create(&self, name: BlobName, size: Option<u64>) -> io::Result<Box<dyn NewFile>>;
+    fn open(&self, name: BlobName) -> io::Result<Option<Box<dyn File>>>;
+    /// Removes a file. It is no error if there is none.
+    fn remove(&self, name: BlobName) -> io::Result<()>;
+    /// Returns the files of a slot, by name.
+    fn list(&self, slot: u8) -> io::Result<Vec<Entry>>;
+    /// Returns the room that is left for blobs, in bytes.
+    fn room(&self) -> io::Result<u64>;
+}
+
+/// A file that is being written. Dropping it leaves nothing behind, and neither does a crash.
+pub trait NewFile: Send {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()>;
+    /// Makes the file visible, and with `syncs` durable. Only a planted bug does not sync.
+    fn commit(self: Box<Self>, syncs: bool) -> io::Result<()>;
+}
+
+pub trait File: Send + Sync {
+    fn size(&self) -> u64;
+    /// Reads exactly `length` bytes.
+    fn read_at(&self, offset: u64, length: usize) -> io::Result<BytesMut>;
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Entry {
+    pub name: BlobName,
+    pub size: u64,
+    /// The time of its commit, in Unix milliseconds.
+    pub written_ms: u64,
+}
