@@ -51,6 +51,8 @@ pub const CHUNKED: storage::chunks::Logs = &[(AUDIT_LEAF, 8), (AUDIT_DETAIL, 8),
 pub const META_POSITION: &[u8] = b"position";
 /// The number of applied commands of the entry after that position, if it is partially applied.
 pub const META_BEGUN: &[u8] = b"begun";
+/// The end of the tenant's piece that is being written, if that command is partially applied.
+pub const META_FILLING: &[u8] = b"filling";
 /// The values of a data group that share one row: latest time stamp, number of the next event.
 pub const META_SCALARS: &[u8] = b"scalars";
 /// The edition of the last entry with effects.

@@ -60,6 +60,7 @@ const COMMON: &[Kind] = &[
 /// The other rows of data groups.
 pub const OF_DATA: &[Kind] = &[
     (META, b"c", Backup::Replayed, Erasure::Nothing),
+    (META, b"filling", Backup::Never, Erasure::Nothing),
     (META, b"j", Backup::Full, Erasure::Nothing),
     (META, b"m", Backup::Full, Erasure::Nothing),
     (META, b"n", Backup::Never, Erasure::Nothing),

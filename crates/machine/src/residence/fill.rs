@@ -101,6 +101,11 @@ impl Step<'_> {
             return Ok(Some(Presence { role: Role::Filling(Fill { floor: applied, ..fill }), ..presence }));
         };
         let local = self.local_keys(tenant, &mut piece)?;
+        // An evaluation writes nothing early. An execution may, which changes the rows by which the end was chosen.
+        let may_flush = self.position.is_some();
+        if may_flush {
+            self.view.put(keys::META, keys::META_FILLING, piece.end.clone());
+        }
         match piece.at.stage {
             Stage::Records => self.fill_records(tenant, &piece, local, &missed)?,
             Stage::Versions => self.fill_versions(tenant, &piece, local, &missed)?,
@@ -109,6 +114,9 @@ impl Step<'_> {
             Stage::Requests => {
                 piece.rows.iter().for_each(|(key, row)| self.view.put(keys::IDEMPOTENCY, key.clone(), row.clone()));
             }
+        }
+        if may_flush {
+            self.view.delete(keys::META, keys::META_FILLING);
         }
         fill.copied_bytes += piece.rows.iter().map(|(key, row)| (key.len() + row.len()) as u64).sum::<u64>();
         fill.next = piece.next(tenant);
@@ -145,15 +153,17 @@ impl Step<'_> {
     }
 
     /// Returns the keys that this region has in the range of a piece, and shortens the piece if they are too many.
+    /// A repetition after a crash ends where the first attempt did, as the piece does on the other replicas.
     fn local_keys(&self, tenant: TenantId, piece: &mut Piece) -> io::Result<BTreeSet<Vec<u8>>> {
         let (keyspace, ..) = piece.at.stage.range(tenant);
-        let (from, to) = (Bound::Included(piece.at.key.as_slice()), Bound::Excluded(piece.end.as_slice()));
-        let mut local = (self.view.rows(keyspace, from, to, PIECE_ROWS).take(LOCAL_ROWS_MAX + 1))
+        let chosen = self.view.get(keys::META, keys::META_FILLING)?;
+        let (end, limit) = chosen.as_ref().map_or((&piece.end, LOCAL_ROWS_MAX + 1), |end| (end, usize::MAX));
+        let (from, to) = (Bound::Included(piece.at.key.as_slice()), Bound::Excluded(end.as_slice()));
+        let mut local = (self.view.rows(keyspace, from, to, PIECE_ROWS).take(limit))
             .map(|row| row.map(|(key, _)| key))
             .collect::<io::Result<BTreeSet<Vec<u8>>>>()?;
-        if local.len() > LOCAL_ROWS_MAX
-            && let Some(end) = local.pop_last()
-        {
+        let end = if local.len() == limit { local.pop_last() } else { chosen };
+        if let Some(end) = end {
             piece.rows.retain(|(key, _)| *key < end);
             piece.end = end;
         }

@@ -1,15 +1,17 @@
 //! Tests of a change of a tenant's regions: the copy, the barrier, the stock of a region that has left, its erasure.
 
 use super::stock::{exchange, write};
-use super::{COUNT, Fixture, TABLE, TENANT, text};
+use super::{COUNT, Fixture, NAME, TABLE, TENANT, text};
 use crate::command::{Command, Deferral, Idempotency, IndexCommand, OperationChange, Outcome, Write};
 use crate::keys;
 use crate::residence::{Action, Fill, KnownResidence, Piece, ResidenceCommand, ResidenceOutcome, Role};
 use crate::snapshot::SnapshotCommand;
-use model::{FieldId, Hlc, Merge, Origin, RegionId, Value, VersionVector};
+use model::codec::encode;
+use model::{FieldId, FieldState, Hlc, Index, Merge, Origin, Record, RegionId, Stamp, Value, VersionVector};
 use replication::{Change, Position};
 use std::ops::Bound;
-use storage::Keyspace;
+use std::sync::Arc;
+use storage::{Batch, Engine as _, Keyspace, MemoryEngine};
 
 const OUTDATED: Outcome = Outcome::Deferred(Deferral::Outdated);
 
@@ -60,7 +62,7 @@ fn keep_versions(bed: &mut Fixture) {
     bed.one(Command::Index(IndexCommand::Define { tenant: TENANT, table: TABLE, indexes, history_days: 7, evolved }));
 }
 
-fn versions(bed: &Fixture, key: &str) -> Vec<model::Record> {
+fn versions(bed: &Fixture, key: &str) -> Vec<Record> {
     let reader = bed.machine.reader(TENANT.partition(4)).unwrap();
     let (found, _) = reader.versions(TENANT, TABLE, key, Hlc::from_bits(u64::MAX), 1_000).unwrap();
     found.into_iter().map(|(_, version)| version).collect()
@@ -102,6 +104,45 @@ fn copy_of_a_tenant_that_is_written_to_has_every_increment_and_version() {
     assert_eq!(new.one(Command::Write(knowing(3, &[2], false, add("k000", 1)))), OUTDATED);
     assert!(act(&mut new, 3, Action::Confirm(old.machine.vector(TENANT.partition(4)))));
     assert!(is_written(&mut new, knowing(3, &[2], false, add("k000", 1))));
+}
+
+/// Returns a region that begins a copy with more records than one piece replaces, and that piece, which is empty.
+fn crowded(engine: &MemoryEngine) -> (Fixture, Command) {
+    let space = engine.space("data", &keys::KEYSPACES).unwrap();
+    let mut bed = Fixture { evaluates: false, ..Fixture::on(Arc::clone(&space), 2) };
+    // The long keys of the records and of their index entries make the deletions larger than a batch.
+    let (indexes, evolved) = (vec![Index { id: 0, fields: vec![NAME], unique: false }], Default::default());
+    bed.one(Command::Index(IndexCommand::Define { tenant: TENANT, table: TABLE, indexes, history_days: 0, evolved }));
+    assert!(act(&mut bed, 1, Action::Begin));
+    let state = FieldState::Register { value: text("a"), stamp: Stamp { sequence: 1, ..Stamp::default() } };
+    let (row, mut batch) = (encode(&Record { fields: [(NAME, state)].into(), tombstone: None }), Batch::default());
+    for number in 0..2_100 {
+        batch.put(keys::DATA, keys::record(TENANT, TABLE, &format!("{number:0500}")), row.clone());
+    }
+    space.write(batch).unwrap();
+    space.flush().unwrap();
+    let action = Action::Copy(piece(&Fixture::new(1), &bed).unwrap());
+    (bed, Command::Residence(ResidenceCommand { tenant: TENANT, epoch: 1, action }))
+}
+
+#[test]
+fn shortened_piece_ends_at_the_same_key_after_a_crash_in_its_middle() {
+    let engines = [MemoryEngine::new(), MemoryEngine::new()];
+    let (mut whole, command) = crowded(&engines[0]);
+    whole.one(command.clone());
+    assert_eq!(rows(&whole, keys::DATA).len(), 100);
+
+    let (mut cut, _) = crowded(&engines[1]);
+    let index = cut.index;
+    engines[1].cut_after(1);
+    assert!(cut.try_apply(std::slice::from_ref(&command), false).is_err());
+    let engine = engines[1].crash();
+    let space = engine.space("data", &keys::KEYSPACES).unwrap();
+    let mut again = Fixture { evaluates: false, index, ..Fixture::on(space, 2) };
+    assert!((101..2_000).contains(&rows(&again, keys::DATA).len()), "a part of the piece is stored");
+    again.one(command);
+    assert!(role(&again) == role(&whole) && rows(&again, keys::DATA) == rows(&whole, keys::DATA));
+    assert_eq!(again.machine.read_space().get(keys::META, keys::META_FILLING).unwrap(), None);
 }
 
 #[test]
