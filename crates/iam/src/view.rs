@@ -29,6 +29,11 @@ pub(crate) fn parse_grants(node: &Node, tenant: TenantId, grants: &[GrantView]) 
         if role == Role::Firewall && control.edition < since::REGISTERS {
             return Err(Problem::conflict("the role firewall needs this version on all nodes: upgrade them first"));
         }
+        if matches!(role, Role::BucketAdmin | Role::Custodian) && control.edition < since::RECORDINGS {
+            return Err(Problem::conflict(format!(
+                "the role {role} needs this version on all nodes: upgrade them first"
+            )));
+        }
         let Some(narrowed) = &grant.tables else {
             result.push(Grant::whole(role));
             continue;
@@ -39,9 +44,13 @@ pub(crate) fn parse_grants(node: &Node, tenant: TenantId, grants: &[GrantView]) 
         }
         let mut named: BTreeMap<TableId, Option<BTreeSet<FieldId>>> = BTreeMap::new();
         for (name, fields) in narrowed {
-            let table = tables.and_then(|tenant| tenant.table(name));
+            let table = tables.and_then(|tenant| tenant.table_or_bucket(name));
             let table = table
                 .ok_or_else(|| Problem::invalid(format!("{at}.tables.{name}"), format!("no such table: {name}")))?;
+            if table.is_bucket() && fields.is_some() {
+                let message = format!("{name} is a bucket, which is granted whole: name no fields");
+                return Err(Problem::invalid(format!("{at}.tables.{name}"), message));
+            }
             let field = |field: &String| {
                 let missing =
                     || Problem::invalid(format!("{at}.tables.{name}"), format!("no such field: {name}:{field}"));

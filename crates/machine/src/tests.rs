@@ -9,6 +9,7 @@ mod exact;
 mod fence;
 mod follow;
 mod forget;
+mod guarded;
 mod index;
 mod lease;
 mod read_audit;

@@ -8,4 +8,4 @@ pub(crate) mod collect;
 pub(crate) mod home;
 pub mod lock;
 pub(crate) mod purge;
-mod withdraw;
+pub(crate) mod withdraw;

@@ -4,13 +4,20 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// Records to erase.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+/// Records and recordings to erase: 1 to 1,000 keys, names, ids and subjects in all.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(example = json!({"records": {"contacts": ["c-9"]}}))]
 pub struct NewErasure {
-    /// The keys of the records, by table: at most 1,000.
+    /// The keys of records by table, and the names of recordings by bucket. A name stands for all its versions.
+    #[serde(default)]
     pub records: BTreeMap<String, Vec<String>>,
+    /// People whose recordings are erased in all buckets, exactly as the metadata `subject` names them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub subjects: Vec<String>,
+    /// The ids of single versions of recordings, by bucket.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub versions: BTreeMap<String, Vec<String>>,
 }
 
 /// An erasure: a report of what was removed where, and the certificate when it has ended.
@@ -24,7 +31,10 @@ pub struct ErasureView {
     pub whole: bool,
     /// The number of records that were named.
     pub records: u64,
-    /// Their keys, by table, for users of the tenant.
+    /// The result of the search for recordings, if there was one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recordings: Option<ErasedRecordings>,
+    /// The keys of the records by table, and the ids of the erased rows by bucket, for users of the tenant.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub keys: BTreeMap<String, Vec<String>>,
     /// The tables of these records, for users of the tenant.
@@ -49,6 +59,32 @@ pub struct ErasureView {
     /// In the response to a request to erase records: the regions that may still show them, and erase them later.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending_regions: Vec<String>,
+}
+
+/// The recordings that an erasure has found. All numbers are zero if there were none.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ErasedRecordings {
+    /// The number of erased versions.
+    pub erased: u64,
+    /// The number of versions that locks have kept. They need another erasure once their locks have ended.
+    pub retained: u64,
+    /// The first 1,000 of those, for users of the tenant.
+    pub retained_versions: Vec<RetainedVersion>,
+    /// Whether more versions match than one erasure takes: repeat the request.
+    pub more: bool,
+    /// The regions that could not be searched, and may have further versions: repeat the request once they are back.
+    pub unreached_regions: Vec<String>,
+}
+
+/// A version of a recording that a lock has kept from an erasure.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RetainedVersion {
+    /// The bucket.
+    pub bucket: String,
+    /// The id of the version.
+    pub id: String,
+    /// The lock, in words.
+    pub reason: String,
 }
 
 /// A table in which records are erased. It may have been dropped since.

@@ -34,7 +34,8 @@ pub struct LogRetention {
 pub struct TableRetention {
     /// The tenant.
     pub tenant: String,
-    /// The table.
+    /// The table, or a bucket: each version of a recording is then purged this long after its upload, or once its
+    /// lock has ended.
     pub table: String,
     /// The number of days after the last change of a record; none keeps records until somebody deletes them.
     #[schema(minimum = 1, maximum = 36500)]

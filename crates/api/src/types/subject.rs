@@ -43,7 +43,7 @@ pub struct NewSubjectRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum SubjectStep {
-    /// Adds `records` to those of the person.
+    /// Adds `records`, and the recordings of `subjects`, to those of the person.
     Add,
     /// Returns the person's records, as the session may read them.
     Export,
@@ -64,9 +64,12 @@ pub enum SubjectStep {
 pub struct SubjectAct {
     /// The step.
     pub step: SubjectStep,
-    /// The keys of records, by table.
+    /// The keys of records by table, and the names of recordings by bucket. Only the ids of their versions are stored.
     #[serde(default)]
     pub records: BTreeMap<String, BTreeSet<String>>,
+    /// Values of the metadata `subject`, which are searched in the buckets that the session may read, and not stored.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub subjects: BTreeSet<String>,
     /// The answer.
     #[serde(default)]
     #[schema(max_length = 2048)]
@@ -86,13 +89,14 @@ pub struct SubjectRequest {
     pub due_ms: u64,
     /// The time at which it was answered, in Unix milliseconds.
     pub closed_ms: Option<u64>,
-    /// The keys of the person's records, by table. Only administrators and the owner see them.
+    /// The keys of the person's records by table, and the ids of their recordings' versions by bucket. Only
+    /// administrators and the owner see them.
     pub records: BTreeMap<String, BTreeSet<String>>,
     /// The number of its records that are restricted now.
     pub restricted: u64,
     /// The steps so far, in words.
     pub steps: Vec<String>,
-    /// The records by table, in the response to `export`.
+    /// The records by table, in the response to `export`. A version of a recording has the fields `name` and `bytes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exported: Option<BTreeMap<String, Vec<RecordView>>>,
 }

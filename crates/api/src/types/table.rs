@@ -140,9 +140,10 @@ pub struct FieldSpec {
     /// The value that new records get if they do not name the field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default: Option<Value>,
-    /// The name of the table whose records the field names by their keys.
+    /// The table whose records the field names by their keys, or the bucket whose recordings it names. A recording need
+    /// not exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(pattern = "^[a-z][a-z0-9_-]{0,63}$", example = "companies")]
+    #[schema(pattern = "^[a-z0-9][a-z0-9._-]{0,63}$", example = "companies")]
     pub references: Option<String>,
 }
 
@@ -227,4 +228,7 @@ pub struct DroppedTable {
     pub name: String,
     /// The time at which it was dropped, in Unix milliseconds.
     pub dropped_ms: u64,
+    /// Whether it is a bucket of recordings.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub bucket: bool,
 }

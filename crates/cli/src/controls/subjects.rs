@@ -41,7 +41,8 @@ pub enum Command {
     },
     /// List the requests with their deadlines and steps.
     List,
-    /// Read all tables that you may read, and add the records in which a key or a value is one of these.
+    /// Read all tables that you may read, and add the records in which a key or a value is one of these, with the
+    /// recordings that they refer to, and those that have one as their subject.
     Find {
         /// The reference.
         id: String,
@@ -52,7 +53,7 @@ pub enum Command {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Add records by their keys.
+    /// Add records by their keys, and recordings by their names.
     Add {
         /// The reference.
         id: String,
@@ -94,7 +95,7 @@ pub enum Command {
 
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = &remote.connect().await?;
-    let plain = |step| SubjectAct { step, records: Keys::new(), text: None };
+    let plain = |step| SubjectAct { step, records: Keys::new(), subjects: BTreeSet::new(), text: None };
     let mut skipped = Vec::new();
     let (id, act) = match command {
         Command::List => return remote.print(&client.get(PATH).await?, |all: SubjectRequestList| list(&all.requests)),
@@ -112,7 +113,8 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
                 return ensure_complete(&skipped);
             }
             eprintln!("{names}");
-            (id, SubjectAct { records, ..plain(SubjectStep::Add) })
+            let subjects = if has_buckets(client).await? { BTreeSet::from_iter(values) } else { BTreeSet::new() };
+            (id, SubjectAct { records, subjects, ..plain(SubjectStep::Add) })
         }
         Command::Add { id, records } => {
             let mut act = plain(SubjectStep::Add);
@@ -149,6 +151,13 @@ fn ensure_complete(skipped: &[String]) -> Result<()> {
     Ok(())
 }
 
+/// Returns whether the session sees a bucket. Earlier releases have none, and refuse a search by subject.
+async fn has_buckets(client: &Client) -> Result<bool> {
+    let tenant = client.me().await?.user.tenant.unwrap_or_default();
+    let found: Option<Value> = client.find(&format!("/v1/tenants/{tenant}/buckets")).await?;
+    Ok(found.is_some_and(|found| found["buckets"].as_array().is_some_and(|all| !all.is_empty())))
+}
+
 /// Returns whether an error only keeps the session from one table.
 fn is_denied(error: &Error) -> bool {
     matches!(error.kind(), Some(Kind::Forbidden | Kind::NotInstructed | Kind::NotFound))
@@ -177,6 +186,13 @@ async fn find(client: &Client, values: &[String], skipped: &mut Vec<String>) -> 
                 Err(error) => return Err(error).with_context(|| format!("the table {}", table.name)),
             };
             if wanted.contains(&comparable(&record.key)) || record.fields.values().any(|value| has(value, &wanted)) {
+                for field in &table.fields {
+                    // A reference is shown only to those who see its target, so one to no listed table is to a bucket.
+                    let bucket = field.references.as_ref().filter(|to| tables.iter().all(|other| other.name != **to));
+                    if let (Some(bucket), Some(Value::String(name))) = (bucket, record.fields.get(&field.name)) {
+                        found.entry(bucket.clone()).or_default().insert(name.clone());
+                    }
+                }
                 found.entry(table.name.clone()).or_default().insert(record.key);
             }
         }

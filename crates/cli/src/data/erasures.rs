@@ -5,7 +5,7 @@ use crate::connection::{Client, Remote, Response};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, text, time};
 use anyhow::{Context as _, Result, ensure};
-use api::types::{ErasedRegion, ErasureList, ErasureView, NewErasure, TableList, TableView};
+use api::types::{ErasedRecordings, ErasedRegion, ErasureList, ErasureView, NewErasure, TableList, TableView};
 use clap::{ArgGroup, Args, Subcommand};
 use holdfast_client::Find;
 use serde_json::{Value, json};
@@ -15,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[command(after_help = "Example:\n  \
     holdfast erasures create acme/contacts/c-9 --find acme/calls 'caller = \"+41 44 555 01 02\"'")]
 pub enum Command {
-    /// Erase records of one tenant in all regions: their current and earlier values, also in the audit log.
+    /// Erase records and recordings of one tenant in all regions: their current and earlier values, also in the audit
+    /// log.
     Create(Create),
     /// List erasures and deleted tenants: the progress in each region, and until when backups have the data.
     List,
@@ -24,12 +25,15 @@ pub enum Command {
 #[derive(Args)]
 #[command(group(ArgGroup::new("chosen").required(true).multiple(true)))]
 pub struct Create {
-    /// The records, such as acme/contacts/c-9.
+    /// The records, such as acme/contacts/c-9, and recordings, as TENANT/BUCKET/NAME.
     #[arg(value_name = "TENANT/TABLE/KEY", group = "chosen")]
     records: Vec<String>,
     /// Also the records of a table that match a filter. The fields need an index, and you need the role `agent`.
     #[arg(long, num_args = 2, value_names = ["TENANT/TABLE", "FILTER"], group = "chosen")]
     find: Vec<String>,
+    /// Also the recordings, in all buckets of your tenant, whose metadata `subject` names this person.
+    #[arg(long, value_name = "PERSON", group = "chosen")]
+    subject: Vec<String>,
     /// Only list the keys. It checks neither that the records exist, nor legal holds.
     #[arg(long)]
     dry_run: bool,
@@ -44,8 +48,9 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     };
     let (tenant, erasure) = create.resolve(&client).await?;
     let named = &erasure.records;
-    let all: Vec<String> =
+    let mut all: Vec<String> =
         named.iter().flat_map(|(table, keys)| keys.iter().map(move |key| format!("{table}/{key}"))).collect();
+    all.extend(erasure.subjects.iter().map(|subject| format!("the recordings of {subject}")));
     if create.dry_run {
         let TableList { tables, .. } = client.read(&format!("/v1/tenants/{tenant}/tables")).await?;
         for table in tables.iter().filter(|table| named.contains_key(&table.name)) {
@@ -76,16 +81,20 @@ impl Create {
                 chosen.push((name.clone(), record.key));
             }
         }
-        let tenant = chosen.first().context("no record was found, so there is nothing to erase")?.0.tenant.clone();
+        ensure!(!chosen.is_empty() || !self.subject.is_empty(), "no record was found, so there is nothing to erase");
+        let tenant = match chosen.first() {
+            Some((name, _)) => name.tenant.clone(),
+            None => {
+                client.me().await?.user.tenant.context("only an administrator of a tenant erases its recordings")?
+            }
+        };
         let mut keys: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for (name, key) in chosen {
             ensure!(name.tenant == tenant, "an erasure covers one tenant: erase the records of {name} separately");
             keys.entry(name.table).or_default().insert(key);
         }
-        Ok((
-            tenant,
-            NewErasure { records: keys.into_iter().map(|(table, keys)| (table, Vec::from_iter(keys))).collect() },
-        ))
+        let records = keys.into_iter().map(|(table, keys)| (table, Vec::from_iter(keys))).collect();
+        Ok((tenant, NewErasure { records, subjects: self.subject.clone(), ..NewErasure::default() }))
     }
 }
 
@@ -112,12 +121,29 @@ fn list(erasures: &[ErasureView]) -> String {
             (Some(_), None) => "none".into(),
             (Some(_), until_ms) => format!("until {}", time(until_ms)),
         };
-        let scope = show::lines([scope].into_iter().chain(copies));
+        let scope = show::lines([scope].into_iter().chain(copies).chain(one.recordings.iter().flat_map(recordings)));
         cells![one.id, one.tenant, scope, time(one.requested_ms), show::lines(regions), backups]
     };
-    show::frame(["id", "tenant", "scope", "requested", "regions", "in backups"])
-        .add_rows(erasures.iter().map(row))
-        .to_string()
+    let header = ["id", "tenant", "scope", "requested", "regions", "in backups"];
+    let mut lines = vec![show::frame(header).add_rows(erasures.iter().map(row)).to_string()];
+    for erasure in erasures {
+        for kept in erasure.recordings.iter().flat_map(|found| &found.retained_versions) {
+            lines.push(format!("Erasure {} has retained {} in {}: {}", erasure.id, kept.id, kept.bucket, kept.reason));
+        }
+    }
+    lines.join("\n")
+}
+
+/// Returns the lines of an erasure's scope that are about recordings.
+fn recordings(found: &ErasedRecordings) -> Vec<String> {
+    let mut lines = vec![match (found.erased, found.retained) {
+        (0, 0) => "no recording was found".to_owned(),
+        (erased, 0) => format!("recordings: {erased} erased"),
+        (erased, retained) => format!("recordings: {erased} erased, {retained} retained"),
+    }];
+    lines.extend(found.more.then(|| "more recordings remain: erase again".to_owned()));
+    lines.extend(found.unreached_regions.iter().map(|region| format!("{region} was not searched: erase again")));
+    lines
 }
 
 fn progress(region: &ErasedRegion, erasure: &ErasureView) -> String {
@@ -145,6 +171,17 @@ mod tests {
         let regions = json!([{"region": "eu", "erased_ms": 5_000, "audit_values": 2}, {"region": "us"}]);
         let shown = list(&[crate::sample::of(json!({"records": 3, "deleted": true, "regions": regions}))]);
         for expected in ["3 records", "eu: erased 1970-01-01T00:00:05Z, 2 audit values", "us: records deleted"] {
+            assert!(shown.contains(expected), "{shown}");
+        }
+    }
+
+    #[test]
+    fn a_report_shows_the_recordings_that_remain() {
+        let kept = json!([{"bucket": "audio", "id": "0f", "reason": "held"}]);
+        let found =
+            json!({"erased": 2, "retained": 1, "retained_versions": kept, "more": true, "unreached_regions": ["us"]});
+        let shown = list(&[crate::sample::of(json!({"recordings": found}))]);
+        for expected in ["2 erased, 1 retained", "more recordings", "us was not searched", "0f in audio: held"] {
             assert!(shown.contains(expected), "{shown}");
         }
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// `TENANT/TABLE`. Both parts are valid names, which need no escaping in a URL.
+/// `TENANT/TABLE`, where the table may be a bucket. Both parts are valid names, which need no escaping in a URL.
 #[derive(Clone)]
 pub struct TableName {
     pub tenant: String,
@@ -23,7 +23,9 @@ impl FromStr for TableName {
     fn from_str(text: &str) -> anyhow::Result<Self> {
         let is_name = |name| model::schema::check_name(name).is_ok();
         match text.split_once('/') {
-            Some((tenant, table)) if is_name(tenant) && is_name(table) => {
+            Some((tenant, table))
+                if is_name(tenant) && (is_name(table) || model::bucket::check_name(table).is_ok()) =>
+            {
                 Ok(Self { tenant: tenant.into(), table: table.into() })
             }
             _ => anyhow::bail!("'{text}' is not TENANT/TABLE, such as acme/contacts"),

@@ -37,7 +37,7 @@ pub enum Command {
     Change(Change),
     /// Drop a table. It can be restored until the retention of dropped tables ends.
     Delete(One),
-    /// Restore the table of this name that was dropped last.
+    /// Restore the table or bucket of this name that was dropped last.
     Restore(One),
     /// Copy a table as it is now, with its fields, indexes and records. Writes can continue meanwhile.
     Copy {
@@ -261,8 +261,10 @@ fn tables(tenant: &str, found: &TableList) -> String {
     let live =
         found.tables.iter().map(|one| (&one.name, list(one.fields.iter().map(|field| &field.name)), String::new()));
     let copying = found.copying.iter().map(|one| (&one.name, String::new(), "being copied".to_owned()));
-    let dropped =
-        found.dropped.iter().map(|one| (&one.name, String::new(), format!("dropped {}", time(one.dropped_ms))));
+    let dropped = found.dropped.iter().map(|one| {
+        let kind = if one.bucket { "bucket, " } else { "" };
+        (&one.name, String::new(), format!("{kind}dropped {}", time(one.dropped_ms)))
+    });
     let rows =
         live.chain(copying).chain(dropped).map(|(name, fields, state)| [format!("{tenant}/{name}"), fields, state]);
     show::table_or("No tables.", ["table", "fields", "state"], rows)

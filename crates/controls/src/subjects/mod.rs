@@ -1,6 +1,7 @@
 //! Requests of data subjects. Each is an entry `request` of its tenant's register, whose expiry is the deadline.
 //!
 //! It has the keys of the person's records and never their values: those are read with the rights of whoever exports.
+//! A recording is kept as the id of its version under its bucket, because its name may identify the person.
 
 pub(crate) mod conditions;
 mod entry;

@@ -8,7 +8,7 @@ use api::extract::check_key;
 use api::problem::Problem;
 use api::relay::Place;
 use api::types::{
-    Level, NewErasure, NewSubjectRequest, ReadOptions, RecordAt, RecordView, SubjectAct, SubjectRequest,
+    Etag, Level, NewErasure, NewSubjectRequest, ReadOptions, RecordAt, RecordView, SubjectAct, SubjectRequest,
     SubjectRequestList, SubjectStep, Who,
 };
 use identity::Action;
@@ -22,6 +22,7 @@ use replica::problems::failed;
 use replica::raft::batch::ProposeFailed;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use store::retention::{Located, Wanted};
 
 const RESOURCE: &str = "subject-requests";
 /// The highest number of records of a request, which is that of an erasure.
@@ -88,9 +89,9 @@ impl Subjects {
             SubjectStep::Add => {
                 // The acknowledgement fails if the entry has changed, so that no concurrent addition is lost.
                 changes.push(RegisterChange::Acknowledge(request.content.key(), request.version, who.session.user()));
-                let (content, count) = self.with_records(who, &tenant, request, &act).await?;
+                let (content, text) = self.with_records(who, &tenant, request, &act).await?;
                 changes.push(RegisterChange::Put(content));
-                format!("found {count} records")
+                text
             }
             SubjectStep::Export => {
                 let records = exported.insert(self.export(who, &tenant, request).await?);
@@ -104,14 +105,7 @@ impl Subjects {
                 changes.extend(restricted(&control, &tenant, id).map(|one| lifted(one, id)));
                 format!("lifted the restriction of {} records", changes.len())
             }
-            SubjectStep::Erase => {
-                let records = named(&control, &tenant, keys(request))
-                    .into_iter()
-                    .map(|(name, keys)| (name, Vec::from_iter(keys)));
-                let erasure =
-                    self.retention.erase(who, &tenant.name, NewErasure { records: records.collect() }).await?;
-                format!("began erasure {} of {count} records", erasure.id)
-            }
+            SubjectStep::Erase => self.erase(who, &tenant, request, count).await?,
             SubjectStep::Close => {
                 let answer = act.text.as_deref().map(str::trim).filter(|text| !text.is_empty());
                 format!("answered: {}", answer.ok_or_else(|| Problem::invalid("text", "say how it was answered"))?)
@@ -124,28 +118,85 @@ impl Subjects {
         Ok(SubjectRequest { exported, ..self.store(who, id, changes, &text).await? })
     }
 
-    /// Returns the request's content with more records, and their number.
+    /// Begins the erasure of a request's `count` records, and returns the step in words.
+    async fn erase(&self, who: &Who, tenant: &Tenant, request: &Entry, count: usize) -> ApiResult<String> {
+        let (all, mut wanted) = (named(&self.node.control(), tenant, keys(request)), NewErasure::default());
+        for (name, keys) in all {
+            let lists = if tenant.bucket(&name).is_some() { &mut wanted.versions } else { &mut wanted.records };
+            lists.insert(name, Vec::from_iter(keys));
+        }
+        let erasure = self.retention.erase(who, &tenant.name, wanted).await?;
+        // `check_step` lets a step with one of these endings be repeated.
+        let rest = match erasure.recordings {
+            Some(found) if found.retained > 0 => format!(", but locks retain {} recordings", found.retained),
+            Some(found) if found.more => ", and recordings remain for another one".into(),
+            _ => String::new(),
+        };
+        Ok(format!("began erasure {} of {count} records{rest}", erasure.id))
+    }
+
+    /// Adds the ids of the versions that a step names or has the subjects of. Returns the buckets that the session sees
+    /// and may not search.
+    async fn add_recordings(
+        &self,
+        who: &Who,
+        tenant: &Tenant,
+        act: &SubjectAct,
+        all: &mut Keys,
+    ) -> ApiResult<Vec<String>> {
+        if act.subjects.len() > RECORDS_MAX {
+            return Err(Problem::invalid("subjects", format!("at most {RECORDS_MAX}")));
+        }
+        let (capability, mut skipped) = (self.node.capability(&who.session), Vec::new());
+        for bucket in &tenant.tables {
+            let names = act.records.get(&bucket.name);
+            if !bucket.is_bucket() || names.is_none() && act.subjects.is_empty() {
+                continue;
+            }
+            if names.is_none() && capability.allows(Action::RecordRead, bucket.id).is_err() {
+                skipped.extend(capability.allows(Action::TableRead, bucket.id).is_ok().then(|| bucket.name.clone()));
+                continue;
+            }
+            let names = names.cloned().unwrap_or_default();
+            if names.len() > RECORDS_MAX {
+                return Err(Problem::invalid(format!("records.{}", bucket.name), format!("at most {RECORDS_MAX}")));
+            }
+            let wanted = Wanted { names, subjects: act.subjects.clone(), ..Wanted::default() };
+            let place = (tenant.name.as_str(), bucket.name.as_str());
+            let found = self.retention.find_recordings(who, place, &wanted, RECORDS_MAX + 1).await?;
+            all.entry(bucket.id.get()).or_default().extend(found.into_iter().map(|version| version.id));
+        }
+        Ok(skipped)
+    }
+
+    /// Returns the request's content with more records, and the step in words.
     async fn with_records(
         &self,
         who: &Who,
         tenant: &Tenant,
         request: &Entry,
         act: &SubjectAct,
-    ) -> ApiResult<(Content, usize)> {
+    ) -> ApiResult<(Content, String)> {
         let mut all: Keys = keys(request);
         for (table, keys) in &act.records {
+            if tenant.bucket(table).is_some() {
+                continue;
+            }
             let id = self.node.target(who, Action::TableRead, &tenant.name, table).await?.table.id;
             keys.iter().try_for_each(|key| check_key(&format!("records.{table}"), key))?;
             all.entry(id.get()).or_default().extend(keys.iter().cloned());
         }
+        let skipped = self.add_recordings(who, tenant, act, &mut all).await?;
         all.retain(|_, keys| !keys.is_empty());
-        let count = all.values().map(|keys| keys.len()).sum();
+        let count: usize = all.values().map(|keys| keys.len()).sum();
         if count > RECORDS_MAX {
             return Err(Problem::invalid("records", format!("a request has at most {RECORDS_MAX}: open a second one")));
         }
         let mut content = request.content.clone();
         content.fields.insert("records".into(), serde_json::json!(all).to_string());
-        Ok((content, count))
+        let rest =
+            if skipped.is_empty() { String::new() } else { format!(", and may not search {}", skipped.join(", ")) };
+        Ok((content, format!("found {count} records{rest}")))
     }
 
     /// Reads the person's records, restricted ones too. A table that the session may not read whole is an error, because
@@ -160,6 +211,13 @@ impl Subjects {
         let options = ReadOptions { level: Level::Linearizable, is_for_subject: true, ..ReadOptions::default() };
         let mut exported: BTreeMap<String, Vec<RecordView>> = BTreeMap::new();
         for (table, keys) in named(&self.node.control(), tenant, keys(request)) {
+            if tenant.bucket(&table).is_some() {
+                let (place, wanted) =
+                    ((tenant.name.as_str(), table.as_str()), Wanted { versions: keys, ..Wanted::default() });
+                let found = self.retention.find_recordings(who, place, &wanted, RECORDS_MAX).await?;
+                exported.insert(table, found.into_iter().map(recording_view).collect());
+                continue;
+            }
             if !self.node.target(who, Action::RecordRead, &tenant.name, &table).await?.mask.is_whole() {
                 return Err(Problem::forbidden(format!("the export needs all fields of the table {table}")));
             }
@@ -225,6 +283,13 @@ impl Subjects {
     fn tenant(&self, who: &Who) -> ApiResult<Arc<Tenant>> {
         self.node.control().tenants.get(&who.session.tenant()).cloned().ok_or(Problem::not_found("tenant"))
     }
+}
+
+/// Returns the entry by which an export names a version. The person gets its bytes from the bucket.
+fn recording_view(Located { id, name, size, created_ms }: Located) -> RecordView {
+    let fields = [("name".to_owned(), name.into()), ("bytes".to_owned(), size.into())].into();
+    let etag = Etag::new(id.as_str()).expect("hexadecimal digits make a tag");
+    RecordView { key: id, etag, updated_ms: created_ms, fields }
 }
 
 /// Refuses a step that has nothing to do for a request with `count` records.

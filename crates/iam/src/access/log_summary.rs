@@ -64,7 +64,7 @@ impl Summary {
     pub fn new(selection: Selection) -> Self {
         let action = match selection.kind {
             LogKind::FailedLogins => r#""action":"login.failed""#,
-            LogKind::AccessLog => r#""action":"record."#,
+            LogKind::AccessLog => r#""action":"record"#,
         };
         let tenant = selection.tenant.as_ref().map(|name| format!(r#""tenant":{}"#, serde_json::json!(name)));
         let texts = [Some(action), tenant.as_deref()].into_iter().flatten();
@@ -90,14 +90,16 @@ impl Summary {
             return;
         }
         let action = entry.action.as_str();
+        let is_access = action.starts_with("record.") || action.starts_with("recording.") && entry.user.is_some();
         let (address, table) = match kind {
             LogKind::FailedLogins if action == "login.failed" => (entry.address.as_ref().map(Text::as_str), None),
-            LogKind::AccessLog if action.starts_with("record.") && entry.outcome == Outcome::Success => {
+            LogKind::AccessLog if is_access && entry.outcome == Outcome::Success => {
                 (None, entry.resource.as_ref().map(|resource| table_of(resource.as_str())))
             }
             _ => return,
         };
-        let is_change = *kind == LogKind::AccessLog && !matches!(action, "record.view" | "record.query");
+        let is_read = matches!(action.split_once('.'), Some((_, "view" | "query" | "list" | "listen")));
+        let is_change = *kind == LogKind::AccessLog && !is_read;
         self.add([entry.user.as_ref().map(Text::as_str), address, table], entry.time_ms, u64::from(is_change));
     }
 

@@ -156,6 +156,12 @@ impl Workflow {
         if (base == Role::Firewall || names_blocks) && self.node.control().edition < since::REGISTERS {
             return Err("rights to blocks need this version on all nodes: upgrade them first".into());
         }
+        let mut named = custom.iter().flat_map(|custom| custom.actions.iter().flatten());
+        let names_buckets =
+            named.any(|one| matches!(Action::parse(one), Some(Action::BucketManage | Action::LockBypass)));
+        if names_buckets && self.node.control().edition < since::RECORDINGS {
+            return Err("rights to buckets need this version on all nodes: upgrade them first".into());
+        }
         let grant = self.limited(tenant, base, role)?;
         let actions = custom.and_then(|custom| custom.actions.as_ref()).map(|actions| {
             let mut named: BTreeSet<Action> = actions.iter().filter_map(|action| Action::parse(action)).collect();

@@ -19,6 +19,9 @@ pub(super) fn begin(
         return ControlOutcome::Missing;
     };
     let Some(source) = owner.tables.iter().find(|table| table.id == from) else { return ControlOutcome::Missing };
+    if source.is_bucket() {
+        return ControlOutcome::Invalid("a bucket cannot be copied as a table".into());
+    }
     if is_taken(control, &owner, &name) {
         return ControlOutcome::Exists;
     }

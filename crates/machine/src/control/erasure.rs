@@ -4,19 +4,20 @@
 //! of the data, `Erased` once nothing is left. The erasure ends when all expected regions have reported `Erased` and
 //! the control plane's audit values are removed (`Values`). It then stays here as the certificate.
 
-pub use super::state::{Cut, Erased, Erasure, Subject};
+pub use super::state::{Cut, Erased, ErasedRecordings, Erasure, Subject};
 
 use super::retention::{self, RetentionChange};
 use super::state::{Control, Discarded, Kept, TableDetails, put_tenant};
 use super::table::put_details;
 use super::{ControlOutcome, access, user};
 use crate::keys;
-use crate::view::View;
+use crate::view::{View, stored};
 use identity::Profile;
-use model::codec::encode;
+use model::codec::{decode, encode};
 use model::{Hlc, RegionId, TableId, Tenant, TenantId, Topology, VersionVector};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 
 /// The most by which the clocks of an erasure and of a backup are taken to differ, in milliseconds.
@@ -41,6 +42,8 @@ pub enum ErasureChange {
     Fenced(u64, RegionId, VersionVector),
     /// Restarts an erasure, because a region was restored from backups that have its data. Since feature version 3.
     Again(u64),
+    /// Like `Records`, after a search for recordings, whose rows are among the records. Since feature version 3.
+    Recordings(TenantId, BTreeMap<TableId, BTreeSet<String>>, ErasedRecordings),
 }
 
 impl Erasure {
@@ -59,7 +62,19 @@ impl Erasure {
 
     /// Returns the row in which the control plane keeps the erasure.
     pub fn row(&self, id: u64) -> (Vec<u8>, Vec<u8>) {
-        ([b"g".as_slice(), &id.to_be_bytes()].concat(), encode(&(id, self)))
+        let row = match &self.recordings {
+            Some(recordings) => encode(&(id, self, recordings)),
+            None => encode(&(id, self)),
+        };
+        ([b"g".as_slice(), &id.to_be_bytes()].concat(), row)
+    }
+
+    /// Decodes the value of [`Erasure::row`].
+    pub(super) fn of_row(row: &[u8]) -> io::Result<(u64, Self)> {
+        match decode::<(u64, Self, ErasedRecordings)>(row) {
+            Ok((id, erasure, recordings)) => Ok((id, Self { recordings: Some(recordings), ..erasure })),
+            Err(_) => stored(row),
+        }
     }
 
     /// Returns the regions that must report `Erased`. For a tenant these are all, because every region stores the
@@ -83,14 +98,17 @@ pub(super) fn change(
     now_ms: u64,
     regions: &[RegionId],
 ) -> ControlOutcome {
-    // The first four arms return at once. The other changes report the progress of an erasure that has not ended.
+    // The first five arms return at once. The other changes report the progress of an erasure that has not ended.
     let (id, mut erasure) = match change {
         ErasureChange::Tenant(tenant) => {
             let begins_ms = now_ms.saturating_add(control.retention.time_ms(Kept::DeletedTenants));
-            return begin(control, view, tenant, Subject::Tenant, (now_ms, begins_ms));
+            return begin(control, view, tenant, (Subject::Tenant, None), (now_ms, begins_ms));
         }
         ErasureChange::Records(tenant, records) => {
-            return begin(control, view, tenant, Subject::Records(records), (now_ms, now_ms));
+            return begin(control, view, tenant, (Subject::Records(records), None), (now_ms, now_ms));
+        }
+        ErasureChange::Recordings(tenant, records, recordings) => {
+            return begin(control, view, tenant, (Subject::Records(records), Some(recordings)), (now_ms, now_ms));
         }
         ErasureChange::Again(id) => return restart(control, view, id, regions),
         ErasureChange::TakeBack(tenant) => return undelete(control, view, tenant, now_ms),
@@ -161,7 +179,7 @@ fn begin(
     control: &mut Control,
     view: &mut View,
     tenant: TenantId,
-    subject: Subject,
+    (subject, recordings): (Subject, Option<ErasedRecordings>),
     (at_ms, begins_ms): (u64, u64),
 ) -> ControlOutcome {
     if tenant == TenantId::PLATFORM || !control.tenants.contains_key(&tenant) || control.is_deleted(tenant) {
@@ -174,7 +192,18 @@ fn begin(
     // The control plane's audit log has no values of records, so only the erasure of a tenant must remove any.
     let has_all_values = subject != Subject::Tenant;
     let (deleted, regions, ended_ms) = (None, BTreeMap::new(), None);
-    let erasure = Erasure { tenant, subject, at_ms, begins_ms, deleted, values: 0, has_all_values, regions, ended_ms };
+    let erasure = Erasure {
+        tenant,
+        subject,
+        at_ms,
+        begins_ms,
+        deleted,
+        values: 0,
+        has_all_values,
+        regions,
+        ended_ms,
+        recordings,
+    };
     put(control, view, id, erasure);
     ControlOutcome::Erasure(id)
 }

@@ -1,6 +1,6 @@
 //! Loads the control plane's state from its rows. The first byte of a key names the kind (`docs/data-on-disk.md`).
 
-use super::state::{Control, Cut, Discarded, Source};
+use super::state::{Control, Cut, Discarded, Erasure, Source};
 use super::table;
 use crate::compat::stored_edition;
 use crate::keys;
@@ -90,7 +90,7 @@ impl Control {
                 self.quotas.insert(tenant, quota);
             }
             Some(b'g') => {
-                let (id, erasure) = stored(value)?;
+                let (id, erasure) = Erasure::of_row(value)?;
                 self.insert_erasure(id, erasure);
             }
             Some(b'e') => self.destroyed.extend([stored::<Discarded>(value)?]),

@@ -53,6 +53,10 @@ pub(super) fn make_restored(
     changes: Vec<TableChange>,
     source: Source,
 ) -> ControlOutcome {
+    // After a restore, an erasure in the new table would reach the rows of its source, whatever their locks.
+    if control.is_bucket(tenant, source.table) {
+        return ControlOutcome::Invalid("a table cannot be restored from a bucket".into());
+    }
     let outcome = table::make(control, view, tenant, name, changes);
     if let ControlOutcome::Table(table) = &outcome {
         put(control, view, (tenant, table.id), source);
@@ -70,6 +74,9 @@ pub(super) fn swap(control: &mut Control, view: &mut View, tenant: TenantId, ids
     let [Some(one), Some(other)] = ids.map(|id| owner.tables.iter().find(|table| table.id == id).cloned()) else {
         return ControlOutcome::Missing;
     };
+    if one.is_bucket() || other.is_bucket() {
+        return ControlOutcome::Invalid("a bucket cannot be swapped".into());
+    }
     let pairs = [(&one, &other), (&other, &one)];
     let partner = |id: TableId| pairs.into_iter().find(|(from, _)| from.id == id).map(|(_, to)| to);
     for table in &mut owner.tables {

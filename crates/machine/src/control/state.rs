@@ -130,6 +130,10 @@ impl Control {
     pub fn details(&self, tenant: TenantId, table: TableId) -> Option<Arc<TableDetails>> {
         self.table_details.get(&(tenant, table)).cloned()
     }
+    /// Returns whether a table is a bucket, which may have been dropped.
+    pub fn is_bucket(&self, tenant: TenantId, table: TableId) -> bool {
+        self.table_details.get(&(tenant, table)).is_some_and(|details| details.bucket.is_some())
+    }
     /// Returns a tenant's dropped tables, with the times at which they were dropped.
     pub fn dropped_tables(&self, tenant: TenantId) -> impl Iterator<Item = (&Table, u64)> {
         let all = self.table_details.range((tenant, TableId::new(0))..=(tenant, TableId::new(u32::MAX)));
@@ -222,6 +226,24 @@ pub struct Erasure {
     pub regions: BTreeMap<RegionId, Erased>,
     /// The time at which nothing was left anywhere but in backups.
     pub ended_ms: Option<u64>,
+    /// The result of its search for recordings. Stored after the others, and only if there was one.
+    #[serde(skip)]
+    pub recordings: Option<ErasedRecordings>,
+}
+
+/// The recordings of an erasure. It has no name of a recording or a person, because all regions store it for good.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ErasedRecordings {
+    /// The number of erased versions.
+    pub versions: u64,
+    /// The number of versions that locks have kept.
+    pub retained_count: u64,
+    /// The first of those: the bucket, the id and the reason.
+    pub retained: Vec<(TableId, String, String)>,
+    /// Whether more versions matched than one erasure takes.
+    pub has_more: bool,
+    /// The regions that could not be searched.
+    pub unreached: BTreeSet<RegionId>,
 }
 
 /// A region's report that nothing of the erased data is left.

@@ -4,8 +4,10 @@ use super::{COUNT, Fixture, NAME, TABLE, TENANT, account, cluster, text, transac
 use crate::command::remove::{EraseCommand, Expired, PurgeCommand};
 use crate::command::{Command, Condition, Idempotency, OperationChange, Outcome};
 use crate::compat::Edition;
-use crate::control::erasure::{Erased, ErasureChange, Subject};
+use crate::control::erasure::{Erased, ErasedRecordings, ErasureChange, Subject};
 use crate::control::retention::{Kept, RetentionChange};
+use crate::control::source::Source;
+use crate::control::table::TableChange;
 use crate::control::{ControlCommand, ControlMachine, ControlOutcome};
 use crate::draft::AuditDraft;
 use crate::entry::Entry;
@@ -15,7 +17,7 @@ use crate::log_writer::AuditLogWriter;
 use consensus::{Committed, Machine as _};
 use identity::{Account, Role};
 use model::codec::{decode, encode};
-use model::{GroupId, Hlc, Merge, RegionId, TenantId, VersionVector};
+use model::{FieldKind, GroupId, Hlc, Merge, RegionId, TenantId, VersionVector};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use storage::{Engine as _, MemoryEngine};
@@ -262,4 +264,42 @@ fn a_hold_keeps_a_deleted_tenant_unless_it_comes_too_late() {
         plane.wall_ms += 1;
         assert_eq!(plane.erase(ErasureChange::TakeBack(tenant.id)) == ControlOutcome::Tenant(tenant), is_in_time);
     }
+}
+
+#[test]
+fn an_erasure_keeps_its_retained_recordings_through_its_reports() {
+    let mut plane = Plane::new();
+    let ControlOutcome::Tenant(acme) = plane.create("acme") else { panic!("there is none") };
+    let retained = vec![(TABLE, "id".to_owned(), "reason".to_owned())];
+    let found = ErasedRecordings { versions: 2, retained_count: 1, retained, ..ErasedRecordings::default() };
+    plane.erase(ErasureChange::Recordings(acme.id, BTreeMap::new(), found.clone()));
+    plane.erase(ErasureChange::Erased(1, RegionId::new(1), Erased::default()));
+    assert_eq!(plane.machines[1].control().erasures[&1].recordings, Some(found));
+}
+
+#[test]
+fn no_command_gives_the_rows_of_a_bucket_to_a_table() {
+    let mut plane = Plane::new();
+    let ControlOutcome::Tenant(acme) = plane.create("acme") else { panic!("there is none") };
+    let (tenant, draft) = (acme.id, || AuditDraft::new(audit::Action::TableCreate));
+    let field = || vec![TableChange::AddField("name".into(), FieldKind::Text, Merge::Lww)];
+    let mut make = |name: &str, changes: Vec<TableChange>| {
+        let made = plane.apply(&ControlCommand::MakeTable { tenant, name: name.into(), changes, draft: draft() });
+        let ControlOutcome::Table(table) = made else { panic!("{made:?}") };
+        table.id
+    };
+    let settings = || vec![TableChange::SetBucket(Default::default())];
+    let (bucket, table) = (make("audio", settings()), make("calls", field()));
+    let source = Source { table: bucket, moment_ms: 0, is_restored: true };
+    let commands = [
+        ControlCommand::CopyTable { tenant, from: bucket, name: "copy".into(), draft: draft() },
+        ControlCommand::SwapTables { tenant, tables: [table, bucket], draft: draft() },
+        ControlCommand::MakeRestored { tenant, name: "old".into(), changes: field(), source, draft: draft() },
+        ControlCommand::ChangeTable { tenant, table: bucket, version: 1, changes: field(), draft: draft() },
+        ControlCommand::ChangeTable { tenant, table, version: 1, changes: settings(), draft: draft() },
+    ];
+    for command in commands {
+        assert!(matches!(plane.apply(&command), ControlOutcome::Invalid(_)), "{command:?}");
+    }
+    assert!(plane.machines[1].control().is_bucket(tenant, bucket));
 }

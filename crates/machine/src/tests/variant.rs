@@ -5,8 +5,8 @@ use super::stock::{handover, write};
 use super::{NAME, TABLE, TENANT, account, transact};
 use crate::command::remove::{EraseCommand, Expired, Fence, PurgeCommand};
 use crate::command::{
-    Command, Condition, CopyCommand, DedupKey, Deferral, Exact, Found, Idempotency, IndexCommand, Ingest,
-    OperationChange, Outcome, Read, ReadAudits, Refusal, Refused, Report, Select, Written,
+    Command, Condition, CopyCommand, DedupKey, Deferral, Exact, Found, Guard, Guarded, Idempotency, IndexCommand,
+    Ingest, OperationChange, Outcome, Read, ReadAudits, Refusal, Refused, Report, Select, Written,
 };
 use crate::compat::Edition;
 use crate::control::access::AccessOrder;
@@ -25,6 +25,7 @@ use crate::tenure::{self, Move, TenureCommand, TenureOutcome};
 use identity::Profile;
 use identity::access::{Access, AccessPolicy, AccessRequest, Act, LogKind, Stage};
 use identity::strict::{Proposal, ProposalStage, Scope, StrictChange};
+use model::bucket::{BucketSettings, LockMode, Versioning};
 use model::codec::encode;
 use model::register::{Content, Evidence, Key, RegisterChange};
 use model::{
@@ -391,4 +392,23 @@ fn variants_of_moves_keep_their_numbers() {
         ControlCommand::CreateDrillTenant { draft: draft() },
     ];
     assert_eq!(commands.map(number), [29, 31]);
+}
+
+#[test]
+fn variants_of_recordings_keep_their_numbers() {
+    let guards = [
+        Guard::Unused(String::new()),
+        Guard::At(String::new(), Stamp::default()),
+        Guard::First { index: 0, from: Vec::new(), to: Vec::new(), key: None },
+        Guard::Before(0),
+    ];
+    assert_eq!(guards.map(number), [0, 1, 2, 3]);
+    let (guards, ops, drafts) = (Vec::new(), Vec::new(), Vec::new());
+    let guarded = Guarded { tenant: TENANT, table: TABLE, residence: None, guards, ops, drafts };
+    assert_eq!(number(Command::Guarded(guarded)), 20);
+    assert_eq!(number(TableChange::SetBucket(BucketSettings::default())), 11);
+    let changes = [ErasureChange::Again(1), ErasureChange::Recordings(TENANT, [].into(), Default::default())];
+    assert_eq!(changes.map(number), [7, 8]);
+    assert_eq!([Versioning::Off, Versioning::Enabled, Versioning::Suspended].map(number), [0, 1, 2]);
+    assert_eq!([LockMode::Governance, LockMode::Compliance].map(number), [0, 1]);
 }

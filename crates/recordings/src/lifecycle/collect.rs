@@ -3,7 +3,6 @@
 //! The node that replaced a version asks for its purge at once. The leader of the tenant's group also walks through
 //! each bucket in rounds, which find everything else.
 
-use machine::snapshot::Transfer;
 use super::home::{self, Act};
 use super::purge::{self, grounds};
 use super::withdraw::{KEYS_MAX, keys_of};
@@ -11,9 +10,10 @@ use crate::error::Result;
 use crate::row::{Kind, Row};
 use crate::rows::{Rows, Stored};
 use blobs::Id;
-use machine::control::erasure::{ErasureChange, Subject};
+use machine::control::erasure::{ErasedRecordings, Erasure, ErasureChange, Subject};
 use machine::control::{Control, ControlCommand};
 use machine::draft::AuditDraft;
+use machine::snapshot::Transfer;
 use model::duration::{DAY_MS, MINUTE_MS};
 use model::{TableId, TenantId};
 use parking_lot::Mutex;
@@ -30,8 +30,8 @@ const ERASURE_MS_MAX: u64 = 2 * MINUTE_MS;
 /// The bounds of the pause between two rounds. Within them, a retention period has eight rounds.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(3_600);
-/// The longest pause before the first round, so that restarts do not put it off for ever.
-const PAUSE_FIRST: Duration = Duration::from_secs(60);
+/// The longest pause after a start, a failure or another node's turn, so that none of them puts the rounds off.
+const PAUSE_RETRY: Duration = Duration::from_secs(60);
 /// The time for which replaced names are gathered.
 const GATHER: Duration = Duration::from_millis(100);
 /// The highest number of names that wait, and of those that are decided on the same grounds.
@@ -65,13 +65,16 @@ async fn ask_for_purges(node: &Node, replaced: &Replaced) {
         replaced.added.notified().await;
         tokio::time::sleep(GATHER).await;
         let mut buckets = BTreeMap::<_, Vec<String>>::new();
-        for (tenant, bucket, name) in std::mem::take(&mut *replaced.names.lock()) {
+        let names = std::mem::take(&mut *replaced.names.lock());
+        for (tenant, bucket, name) in names {
             buckets.entry((tenant, bucket)).or_default().push(name);
         }
         for ((tenant, bucket), names) in buckets {
             let Some(rows) = Rows::of(node, tenant, bucket) else { continue };
             for some in names.chunks(NAMES_AT_ONCE) {
-                if let Err(error) = home::decide(&rows, Act::Collect(some.to_vec()), draft(&rows, audit::Action::RecordingPurge)).await {
+                if let Err(error) =
+                    home::decide(&rows, Act::Collect(some.to_vec()), draft(&rows, audit::Action::RecordingPurge)).await
+                {
                     tracing::debug!(%error, "replaced recordings wait for the next round");
                     break;
                 }
@@ -81,36 +84,44 @@ async fn ask_for_purges(node: &Node, replaced: &Replaced) {
 }
 
 async fn run_rounds(node: &Node) {
-    let (mut changes, mut ended) = (node.control.machine.changes(), BTreeMap::new());
-    let began = Instant::now();
+    let (mut changes, began) = (node.control.machine.changes(), Instant::now());
+    // The end of each bucket's last round, and whether this node has completed it.
+    let mut last = BTreeMap::<(TenantId, TableId), (Instant, bool)>::new();
     loop {
-        let control = node.control();
-        let buckets = control.table_details.iter().filter(|(_, details)| details.bucket.is_some() && details.dropped.is_none());
-        let (buckets, mut next): (Vec<_>, _) = (buckets.map(|(bucket, _)| *bucket).collect(), Instant::now() + PAUSE_MAX);
-        ended.retain(|bucket, _| buckets.binary_search(bucket).is_ok());
-        for (tenant, bucket) in buckets {
-            let pause = pause(&control, tenant, bucket);
-            let due = ended.get(&(tenant, bucket)).map_or(began + pause.min(PAUSE_FIRST), |at: &Instant| *at + pause);
-            if due <= Instant::now() {
-                let rows = Rows::of(node, tenant, bucket).filter(is_turn);
-                if let Some(rows) = rows
-                    && let Err(error) = round(&rows).await
-                {
-                    tracing::warn!(%error, %tenant, %bucket, "outdated recordings could not be purged; retrying");
-                }
-                ended.insert((tenant, bucket), Instant::now());
-                next = next.min(Instant::now() + pause);
-            } else {
-                next = next.min(due);
+        let (buckets, mut next) = (pauses(&node.control()), Instant::now() + PAUSE_MAX);
+        last.retain(|bucket, _| buckets.contains_key(bucket));
+        for ((tenant, bucket), pause) in buckets {
+            let due = |(at, is_done): (Instant, bool)| at + if is_done { pause } else { pause.min(PAUSE_RETRY) };
+            let state = last.entry((tenant, bucket)).or_insert((began, false));
+            if due(*state) <= Instant::now() {
+                let is_done = take_turn(node, tenant, bucket).await;
+                *state = (Instant::now(), is_done);
             }
+            next = next.min(due(*state));
         }
         let _ = timeout_at(next, changes.changed()).await;
     }
 }
 
-fn pause(control: &Control, tenant: TenantId, bucket: TableId) -> Duration {
-    let period = control.retention.tables.get(&(tenant, bucket));
-    period.map_or(PAUSE_MAX, |ms| (Duration::from_millis(*ms) / 8).clamp(PAUSE_MIN, PAUSE_MAX))
+/// Makes a round through a bucket if that is this node's task. Returns whether it has completed one.
+async fn take_turn(node: &Node, tenant: TenantId, bucket: TableId) -> bool {
+    let Some(rows) = Rows::of(node, tenant, bucket).filter(is_turn) else { return false };
+    let done = round(&rows).await;
+    if let Err(error) = &done {
+        tracing::warn!(%error, %tenant, %bucket, "outdated recordings could not be purged; retrying");
+    }
+    done.is_ok()
+}
+
+/// Returns the buckets that are not dropped, each with the pause between its rounds.
+fn pauses(control: &Control) -> BTreeMap<(TenantId, TableId), Duration> {
+    let pause = |bucket: &(TenantId, TableId)| {
+        let period = control.retention.tables.get(bucket);
+        period.map_or(PAUSE_MAX, |ms| (Duration::from_millis(*ms) / 8).clamp(PAUSE_MIN, PAUSE_MAX))
+    };
+    let live =
+        control.table_details.iter().filter(|(_, details)| details.bucket.is_some() && details.dropped.is_none());
+    live.map(|(bucket, _)| (*bucket, pause(bucket))).collect()
 }
 
 /// Returns whether this node leads the tenant's group, and has all its rows: a snapshot brings them in any order.
@@ -118,7 +129,8 @@ fn is_turn(rows: &Rows<'_>) -> bool {
     let (node, tenant) = (rows.node, rows.tenant.id);
     let (data, partition) = (node.data_of(tenant), node.partition_of(tenant));
     let applied = data.machine.vector(partition);
-    let is_joined = |transfer: &Transfer| transfer.positions.iter().all(|(origin, at)| at.sequence <= applied.get(*origin));
+    let is_joined =
+        |transfer: &Transfer| transfer.positions.iter().all(|(origin, at)| at.sequence <= applied.get(*origin));
     data.group.is_leader()
         && node.serves(tenant)
         && node.resident(&rows.tenant).is_ok()
@@ -131,9 +143,12 @@ fn draft(rows: &Rows<'_>, action: audit::Action) -> AuditDraft {
 }
 
 async fn round(rows: &Rows<'_>) -> Result<()> {
+    if rows.node.control().retention.holds.contains_key(&rows.tenant.id) {
+        return Ok(());
+    }
     let is_home = store::replication::home::of(rows.node, &rows.tenant) == rows.node.region.id;
     abort_old_uploads(rows, is_home).await?;
-    if is_home && !rows.node.control().retention.holds.contains_key(&rows.tenant.id) {
+    if is_home {
         finish_leaving(rows).await?;
         purge_versions(rows).await?;
         delete_unused_parts(rows).await?;
@@ -157,13 +172,16 @@ async fn abort_old_uploads(rows: &Rows<'_>, is_home: bool) -> Result<()> {
 
 /// Deletes discarded rows, and begins the erasure of hidden versions whose request has not.
 async fn finish_leaving(rows: &Rows<'_>) -> Result<()> {
-    let (mut scan, mut keys) = (rows.scan(Kind::Leaving.named("")), BTreeSet::new());
-    let now_ms = grounds(rows, false).await?.now_ms;
-    while let Some(stored) = scan.next().await?.filter(|_| keys.len() < KEYS_MAX) {
+    let (mut scan, mut keys) = (rows.scan(Kind::Leaving.named("")), BTreeSet::<String>::new());
+    let (now_ms, mut found) = (grounds(rows, false).await?.now_ms, ErasedRecordings::default());
+    while keys.len() < KEYS_MAX
+        && let Some(stored) = scan.next().await?
+    {
         match &stored.row {
             Row::Discarded(id) => purge::finish(rows, *id).await?,
             Row::Erasing(version, at_ms) if at_ms + ERASURE_MS_MAX < now_ms && !is_erased(rows, &stored.row.key()) => {
                 keys.extend(keys_of(rows, version).await?);
+                found.versions += u64::from(version.content().is_some());
             }
             _ => {}
         }
@@ -171,7 +189,7 @@ async fn finish_leaving(rows: &Rows<'_>) -> Result<()> {
     if !keys.is_empty() {
         let resource = Some(format!("tenants/{}/erasures", rows.tenant.name));
         let draft = AuditDraft { resource, ..draft(rows, audit::Action::RecordErase) };
-        let change = ErasureChange::Records(rows.tenant.id, BTreeMap::from([(rows.table, keys)]));
+        let change = ErasureChange::Recordings(rows.tenant.id, BTreeMap::from([(rows.table, keys)]), found);
         rows.node.submit(&ControlCommand::Erase { change, draft }).await?;
     }
     Ok(())
@@ -180,8 +198,11 @@ async fn finish_leaving(rows: &Rows<'_>) -> Result<()> {
 /// Returns whether an open erasure names a row.
 fn is_erased(rows: &Rows<'_>, key: &str) -> bool {
     let control = rows.node.control();
-    let mut open = control.erasures.values().filter(|erasure| erasure.tenant == rows.tenant.id && erasure.ended_ms.is_none());
-    open.any(|erasure| matches!(&erasure.subject, Subject::Records(all) if all.get(&rows.table).is_some_and(|keys| keys.contains(key))))
+    let is_named = |erasure: &Erasure| match &erasure.subject {
+        Subject::Records(all) => all.get(&rows.table).is_some_and(|keys| keys.contains(key)),
+        Subject::Tenant => false,
+    };
+    control.erasures.values().any(|one| one.tenant == rows.tenant.id && one.ended_ms.is_none() && is_named(one))
 }
 
 async fn purge_versions(rows: &Rows<'_>) -> Result<()> {
@@ -189,8 +210,10 @@ async fn purge_versions(rows: &Rows<'_>) -> Result<()> {
         let period = rows.node.control().retention.tables.get(&(rows.tenant.id, rows.table)).copied();
         period.map_or(0, |period_ms| now_ms.saturating_sub(period_ms))
     };
-    let name_of = |stored: &Stored| if let Row::Version(version) = &stored.row { Some(version.name.clone()) } else { None };
-    let (mut scan, mut versions, mut due) = (rows.scan(Kind::Version.with_prefix("")), Vec::<Stored>::new(), Vec::new());
+    let name_of =
+        |stored: &Stored| if let Row::Version(version) = &stored.row { Some(version.name.clone()) } else { None };
+    let (mut scan, mut versions, mut due) =
+        (rows.scan(Kind::Version.with_prefix("")), Vec::<Stored>::new(), Vec::new());
     loop {
         let next = scan.next().await?;
         if next.as_ref().and_then(name_of) != versions.first().and_then(name_of) {

@@ -6,25 +6,36 @@ use super::lock::{Grounds, LockChange, obstacle};
 use super::purge::{self, about, grounds};
 use super::withdraw::withdraw;
 use crate::error::{Error, Result};
-use crate::row::{Kind, Row, Version};
+use crate::row::{Lock, Row, Version};
 use crate::rows::{ATTEMPTS_MAX, Rows, Stored, Write, contended};
 use blobs::Id;
+use machine::command::Select;
 use machine::draft::AuditDraft;
+use machine::fence::Fence;
+use model::limit::PAGE_RECORDS_MAX;
 use model::{Defect, TableId, TenantId, VersionVector};
 use replica::Node;
 use replica::call::{Call, Calls};
+use replica::problems::internal;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
-use store::replication::home;
+use store::replication::{fence, home};
 use store::retention::{Wanted, Withdrawn};
 use transport::Peer;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Act {
-    Purge { id: Id, bypasses: bool },
-    Lock { id: Id, change: LockChange, bypasses: bool },
+    Purge {
+        id: Id,
+        bypasses: bool,
+    },
+    Lock {
+        id: Id,
+        change: LockChange,
+        bypasses: bool,
+    },
     /// Purges the replaced versions of these names.
     Collect(Vec<String>),
     Withdraw(Wanted),
@@ -79,7 +90,7 @@ async fn serve(node: Arc<Node>, peer: Peer, request: Request) -> Option<Result<D
     let decided = async {
         rows.catch_up(request.seen).await?;
         let decision = execute(&rows, &request.act, &request.draft).await?;
-        Ok(Decision { changes: rows.catch_up(VersionVector::new()).await?, ..decision })
+        Ok::<_, Error>(Decision { changes: rows.catch_up(VersionVector::new()).await?, ..decision })
     };
     Some(decided.await.map_err(|error| match error {
         Error::Locked(reason) => Refusal::Locked(reason),
@@ -123,7 +134,9 @@ async fn execute(rows: &Rows<'_>, act: &Act, draft: &AuditDraft) -> Result<Decis
         Act::Purge { id, bypasses } => (id, remove(rows, *id, *bypasses, draft).await),
         Act::Lock { id, change, bypasses } => (id, lock(rows, *id, *change, *bypasses, draft).await),
         Act::Collect(names) => return collect(rows, names).await.map(|()| Decision::default()),
-        Act::Withdraw(wanted) => return Ok(Decision { withdrawn: withdraw(rows, wanted, draft).await?, ..Decision::default() }),
+        Act::Withdraw(wanted) => {
+            return Ok(Decision { withdrawn: withdraw(rows, wanted, draft).await?, ..Decision::default() });
+        }
         Act::FindLock => return Ok(Decision { has_lock: has_lock(rows).await?, ..Decision::default() }),
     };
     if let Err(Error::Locked(reason)) = &done {
@@ -135,7 +148,8 @@ async fn execute(rows: &Rows<'_>, act: &Act, draft: &AuditDraft) -> Result<Decis
 
 async fn version(rows: &Rows<'_>, id: Id) -> Result<Option<(Version, Stored)>> {
     let found = rows.get(id).await?;
-    Ok(found.and_then(|stored| if let Row::Version(version) = stored.row.clone() { Some((version, stored)) } else { None }))
+    Ok(found
+        .and_then(|stored| if let Row::Version(version) = stored.row.clone() { Some((version, stored)) } else { None }))
 }
 
 async fn remove(rows: &Rows<'_>, id: Id, bypasses: bool, draft: &AuditDraft) -> Result<()> {
@@ -145,7 +159,8 @@ async fn remove(rows: &Rows<'_>, id: Id, bypasses: bool, draft: &AuditDraft) -> 
         return Err(Error::Locked(reason));
     }
     // The versions that it has replaced go first, or one of them would take its place.
-    let replaced = if wanted.is_null { purge::replaced_by(&rows.versions(&wanted.name).await?, id) } else { Vec::new() };
+    let replaced =
+        if wanted.is_null { purge::replaced_by(&rows.versions(&wanted.name).await?, id) } else { Vec::new() };
     'versions: for id in replaced.into_iter().rev().chain([id]) {
         for _ in 0..ATTEMPTS_MAX {
             let Some((one, stored)) = version(rows, id).await? else { continue 'versions };
@@ -161,8 +176,9 @@ async fn remove(rows: &Rows<'_>, id: Id, bypasses: bool, draft: &AuditDraft) -> 
 async fn lock(rows: &Rows<'_>, id: Id, change: LockChange, bypasses: bool, draft: &AuditDraft) -> Result<()> {
     for _ in 0..ATTEMPTS_MAX {
         let (old, stored) = version(rows, id).await?.ok_or(Error::NoSuchVersion)?;
-        let (lock, is_looser) = change.apply(old.lock, rows.node.world.clock.wall_ms(), bypasses).map_err(Error::Locked)?;
-        let values = |lock| Some(json!({"recording": {"name": old.name, "lock": lock}}).to_string());
+        let (lock, is_looser) =
+            change.apply(old.lock, rows.node.world.clock.wall_ms(), bypasses).map_err(Error::Locked)?;
+        let values = |lock: Lock| Some(json!({"recording": {"name": old.name, "lock": lock}}).to_string());
         let draft = AuditDraft {
             action: if is_looser { audit::Action::RecordingUnlock } else { audit::Action::RecordingLock },
             resource: Some(rows.resource(&id.to_string())),
@@ -170,7 +186,11 @@ async fn lock(rows: &Rows<'_>, id: Id, change: LockChange, bypasses: bool, draft
             ..draft.clone()
         };
         let ops = vec![Row::Version(Version { lock, ..old }).write(rows.table, Some(&stored.row))];
-        if rows.write(Write { guards: vec![stored.guard()], ops, drafts: vec![draft], is_strong: true }).await?.is_some() {
+        if rows
+            .write(Write { guards: vec![stored.guard()], ops, drafts: vec![draft], is_strong: true })
+            .await?
+            .is_some()
+        {
             return Ok(());
         }
     }
@@ -190,13 +210,29 @@ async fn collect(rows: &Rows<'_>, names: &[String]) -> Result<()> {
     Ok(())
 }
 
+/// Reads by key, because no region builds the indexes of a deleted tenant.
 async fn has_lock(rows: &Rows<'_>) -> Result<bool> {
-    let grounds = Grounds { is_tenant_held: false, ..grounds(rows, false).await? };
-    let mut scan = rows.scan(Kind::Version.with_prefix(""));
-    while let Some(stored) = scan.next().await? {
-        if matches!(&stored.row, Row::Version(version) if obstacle(version.lock, grounds).is_some()) {
-            return Ok(true);
-        }
+    // This fence forbids nothing, but this region has the others' earlier uploads once it is raised.
+    let unreached = fence::raise(rows.node, &rows.tenant, Fence::Constraints(rows.table, 0)).await;
+    if let Some(region) = unreached.first() {
+        let region = rows.node.region_name(*region);
+        return Err(Error::unavailable(format!("region {region} may have locked recordings, and cannot be reached")));
     }
-    Ok(false)
+    let (grounds, mut after) = (Grounds { is_tenant_held: false, ..grounds(rows, false).await? }, None);
+    loop {
+        let select = Select::Range { from: String::new(), to: None, after, limit: PAGE_RECORDS_MAX as u32 };
+        let page = rows.query(rows.table, vec![select], VersionVector::new()).await?.pop().unwrap_or_default();
+        for (_, record) in &page.records {
+            let row =
+                Row::of_record(record).map_err(|error| internal("a row of a bucket cannot be decoded", &error))?;
+            if matches!(row, Row::Version(version) if obstacle(version.lock, grounds).is_some()) {
+                return Ok(true);
+            }
+        }
+        after = page.more;
+        if after.is_none() {
+            return Ok(false);
+        }
+        tokio::task::yield_now().await;
+    }
 }

@@ -21,17 +21,30 @@ pub(super) async fn grounds(rows: &Rows<'_>, bypasses: bool) -> Result<Grounds> 
     Ok(Grounds { now_ms, is_tenant_held: rows.node.control().retention.holds.contains_key(&rows.tenant.id), bypasses })
 }
 
+/// Adds a legal hold of the tenant that this node has learned of since, for grounds that serve many removals.
+pub(super) fn renewed(rows: &Rows<'_>, grounds: Grounds) -> Grounds {
+    let is_held = rows.node.control().retention.holds.contains_key(&rows.tenant.id);
+    Grounds { is_tenant_held: grounds.is_tenant_held || is_held, ..grounds }
+}
+
 /// Returns the draft of an entry about one version, with its name among the values that an erasure removes.
 pub(super) fn about(draft: &AuditDraft, rows: &Rows<'_>, version: &Version, reason: &str) -> AuditDraft {
     let values = json!({"recording": {"name": version.name, "reason": reason}}).to_string();
-    AuditDraft { resource: Some(rows.resource(&version.id.to_string())), values: Some((Some(values), None)), ..draft.clone() }
+    AuditDraft {
+        resource: Some(rows.resource(&version.id.to_string())),
+        values: Some((Some(values), None)),
+        ..draft.clone()
+    }
 }
 
 /// Purges a version. Returns `false` if it has changed since it was read, and [`Error::Locked`] if it must stay.
 pub(super) async fn version(rows: &Rows<'_>, stored: &Stored, grounds: Grounds, draft: AuditDraft) -> Result<bool> {
     let Row::Version(version) = &stored.row else { return Ok(false) };
-    if let Some(reason) = obstacle(version.lock, grounds) {
+    if let Some(reason) = obstacle(version.lock, renewed(rows, grounds)) {
         return Err(Error::Locked(reason));
+    }
+    if rows.node.control().is_restricted(rows.tenant.id, rows.table, &stored.row.key()) {
+        return Err(Error::Locked("a data subject has had the version restricted".into()));
     }
     let is_bypassed = obstacle(version.lock, Grounds { bypasses: false, ..grounds }).is_some();
     let bypass = is_bypassed.then(|| AuditDraft { action: audit::Action::RecordingUnlock, ..draft.clone() });
@@ -42,7 +55,8 @@ pub(super) async fn version(rows: &Rows<'_>, stored: &Stored, grounds: Grounds, 
         false => Op::delete(rows.table, stored.row.key()),
     });
     let is_strong = !rows.node.home().machine.has(Defect::PurgedAnywhere);
-    let write = Write { guards: vec![stored.guard()], ops, drafts: bypass.into_iter().chain([draft]).collect(), is_strong };
+    let write =
+        Write { guards: vec![stored.guard()], ops, drafts: bypass.into_iter().chain([draft]).collect(), is_strong };
     let is_done = rows.write(write).await?.is_some();
     if is_done && has_parts {
         // The collector finishes it if this fails.
@@ -55,7 +69,8 @@ pub(super) async fn version(rows: &Rows<'_>, stored: &Stored, grounds: Grounds, 
 pub(crate) async fn abort(rows: &Rows<'_>, stored: &Stored, draft: AuditDraft) -> Result<bool> {
     let Row::Upload(upload) = &stored.row else { return Ok(false) };
     let ops = vec![Row::Discarded(upload.id).write(rows.table, Some(&stored.row))];
-    let is_done = rows.write(Write { guards: vec![stored.guard()], ops, drafts: vec![draft], is_strong: false }).await?.is_some();
+    let is_done =
+        rows.write(Write { guards: vec![stored.guard()], ops, drafts: vec![draft], is_strong: false }).await?.is_some();
     if is_done {
         // The collector finishes it if this fails.
         let _ = finish(rows, upload.id).await;
@@ -92,8 +107,10 @@ pub(super) async fn outdated(rows: &Rows<'_>, versions: &[Stored], grounds: Grou
     let (mut is_any_left, mut is_null_left) = (false, false);
     for (at, reason) in reasons(versions, expired_ms).into_iter().enumerate().rev() {
         let Row::Version(one) = &versions[at].row else { continue };
+        // A marker that is replaced hides nothing: the version that has replaced it does.
         let hides_another = one.content().is_none() && is_any_left || one.is_null && is_null_left;
-        let is_purged = match reason.filter(|reason| *reason == REPLACED || !hides_another) {
+        let reason = reason.filter(|reason| *reason == REPLACED || !hides_another);
+        let is_purged = match reason {
             Some(reason) => match version(rows, &versions[at], grounds, about(&draft, rows, one, reason)).await {
                 Err(Error::Locked(_)) => false,
                 done => done?,

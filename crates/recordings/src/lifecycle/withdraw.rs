@@ -2,77 +2,150 @@
 //! region without asking again, which is safe because a hidden version can get no lock.
 
 use super::lock::{Grounds, obstacle};
-use super::purge::{about, grounds, parts_of, replaced_by};
+use super::purge::{about, grounds, parts_of, renewed, replaced_by};
 use crate::error::Result;
 use crate::row::{Kind, Row, Version};
 use crate::rows::{ATTEMPTS_MAX, Rows, Write, contended};
 use blobs::Id;
 use machine::draft::AuditDraft;
 use std::collections::BTreeSet;
+use std::time::Duration;
 use store::retention::{Wanted, Withdrawn};
+use tokio::time::Instant;
 
 /// The number of rows after which an erasure takes no further version. The control plane keeps their keys for ever.
 pub(super) const KEYS_MAX: usize = 5_000;
-/// The highest number of retained versions that are listed.
+/// The time after which it takes no further version either, so that its request gets a response.
+const TIME_MAX: Duration = Duration::from_secs(8);
+/// The highest number of retained versions that are listed and audited. Further ones are only counted.
 const RETAINED_MAX: usize = 1_000;
 
-pub(super) async fn withdraw(rows: &Rows<'_>, wanted: &Wanted, draft: &AuditDraft) -> Result<Withdrawn> {
-    let (grounds, mut done, mut seen) = (grounds(rows, false).await?, Withdrawn::default(), BTreeSet::new());
-    let names = wanted.names.iter().map(|name| Kind::Version.named(name));
-    let spans: Vec<_> = names.chain(wanted.subjects.iter().map(|subject| Kind::Subject.named(subject))).collect();
+/// Returns the ids of the wanted versions, the oldest of each name first, without delete markers. Those that are wanted
+/// by their id need not exist.
+pub(crate) async fn matching(rows: &Rows<'_>, wanted: &Wanted) -> Result<Vec<Id>> {
+    let mut spans = Vec::new();
+    for (kind, names) in [(Kind::Version, &wanted.names), (Kind::Subject, &wanted.subjects)] {
+        // A zero byte ends a name in a sort key, and no stored name has one.
+        spans.extend(names.iter().filter(|name| !name.contains('\0')).map(|name| kind.named(name)));
+    }
+    let mut ids: Vec<Id> = wanted.versions.iter().filter_map(|id| Id::parse(id)).collect();
     for span in spans {
-        // Oldest first, so that no replaced version shows while the others go.
         for stored in rows.scan(span).all().await?.into_iter().rev() {
-            let (Row::Version(Version { id, .. }) | Row::Subject { version: id, .. }) = stored.row else { continue };
-            if done.keys.len() >= KEYS_MAX {
-                return Ok(Withdrawn { has_more: true, ..done });
-            }
-            if seen.insert(id) {
-                hide(rows, (id, false), grounds, draft, &mut done).await?;
+            match stored.row {
+                Row::Version(version) if version.content().is_some() => ids.push(version.id),
+                Row::Subject { version, .. } => ids.push(version),
+                _ => {}
             }
         }
     }
-    Ok(done)
+    let mut seen = BTreeSet::new();
+    ids.retain(|id| seen.insert(*id));
+    Ok(ids)
 }
 
-/// `is_checked` says that the versions which this one has replaced are hidden already.
-async fn hide(rows: &Rows<'_>, (id, is_checked): (Id, bool), grounds: Grounds, draft_of_all: &AuditDraft, done: &mut Withdrawn) -> Result<()> {
-    for _ in 0..ATTEMPTS_MAX {
-        let Some(stored) = rows.get(id).await? else { return Ok(()) };
-        let version = match &stored.row {
-            Row::Erasing(version, _) => version,
-            Row::Version(version) => {
-                let draft = AuditDraft { action: audit::Action::RecordingPurge, ..about(draft_of_all, rows, version, "erased") };
-                if let Some(reason) = obstacle(version.lock, grounds) {
-                    rows.node.record(rows.tenant.id, AuditDraft { refused: Some(reason.clone()), ..draft }).await?;
-                    done.retained.extend((done.retained.len() < RETAINED_MAX).then(|| (id.to_string(), reason)));
-                    return Ok(());
+pub(super) async fn withdraw(rows: &Rows<'_>, wanted: &Wanted, draft: &AuditDraft) -> Result<Withdrawn> {
+    let (until, mut ids) = (Instant::now() + TIME_MAX, matching(rows, wanted).await?);
+    // An earlier attempt may have hidden versions, which are then no longer sorted by their names.
+    for stored in rows.scan(Kind::Leaving.named("")).all().await? {
+        if let Row::Erasing(version, _) = stored.row
+            && wanted.names.contains(&version.name)
+        {
+            ids.push(version.id);
+        }
+    }
+    let grounds = grounds(rows, false).await?;
+    let mut work = Withdrawal { rows, draft, grounds, decided: BTreeSet::new(), done: Withdrawn::default() };
+    for id in ids {
+        if work.done.keys.len() >= KEYS_MAX || !work.done.keys.is_empty() && Instant::now() >= until {
+            return Ok(Withdrawn { has_more: true, ..work.done });
+        }
+        work.take(id).await?;
+    }
+    for name in &wanted.names {
+        if !name.contains('\0') {
+            work.hide_markers(name).await?;
+        }
+    }
+    Ok(work.done)
+}
+
+struct Withdrawal<'a> {
+    rows: &'a Rows<'a>,
+    draft: &'a AuditDraft,
+    grounds: Grounds,
+    /// The versions that are hidden, retained or gone.
+    decided: BTreeSet<Id>,
+    done: Withdrawn,
+}
+
+impl Withdrawal<'_> {
+    /// Hides a version, with the rows that would show its name or an earlier content afterwards.
+    async fn take(&mut self, id: Id) -> Result<()> {
+        let found = self.rows.get(id).await?.map(|stored| stored.row);
+        let Some(Row::Version(version) | Row::Erasing(version, _)) = found else { return Ok(()) };
+        if version.is_null {
+            let replaced = replaced_by(&self.rows.versions(&version.name).await?, id);
+            for older in replaced.into_iter().rev() {
+                self.hide(older).await?;
+            }
+        }
+        self.hide(id).await?;
+        self.hide_markers(&version.name).await
+    }
+
+    /// Hides the delete markers of a name that hide no version. The others keep retained versions out of sight.
+    async fn hide_markers(&mut self, name: &str) -> Result<()> {
+        let versions = self.rows.versions(name).await?;
+        for stored in versions.into_iter().rev() {
+            match stored.row {
+                Row::Version(marker) if marker.content().is_none() => self.hide(marker.id).await?,
+                _ => break,
+            }
+        }
+        Ok(())
+    }
+
+    async fn hide(&mut self, id: Id) -> Result<()> {
+        if !self.decided.insert(id) {
+            return Ok(());
+        }
+        let rows = self.rows;
+        for _ in 0..ATTEMPTS_MAX {
+            let Some(stored) = rows.get(id).await? else { return Ok(()) };
+            let (Row::Version(version) | Row::Erasing(version, _)) = &stored.row else { return Ok(()) };
+            if matches!(stored.row, Row::Version(_)) {
+                let draft = about(self.draft, rows, version, "erased");
+                if let Some(reason) = obstacle(version.lock, renewed(rows, self.grounds)) {
+                    return self.retain(id, reason, draft).await;
                 }
-                if version.is_null && !is_checked {
-                    // The versions that it has replaced go too, or one of them would take its place.
-                    let all = rows.versions(&version.name).await?;
-                    for older in replaced_by(&all, id).into_iter().rev() {
-                        Box::pin(hide(rows, (older, true), grounds, draft_of_all, done)).await?;
-                    }
-                }
-                let ops = vec![Row::Erasing(version.clone(), grounds.now_ms).write(rows.table, Some(&stored.row))];
-                if rows.write(Write { guards: vec![stored.guard()], ops, drafts: vec![draft], is_strong: true }).await?.is_none() {
+                let ops = vec![Row::Erasing(version.clone(), self.grounds.now_ms).write(rows.table, Some(&stored.row))];
+                let write = Write { guards: vec![stored.guard()], ops, drafts: vec![draft], is_strong: true };
+                if rows.write(write).await?.is_none() {
                     continue;
                 }
-                version
             }
-            _ => return Ok(()),
-        };
-        done.versions += u64::from(!done.keys.contains(&id.to_string()));
-        done.keys.extend(keys_of(rows, version).await?);
-        return Ok(());
+            let keys = keys_of(rows, version).await?;
+            self.done.keys.extend(keys);
+            self.done.versions += u64::from(version.content().is_some());
+            return Ok(());
+        }
+        Err(contended())
     }
-    Err(contended())
+
+    async fn retain(&mut self, id: Id, reason: String, draft: AuditDraft) -> Result<()> {
+        self.done.retained_count += 1;
+        if self.done.retained.len() < RETAINED_MAX {
+            self.rows.node.record(self.rows.tenant.id, AuditDraft { refused: Some(reason.clone()), ..draft }).await?;
+            self.done.retained.push((id.to_string(), reason));
+        }
+        Ok(())
+    }
 }
 
 /// Returns the keys of all rows of a version.
 pub(super) async fn keys_of(rows: &Rows<'_>, version: &Version) -> Result<Vec<String>> {
     let parts = if version.parts().is_empty() { Vec::new() } else { parts_of(rows, version.id).await? };
-    let ids = parts.iter().map(|part| part.id).chain([version.id]).map(|id| id.to_string());
-    Ok(ids.chain(version.subject_rows().iter().map(Row::key)).collect())
+    let mut keys: Vec<String> = parts.iter().map(|part| part.id).chain([version.id]).map(|id| id.to_string()).collect();
+    keys.extend(version.subject_rows().iter().map(Row::key));
+    Ok(keys)
 }

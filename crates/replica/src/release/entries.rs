@@ -100,7 +100,8 @@ impl EntryRights {
         }
         let place = event.resource.as_deref().and_then(Place::of);
         let has_key = place.as_ref().is_some_and(|place| place.key.is_some());
-        let is_of_records = has_key || event.action.as_str().starts_with("record.");
+        let action = event.action.as_str();
+        let is_of_records = has_key || action.starts_with("record.") || action.starts_with("recording.");
         let names = match self.covered(&self.of_entries, place.as_ref(), event.time_ms) {
             Fields::None if is_of_records || place.is_some() => return None,
             Fields::Named(names) if is_of_records => {

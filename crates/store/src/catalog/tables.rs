@@ -215,7 +215,7 @@ impl Catalog {
             }
         }
         let table = |name: &String| {
-            let found = owner.table(name).map(|table| table.id);
+            let found = owner.table_or_bucket(name).map(|table| table.id);
             found.ok_or_else(|| ("references", format!("there is no table '{name}'")))
         };
         let rule = FieldRule {
@@ -253,7 +253,8 @@ impl Catalog {
         self.alter_table(who, (tenant, table), changes).await
     }
 
-    /// Lists the tables of a tenant, by name. They have only the fields that the session may see.
+    /// Lists the tables of a tenant, by name, with only the fields that the session may see. Buckets are listed only
+    /// once they are dropped.
     pub async fn tables(&self, who: &Who, tenant: &str) -> ApiResult<TableList> {
         let owner = self.node.own_tenant(who, tenant).await?;
         let capability = self.node.capability(&who.session);
@@ -263,7 +264,8 @@ impl Catalog {
                 .ok()
                 .map(|mask| self.visible_view(&capability, &owner, &mask.table(table)))
         };
-        let mut tables: Vec<TableView> = owner.tables.iter().filter_map(readable).collect::<ApiResult<_>>()?;
+        let mut tables: Vec<TableView> =
+            owner.tables.iter().filter(|table| !table.is_bucket()).filter_map(readable).collect::<ApiResult<_>>()?;
         tables.sort_by(|one, other| one.name.cmp(&other.name));
         self.node.viewed(who, &format!("tenants/{tenant}/tables")).await?;
         let may_restore = capability.permits(Action::TableManage, owner.id).is_ok();
@@ -271,7 +273,11 @@ impl Catalog {
         let now_ms = self.node.world.clock.wall_ms();
         let is_restorable = |table| may_restore && control.is_restorable(Discarded::Table(owner.id, table), now_ms);
         let dropped = control.dropped_tables(owner.id).filter(|(table, _)| is_restorable(table.id));
-        let dropped = dropped.map(|(table, dropped_ms)| DroppedTable { name: table.name.clone(), dropped_ms });
+        let dropped = dropped.map(|(table, dropped_ms)| DroppedTable {
+            name: table.name.clone(),
+            dropped_ms,
+            bucket: table.is_bucket(),
+        });
         let copies = control.copies(owner.id).filter(|_| may_restore);
         let copying =
             copies.map(|(copy, from)| self.copy_view(&capability, &owner, copy, from)).collect::<ApiResult<_>>()?;
@@ -289,7 +295,7 @@ impl Catalog {
         let mut view = self.table_view(owner.id, table)?;
         let is_hidden = |table: TableId| capability.allows(Action::TableRead, table).is_err();
         for field in &mut view.fields {
-            field.references.take_if(|name| owner.table(name).is_none_or(|table| is_hidden(table.id)));
+            field.references.take_if(|name| owner.table_or_bucket(name).is_none_or(|table| is_hidden(table.id)));
         }
         for source in [&mut view.copied_from, &mut view.restored_from] {
             source.take_if(|source| is_hidden(TableId::new(source.table)));

@@ -66,6 +66,8 @@ impl Records {
             Some(Change::Patch(patch)) => parser.parse_patch(patch),
         };
         let Parser { mut violations, mut references, .. } = parser;
+        // A call ends before its recording is uploaded.
+        references.retain(|reference| !self.node.control().is_bucket(target.tenant.id, reference.table));
         let capability = self.node.capability(session);
         for reference in &mut references {
             match capability.allows(Action::RecordRead, reference.table) {

@@ -1,19 +1,32 @@
 //! The interface to the topic of recordings. Their locks can forbid an erasure or a destruction, so it decides first.
 
 use api::ApiResult;
+use machine::control::Control;
+use machine::control::destroy::Discarded;
 use machine::draft::AuditDraft;
-use model::{RegionId, TableId, Tenant};
+use model::{RegionId, Table, TableId, Tenant};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The recordings that an erasure is about.
+/// The recordings that an erasure or a search is about.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wanted {
     /// Names of objects, with all their versions.
     pub names: BTreeSet<String>,
     /// People, as the metadata `subject` names them.
     pub subjects: BTreeSet<String>,
+    /// The ids of single versions.
+    pub versions: BTreeSet<String>,
+}
+
+/// A version that a search has found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Located {
+    pub id: String,
+    pub name: String,
+    pub size: u64,
+    pub created_ms: u64,
 }
 
 /// The versions that no request sees any more, and those that stay.
@@ -21,9 +34,11 @@ pub struct Wanted {
 pub struct Withdrawn {
     /// The keys of the rows that the erasure has to delete.
     pub keys: BTreeSet<String>,
-    /// The number of versions among them.
+    /// The number of versions among them, without delete markers.
     pub versions: u64,
-    /// The ids of the versions that a lock keeps, each with the reason.
+    /// The number of versions that a lock keeps.
+    pub retained_count: u64,
+    /// The ids of the first of them, each with the reason.
     pub retained: Vec<(String, String)>,
     /// Whether more versions match than one erasure takes.
     pub has_more: bool,
@@ -34,8 +49,49 @@ pub struct Withdrawn {
 #[async_trait::async_trait]
 pub trait Buckets: Send + Sync {
     /// Has the tenant's home region hide the wanted versions that no lock keeps. It is safe to repeat.
-    async fn withdraw(&self, tenant: &Arc<Tenant>, bucket: TableId, wanted: Wanted, draft: AuditDraft) -> ApiResult<Withdrawn>;
+    async fn withdraw(
+        &self,
+        tenant: &Arc<Tenant>,
+        bucket: TableId,
+        wanted: Wanted,
+        draft: AuditDraft,
+    ) -> ApiResult<Withdrawn>;
 
     /// Asks the tenant's home region whether a version of a bucket is under a retention or a legal hold of its own.
+    /// It fails while one of the tenant's regions does not respond.
     async fn is_locked(&self, tenant: &Arc<Tenant>, bucket: TableId) -> ApiResult<bool>;
+
+    /// Returns the wanted versions that this region has, at most `limit`. It neither checks rights nor audits.
+    async fn locate(
+        &self,
+        tenant: &Arc<Tenant>,
+        bucket: TableId,
+        wanted: &Wanted,
+        limit: usize,
+    ) -> ApiResult<Vec<Located>>;
+}
+
+/// Returns the buckets of a tenant that may have versions: dropped ones too, until they are destroyed.
+pub(super) fn of_tenant<'a>(control: &'a Control, tenant: &Tenant) -> Vec<&'a Table> {
+    let is_kept = |table: &&Table| table.is_bucket() && !control.is_destroyed(Discarded::Table(tenant.id, table.id));
+    control.all_tables(tenant.id).filter(is_kept).collect()
+}
+
+/// Returns the name of a bucket whose locks forbid the destruction of a tenant or a table.
+pub(super) async fn find_locked(
+    buckets: &dyn Buckets,
+    control: &Control,
+    data: Discarded,
+) -> ApiResult<Option<String>> {
+    // A tenant whose regions were all forgotten has no rows.
+    let owner = control.tenants.get(&data.tenant()).filter(|owner| !owner.allowed_regions.is_empty());
+    let Some(owner) = owner else { return Ok(None) };
+    for bucket in of_tenant(control, owner) {
+        let is_meant = [Discarded::Tenant(owner.id), Discarded::Table(owner.id, bucket.id)].contains(&data);
+        let settings = control.details(owner.id, bucket.id).and_then(|details| details.bucket);
+        if is_meant && settings.is_some_and(|one| one.has_lock) && buckets.is_locked(owner, bucket.id).await? {
+            return Ok(Some(bucket.name.clone()));
+        }
+    }
+    Ok(None)
 }

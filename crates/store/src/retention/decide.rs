@@ -1,18 +1,46 @@
 //! Marks deleted tenants and dropped tables as destroyed in the control plane, after their grace period.
 
 use super::round::RetentionError;
+use super::{Retention, buckets};
 use machine::Defect;
 use machine::control::ControlCommand;
 use machine::control::destroy::Discarded;
 use machine::draft::AuditDraft;
+use model::duration::{HOUR_MS, MINUTE_MS};
 use replica::Node;
+use std::collections::BTreeMap;
 
-pub(super) async fn destroy(node: &Node, now_ms: u64) -> Result<(), RetentionError> {
-    let control = node.control();
+/// The pause before locked recordings are looked for again. That reads all rows of a bucket.
+const LOCKED_PAUSE_MS: u64 = HOUR_MS;
+/// The pause after a search that has failed.
+const FAILED_PAUSE_MS: u64 = MINUTE_MS;
+
+/// The data that waits for its recordings' locks, each with the time of the next search, in Unix milliseconds.
+pub(super) type Postponed = BTreeMap<Discarded, u64>;
+
+pub(super) async fn destroy(topic: &Retention, postponed: &mut Postponed, now_ms: u64) -> Result<(), RetentionError> {
+    let (node, control) = (&*topic.node, topic.node.control());
+    postponed.retain(|_, until_ms| *until_ms > now_ms);
     // Due: past the grace period, not under a legal hold, not being copied, and not marked yet.
     let due: Vec<Discarded> = control.discarded().filter(|data| control.is_due(*data, now_ms)).collect();
     for data in due {
+        if postponed.contains_key(&data) {
+            continue;
+        }
         let name = node.tenant_name(data.tenant()).unwrap_or_default();
+        match buckets::find_locked(&*topic.buckets, &control, data).await {
+            Ok(None) => {}
+            Ok(Some(bucket)) => {
+                tracing::info!(tenant = name, bucket, "a destruction waits for the lock of a recording");
+                postponed.insert(data, now_ms + LOCKED_PAUSE_MS);
+                continue;
+            }
+            Err(error) => {
+                tracing::warn!(tenant = name, %error, "the locks of recordings could not be checked; retrying");
+                postponed.insert(data, now_ms + FAILED_PAUSE_MS);
+                continue;
+            }
+        }
         let is_table = |id| data == Discarded::Table(data.tenant(), id);
         let table = control.dropped_tables(data.tenant()).find(|(table, _)| is_table(table.id));
         let table = table.map(|(table, _)| format!("/tables/{}", table.name)).unwrap_or_default();

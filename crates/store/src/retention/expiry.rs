@@ -44,7 +44,9 @@ impl<'a> Expiry<'a> {
         if is_destroyed(self.node, Discarded::Table(tenant, table)) {
             return Some(END_OF_TIME);
         }
-        Some(Hlc::new(self.now_ms.saturating_sub(*control.retention.tables.get(&(tenant, table))?), 0))
+        // Recordings have locks, so their own collector applies the period of a bucket.
+        let period_ms = control.retention.tables.get(&(tenant, table)).filter(|_| !control.is_bucket(tenant, table))?;
+        Some(Hlc::new(self.now_ms.saturating_sub(*period_ms), 0))
     }
 
     /// Deletes the records in `keys` that have expired, unless a region does not confirm the fence.

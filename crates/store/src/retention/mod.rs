@@ -1,5 +1,6 @@
 //! Retention periods, legal holds, the purging of expired data, and erasure. Start at [`task`] and [`erasure`].
 
+mod buckets;
 mod changes;
 mod decide;
 mod entries;
@@ -16,6 +17,8 @@ mod settled;
 pub mod task;
 mod versions;
 
+pub use buckets::{Buckets, Located, Wanted, Withdrawn};
+
 use model::Origin;
 use replica::Node;
 use std::io;
@@ -27,11 +30,17 @@ pub struct Retention {
     consumers: Arc<dyn Consumers>,
     /// The time for which the region's backups keep data, if it has any.
     backups_kept_ms: Option<u64>,
+    buckets: Arc<dyn Buckets>,
 }
 
 impl Retention {
-    pub fn new(node: Arc<Node>, consumers: Arc<dyn Consumers>, backups_kept_ms: Option<u64>) -> Self {
-        Self { node, consumers, backups_kept_ms }
+    pub fn new(
+        node: Arc<Node>,
+        consumers: Arc<dyn Consumers>,
+        backups_kept_ms: Option<u64>,
+        buckets: Arc<dyn Buckets>,
+    ) -> Self {
+        Self { node, consumers, backups_kept_ms, buckets }
     }
 }
 

@@ -28,7 +28,7 @@ pub fn router() -> OpenApiRouter<Arc<Retention>> {
 /// Delete a tenant
 ///
 /// Its users cannot log in any more, and nobody sees its data. It can be restored until `begins_ms`; then everything is
-/// erased. Its name is never given to another tenant.
+/// erased. Its name is never given to another tenant. A legal hold or a locked recording refuses it.
 #[utoipa::path(delete, path = "/v1/tenants/{tenant}", tag = "tenants", params(TenantDoc),
     responses((status = 202, body = ErasureView)))]
 async fn delete_tenant(
@@ -56,6 +56,8 @@ async fn restore_tenant(
 ///
 /// Deletes the records in all regions, with their earlier versions and their old and new values in the audit log. This
 /// cannot be undone. The entries of the audit log stay, with the keys of the records.
+///
+/// Recordings are erased likewise, unless a lock keeps them: `recordings` in the response has the result.
 #[utoipa::path(post, path = "/v1/tenants/{tenant}/erasures", tag = "tenants", params(TenantDoc),
     request_body = NewErasure, responses((status = 202, body = ErasureView)))]
 async fn erase(

@@ -96,7 +96,8 @@ impl Retention {
         }
         for (index, TableView { tenant, table, days, seconds }) in request.tables.into_iter().enumerate() {
             let owner = control.tenant(&tenant).filter(|owner| owner.id != TenantId::PLATFORM);
-            let found: Option<(TenantId, &Table)> = owner.and_then(|owner| Some((owner.id, owner.table(&table)?)));
+            let found: Option<(TenantId, &Table)> =
+                owner.and_then(|owner| Some((owner.id, owner.table_or_bucket(&table)?)));
             let least_ms = self.least_ms(Kept::DroppedTables);
             let ms =
                 seconds.map(|seconds| seconds.saturating_mul(1_000)).or(days.map(|days| days.saturating_mul(DAY_MS)));

@@ -33,6 +33,7 @@ const ROUNDS: u32 = 8;
 pub async fn run(topic: Arc<Retention>) {
     let (node, consumers) = (&*topic.node, &*topic.consumers);
     let mut sweeps: BTreeMap<GroupId, Sweep> = BTreeMap::new();
+    let mut postponed = decide::Postponed::new();
     let mut changes = node.control.machine.changes();
     loop {
         let ended = Instant::now();
@@ -48,7 +49,7 @@ pub async fn run(topic: Arc<Retention>) {
         let leads = node.control.group.is_leader() || node.data.values().any(|data| data.group.is_leader());
         let now_ms = if leads { confirmed_now(node).await } else { None };
         if let Some(now_ms) = now_ms.filter(|_| node.control.group.is_leader())
-            && let Err(error) = round_of_control(node, now_ms).await
+            && let Err(error) = round_of_control(&topic, &mut postponed, now_ms).await
         {
             tracing::warn!(%error, "expired data of the control plane could not be purged; retrying");
         }
@@ -76,9 +77,14 @@ async fn confirmed_now(node: &Node) -> Option<u64> {
     }
 }
 
-async fn round_of_control(node: &Node, now_ms: u64) -> Result<(), RetentionError> {
+async fn round_of_control(
+    topic: &Retention,
+    postponed: &mut decide::Postponed,
+    now_ms: u64,
+) -> Result<(), RetentionError> {
+    let node = &*topic.node;
     if node.control().edition >= since::DECIDED_DESTRUCTION {
-        decide::destroy(node, now_ms).await?;
+        decide::destroy(topic, postponed, now_ms).await?;
     }
     entries::purge_of_control(node, now_ms).await
 }

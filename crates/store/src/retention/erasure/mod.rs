@@ -2,6 +2,8 @@
 
 mod departed;
 mod former;
+mod parse;
+mod recordings;
 mod records;
 mod requests;
 pub mod task;

@@ -1,11 +1,12 @@
 //! Handlers for deleting and restoring tenants, and for erasing records. [`super::task`] does the erasing.
 
+use super::parse::{Parsed, parse};
 use super::task::fence_of;
 use crate::catalog::tenants::tenant_view;
 use crate::replication::fence;
-use crate::retention::Retention;
+use crate::retention::{Retention, buckets};
 use api::ApiResult;
-use api::problem::{Problem, Violation};
+use api::problem::Problem;
 use api::types::{ErasedRegion, ErasedTable, ErasureList, ErasureView, NewErasure, TenantView, Who};
 use identity::Action;
 use machine::Defect;
@@ -15,14 +16,11 @@ use machine::control::rotation::Rotation;
 use machine::control::{Control, ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::topology::{FormerNode, KeyDestruction};
-use model::{NodeId, RegionId, Table, TableId, Tenant, TenantId, limit};
+use model::{NodeId, RegionId, Table, TableId, TenantId};
 use replica::audit_log::record::described;
 use replica::problems::failed_in_control;
 use replica::raft::batch::ProposeFailed;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The highest number of records of one erasure.
-const RECORDS_MAX: usize = 1_000;
 
 impl Retention {
     /// Deletes a tenant: nobody sees it any more, and later its data is erased.
@@ -34,7 +32,12 @@ impl Retention {
             self.node.control().tenant(name).filter(|tenant| tenant.id != TenantId::PLATFORM).map(|tenant| tenant.id);
         let tenant = found.ok_or(Problem::not_found("tenant"))?;
         let draft = self.node.draft(who, audit::Action::TenantDelete);
-        self.begin_erasure(ErasureChange::Tenant(tenant), AuditDraft { resource: Some(resource), ..draft }).await
+        let (draft, control) = (AuditDraft { resource: Some(resource), ..draft }, self.node.control());
+        if let Some(bucket) = buckets::find_locked(&*self.buckets, &control, Discarded::Tenant(tenant)).await? {
+            let reason = format!("the bucket {bucket} has a recording under a retention or a legal hold");
+            return Err(self.refuse(draft, reason).await);
+        }
+        self.begin_erasure(ErasureChange::Tenant(tenant), draft).await
     }
 
     /// Restores a deleted tenant during its grace period.
@@ -58,15 +61,35 @@ impl Retention {
         let resource = format!("tenants/{name}/erasures");
         self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
         self.node.require_upgraded()?;
-        let records = parse_records(&owner, request)?;
+        let Parsed { mut records, recordings } = parse(&self.node.control(), &owner, request)?;
         // The entry has only counts: the audit log would keep the keys longer than anything else.
         let count = |(table, keys): (&TableId, &BTreeSet<String>)| {
             let table = owner.tables.iter().find(|known| known.id == *table);
             (table.map(|table| table.name.clone()).unwrap_or_default(), keys.len())
         };
-        let values = serde_json::json!(records.iter().map(count).collect::<BTreeMap<_, _>>());
-        let draft = described(self.node.draft(who, audit::Action::RecordErase), resource, &values);
-        self.begin_erasure(ErasureChange::Records(owner.id, records), draft).await
+        let mut values = serde_json::json!(records.iter().map(count).collect::<BTreeMap<_, _>>());
+        let draft = self.node.draft(who, audit::Action::RecordErase);
+        let Some(wanted) = recordings else {
+            let draft = described(draft, resource, &values);
+            return self.begin_erasure(ErasureChange::Records(owner.id, records), draft).await;
+        };
+        // The control plane would refuse too, but only after the recordings were hidden.
+        let hold = self.node.control().retention.holds.get(&owner.id).cloned();
+        if let Some(reason) = hold {
+            let draft = described(draft, resource, &values);
+            return Err(self.refuse(draft, format!("the tenant is under a legal hold ({reason})")).await);
+        }
+        let found = self.withdraw(who, &owner, wanted, &mut records).await?;
+        values["recordings.erased"] = found.versions.into();
+        values["recordings.retained"] = found.retained_count.into();
+        let draft = described(draft, resource, &values);
+        self.begin_erasure(ErasureChange::Recordings(owner.id, records, found), draft).await
+    }
+
+    /// Audits a refusal where the control plane audits its own, and returns the problem to respond with.
+    async fn refuse(&self, draft: AuditDraft, reason: String) -> Problem {
+        let command = ControlCommand::Audit(AuditDraft { refused: Some(reason.clone()), ..draft });
+        self.node.propose_control(&command).await.map_or_else(failed_in_control, |_| Problem::conflict(reason))
     }
 
     /// Lists the erasures that the session may see, newest first.
@@ -141,11 +164,13 @@ impl Retention {
             tables.push(ErasedTable { name: table.name.clone(), ids, copies: copies(&control, erasure, table.id) });
         }
         let until = erasure.regions.values().filter_map(|erased| erased.backups_until_ms).max();
+        let of_tables = records.iter().filter(|(table, _)| !control.is_bucket(erasure.tenant, **table));
         ErasureView {
             id,
             tenant: owner.map(|owner| owner.name.clone()).unwrap_or_default(),
             whole: erasure.subject == Subject::Tenant,
-            records: records.values().map(|keys| keys.len() as u64).sum(),
+            records: of_tables.map(|(_, keys)| keys.len() as u64).sum(),
+            recordings: self.recordings_view(&control, erasure, with_keys),
             keys,
             tables,
             requested_ms: erasure.at_ms,
@@ -158,27 +183,6 @@ impl Retention {
             pending_regions: Vec::new(),
         }
     }
-}
-
-/// Converts names of tables to ids, and validates the keys. The error lists all violations.
-fn parse_records(owner: &Tenant, request: NewErasure) -> ApiResult<BTreeMap<TableId, BTreeSet<String>>> {
-    let (mut records, mut violations) = (BTreeMap::new(), Vec::new());
-    let mut reject = |at: String, message: String| violations.push(Violation { at, message });
-    for (name, keys) in request.records {
-        let at = format!("records.{name}");
-        for (index, _) in keys.iter().enumerate().filter(|(_, key)| !(1..=limit::KEY_BYTES_MAX).contains(&key.len())) {
-            reject(format!("{at}[{index}]"), format!("a key has 1 to {} bytes", limit::KEY_BYTES_MAX));
-        }
-        match owner.table(&name) {
-            Some(table) => drop(records.insert(table.id, keys.into_iter().collect::<BTreeSet<_>>())),
-            None => reject(at, "no such table".into()),
-        }
-    }
-    let count: usize = records.values().map(BTreeSet::len).sum();
-    if !(1..=RECORDS_MAX).contains(&count) && violations.is_empty() {
-        violations.push(Violation { at: "records".into(), message: format!("1 to {RECORDS_MAX} records at once") });
-    }
-    if violations.is_empty() { Ok(records) } else { Err(Problem::Invalid { violations }) }
 }
 
 /// Returns the names of tables that are related to `table` by a copy or restore, and may still have the erased records.

@@ -80,7 +80,7 @@ impl Matcher {
         }
         let values = detail()?.unwrap_or_default();
         let values = String::from_utf8_lossy(&values);
-        Ok(listed.any(|(_, key)| values.contains(key)))
+        Ok(values.contains('@') && listed.any(|(_, key)| values.contains(key)))
     }
 }
 

@@ -1,0 +1,84 @@
+//! Validates a request to erase, and divides it into the keys of records and the recordings to look for.
+
+use crate::retention::{Wanted, buckets};
+use api::ApiResult;
+use api::problem::{Problem, Violation};
+use api::types::NewErasure;
+use machine::control::Control;
+use model::{TableId, Tenant, limit};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The highest number of keys, names, ids and subjects of one erasure.
+const RECORDS_MAX: usize = 1_000;
+/// The size limit of the name of a recording, and here of an id or a subject, in bytes.
+const NAME_BYTES_MAX: usize = 1_024;
+
+pub(super) struct Parsed {
+    pub(super) records: BTreeMap<TableId, BTreeSet<String>>,
+    /// The search in each bucket; `None` if the request is not about recordings.
+    pub(super) recordings: Option<BTreeMap<TableId, Wanted>>,
+}
+
+#[derive(Default)]
+struct Parser {
+    violations: Vec<Violation>,
+    count: usize,
+}
+
+impl Parser {
+    fn reject(&mut self, at: String, message: String) {
+        self.violations.push(Violation { at, message });
+    }
+
+    /// Counts and returns the different items of a list. `what` names one in an error.
+    fn items(&mut self, at: &str, items: Vec<String>, what: &str, bytes_max: usize) -> BTreeSet<String> {
+        for (index, _) in items.iter().enumerate().filter(|(_, item)| !(1..=bytes_max).contains(&item.len())) {
+            self.reject(format!("{at}[{index}]"), format!("{what} has 1 to {bytes_max} bytes"));
+        }
+        let items = BTreeSet::from_iter(items);
+        self.count += items.len();
+        items
+    }
+}
+
+/// Converts names of tables and buckets to ids. The error lists all violations.
+pub(super) fn parse(control: &Control, owner: &Tenant, request: NewErasure) -> ApiResult<Parsed> {
+    let (mut parser, mut records, mut wanted) =
+        (Parser::default(), BTreeMap::new(), BTreeMap::<TableId, Wanted>::new());
+    for (name, keys) in request.records {
+        let at = format!("records.{name}");
+        if let Some(bucket) = owner.bucket(&name) {
+            wanted.entry(bucket.id).or_default().names = parser.items(&at, keys, "a name", NAME_BYTES_MAX);
+            continue;
+        }
+        let keys = parser.items(&at, keys, "a key", limit::KEY_BYTES_MAX);
+        match owner.table(&name) {
+            Some(table) => drop(records.insert(table.id, keys)),
+            None => parser.reject(at, "no such table".into()),
+        }
+    }
+    for (name, ids) in request.versions {
+        let at = format!("versions.{name}");
+        if ids.iter().any(|id| id.len() != 32 || !id.bytes().all(|byte| byte.is_ascii_hexdigit())) {
+            parser.reject(at.clone(), "the id of a version has 32 hexadecimal digits".into());
+        }
+        let ids = parser.items(&at, ids, "an id", NAME_BYTES_MAX);
+        match owner.bucket(&name) {
+            Some(bucket) => wanted.entry(bucket.id).or_default().versions = ids,
+            None => parser.reject(at, "no such bucket".into()),
+        }
+    }
+    let subjects = parser.items("subjects", request.subjects, "a subject", NAME_BYTES_MAX);
+    if !(1..=RECORDS_MAX).contains(&parser.count) && parser.violations.is_empty() {
+        parser.reject("records".into(), format!("1 to {RECORDS_MAX} records at once"));
+    }
+    if !parser.violations.is_empty() {
+        return Err(Problem::Invalid { violations: parser.violations });
+    }
+    if !subjects.is_empty() {
+        for bucket in buckets::of_tenant(control, owner) {
+            wanted.entry(bucket.id).or_default().subjects.clone_from(&subjects);
+        }
+    }
+    Ok(Parsed { records, recordings: (!wanted.is_empty() || !subjects.is_empty()).then_some(wanted) })
+}

@@ -1,0 +1,110 @@
+//! The recordings of a person: finds them, and turns them into keys of rows, which are erased as records are.
+//!
+//! Names and subjects stay in the tenant's regions. The control plane gets only ids.
+
+use crate::retention::{Located, Retention, Wanted};
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{ErasedRecordings as RecordingsView, RetainedVersion, Who};
+use futures::future::try_join_all;
+use identity::Action;
+use machine::compat::since;
+use machine::control::Control;
+use machine::control::erasure::{ErasedRecordings, Erasure};
+use machine::draft::AuditDraft;
+use model::{TableId, Tenant, bucket};
+use replica::control::OLD_NODES;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The number of buckets that are searched at once. Each search waits for the regions that do not respond.
+const BUCKETS_AT_ONCE: usize = 128;
+/// The number of keys after which an erasure takes no further bucket.
+const KEYS_MAX: usize = 5_000;
+/// The highest number of retained versions that an erasure lists.
+const RETAINED_MAX: usize = 1_000;
+
+impl Retention {
+    /// Returns at most `limit` of the wanted versions in a bucket that the session may read, and audits them as a list.
+    pub async fn find_recordings(
+        &self,
+        who: &Who,
+        (tenant, name): (&str, &str),
+        wanted: &Wanted,
+        limit: usize,
+    ) -> ApiResult<Vec<Located>> {
+        let target = self.node.target_by(Tenant::bucket, who, Action::RecordRead, tenant, name).await?;
+        if !target.table.is_bucket() {
+            return Err(Problem::forbidden("the grant covers no field of the bucket"));
+        }
+        let found = self.buckets.locate(&target.tenant, target.table.id, wanted, limit).await?;
+        let seen: Vec<String> = found.iter().map(|one| format!("{}@", one.id)).collect();
+        let draft = AuditDraft {
+            resource: Some(target.resource("*")),
+            fields: vec![bucket::field().name],
+            values: Some((None, serde_json::to_string(&seen).ok())),
+            ..self.node.draft(who, audit::Action::RecordingList)
+        };
+        self.node.record(target.tenant.id, draft).await?;
+        Ok(found)
+    }
+
+    /// Hides the wanted versions that no lock keeps, and adds the keys of their rows to `records`. If no erasure names
+    /// a hidden version, a repetition of the request or the collector of its bucket begins one.
+    pub(super) async fn withdraw(
+        &self,
+        who: &Who,
+        owner: &Arc<Tenant>,
+        wanted: BTreeMap<TableId, Wanted>,
+        records: &mut BTreeMap<TableId, BTreeSet<String>>,
+    ) -> ApiResult<ErasedRecordings> {
+        if self.node.control().edition < since::RECORDINGS {
+            return Err(Problem::conflict(OLD_NODES));
+        }
+        self.node.resident(owner)?;
+        let draft = self.node.draft(who, audit::Action::RecordingPurge);
+        let draft = AuditDraft { fields: vec![bucket::field().name], ..draft };
+        let (wanted, mut results) = (Vec::from_iter(wanted), Vec::new());
+        for some in wanted.chunks(BUCKETS_AT_ONCE) {
+            let mut calls = Vec::with_capacity(some.len());
+            for (id, one) in some {
+                calls.push(self.buckets.withdraw(owner, *id, one.clone(), draft.clone()));
+            }
+            results.extend(try_join_all(calls).await?);
+        }
+        let (mut all, mut count) = (ErasedRecordings::default(), 0);
+        for ((table, _), done) in wanted.iter().zip(results) {
+            all.retained_count += done.retained_count;
+            all.retained.extend(done.retained.into_iter().map(|(id, reason)| (*table, id, reason)));
+            all.unreached.extend(done.unreached);
+            all.has_more |= done.has_more || count >= KEYS_MAX && !done.keys.is_empty();
+            if count < KEYS_MAX && !done.keys.is_empty() {
+                (count, all.versions) = (count + done.keys.len(), all.versions + done.versions);
+                records.insert(*table, done.keys);
+            }
+        }
+        all.retained.truncate(RETAINED_MAX);
+        Ok(all)
+    }
+
+    pub(super) fn recordings_view(
+        &self,
+        control: &Control,
+        erasure: &Erasure,
+        with_ids: bool,
+    ) -> Option<RecordingsView> {
+        let found = erasure.recordings.as_ref()?;
+        let retained = |(table, id, reason): &(TableId, String, String)| {
+            let known = control.all_tables(erasure.tenant).find(|known| known.id == *table);
+            let bucket = known.map_or_else(|| table.to_string(), |known| known.name.clone());
+            RetainedVersion { bucket, id: id.clone(), reason: reason.clone() }
+        };
+        Some(RecordingsView {
+            erased: found.versions,
+            retained: found.retained_count,
+            retained_versions: found.retained.iter().filter(|_| with_ids).map(retained).collect(),
+            more: found.has_more,
+            unreached_regions: found.unreached.iter().map(|region| self.node.region_name(*region)).collect(),
+        })
+    }
+}
