@@ -162,3 +162,23 @@ tests:
             exp_annotations:
               summary: "A change of the topology has stalled: `holdfast cluster nodes` says what it waits for"
       - {eval_time: 17m, alertname: HoldfastChangeStalled, exp_alerts: []}
+  - name: recordings whose bytes stay in their region, on a disk that fills
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_recordings_exposure_seconds{job="holdfast", instance="eu-1", region="eu"}', values: '0+60x15'}
+      - {series: 'holdfast_recordings_exposure_seconds{job="holdfast", instance="us-1", region="us"}', values: '2x15'}
+      - {series: 'holdfast_recordings{job="holdfast", instance="eu-1", region="eu", what="bytes"}', values: '10000x15'}
+      - {series: 'holdfast_recordings{job="holdfast", instance="eu-1", region="eu", what="room_bytes"}', values: '500x15'}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: HoldfastRecordingsAtRisk
+        exp_alerts:
+          - exp_labels: {severity: critical, region: eu}
+            exp_annotations:
+              summary: "Recordings of region eu from the last 5m 0s are in no other region"
+      - eval_time: 12m
+        alertname: HoldfastNoRoomForRecordings
+        exp_alerts:
+          - exp_labels: {severity: warning, job: holdfast, instance: eu-1, region: eu}
+            exp_annotations:
+              summary: "Node eu-1 has room for only 500B more of recordings"

@@ -96,6 +96,37 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Region {{ $labels.to }} lacks changes of {{ $labels.region }} from the last {{ $value | humanizeDuration }}"
+      - alert: HoldfastRecordingsAtRisk
+        # The bytes of recordings travel apart from their rows, and may lag behind them.
+        expr: max by (region) (holdfast_recordings_exposure_seconds) > 30
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Recordings of region {{ $labels.region }} from the last {{ $value | humanizeDuration }} are in no other region"
+      - alert: HoldfastRecordingsAbsent
+        expr: sum by (region) (holdfast_recordings{what="absent"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Region {{ $labels.region }}: no node that responds has a copy of {{ $value }} files of recordings"
+      - alert: HoldfastRecordingsLackCopies
+        # A few files are always on their way from other regions.
+        expr: sum by (region) (min_over_time(holdfast_recordings{what="below_majority"}[30m])) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Region {{ $labels.region }}: files of recordings stay on fewer than a majority of their nodes"
+      - alert: HoldfastRecordingDamaged
+        expr: holdfast_recordings{what="damaged"} > 0 or increase(holdfast_recording_repairs_total{what="damaged"}[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} has found damaged copies of recordings: check its disk"
+      - alert: HoldfastNoRoomForRecordings
+        expr: holdfast_recordings{what="room_bytes"} < ignoring (what) 0.1 * holdfast_recordings{what="bytes"}
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} has room for only {{ $value | humanize1024 }}B more of recordings"
       - alert: HoldfastLinkNotLive
         expr: sum by (region, group, from) (holdfast_replication_link_state{state!="live"}) > 0
         for: 1m

@@ -6,7 +6,7 @@
 use crate::manager::{Manager, Progress};
 use crate::plan::{Facts, Plan, Refusal, Step, end, partition_waits, region_waits, review, unsettle};
 use crate::survey::Survey;
-use crate::{balance, nodes, regions, tenants};
+use crate::{balance, nodes, recordings, regions, tenants};
 use api::ApiResult;
 use machine::control::ControlCommand;
 use machine::control::topology::Update;
@@ -109,12 +109,21 @@ async fn step(manager: &Manager, facts: Facts<'_>, running: &Running) -> Step {
             };
             nodes::step_admit(facts, running, *node, lacking)
         }
-        Change::Drain(node) => nodes::step_drain(facts, *node),
+        Change::Drain(node) => {
+            let files = recordings::node_waits(&manager.node, facts, *node).await;
+            nodes::step_drain(facts, *node).after(files)
+        }
         Change::Undrain(node) => Step::unless(
             topology.region_of(*node).map(|region| region_waits(facts, region)).unwrap_or_default(),
             finish,
         ),
-        Change::RemoveNode { node, is_dead, .. } => nodes::step_remove(facts, running, *node, *is_dead),
+        Change::RemoveNode { node, is_dead, .. } => {
+            let files = match running.stage {
+                0 => recordings::node_waits(&manager.node, facts, *node).await,
+                _ => None,
+            };
+            nodes::step_remove(facts, running, *node, *is_dead).after(files)
+        }
         Change::SetRack(..) => finish(),
         Change::Rebalance => Step::unless(rebalance_waits(facts), finish),
         Change::MovePartition(..) => Step::unless(partition_waits(facts), finish),

@@ -20,6 +20,7 @@ mod nodes;
 mod place;
 mod plan;
 mod reconcile;
+mod recordings;
 mod regions;
 mod release;
 mod requests;

@@ -122,7 +122,7 @@ pub struct LinkStatus {
     /// Reserved for the age of the oldest change not yet received, in milliseconds; currently always `null`.
     pub lag_ms: Option<u64>,
     /// The age of the oldest change of this region that the other region has not made durable, in milliseconds; 0 if
-    /// none.
+    /// none. A recording counts until its bytes are there too.
     #[serde(default)]
     #[schema(required = true)]
     pub exposed_ms: u64,
@@ -143,7 +143,7 @@ pub struct RegionLink {
     /// `null` if no change arrived in them.
     pub lag_ms: Option<u64>,
     /// The age of the oldest change that the receiving region has not made durable: the data at risk. `null` if no
-    /// leader of the writing region answers.
+    /// leader of the writing region answers. A recording counts until its bytes are there too.
     pub exposed_ms: Option<u64>,
     /// The target for `exposed_ms`: the strictest recovery point objective for a destroyed region among the tenants of
     /// both regions. `null` if they share none.
@@ -153,7 +153,7 @@ pub struct RegionLink {
 /// Something that is faulty or makes no progress.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Stuck {
-    /// The affected node, region, group, link, clock or backups.
+    /// The affected node, region, group, link, clock, backups or recordings.
     pub what: String,
     /// The reason.
     pub why: String,
@@ -240,6 +240,22 @@ pub struct Backups {
     /// In the response to a request for a backup: the time that it will cover, in milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requested_ms: Option<u64>,
+    /// The state of the recordings, once a backup has a bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recordings: Option<RecordingBackups>,
+}
+
+/// The files of the recordings that the last full backup and its increments name. They are copied after each backup.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct RecordingBackups {
+    /// The number of the backup up to which each file is copied, or counted as missing or purged.
+    pub through: u64,
+    /// The number of files that could not be copied, and are tried again.
+    pub missing: u64,
+    /// The number of files that were deleted before they could be copied.
+    pub purged: u64,
+    /// The last reason why something was not copied.
+    pub failed: Option<String>,
 }
 
 /// A continuity class, with its tenants in this region.

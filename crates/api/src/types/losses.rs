@@ -33,6 +33,18 @@ pub struct RegionLoss {
     pub only_there: Vec<String>,
     /// The number of changes beyond the cut that it had when it was unfenced. They are merged like any others.
     pub late_changes: Option<u64>,
+    /// The recordings that other regions list, but whose bytes none of them has. Empty once it is unfenced.
+    #[serde(default)]
+    pub recordings: Vec<RecordingLoss>,
+}
+
+/// The recordings of one tenant whose bytes have reached no other region.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RecordingLoss {
+    /// The name of the tenant.
+    pub tenant: String,
+    /// The number of versions and unfinished uploads. One that is purged no longer counts.
+    pub recordings: u64,
 }
 
 /// The last change of a fenced region that reached another one, in one partition.

@@ -93,9 +93,14 @@ pub(super) fn losses(losses: LossList) -> String {
             |one: &TenantLoss| cells![region.region, one.tenant, one.changes, time(one.first_ms), time(one.last_ms)];
         region.missing.iter().map(row)
     });
+    let recordings = losses
+        .regions
+        .iter()
+        .flat_map(|region| region.recordings.iter().map(move |one| cells![region.region, one.tenant, one.recordings]));
     [
         show::sparse_table(header, regions),
         show::section("Missing changes", ["region", "tenant", "changes", "first", "last"], missing),
+        show::section("Recordings without their bytes", ["region", "tenant", "recordings"], recordings),
         format!("\n{}\n--json has the cut of each partition.", show::plain(&losses.notice)),
     ]
     .concat()

@@ -4,6 +4,7 @@ mod availability;
 pub(crate) mod groups;
 pub mod history;
 pub(crate) mod reading;
+mod recordings;
 mod region_links;
 pub(crate) mod report;
 pub(crate) mod routes;

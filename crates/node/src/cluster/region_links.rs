@@ -2,6 +2,7 @@
 
 use super::Overview;
 use super::reading::Reading;
+use super::recordings::Backlogs;
 use super::report::Probe;
 use api::types::RegionLink;
 use audit::bia::{Bia, Class, Disruption};
@@ -17,10 +18,11 @@ static BUILT_IN: LazyLock<Bia> = LazyLock::new(|| Bia::parse(CONTINUITY).expect(
 
 impl Overview {
     /// Returns a link for each direction between two regions.
-    pub(crate) fn region_links(
+    pub(super) fn region_links(
         &self,
         peers: &BTreeMap<NodeId, Probe>,
         readings: &BTreeMap<NodeId, Reading>,
+        backlogs: &Backlogs,
     ) -> Vec<RegionLink> {
         let regions = &self.node.cluster().regions;
         let pairs = regions.iter().flat_map(|from| regions.iter().map(move |to| (from, to)));
@@ -35,7 +37,7 @@ impl Overview {
                 state: state.into(),
                 behind,
                 lag_ms: behind.and_then(|_| self.history.lock().lag_ms(from, to)),
-                exposed_ms: exposed.max().copied(),
+                exposed_ms: exposed.max().copied().max(backlogs.exposed_ms(&self.node, (from.id, to.id), None)),
                 target_ms: self.recovery_point_ms(from, to),
             }
         };

@@ -2,6 +2,7 @@
 
 use super::Overview;
 use super::groups::{self, GroupReport};
+use super::recordings::Backlogs;
 use super::report::{Probe, probe_all};
 use super::sampler::read_all;
 use crate::health::Report;
@@ -69,7 +70,7 @@ impl Overview {
     pub(crate) async fn whole_status(&self) -> ApiResult<ClusterStatus> {
         let (mut peers, readings) = futures::future::join(probe_all(&self.node), read_all(self)).await;
         peers.insert(self.node.local.id, Probe::Reported(Report::own(&self.node, &self.links)));
-        let reports = groups::reports(&self.node).await;
+        let (reports, backlogs) = (groups::reports(&self.node).await, Backlogs::read(&self.node, &peers).await);
         let mut raft: Vec<consensus::GroupStatus> = reports.values().flatten().map(|one| one.status.clone()).collect();
         raft.push(self.node.control.group.status());
         // A follower does not know whether its leader reaches a majority. Use the leader's own report.
@@ -86,6 +87,7 @@ impl Overview {
         stuck.extend(self.stuck_members(&peers));
         stuck.extend(self.stuck_exposures()?.into_iter().chain(self.stuck_pipeline()));
         stuck.extend(self.stuck_backups(&peers).await);
+        stuck.extend(backlogs.stuck(&self.node, EXPOSED_MS_MAX));
         let silent = self.silent_regions(&peers);
         // If a whole region does not respond, report it once instead of each of its links.
         stuck.extend(
@@ -111,21 +113,29 @@ impl Overview {
             nodes: cluster.nodes().map(|(region, node)| node_view(region, node, peers.get(&node.id))).collect(),
             groups: raft.iter().map(|status| self.group_view(status)).collect(),
             duties: self.tasks()?,
-            links: links
-                .iter()
-                .map(|((group, region), link)| LinkStatus {
-                    region: self.node.region_name(*region),
-                    group: group.get().to_string(),
-                    state: link_state(link.state).into(),
-                    behind: link.behind,
-                    lag_ms: None,
-                    exposed_ms: exposed.get(&(*group, *region)).copied().unwrap_or(0),
-                })
-                .collect(),
-            region_links: self.region_links(&peers, &readings),
+            links: links.iter().map(|(key, link)| self.link_view(*key, link, &exposed, &backlogs)).collect(),
+            region_links: self.region_links(&peers, &readings, &backlogs),
             change: self.node.topology().running.as_ref().map(|running| running.title.clone()),
             stuck,
         })
+    }
+
+    fn link_view(
+        &self,
+        (group, region): (GroupId, RegionId),
+        link: &LinkView,
+        exposed: &BTreeMap<(GroupId, RegionId), u64>,
+        backlogs: &Backlogs,
+    ) -> LinkStatus {
+        let of_bytes = backlogs.exposed_ms(&self.node, (self.node.region.id, region), Some(group));
+        LinkStatus {
+            region: self.node.region_name(region),
+            group: group.get().to_string(),
+            state: link_state(link.state).into(),
+            behind: link.behind,
+            lag_ms: None,
+            exposed_ms: exposed.get(&(group, region)).copied().max(of_bytes).unwrap_or(0),
+        }
     }
 
     fn tasks(&self) -> ApiResult<Vec<DutyStatus>> {

@@ -63,6 +63,15 @@ impl Step {
         if waiting.is_empty() { step() } else { Self::Wait(waiting) }
     }
 
+    /// Adds a reason to wait, if there is one.
+    pub fn after(self, reason: Option<String>) -> Self {
+        match (self, reason) {
+            (step, None) => step,
+            (Self::Wait(waiting), Some(reason)) => Self::Wait([waiting, vec![reason]].concat()),
+            (_, Some(reason)) => Self::Wait(vec![reason]),
+        }
+    }
+
     /// Goes on to the next stage with this topology.
     pub fn next_stage(update: impl Into<Update>, text: impl Into<String>) -> Self {
         let mut update: Update = update.into();

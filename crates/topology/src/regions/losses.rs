@@ -1,4 +1,5 @@
-//! The route that lists the known losses of fenced regions. They were recorded with each cut.
+//! The route that lists the known losses of fenced regions. They were recorded with each cut, except for
+//! recordings without bytes, which the other regions count anew.
 
 use super::roster::fence_of;
 use super::standing::furthest;
@@ -6,14 +7,16 @@ use crate::manager::Manager;
 use api::ApiResult;
 use api::extract::{NoQuery, State};
 use api::response::json;
-use api::types::{CutPosition, LossList, RegionLoss, TenantLoss, Who};
+use api::types::{CutPosition, LossList, RecordingLoss, RegionLoss, TenantLoss, Who};
 use axum::response::Response;
 use http::StatusCode;
 use identity::Action;
 use machine::control::Control;
 use model::topology::{Cuts, Losses, MissingChanges};
 use model::{RegionId, TenantId};
-use std::collections::BTreeSet;
+use replica::Node;
+use replica::backlog::{self, Backlog, Scope};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -33,7 +36,35 @@ pub(crate) fn router() -> OpenApiRouter<Arc<Manager>> {
 async fn list_losses(topic: State<Manager>, who: Who, _: NoQuery) -> ApiResult<Response> {
     topic.node.permit(&who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
     topic.node.viewed(&who, RESOURCE).await?;
-    json(StatusCode::OK, &list(&topic.node.control()))
+    let mut losses = list(&topic.node.control());
+    if !losses.regions.is_empty() {
+        add_recordings(&topic.node, &mut losses).await;
+    }
+    json(StatusCode::OK, &losses)
+}
+
+/// Adds the recordings whose rows have arrived in another region, and whose bytes have not.
+async fn add_recordings(node: &Node, losses: &mut LossList) {
+    let (control, request) = (node.control(), Backlog { epoch: 0, scope: Scope::All });
+    let (topology, mut absent) = (&control.topology, BTreeMap::<(RegionId, TenantId), u64>::new());
+    for survivor in &topology.cluster.regions {
+        if !topology.is_source(survivor.id) || backlog::buckets(&control, survivor.id).is_empty() {
+            continue;
+        }
+        for (tenant, arrears) in request.ask(node, topology.nodes_in(survivor.id)).await {
+            for (region, count) in arrears.absent_recordings {
+                // Each region of the tenant counts the same recordings.
+                let most = absent.entry((region, tenant)).or_default();
+                *most = count.max(*most);
+            }
+        }
+    }
+    for ((region, tenant), recordings) in absent.into_iter().filter(|((region, _), _)| !topology.is_source(*region)) {
+        let (name, tenant) = (topology.region_name(region), node.tenant_name(tenant).unwrap_or_default());
+        if let Some(loss) = losses.regions.iter_mut().find(|loss| loss.region == name) {
+            loss.recordings.push(RecordingLoss { tenant, recordings });
+        }
+    }
 }
 
 pub(super) fn list(control: &Control) -> LossList {
@@ -76,6 +107,7 @@ fn of_region(control: &Control, region: RegionId) -> RegionLoss {
         missing: losses.missing.iter().map(of_tenant).collect(),
         only_there: losses.only_there.iter().map(name).collect(),
         late_changes: losses.late_changes,
+        recordings: Vec::new(),
     }
 }
 

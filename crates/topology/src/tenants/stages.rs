@@ -3,6 +3,7 @@
 use super::check::{names, obstacle, without};
 use crate::manager::Manager;
 use crate::plan::{Facts, Step, size};
+use crate::recordings;
 use futures::future::join_all;
 use machine::control::erasure::Subject;
 use machine::control::topology::Update;
@@ -80,6 +81,7 @@ impl Mover<'_> {
         waiting.extend(self.unfenced_erasures());
         unless(waiting)?;
         self.await_changes(&moving.to, &written, None).await?;
+        self.await_bytes(&moving.to, &written).await?;
         let at_ms = self.facts.now_ms;
         let update = self.edit(|residence, epoch| {
             residence.moving = Some(Move { barrier: Some(Barrier { epoch, at_ms }), ..moving.clone() });
@@ -102,6 +104,7 @@ impl Mover<'_> {
             }
             cut.join(&report.barrier.1);
         }
+        self.await_bytes(to, &cut).await?;
         // A snapshot can restart a copy until it is confirmed. If no region stays, there would be no source after the
         // commit, so the copies are confirmed before it. That is safe then, because no region takes writes.
         let confirm = staying.is_empty().then_some((barrier.epoch, Order::Confirm));
@@ -147,6 +150,7 @@ impl Mover<'_> {
             if report.state != State::Left || report.epoch < self.residence.epoch {
                 waiting.push(format!("region {} erases the tenant", self.name(region)));
             }
+            waiting.extend(recordings::erasure_waits(&self.manager.node, self.facts, self.owner.id, region).await);
         }
         unless(waiting)?;
         let update = self.edit(|residence, _| residence.leaving.retain(|region| !leaving.contains(region)));
@@ -187,6 +191,11 @@ impl Mover<'_> {
                 .extend(behind.map(|(region, _)| format!("region {} catches up with the changes", self.name(*region))));
         }
         unless(waiting).map(|()| members)
+    }
+
+    /// Waits until the regions `to` have the recordings of these changes. Those that stay may lack a leaving one's.
+    async fn await_bytes(&self, to: &[RegionId], changes: &VersionVector) -> Waited<()> {
+        unless(recordings::tenant_waits(&self.manager.node, self.facts, self.owner.id, to, changes).await)
     }
 
     /// Returns the reason why an old or a new region does not have all of the tenant.

@@ -1,0 +1,75 @@
+//! The bytes of recordings in the cluster's status. They travel apart from their rows, and may lag behind them.
+
+use super::report::Probe;
+use api::types::Stuck;
+use model::{GroupId, NodeId, RegionId, TenantId};
+use replica::Node;
+use replica::backlog::{self, Arrears, Backlog, Scope};
+use std::collections::BTreeMap;
+
+/// The arrears of each region, by tenant.
+pub(super) struct Backlogs(BTreeMap<RegionId, BTreeMap<TenantId, Arrears>>);
+
+impl Backlogs {
+    /// Asks the nodes that respond, in the regions that have a bucket.
+    pub(super) async fn read(node: &Node, peers: &BTreeMap<NodeId, Probe>) -> Self {
+        let (control, request, mut all) = (node.control(), Backlog { epoch: 0, scope: Scope::All }, BTreeMap::new());
+        for region in &control.topology.cluster.regions {
+            if control.topology.is_source(region.id) && !backlog::buckets(&control, region.id).is_empty() {
+                let mut nodes = control.topology.nodes_in(region.id);
+                nodes.retain(|id| matches!(peers.get(id), Some(Probe::Reported(_))));
+                let mut found = request.ask(node, nodes).await;
+                // A region that is being filled is not relied on yet.
+                found.retain(|id, _| control.tenants.get(id).is_some_and(|tenant| tenant.allows(region.id)));
+                all.insert(region.id, found);
+            }
+        }
+        Self(all)
+    }
+
+    /// Returns the age of the oldest bytes of `from` that `to` lacks, among the tenants of one group or of all.
+    pub(super) fn exposed_ms(
+        &self,
+        node: &Node,
+        (from, to): (RegionId, RegionId),
+        group: Option<GroupId>,
+    ) -> Option<u64> {
+        let control = node.control();
+        let counts = |tenant: TenantId| {
+            group.is_none_or(|group| node.group_of(tenant) == group)
+                && control.tenants.get(&tenant).is_some_and(|owner| owner.allows(from) && owner.allows(to))
+        };
+        let of = |region: RegionId| self.0.get(&region).into_iter().flatten().filter(|(tenant, _)| counts(**tenant));
+        let unsent = of(from).filter_map(|(_, arrears)| arrears.unreplicated_since_ms);
+        let unreceived = of(to).filter_map(|(_, arrears)| arrears.lacking_since_ms.get(&from).copied());
+        unsent.chain(unreceived).min().map(|since_ms| node.world.clock.wall_ms().saturating_sub(since_ms))
+    }
+
+    /// Reports absent recordings, and those that have had too few copies for longer than `late_ms`.
+    pub(super) fn stuck(&self, node: &Node, late_ms: u64) -> Vec<Stuck> {
+        let (now_ms, mut stuck) = (node.world.clock.wall_ms(), Vec::new());
+        let is_late = |since_ms: &u64| since_ms + late_ms < now_ms;
+        for (region, tenants) in &self.0 {
+            let mut sum = Arrears::default();
+            tenants.values().for_each(|arrears| sum.add(arrears));
+            let mut report = |why: String, since_ms: Option<u64>| {
+                stuck.push(Stuck {
+                    what: format!("recordings in region {}", node.region_name(*region)),
+                    why,
+                    since_ms,
+                });
+            };
+            if sum.absent > 0 {
+                report(format!("no node that responds has a copy of {} files", sum.absent), None);
+            }
+            // A change of the topology reports the files that it moves.
+            if sum.lacking_since_ms.values().any(is_late) && node.topology().running.is_none() {
+                report(format!("{} files are on fewer than a majority of their nodes", sum.below_majority.files), None);
+            }
+            if let Some(since_ms) = sum.unreplicated_since_ms.filter(is_late) {
+                report(format!("{} files are in no other region", sum.unreplicated), Some(since_ms));
+            }
+        }
+        stuck
+    }
+}

@@ -1,0 +1,180 @@
+//! Keeps every blob on the right nodes of its tenant's regions, and no other file. The rows are the durable queue: all
+//! state here is in memory, and a pass over rows or files brings it back.
+//!
+//! - From rows to files: the `leader` of a tenant's group follows its changes and makes passes over its rows. `mend`
+//!   has each `holder` fetch what it lacks, the `queue` keeps what must be tried again, and `chores` tell of deletions.
+//! - From files to rows: each node's `sweep` asks for the `fate` of its files, and its `scrub` checks their hashes.
+
+mod chores;
+mod fate;
+mod holder;
+mod leader;
+mod mend;
+mod placement;
+mod queue;
+mod replicate;
+mod scrub;
+mod sweep;
+
+pub use replica::backlog::Arrears;
+
+use crate::copies::Copies;
+use blobs::BlobName;
+use chores::{Chores, Tidy};
+use holder::Holder;
+use leader::Leader;
+use mend::Mender;
+use model::{NodeId, Tenant, VersionVector};
+use replica::Node;
+use replica::backlog::{self, Backlog, Leftovers, Scope};
+use replica::call::Calls;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use sweep::Sweeper;
+use transport::Peer;
+
+/// The interval at which the metrics are set, and the files of one slot are counted.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
+const REJOIN_POLL: Duration = Duration::from_millis(500);
+
+pub struct Repair {
+    node: Arc<Node>,
+    holder: Arc<Holder>,
+    mender: Arc<Mender>,
+    chores: Arc<Chores>,
+    leader: Leader,
+    sweeper: Sweeper,
+}
+
+impl Repair {
+    pub fn new(node: Arc<Node>, copies: Arc<Copies>) -> Self {
+        let holder = Arc::new(Holder::new(Arc::clone(&node), copies));
+        let (mender, chores) = (Arc::new(Mender::new(Arc::clone(&node))), Arc::new(Chores::new(Arc::clone(&node))));
+        let leader = Leader::new(Arc::clone(&mender), Arc::clone(&chores));
+        let sweeper = Sweeper::new(Arc::clone(&holder), Arc::clone(&mender));
+        Self { node, holder, mender, chores, leader, sweeper }
+    }
+
+    /// Registers the handlers of other nodes' requests.
+    pub fn register(self: &Arc<Self>, calls: &mut Calls) {
+        holder::register(calls, &self.holder);
+        fate::register(calls, &self.node);
+        replicate::register(calls, &self.mender);
+        calls.on(self, |repair, _: Peer, request: Backlog| async move { repair.leader.backlog(&request).await });
+        calls.on(self, |repair, _: Peer, Leftovers(epoch)| async move { repair.sweeper.left(epoch) });
+        calls.on(self, |repair, peer: Peer, tidy: Tidy| async move {
+            if tidy.has_restarted {
+                repair.mender.heard(peer.node);
+                repair.leader.check_again();
+            }
+            repair.sweeper.visit(tidy.slots);
+            repair.holder.remove(tidy.deleted).await.ok()
+        });
+    }
+
+    /// Runs until the node stops.
+    pub async fn run(self: Arc<Self>) {
+        self.chores.announce_restart();
+        futures::join!(
+            self.holder.run(),
+            self.chores.run(),
+            self.leader.run(),
+            self.sweeper.run(),
+            scrub::run(&self.holder),
+            self.measure(),
+        );
+    }
+
+    /// Returns whether this node has a file. It may, although the last bucket was erased while the node was down.
+    pub async fn has_files(&self) -> bool {
+        let Some(files) = self.holder.copies.files().cloned() else { return false };
+        let has_any = move || (0..=u8::MAX).any(|slot| files.list(slot).is_ok_and(|all| !all.is_empty()));
+        replica::wait::aside(has_any).await.unwrap_or(false)
+    }
+
+    /// Waits for a bounded time until `wanted` other regions have a version's row and a majority of all its blobs.
+    pub async fn replicate(&self, tenant: &Tenant, version: BlobName, changes: VersionVector, wanted: usize) -> bool {
+        replicate::ask(&self.node, tenant, version, changes, wanted).await
+    }
+
+    /// Returns the arrears of this region. They are partial if the leader of a tenant does not respond.
+    pub async fn arrears(&self) -> Arrears {
+        self.arrears_at(self.node.topology().nodes_in(self.node.region.id), Scope::All).await
+    }
+
+    async fn arrears_at(&self, nodes: Vec<NodeId>, scope: Scope) -> Arrears {
+        let (control, mut sum) = (self.node.control(), Arrears::default());
+        let tenants = backlog::tenants(&control, self.node.region.id);
+        if !tenants.is_empty() {
+            let found = Backlog { epoch: control.topology.epoch, scope }.ask(&self.node, nodes).await;
+            sum.is_partial = tenants.iter().any(|tenant| !found.contains_key(tenant));
+            found.values().for_each(|arrears| sum.add(arrears));
+        }
+        sum
+    }
+
+    /// Returns whether this node has nothing left to copy, replace or remove. Blobs that are lost do not count.
+    pub async fn is_settled(&self) -> bool {
+        let has_bucket = self.node.control().table_details.values().any(|details| details.bucket.is_some());
+        if !has_bucket && !self.holder.is_running() {
+            return true;
+        }
+        !self.arrears().await.is_partial
+            && self.leader.is_settled()
+            && self.chores.is_idle()
+            && self.holder.is_idle()
+            && self.sweeper.is_settled()
+    }
+
+    /// Waits, on a node that has lost its disk, until the region has a majority of each blob that repair can help.
+    pub async fn await_majorities(&self) {
+        let (node, restarted) = (&self.node, Tidy { has_restarted: true, ..Tidy::default() });
+        if backlog::buckets(&node.control(), node.region.id).is_empty() {
+            return;
+        }
+        tracing::info!("waiting until the recordings of this region are back on a majority of their nodes");
+        // The other nodes' passes may be from before the loss.
+        let mut told = BTreeSet::new();
+        loop {
+            for to in node.topology().nodes_in(node.region.id) {
+                if !told.contains(&to) && node.call(to, &restarted).await.is_ok() {
+                    told.insert(to);
+                }
+            }
+            let nodes: Vec<NodeId> = told.iter().copied().collect();
+            let arrears = self.arrears_at(nodes, Scope::Passed).await;
+            if !arrears.is_partial && arrears.repairable.files == 0 {
+                if arrears.absent > 0 {
+                    tracing::error!(files = arrears.absent, "no node that responds has a copy of some recordings");
+                }
+                return;
+            }
+            tokio::time::sleep(REJOIN_POLL).await;
+        }
+    }
+
+    async fn measure(&self) {
+        let (metrics, mut slot) = (&self.node.metrics, 0_u8);
+        loop {
+            tokio::time::sleep(self.node.world.until_beat(MEASURE_INTERVAL)).await;
+            slot = slot.wrapping_add(1);
+            let (stock, room) = (self.sweeper.count(slot).await, self.holder.room().await);
+            let arrears = self.leader.own_arrears();
+            let counts = [
+                ("files", stock.files),
+                ("bytes", stock.bytes),
+                ("damaged", self.holder.damaged_count()),
+                ("below_majority", arrears.below_majority.files),
+                ("absent", arrears.absent),
+                ("unreplicated", arrears.unreplicated),
+            ];
+            for (what, count) in counts.into_iter().chain(room.map(|bytes| ("room_bytes", bytes))) {
+                metrics.recordings.with_label_values(&[what]).set(count as f64);
+            }
+            let now_ms = self.node.world.clock.wall_ms();
+            let exposed_ms = arrears.unreplicated_since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
+            metrics.recordings_exposure_seconds.set(exposed_ms as f64 / 1e3);
+        }
+    }
+}

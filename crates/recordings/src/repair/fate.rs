@@ -1,0 +1,125 @@
+//! Tells a node what has become of the rows of its files. Only a linearizable read or a confirmed control plane may
+//! condemn a file, and a missing row counts only where all rows of the tenant have arrived.
+
+use super::placement::Bucket;
+use crate::row::{Blob, Row};
+use blobs::{BlobName, Id};
+use machine::control::Control;
+use machine::control::destroy::Discarded;
+use machine::data::DataMachine;
+use machine::keys;
+use model::codec::decode;
+use model::{PartitionId, Record, RegionId, TenantId, VersionVector};
+use replica::Node;
+use replica::call::{Call, Calls};
+use replica::wait::reach;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use transport::Peer;
+
+/// New variants go last.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum Fate {
+    Live(Blob),
+    /// The row has a tombstone, its bucket or tenant is destroyed, or this region has left the tenant.
+    Deleted,
+    /// There is no row. It may yet be committed, if the file is young.
+    Missing,
+    /// The row may yet arrive in a snapshot or a copy, or cannot be decoded.
+    Undecided,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Consult(Bucket, Vec<Id>);
+
+impl Call for Consult {
+    const NAME: &'static str = "recordings.consult";
+    type Response = Vec<Fate>;
+}
+
+pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, answer);
+}
+
+async fn answer(node: Arc<Node>, _: Peer, Consult((tenant, bucket), ids): Consult) -> Option<Vec<Fate>> {
+    let (data, place) = (node.data_of(tenant), node.place(tenant));
+    node.serves(tenant).then_some(())?;
+    reach(data, data.group.read_index().await?).await.ok()?;
+    let was_whole = is_whole(&node, tenant).ok()?;
+    let machine = Arc::clone(&data.machine);
+    let read = move || -> io::Result<Vec<Option<Record>>> {
+        ids.into_iter().map(|id| record(&machine, BlobName { id, tenant, bucket })).collect()
+    };
+    let records = replica::wait::aside(read).await.ok()?.ok()?;
+    let is_complete = was_whole && is_whole(&node, tenant).ok()?;
+    let is_in_place = node.place(tenant) == place && data.machine.has_open(node.partition_of(tenant));
+    is_in_place.then(|| records.iter().map(|record| fate(record.as_ref(), is_complete)).collect())
+}
+
+fn fate(record: Option<&Record>, is_complete: bool) -> Fate {
+    match record {
+        None if is_complete => Fate::Missing,
+        None => Fate::Undecided,
+        Some(record) if !record.exists() => Fate::Deleted,
+        Some(record) => {
+            let row = Row::of_record(record).ok();
+            row.as_ref().and_then(Row::blob).map_or(Fate::Undecided, |(_, blob)| Fate::Live(blob.clone()))
+        }
+    }
+}
+
+/// Reads the record of a blob from this node's state, also if it is only a tombstone.
+pub(super) fn record(machine: &DataMachine, name: BlobName) -> io::Result<Option<Record>> {
+    let row = machine.read_space().get(keys::DATA, &keys::record(name.tenant, name.bucket, &name.id.to_string()))?;
+    row.map(|row| decode(&row).map_err(io::Error::other)).transpose()
+}
+
+/// Returns the changes whose effects have come or are coming in snapshots of other regions, and not in the change log.
+pub(super) fn joined(machine: &DataMachine, partition: PartitionId) -> io::Result<VersionVector> {
+    let mut joined = VersionVector::new();
+    for transfer in machine.transfers(partition)?.values() {
+        transfer.positions.iter().for_each(|(origin, at)| joined.raise(*origin, at.sequence));
+    }
+    Ok(joined)
+}
+
+fn is_whole(node: &Node, tenant: TenantId) -> io::Result<bool> {
+    let (machine, partition, here) = (&node.data_of(tenant).machine, node.partition_of(tenant), node.region.id);
+    let is_filling = node.topology().residences.get(&tenant).is_some_and(|of| of.filling.contains(&here));
+    Ok(!is_filling
+        && machine.presence(tenant)?.is_none_or(|presence| presence.role.is_whole())
+        && machine.vector(partition).covers(&joined(machine, partition)?))
+}
+
+/// A region becomes a former one only when the tenant's other regions have its bytes, or when its copy is given up.
+fn is_gone(control: &Control, (tenant, bucket): Bucket, here: RegionId) -> bool {
+    let has_left = control.topology.residences.get(&tenant).is_some_and(|of| of.former.contains(&here))
+        && control.tenants.get(&tenant).is_some_and(|owner| !control.topology.receives(owner, here));
+    has_left
+        || control.is_destroyed(Discarded::Tenant(tenant))
+        || control.is_destroyed(Discarded::Table(tenant, bucket))
+}
+
+/// Returns the fates of a few hundred blobs at most. Those of a bucket that cannot be asked now are left out.
+pub(super) async fn ask(node: &Node, names: &[BlobName]) -> BTreeMap<BlobName, Fate> {
+    let (mut buckets, mut fates) = (BTreeMap::<Bucket, Vec<BlobName>>::new(), BTreeMap::new());
+    for name in names {
+        buckets.entry((name.tenant, name.bucket)).or_default().push(*name);
+    }
+    for (bucket, names) in buckets {
+        if is_gone(&node.control(), bucket, node.region.id) {
+            // A node that has rejoined passes through earlier states of the control plane.
+            if node.confirmed_now().await.is_some() && is_gone(&node.control(), bucket, node.region.id) {
+                fates.extend(names.into_iter().map(|name| (name, Fate::Deleted)));
+            }
+            continue;
+        }
+        let request = Consult(bucket, names.iter().map(|name| name.id).collect());
+        if let Ok(found) = node.call_holder(node.group_of(bucket.0), &request).await {
+            fates.extend(names.into_iter().zip(found));
+        }
+    }
+    fates
+}

@@ -1,0 +1,349 @@
+//! This node as a holder of copies: it tells which it has, fetches those that it lacks, and knows the damaged ones.
+
+use crate::copies::Copies;
+use crate::row::Blob;
+use blobs::BlobName;
+use blobs::files::Entry;
+use blobs::place::holders;
+use futures::future::join_all;
+use model::{Defect, RegionId, TenantId};
+use parking_lot::Mutex;
+use replica::Node;
+use replica::call::{Call, Calls};
+use replica::wait::aside;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use transport::Peer;
+
+/// The highest number of names in each list. The sender asks again for a fetch that finds no room; the others are left
+/// to the next sweep or scrub.
+const NAMES_MAX: usize = 8_192;
+/// The number of fetches that run at once: for passes, and for new blobs, which must not wait behind those.
+const FETCHES_AT_ONCE: [usize; 2] = [4, 8];
+/// The time for which a request waits for its fetches.
+const FETCH_WAIT: Duration = Duration::from_secs(1);
+
+/// Asks whether a node has these files, not known as damaged. `None` means that it cannot or may not tell.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Look(pub(super) Vec<BlobName>);
+
+impl Call for Look {
+    const NAME: &'static str = "recordings.look";
+    const TIMEOUT: Duration = Duration::from_secs(3);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Vec<Option<bool>>;
+}
+
+/// Asks a node to fetch blobs that it lacks. Only a planted bug sends it to another region.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Fetch {
+    pub(super) blobs: Vec<(BlobName, Blob)>,
+    pub(super) is_urgent: bool,
+}
+
+/// The state of one node's copy. New variants go last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Held {
+    Present,
+    Absent,
+    Fetching,
+    Failed,
+    /// The fetch is over. Another request may have been told of its failure, so the sender has to look.
+    Ended,
+}
+
+impl Call for Fetch {
+    const NAME: &'static str = "recordings.ensure";
+    const CROSSES_REGIONS: bool = true;
+    type Response = Vec<Held>;
+}
+
+/// Asks whether a node is a holder of these blobs, and its copies match their hashes.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Verify(pub(super) Vec<(BlobName, Blob)>);
+
+impl Call for Verify {
+    const NAME: &'static str = "recordings.verify";
+    const TIMEOUT: Duration = Duration::from_secs(600);
+    type Response = Vec<bool>;
+}
+
+/// Asks a node to check copies that others keep failing to fetch.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Doubt(pub(super) Vec<BlobName>);
+
+impl Call for Doubt {
+    const NAME: &'static str = "recordings.doubt";
+    const CROSSES_REGIONS: bool = true;
+    type Response = ();
+}
+
+#[derive(Default)]
+struct State {
+    is_running: bool,
+    /// The fetches that have not begun, the urgent ones second.
+    waiting: [VecDeque<(BlobName, Blob)>; 2],
+    /// The fetches that wait or run.
+    fetching: BTreeSet<BlobName>,
+    /// The failures that no request has been told.
+    failed: BTreeSet<BlobName>,
+    /// The fetched files whose rows must be read again: a deletion may have overtaken the fetch.
+    fetched: BTreeSet<BlobName>,
+    damaged: BTreeSet<BlobName>,
+    /// The copies to check or replace, each with whether the audit log has yet to get its damage.
+    suspected: BTreeMap<BlobName, bool>,
+}
+
+pub(super) struct Holder {
+    pub(super) node: Arc<Node>,
+    pub(super) copies: Arc<Copies>,
+    state: Mutex<State>,
+    queued: [Notify; 2],
+    /// Notifies after each fetch.
+    ended: watch::Sender<()>,
+    pub(super) has_fetched: Notify,
+    pub(super) has_suspect: Notify,
+}
+
+pub(super) fn register(calls: &mut Calls, holder: &Arc<Holder>) {
+    calls.on(holder, |holder, peer: Peer, Look(names)| async move { holder.look(names, peer.region).await });
+    calls.on(holder, |holder, peer: Peer, request: Fetch| async move { holder.fetch(request, peer.region).await });
+    calls.on(holder, |holder, peer: Peer, Doubt(names)| async move {
+        for name in names {
+            if holder.receives(name.tenant, peer.region) {
+                holder.suspect(name);
+            }
+        }
+        Some(())
+    });
+    calls.on(holder, |holder, _: Peer, Verify(blobs)| async move {
+        let mut results = Vec::new();
+        for (name, blob) in blobs {
+            results.push(holder.is_holder(name.slot()) && holder.inspect(name, &blob).await == Some(true));
+        }
+        Some(results)
+    });
+}
+
+impl Holder {
+    pub(super) fn new(node: Arc<Node>, copies: Arc<Copies>) -> Self {
+        let (queued, ended) = ([Notify::new(), Notify::new()], watch::Sender::new(()));
+        let (has_fetched, has_suspect) = (Notify::new(), Notify::new());
+        Self { node, copies, state: Mutex::default(), queued, ended, has_fetched, has_suspect }
+    }
+
+    /// Fetches until the node stops.
+    pub(super) async fn run(&self) {
+        self.state.lock().is_running = true;
+        let mut workers = Vec::new();
+        for (lane, count) in FETCHES_AT_ONCE.into_iter().enumerate() {
+            for _ in 0..count {
+                workers.push(self.work(lane));
+            }
+        }
+        join_all(workers).await;
+    }
+
+    async fn work(&self, lane: usize) {
+        loop {
+            let next = self.state.lock().waiting[lane].pop_front();
+            let Some((name, blob)) = next else {
+                self.queued[lane].notified().await;
+                continue;
+            };
+            let fetched = self.copies.fetch(name, &blob).await;
+            self.end_fetch(
+                name,
+                fetched.inspect_err(|error| tracing::debug!(%error, %name, "no copy fetched")).is_ok(),
+            );
+            // A fetch may fail without ever waiting.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn end_fetch(&self, name: BlobName, is_stored: bool) {
+        let mut state = self.state.lock();
+        state.fetching.remove(&name);
+        let outcomes = if is_stored { &mut state.fetched } else { &mut state.failed };
+        if outcomes.len() >= NAMES_MAX {
+            outcomes.pop_first();
+        }
+        outcomes.insert(name);
+        if is_stored {
+            self.count(if state.damaged.remove(&name) { "replaced" } else { "fetched" });
+            self.has_fetched.notify_one();
+        }
+        self.ended.send_replace(());
+    }
+
+    /// Queues a fetch unless there is one. Returns `false` if there is no room.
+    pub(super) fn enqueue(&self, name: BlobName, blob: Blob, is_urgent: bool) -> bool {
+        let (mut state, lane) = (self.state.lock(), usize::from(is_urgent));
+        if state.waiting[lane].len() < NAMES_MAX && state.fetching.insert(name) {
+            state.failed.remove(&name);
+            state.waiting[lane].push_back((name, blob));
+            self.queued[lane].notify_one();
+        }
+        state.fetching.contains(&name)
+    }
+
+    async fn fetch(&self, Fetch { blobs, is_urgent }: Fetch, from: RegionId) -> Option<Vec<Held>> {
+        let (here, is_planted) = (self.node.region.id, self.node.home().machine.has(Defect::BytesAbroad));
+        (self.is_running() && self.copies.files().is_some() && (from == here || is_planted)).then_some(())?;
+        let (mut ended, mut queued) = (self.ended.subscribe(), Vec::<Option<BlobName>>::new());
+        for (name, blob) in blobs {
+            let is_allowed = is_planted || self.receives(name.tenant, here);
+            // A failure that took longer than the last request is told first, so that another holder is tried.
+            let has_failed = self.state.lock().failed.remove(&name);
+            queued.push((is_allowed && !has_failed && self.enqueue(name, blob, is_urgent)).then_some(name));
+        }
+        let _ = tokio::time::timeout(FETCH_WAIT, async {
+            while self.is_fetching_any(&queued) && ended.changed().await.is_ok() {}
+        })
+        .await;
+        let mut state = self.state.lock();
+        let held = |name: Option<BlobName>| match name {
+            Some(name) if state.fetching.contains(&name) => Held::Fetching,
+            Some(name) if !state.failed.remove(&name) => Held::Ended,
+            _ => Held::Failed,
+        };
+        Some(queued.into_iter().map(held).collect())
+    }
+
+    fn is_fetching_any(&self, names: &[Option<BlobName>]) -> bool {
+        let state = self.state.lock();
+        names.iter().flatten().any(|name| state.fetching.contains(name))
+    }
+
+    async fn look(&self, names: Vec<BlobName>, from: RegionId) -> Option<Vec<Option<bool>>> {
+        let Some(files) = self.copies.files().cloned() else { return Some(vec![Some(false); names.len()]) };
+        let open = move || -> Vec<(BlobName, Option<bool>)> {
+            names.into_iter().map(|name| (name, files.open(name).ok().map(|file| file.is_some()))).collect()
+        };
+        let (found, is_local) = (aside(open).await.ok()?, from == self.node.region.id);
+        let tell = |(name, has): (BlobName, Option<bool>)| {
+            let has = if self.is_damaged(name) { Some(false) } else { has };
+            has.filter(|_| is_local || self.receives(name.tenant, from))
+        };
+        Some(found.into_iter().map(tell).collect())
+    }
+
+    fn receives(&self, tenant: TenantId, region: RegionId) -> bool {
+        let control = self.node.control();
+        control.tenants.get(&tenant).is_some_and(|owner| control.topology.receives(owner, region))
+    }
+
+    pub(super) fn is_holder(&self, slot: u8) -> bool {
+        holders(&self.node.topology(), self.node.region.id, slot).contains(&self.node.local.id)
+    }
+
+    /// Returns whether the local copy matches its hash, or `None` if there is none. A damaged one is replaced soon.
+    pub(super) async fn inspect(&self, name: BlobName, blob: &Blob) -> Option<bool> {
+        // A file that cannot be read is as good as a damaged one.
+        let is_intact = self.copies.verify(name, blob).await.unwrap_or(Some(false));
+        let mut state = self.state.lock();
+        if is_intact != Some(false) {
+            state.damaged.remove(&name);
+        } else if state.damaged.len() < NAMES_MAX && state.damaged.insert(name) {
+            tracing::error!(%name, "a copy of a recording is damaged");
+            self.count("damaged");
+            state.suspected.insert(name, true);
+            self.has_suspect.notify_one();
+        }
+        is_intact
+    }
+
+    pub(super) fn suspect(&self, name: BlobName) {
+        let mut state = self.state.lock();
+        if state.suspected.len() < NAMES_MAX && !state.suspected.contains_key(&name) {
+            state.suspected.insert(name, false);
+            self.has_suspect.notify_one();
+        }
+    }
+
+    pub(super) fn suspects(&self) -> Vec<BlobName> {
+        self.state.lock().suspected.keys().copied().collect()
+    }
+
+    pub(super) fn is_unaudited(&self, name: BlobName) -> bool {
+        self.state.lock().suspected.get(&name) == Some(&true)
+    }
+
+    pub(super) fn note_audited(&self, name: BlobName) {
+        self.state.lock().suspected.insert(name, false);
+    }
+
+    /// Stops suspecting a copy that is intact or no longer needed, once the audit log has its damage.
+    pub(super) fn acquit(&self, name: BlobName) {
+        let mut state = self.state.lock();
+        if state.suspected.get(&name) == Some(&false) {
+            state.suspected.remove(&name);
+            state.damaged.remove(&name);
+        }
+    }
+
+    pub(super) fn fetched(&self, limit: usize) -> Vec<BlobName> {
+        self.state.lock().fetched.iter().copied().take(limit).collect()
+    }
+
+    pub(super) fn confirm(&self, names: &[BlobName]) {
+        let mut state = self.state.lock();
+        for name in names {
+            state.fetched.remove(name);
+        }
+    }
+
+    pub(super) async fn list(&self, slot: u8) -> io::Result<Vec<Entry>> {
+        let Some(files) = self.copies.files().cloned() else { return Ok(Vec::new()) };
+        aside(move || files.list(slot)).await.map_err(|problem| io::Error::other(problem.to_string()))?
+    }
+
+    pub(super) async fn room(&self) -> Option<u64> {
+        let files = self.copies.files().cloned()?;
+        aside(move || files.room()).await.ok()?.ok()
+    }
+
+    pub(super) async fn remove(&self, names: Vec<BlobName>) -> io::Result<()> {
+        let Some(files) = self.copies.files().cloned().filter(|_| !names.is_empty()) else { return Ok(()) };
+        let remove = move || names.iter().try_for_each(|name| files.remove(*name)).map(|()| names);
+        let removed = aside(remove).await.map_err(|problem| io::Error::other(problem.to_string()))?;
+        let removed = removed.inspect_err(|error| tracing::warn!(%error, "a recording's file cannot be removed"))?;
+        let mut state = self.state.lock();
+        for name in removed {
+            state.damaged.remove(&name);
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_damaged(&self, name: BlobName) -> bool {
+        self.state.lock().damaged.contains(&name)
+    }
+
+    pub(super) fn is_fetching(&self, name: BlobName) -> bool {
+        self.state.lock().fetching.contains(&name)
+    }
+
+    pub(super) fn damaged_count(&self) -> u64 {
+        self.state.lock().damaged.len() as u64
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.state.lock().is_running
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        let state = self.state.lock();
+        state.fetching.is_empty()
+            && state.fetched.is_empty()
+            && state.suspected.is_empty()
+            && !self.copies.is_receiving()
+    }
+
+    fn count(&self, what: &str) {
+        self.node.metrics.recording_repairs.with_label_values(&[what]).inc();
+    }
+}

@@ -1,0 +1,398 @@
+//! From rows to files, on the leader of a tenant's group: follows the change log for new and deleted blobs, and makes a
+//! pass over all rows of a bucket whenever rows or files may have changed in another way.
+
+use super::chores::{Chores, Tidy};
+use super::fate::{joined, record};
+use super::mend::{BATCH, Mender, Need};
+use super::placement::{Bucket, Placement};
+use super::queue::{Basis, Entry, Queue};
+use crate::row::Row;
+use blobs::place::holders;
+use blobs::{BlobName, Id};
+use futures::FutureExt as _;
+use machine::command::Select;
+use machine::control::Control;
+use machine::residence::{Fill, Role};
+use model::{GroupId, PartitionId, RegionId, TenantId, VersionVector};
+use parking_lot::Mutex;
+use replica::Node;
+use replica::backlog::{self, Arrears, Backlog, Scope};
+use replica::wait::aside;
+use replication::Change;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// The time for which changes are gathered.
+const GATHER: Duration = Duration::from_millis(200);
+/// The time that an upload of this region has to write its last copy, and to reach another region.
+const OWN_UPLOAD_WAIT: Duration = Duration::from_secs(1);
+const CHANGES_AT_ONCE: usize = 256;
+const ATTEMPTS_AT_ONCE: usize = 512;
+/// The pause after each page of a pass.
+const PAGE_PAUSE: Duration = Duration::from_millis(10);
+/// The time for which a request about one tenant waits for its blobs.
+const TENANT_WAIT: Duration = Duration::from_secs(2);
+
+/// The facts about a partition that change when rows come or go without the change log.
+#[derive(PartialEq, Eq)]
+struct Source {
+    /// The group, the partition's generation there, and the number of deletions of the replica.
+    place: (GroupId, u64, u64),
+    joined: VersionVector,
+    is_joined: bool,
+}
+
+#[derive(Default)]
+struct State {
+    /// The epoch of `placement`.
+    epoch: Option<u64>,
+    placement: Placement,
+    /// The partitions with buckets that this node leads, with the changes that it has followed.
+    partitions: BTreeMap<PartitionId, (Source, VersionVector)>,
+    queue: Queue,
+}
+
+pub(super) struct Leader {
+    node: Arc<Node>,
+    mender: Arc<Mender>,
+    chores: Arc<Chores>,
+    state: Mutex<State>,
+    may_pass: Notify,
+    may_attempt: Notify,
+}
+
+impl Leader {
+    pub(super) fn new(mender: Arc<Mender>, chores: Arc<Chores>) -> Self {
+        let (node, state) = (Arc::clone(&mender.node), Mutex::default());
+        Self { node, mender, chores, state, may_pass: Notify::new(), may_attempt: Notify::new() }
+    }
+
+    /// Runs until the node stops.
+    pub(super) async fn run(&self) {
+        futures::join!(self.follow(), self.attempt(), self.make_passes());
+    }
+
+    /// Has all rows compared with files again.
+    pub(super) fn check_again(&self) {
+        let mut state = self.state.lock();
+        state.queue.void(|_| true);
+        state.queue.hurry();
+        self.may_pass.notify_one();
+        self.may_attempt.notify_one();
+    }
+
+    pub(super) async fn backlog(&self, request: &Backlog) -> Option<BTreeMap<TenantId, Arrears>> {
+        (self.node.control().topology.epoch >= request.epoch).then_some(())?;
+        let deadline = Instant::now() + TENANT_WAIT;
+        loop {
+            let found = self.arrears(&request.scope)?;
+            let is_near = |arrears: &Arrears| !arrears.is_partial && arrears.below_majority.files > 0;
+            if !matches!(request.scope, Scope::Tenant(..)) || !found.values().any(is_near) || Instant::now() >= deadline
+            {
+                return Some(found);
+            }
+            sleep(GATHER / 2).await;
+        }
+    }
+
+    fn arrears(&self, scope: &Scope) -> Option<BTreeMap<TenantId, Arrears>> {
+        self.step().ok()?;
+        let (node, state) = (&self.node, self.state.lock());
+        let mut all = state.queue.arrears(scope);
+        all.retain(|tenant, _| node.data_of(*tenant).group.is_led());
+        if let Scope::Tenant(tenant, changes) = scope {
+            let followed = state.partitions.get(&node.partition_of(*tenant));
+            let has_all = followed.is_some_and(|(source, seen)| source.is_joined && seen.covers(changes));
+            all.retain(|other, _| other == tenant);
+            all.values_mut().for_each(|arrears| arrears.is_partial |= !has_all);
+        }
+        Some(all)
+    }
+
+    /// Returns the arrears of all tenants that this node leads.
+    pub(super) fn own_arrears(&self) -> Arrears {
+        let (all, mut sum) = (self.state.lock().queue.arrears(&Scope::All), Arrears::default());
+        all.values().for_each(|arrears| sum.add(arrears));
+        sum
+    }
+
+    pub(super) fn is_settled(&self) -> bool {
+        self.step().is_ok_and(|has_more| !has_more) && self.state.lock().queue.is_settled()
+    }
+
+    async fn follow(&self) {
+        let mut roles: Vec<_> = self.node.data.values().map(|data| data.group.changes()).collect();
+        let mut changes: Vec<_> = self.node.data.values().map(|data| data.machine.changes()).collect();
+        changes.push(self.node.control.machine.changes());
+        loop {
+            changes.iter_mut().for_each(|changes| changes.mark_unchanged());
+            match self.step() {
+                Ok(true) => tokio::task::yield_now().await,
+                Ok(false) => {
+                    let mut any = Vec::new();
+                    for changes in &mut changes {
+                        any.push(changes.changed().boxed());
+                    }
+                    for role in &mut roles {
+                        any.push(role.changed().boxed());
+                    }
+                    let _ = futures::future::select_all(any).await;
+                    sleep(GATHER).await;
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "the changes of buckets cannot be read; retrying");
+                    sleep(GATHER).await;
+                }
+            }
+        }
+    }
+
+    /// Brings the state in line with the control plane and the groups, and reads some changes. Returns whether there
+    /// are more.
+    fn step(&self) -> io::Result<bool> {
+        let (node, mut guard) = (&*self.node, self.state.lock());
+        let (state, control) = (&mut *guard, node.control());
+        if state.epoch != Some(control.topology.epoch) {
+            let placement = Placement::of(&control.topology, node.region.id);
+            if placement != state.placement {
+                state.queue.void(|_| true);
+            }
+            (state.epoch, state.placement) = (Some(control.topology.epoch), placement);
+            state.queue.hurry();
+            self.may_attempt.notify_one();
+        }
+        let (mut buckets, mut partitions) = (BTreeMap::new(), BTreeSet::new());
+        for (tenant, bucket) in backlog::buckets(&control, node.region.id) {
+            if node.data_of(tenant).group.is_leader() && node.serves(tenant) {
+                buckets.insert((tenant, bucket), basis(node, &control, tenant)?);
+                partitions.insert(node.partition_of(tenant));
+            }
+        }
+        state.queue.watch(buckets);
+        state.partitions.retain(|partition, _| partitions.contains(partition));
+        let mut has_more = false;
+        for partition in partitions {
+            has_more |= self.read_changes(state, partition)?;
+        }
+        if state.queue.next_pass().is_some() {
+            self.may_pass.notify_one();
+        }
+        Ok(has_more)
+    }
+
+    fn read_changes(&self, state: &mut State, partition: PartitionId) -> io::Result<bool> {
+        let data = &self.node.data[&self.node.group_of_partition(partition)];
+        let (vector, joined) = (data.machine.vector(partition), joined(&data.machine, partition)?);
+        let place = (data.group.id(), data.machine.generation(partition), data.group.deletions());
+        let source = Source { place, is_joined: vector.covers(&joined), joined };
+        let followed = state.partitions.get(&partition).filter(|(known, _)| *known == source);
+        let Some(mut seen) = followed.map(|(_, seen)| seen.clone()) else {
+            self.skip_to(state, partition, source, vector);
+            return Ok(false);
+        };
+        let mut tidy = Tidy::default();
+        for (origin, last) in vector.clone().iter() {
+            let after = seen.get(origin);
+            if after >= last {
+                continue;
+            }
+            let at = Bound::Excluded(after);
+            let (changes, _) = data.machine.changes_from(partition, origin, at, false, CHANGES_AT_ONCE)?;
+            if changes.is_empty() || !changes.iter().zip(after + 1..).all(|(one, next)| one.header.sequence == next) {
+                self.skip_to(state, partition, source, vector);
+                return Ok(false);
+            }
+            for change in &changes {
+                self.note(&mut state.queue, change, &mut tidy.deleted)?;
+                seen.raise(origin, change.header.sequence);
+            }
+        }
+        if !tidy.deleted.is_empty() {
+            self.chores.tell_all(&tidy);
+        }
+        let has_more = !seen.covers(&vector);
+        state.partitions.insert(partition, (source, seen));
+        Ok(has_more)
+    }
+
+    /// Goes on from `vector`. Passes find the blobs of the changes before it, and sweeps their deletions.
+    fn skip_to(&self, state: &mut State, partition: PartitionId, source: Source, vector: VersionVector) {
+        state.partitions.insert(partition, (source, vector));
+        state.queue.void(|tenant| self.node.partition_of(tenant) == partition);
+        self.chores.tell_all(&Tidy { slots: (0..=u8::MAX).collect(), ..Tidy::default() });
+    }
+
+    fn note(&self, queue: &mut Queue, change: &Change, deleted: &mut Vec<BlobName>) -> io::Result<()> {
+        let (header, tenant) = (&change.header, change.header.tenant);
+        for op in change.body().into_iter().flat_map(|body| &body.ops) {
+            let Some(id) = queue.has_bucket((tenant, op.table)).then(|| Id::parse(&op.key)).flatten() else { continue };
+            let name = BlobName { id, tenant, bucket: op.table };
+            let Some(row) = Row::of_op(op) else {
+                // A deletion may have lost against a concurrent write.
+                if self.is_deleted(name)? {
+                    queue.remove(name);
+                    deleted.push(name);
+                }
+                continue;
+            };
+            let Some(mut entry) = self.entry(name, &row, Some(header.origin.region)) else { continue };
+            (entry.since_ms, entry.change) = (header.hlc.wall_ms(), Some((header.origin, header.sequence)));
+            if entry.region == self.node.region.id {
+                (entry.need.found.has_majority, entry.due) = (true, entry.due + OWN_UPLOAD_WAIT);
+            }
+            queue.add(entry);
+            self.may_attempt.notify_one();
+        }
+        Ok(())
+    }
+
+    fn is_deleted(&self, name: BlobName) -> io::Result<bool> {
+        let machine = &self.node.data_of(name.tenant).machine;
+        let is_deleted = record(machine, name)?.is_none_or(|record| !record.exists());
+        Ok(is_deleted && machine.has_open(self.node.partition_of(name.tenant)))
+    }
+
+    /// Returns the entry for the blob of a row. A part does not say its region; without `writer` it counts as own.
+    fn entry(&self, name: BlobName, row: &Row, writer: Option<RegionId>) -> Option<Entry> {
+        let (here, blob) = (self.node.region.id, row.blob()?.1.clone());
+        let (recording, region, since_ms) = match row {
+            Row::Version(version) | Row::Erasing(version, _) => (version.id, version.region, version.created_ms),
+            Row::Part(part) => (part.upload, writer.unwrap_or(here), part.created_ms),
+            _ => return None,
+        };
+        let is_alone = self.node.control().tenants.get(&name.tenant).is_some_and(|of| of.allowed_regions == [here]);
+        let need = Need::new(name, blob, region != here || is_alone);
+        Some(Entry { need, recording, region, since_ms, change: None, attempts: 0, due: Instant::now() })
+    }
+
+    async fn attempt(&self) {
+        loop {
+            let mut needs = self.state.lock().queue.due(ATTEMPTS_AT_ONCE);
+            if needs.is_empty() {
+                let next = self.state.lock().queue.next_attempt();
+                wait(next, &self.may_attempt).await;
+                continue;
+            }
+            // The change log may not tell of a deletion, or tell of it before the row.
+            for gone in needs.extract_if(.., |need| self.is_deleted(need.name).unwrap_or(false)) {
+                self.state.lock().queue.remove(gone.name);
+            }
+            let epoch = self.node.topology().epoch;
+            self.mender.mend(&mut needs, true).await;
+            self.mender.leak(&needs).await;
+            if self.node.topology().epoch == epoch {
+                self.relieve_stand_ins(&needs);
+                for need in needs {
+                    self.state.lock().queue.settle(need);
+                }
+            }
+            sleep(PAGE_PAUSE).await;
+        }
+    }
+
+    /// Tells the nodes that may have kept a copy in the place of a holder that it has arrived.
+    fn relieve_stand_ins(&self, needs: &[Need]) {
+        let (topology, here) = (self.node.topology(), self.node.region.id);
+        let repaired = needs.iter().filter(|need| need.was_lacking && need.found.is_complete);
+        let repaired: BTreeSet<u8> = repaired.map(|need| need.name.slot()).collect();
+        for node in topology.nodes_in(here) {
+            let is_foreign = |slot: &u8| !holders(&topology, here, *slot).contains(&node);
+            let slots: BTreeSet<u8> = repaired.iter().copied().filter(is_foreign).collect();
+            if !slots.is_empty() {
+                self.chores.tell(node, &Tidy { slots, ..Tidy::default() });
+            }
+        }
+    }
+
+    async fn make_passes(&self) {
+        loop {
+            let next = self.state.lock().queue.next_pass();
+            let Some((_, bucket)) = next.filter(|(due, _)| *due <= Instant::now()) else {
+                wait(next.map(|(due, _)| due), &self.may_pass).await;
+                continue;
+            };
+            let round = self.state.lock().queue.begin_pass(bucket);
+            if let Some(round) = round {
+                let passed = self.pass(bucket, round).await;
+                let passed = passed.inspect_err(|error| tracing::warn!(%error, "a bucket cannot be read; retrying"));
+                self.state.lock().queue.end_pass((bucket, round), passed.is_ok());
+            }
+        }
+    }
+
+    /// Goes by the keys of rows, because a bucket may not have its index.
+    async fn pass(&self, (tenant, bucket): Bucket, round: u64) -> io::Result<()> {
+        let mut after = None;
+        loop {
+            sleep(PAGE_PAUSE).await;
+            let machine = Arc::clone(&self.node.data_of(tenant).machine);
+            let select = Select::Range { from: String::new(), to: None, after, limit: BATCH as u32 };
+            let page = aside(move || machine.read_local(tenant, bucket, &select)).await;
+            let page = page.map_err(|problem| io::Error::other(problem.to_string()))??;
+            let mut entries = Vec::<Entry>::new();
+            for (key, record) in &page.records {
+                match (Id::parse(key), Row::of_record(record)) {
+                    (Some(id), Ok(row)) => entries.extend(self.entry(BlobName { id, tenant, bucket }, &row, None)),
+                    (_, Err(error)) => tracing::error!(%error, %tenant, key, "a row of a bucket cannot be decoded"),
+                    (None, Ok(_)) => {}
+                }
+            }
+            let mut needs: Vec<Need> = entries.iter().map(|entry| entry.need.clone()).collect();
+            self.mender.persist(&mut needs).await;
+            self.relieve_stand_ins(&needs);
+            let left = self.left(entries, needs);
+            if !left.is_empty() {
+                self.may_attempt.notify_one();
+            }
+            let counts = self.state.lock().queue.add_page(((tenant, bucket), round), page.records.len(), left);
+            after = page.more;
+            if !counts || after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns the entries of a page that are not done. Only they are worth reading the regions of their uploads.
+    fn left(&self, entries: Vec<Entry>, needs: Vec<Need>) -> Vec<Entry> {
+        let (mut left, mut regions) = (Vec::new(), BTreeMap::new());
+        for (entry, need) in entries.into_iter().zip(needs).filter(|(_, need)| !need.is_done()) {
+            let owner = BlobName { id: entry.recording, ..need.name };
+            let region = *regions.entry(owner).or_insert_with(|| self.region_of(owner).unwrap_or(entry.region));
+            left.push(Entry { need, region, ..entry });
+        }
+        left
+    }
+
+    fn region_of(&self, name: BlobName) -> Option<RegionId> {
+        let found = record(&self.node.data_of(name.tenant).machine, name).ok()??;
+        match Row::of_record(&found).ok()? {
+            Row::Version(version) | Row::Erasing(version, _) => Some(version.region),
+            Row::Upload(upload) => Some(upload.region),
+            _ => None,
+        }
+    }
+}
+
+fn basis(node: &Node, control: &Control, tenant: TenantId) -> io::Result<Basis> {
+    let regions = control.tenants.get(&tenant).map(|owner| owner.allowed_regions.clone()).unwrap_or_default();
+    let copied = match node.data_of(tenant).machine.presence(tenant)? {
+        Some(own) if own.role.is_whole() || matches!(own.role, Role::Filling(Fill { next: None, .. })) => {
+            Some(own.copied)
+        }
+        Some(_) => None,
+        None => regions.contains(&node.region.id).then(VersionVector::new),
+    };
+    Ok(Basis { regions, copied })
+}
+
+async fn wait(until: Option<Instant>, notify: &Notify) {
+    match until {
+        Some(until) => timeout_at(until, notify.notified()).await.unwrap_or(()),
+        None => notify.notified().await,
+    }
+}

@@ -1,0 +1,30 @@
+//! The part of the topology that decides a region's copies. Other changes of the topology cause no work.
+
+use blobs::place::holders;
+use model::topology::Change;
+use model::{NodeId, RegionId, TableId, TenantId, Topology};
+
+pub(super) type Bucket = (TenantId, TableId);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Placement {
+    /// The holders of each slot.
+    slots: Vec<Vec<NodeId>>,
+    /// The node that is being removed. It may be a holder until the end, if no other can take its place.
+    pub(super) leaving: Option<NodeId>,
+}
+
+impl Placement {
+    pub(super) fn of(topology: &Topology, region: RegionId) -> Self {
+        let leaving = match topology.running.as_ref().map(|running| &running.change) {
+            Some(Change::RemoveNode { node, .. }) if topology.region_of(*node) == Some(region) => Some(*node),
+            _ => None,
+        };
+        Self { slots: (0..=u8::MAX).map(|slot| holders(topology, region, slot)).collect(), leaving }
+    }
+
+    /// Returns whether a node is to give its files of a slot up.
+    pub(super) fn relieves(&self, node: NodeId, slot: u8) -> bool {
+        self.leaving == Some(node) || self.slots.get(usize::from(slot)).is_some_and(|all| !all.contains(&node))
+    }
+}

@@ -1,0 +1,323 @@
+//! The blobs that a leader tries again, and the passes that it owes each bucket. Nothing here does input or output.
+//!
+//! A blob that finds no room is *spilled*: it is only counted, and the next pass over its bucket finds it again.
+
+use super::mend::Need;
+use super::placement::Bucket;
+use blobs::format::sealed_size;
+use blobs::{BlobName, Id};
+use model::{Origin, RegionId, TenantId, VersionVector};
+use replica::backlog::{Amount, Arrears, Scope};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The highest number of entries. Those that have failed repeatedly or come from a pass stay only in its first half,
+/// so that new uploads find room during a long outage.
+const ENTRIES_MAX: usize = 40_000;
+const FRESH_ATTEMPTS: u32 = 3;
+/// The bounds of the pause before another attempt, and the pause for a blob that is lost.
+const RETRY_MIN: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_secs(8);
+const RETRY_LOST: Duration = Duration::from_secs(60);
+/// The pause between two passes over a bucket, and that after one that has spilled blobs.
+const PASS_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
+const PASS_AFTER_SPILL: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) need: Need,
+    /// The version or upload that the blob belongs to.
+    pub(super) recording: Id,
+    /// The region that took the upload.
+    pub(super) region: RegionId,
+    pub(super) since_ms: u64,
+    /// The change that wrote its row; `None` if a pass has found it.
+    pub(super) change: Option<(Origin, u64)>,
+    pub(super) attempts: u32,
+    pub(super) due: Instant,
+}
+
+impl Entry {
+    const fn bucket(&self) -> Bucket {
+        (self.need.name.tenant, self.need.name.bucket)
+    }
+
+    fn is_in(&self, scope: &Scope) -> bool {
+        match scope {
+            Scope::All => true,
+            Scope::Passed => self.change.is_none(),
+            Scope::Tenant(_, changes) => self.change.is_none_or(|(origin, sequence)| sequence <= changes.get(origin)),
+        }
+    }
+
+    /// `is_first` tells whether no other absent blob of its recording is counted.
+    fn arrears(&self, is_first: bool) -> Arrears {
+        let (found, mut arrears) = (self.need.found, Arrears::default());
+        let amount = Amount::one(sealed_size(self.need.blob.size));
+        if !found.has_majority && !found.is_lost {
+            arrears.below_majority = amount;
+        }
+        if found.is_absent {
+            arrears.absent = 1;
+            arrears.absent_recordings.extend(is_first.then_some((self.region, 1)));
+            return arrears;
+        }
+        if !found.has_majority {
+            arrears.repairable = if found.is_saturated { Amount::default() } else { amount };
+            arrears.lacking_since_ms.insert(self.region, self.since_ms);
+        }
+        if !self.need.is_replicated {
+            (arrears.unreplicated, arrears.unreplicated_since_ms) = (1, Some(self.since_ms));
+        }
+        arrears
+    }
+}
+
+/// The facts about a bucket under which its rows were compared with files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Basis {
+    pub(super) regions: Vec<RegionId>,
+    /// The changes whose effects came in the copy of the tenant; `None` while that is incomplete.
+    pub(super) copied: Option<VersionVector>,
+}
+
+/// The state of the passes over one bucket.
+struct Watch {
+    basis: Basis,
+    /// The number of the only pass that counts.
+    round: u64,
+    is_checked: bool,
+    checked_rows: u64,
+    due: Instant,
+    /// The spilled blobs, and those of them since the last pass began.
+    spilled: Arrears,
+    respilled: Option<Arrears>,
+}
+
+#[derive(Default)]
+pub(super) struct Queue {
+    entries: BTreeMap<BlobName, Entry>,
+    buckets: BTreeMap<Bucket, Watch>,
+    rounds: u64,
+}
+
+impl Queue {
+    /// Sets the buckets that this node looks after. Each that is new or has another basis needs a pass.
+    pub(super) fn watch(&mut self, buckets: BTreeMap<Bucket, Basis>) {
+        if self.buckets.keys().any(|bucket| !buckets.contains_key(bucket)) {
+            self.buckets.retain(|bucket, _| buckets.contains_key(bucket));
+            self.entries.retain(|_, entry| buckets.contains_key(&entry.bucket()));
+        }
+        for (bucket, basis) in buckets {
+            if self.buckets.get(&bucket).is_none_or(|watch| watch.basis != basis) {
+                self.rounds += 1;
+                let (round, due, spilled) = (self.rounds, Instant::now(), Arrears::default());
+                let watch = Watch { basis, round, is_checked: false, checked_rows: 0, due, spilled, respilled: None };
+                self.buckets.insert(bucket, watch);
+            }
+        }
+    }
+
+    pub(super) fn has_bucket(&self, bucket: Bucket) -> bool {
+        self.buckets.contains_key(&bucket)
+    }
+
+    /// Voids the passes over the buckets of some tenants, also running ones.
+    pub(super) fn void(&mut self, is_affected: impl Fn(TenantId) -> bool) {
+        self.rounds += 1;
+        for (_, watch) in self.buckets.iter_mut().filter(|((tenant, _), _)| is_affected(*tenant)) {
+            (watch.round, watch.is_checked, watch.checked_rows, watch.due) = (self.rounds, false, 0, Instant::now());
+        }
+    }
+
+    /// Makes all entries due.
+    pub(super) fn hurry(&mut self) {
+        let now = Instant::now();
+        self.entries.values_mut().for_each(|entry| entry.due = now);
+    }
+
+    /// Returns the bucket whose pass is next, with its time.
+    pub(super) fn next_pass(&self) -> Option<(Instant, Bucket)> {
+        let ready = self.buckets.iter().filter(|(_, watch)| watch.basis.copied.is_some());
+        ready.map(|(bucket, watch)| (watch.due, *bucket)).min()
+    }
+
+    /// Returns the number of the pass.
+    pub(super) fn begin_pass(&mut self, bucket: Bucket) -> Option<u64> {
+        let watch = self.buckets.get_mut(&bucket)?;
+        (watch.checked_rows, watch.respilled) = (0, None);
+        Some(watch.round)
+    }
+
+    /// Takes the blobs that a page of a pass has left. Returns `false` if the pass is void.
+    pub(super) fn add_page(&mut self, (bucket, round): (Bucket, u64), rows: usize, left: Vec<Entry>) -> bool {
+        let Some(watch) = self.buckets.get_mut(&bucket).filter(|watch| watch.round == round) else { return false };
+        watch.checked_rows += rows as u64;
+        for entry in left {
+            if self.entries.len() < ENTRIES_MAX / 2 || self.entries.contains_key(&entry.need.name) {
+                self.entries.insert(entry.need.name, entry);
+            } else {
+                // `spilled` may have it from the pass before.
+                watch.respilled.get_or_insert_default().add(&entry.arrears(entry.recording == entry.need.name.id));
+            }
+        }
+        true
+    }
+
+    /// Ends a pass. One that has not reached the last row is repeated.
+    pub(super) fn end_pass(&mut self, (bucket, round): (Bucket, u64), is_whole: bool) {
+        let Some(watch) = self.buckets.get_mut(&bucket).filter(|watch| watch.round == round) else { return };
+        if !is_whole {
+            watch.due = Instant::now() + RETRY_MAX;
+            return;
+        }
+        watch.due = Instant::now() + if watch.respilled.is_some() { PASS_AFTER_SPILL } else { PASS_INTERVAL };
+        (watch.is_checked, watch.checked_rows) = (true, 0);
+        watch.spilled = watch.respilled.clone().unwrap_or_default();
+    }
+
+    /// Adds the blob of a change, unless it is known.
+    pub(super) fn add(&mut self, entry: Entry) {
+        if self.entries.len() < ENTRIES_MAX {
+            self.entries.entry(entry.need.name).or_insert(entry);
+        } else if !self.entries.contains_key(&entry.need.name) {
+            self.spill(&entry);
+        }
+    }
+
+    pub(super) fn remove(&mut self, name: BlobName) {
+        self.entries.remove(&name);
+    }
+
+    fn spill(&mut self, entry: &Entry) {
+        let Some(watch) = self.buckets.get_mut(&entry.bucket()) else { return };
+        // Parts are left out of the count of recordings, which is a lower bound.
+        let arrears = entry.arrears(entry.recording == entry.need.name.id);
+        watch.spilled.add(&arrears);
+        watch.respilled.get_or_insert_default().add(&arrears);
+        watch.due = watch.due.min(Instant::now() + PASS_AFTER_SPILL);
+    }
+
+    pub(super) fn next_attempt(&self) -> Option<Instant> {
+        self.entries.values().map(|entry| entry.due).min()
+    }
+
+    /// Returns the blobs that are due, those with the fewest attempts first. They stay in the queue.
+    pub(super) fn due(&self, limit: usize) -> Vec<Need> {
+        let now = Instant::now();
+        let mut due: Vec<&Entry> = self.entries.values().filter(|entry| entry.due <= now).collect();
+        due.sort_by_key(|entry| (entry.attempts.min(FRESH_ATTEMPTS), entry.due));
+        due.into_iter().take(limit).map(|entry| entry.need.clone()).collect()
+    }
+
+    /// Takes the result of an attempt.
+    pub(super) fn settle(&mut self, need: Need) {
+        let Some(mut entry) = self.entries.remove(&need.name).filter(|_| !need.is_done()) else { return };
+        let pause = match need.found {
+            found if found.is_lost => RETRY_LOST,
+            found if found.is_fetching => RETRY_MIN,
+            _ => RETRY_MAX.min(RETRY_MIN * (1_u32 << entry.attempts.min(8))),
+        };
+        (entry.attempts, entry.due, entry.need) = (entry.attempts.saturating_add(1), Instant::now() + pause, need);
+        if entry.attempts < FRESH_ATTEMPTS || self.entries.len() < ENTRIES_MAX / 2 {
+            self.entries.insert(entry.need.name, entry);
+        } else {
+            self.spill(&entry);
+        }
+    }
+
+    pub(super) fn arrears(&self, scope: &Scope) -> BTreeMap<TenantId, Arrears> {
+        let (mut all, mut absent) = (BTreeMap::<TenantId, Arrears>::new(), BTreeSet::new());
+        for ((tenant, _), watch) in &self.buckets {
+            let checked_rows = if watch.is_checked { 0 } else { watch.checked_rows };
+            let arrears = Arrears { is_partial: !watch.is_checked, checked_rows, ..watch.spilled.clone() };
+            all.entry(*tenant).or_default().add(&arrears);
+        }
+        for entry in self.entries.values().filter(|entry| entry.is_in(scope)) {
+            let is_first = entry.need.found.is_absent && absent.insert(entry.recording);
+            all.entry(entry.need.name.tenant).or_default().add(&entry.arrears(is_first));
+        }
+        all
+    }
+
+    pub(super) fn is_settled(&self) -> bool {
+        self.buckets.values().all(|watch| watch.is_checked && watch.respilled.is_none())
+            && self.entries.values().all(|entry| entry.need.found.is_lost)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::row::Blob;
+    use model::TableId;
+
+    const BUCKET: Bucket = (TenantId::new(1), TableId::new(1));
+    const EU: RegionId = RegionId::new(1);
+
+    fn entry(number: usize, sequence: Option<u64>) -> Entry {
+        let id = Id((number as u128).to_be_bytes());
+        let blob = Blob { size: 1, hash: [0; 32], tenant_key: id, wrapped_key: Vec::new() };
+        let need = Need::new(BlobName { id, tenant: BUCKET.0, bucket: BUCKET.1 }, blob, true);
+        let change = sequence.map(|sequence| (Origin::new(EU, 0), sequence));
+        Entry { need, recording: id, region: EU, since_ms: 0, change, attempts: 0, due: Instant::now() }
+    }
+
+    fn watching() -> Queue {
+        let mut queue = Queue::default();
+        queue.watch([(BUCKET, Basis { regions: vec![EU], copied: Some(VersionVector::new()) })].into());
+        queue
+    }
+
+    fn pass(queue: &mut Queue, left: Vec<Entry>) {
+        let pass = (BUCKET, queue.begin_pass(BUCKET).unwrap());
+        assert!(queue.add_page(pass, left.len(), left));
+        queue.end_pass(pass, true);
+    }
+
+    fn arrears(queue: &Queue, scope: &Scope) -> Arrears {
+        queue.arrears(scope).remove(&BUCKET.0).unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pass_that_began_before_a_node_restarted_proves_nothing() {
+        let mut queue = watching();
+        let early = (BUCKET, queue.begin_pass(BUCKET).unwrap());
+        queue.void(|_| true);
+        queue.end_pass(early, true);
+        assert!(arrears(&queue, &Scope::All).is_partial);
+        pass(&mut queue, Vec::new());
+        assert!(queue.is_settled());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_move_waits_for_the_blobs_up_to_its_cut_unless_they_are_lost() {
+        let mut queue = watching();
+        pass(&mut queue, vec![entry(0, None)]);
+        queue.add(entry(1, Some(5)));
+        queue.add(entry(2, Some(6)));
+        let cut = Scope::Tenant(BUCKET.0, [(Origin::new(EU, 0), 5)].into_iter().collect());
+        assert_eq!(arrears(&queue, &cut).below_majority.files, 2);
+        let mut need = entry(0, None).need;
+        need.found.is_absent = true;
+        queue.settle(need.clone());
+        assert_eq!(arrears(&queue, &cut).below_majority.files, 2, "a silent node may have it");
+        need.found.is_lost = true;
+        queue.settle(need);
+        let left = arrears(&queue, &cut);
+        assert_eq!((left.below_majority.files, left.absent_recordings[&EU]), (1, 1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn blobs_without_room_are_counted_once_and_leave_room_for_new_ones() {
+        let (mut queue, many) = (watching(), ENTRIES_MAX / 2 + 7);
+        for _ in 0..2 {
+            pass(&mut queue, (0..many).map(|number| entry(number, None)).collect());
+            assert_eq!(arrears(&queue, &Scope::Passed).repairable.files, many as u64);
+            assert_eq!(queue.next_pass(), Some((Instant::now() + PASS_AFTER_SPILL, BUCKET)));
+        }
+        queue.add(entry(many, Some(1)));
+        assert_eq!(queue.due(usize::MAX).len(), ENTRIES_MAX / 2 + 1);
+    }
+}

@@ -1,0 +1,149 @@
+//! Checks every copy of this node against its hash, slowly, and has damaged ones replaced. It never removes a file.
+//!
+//! Each slot has a window of the clock, so that a restarted node goes on where it was without storing anything.
+
+use super::fate::{self, Fate};
+use super::holder::Holder;
+use super::mend::BATCH;
+use crate::rows::Rows;
+use blobs::BlobName;
+use machine::draft::AuditDraft;
+use model::duration::DAY_MS;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// The window of one slot. All have theirs in 24 days.
+const WINDOW_MS: u64 = 24 * DAY_MS / 256;
+/// The highest rate of a scrub that is behind its window.
+const BYTES_PER_MS_MAX: u64 = 32 << 10;
+/// The number of attempts to get the rows of a batch, which then waits for its next window, and the pause between them.
+const ATTEMPTS_MAX: usize = 60;
+const ATTEMPT_PAUSE: Duration = Duration::from_secs(60);
+/// The bounds of the pause before copies that are not replaced yet are tried again.
+const RETRY_MIN: Duration = Duration::from_millis(500);
+const RETRY_MAX: Duration = Duration::from_secs(300);
+
+/// Runs until the node stops.
+pub(super) async fn run(holder: &Holder) {
+    if holder.copies.files().is_some() {
+        futures::join!(scrub(holder), take_reports(holder), replace(holder));
+    }
+}
+
+async fn scrub(holder: &Holder) {
+    let clock = &holder.node.world.clock;
+    // The node may have stopped in the window before.
+    let mut window = (clock.wall_ms() / WINDOW_MS).saturating_sub(1);
+    loop {
+        scrub_slot(holder, window).await;
+        window = next_window(window, clock.wall_ms());
+        sleep(until(window * WINDOW_MS, clock.wall_ms())).await;
+    }
+}
+
+/// A scrub that is behind skips no slot. One that the clock has left ahead returns to it.
+fn next_window(window: u64, now_ms: u64) -> u64 {
+    let (next, now) = (window + 1, now_ms / WINDOW_MS);
+    if next > now { now + 1 } else { now - (now - next) % 256 }
+}
+
+fn until(due_ms: u64, now_ms: u64) -> Duration {
+    Duration::from_millis(due_ms.saturating_sub(now_ms).min(WINDOW_MS))
+}
+
+async fn scrub_slot(holder: &Holder, window: u64) {
+    // The sweep reports a slot that cannot be listed.
+    let (node, all) = (&*holder.node, holder.list((window % 256) as u8).await.unwrap_or_default());
+    let (total, mut done) = (all.iter().map(|entry| entry.size).sum::<u64>().max(1), 0);
+    for entries in all.chunks(BATCH) {
+        let names: Vec<BlobName> = entries.iter().map(|entry| entry.name).collect();
+        let mut fates = fate::ask(node, &names).await;
+        for _ in 1..ATTEMPTS_MAX {
+            if fates.len() == names.len() {
+                break;
+            }
+            sleep(ATTEMPT_PAUSE).await;
+            fates.extend(fate::ask(node, &names).await);
+        }
+        for entry in entries {
+            let due_ms = window * WINDOW_MS + (WINDOW_MS as f64 * done as f64 / total as f64) as u64;
+            let least = Duration::from_millis(1 + entry.size / BYTES_PER_MS_MAX);
+            sleep(until(due_ms, node.world.clock.wall_ms()).max(least)).await;
+            if let Some(Fate::Live(blob)) = fates.get(&entry.name) {
+                holder.inspect(entry.name, blob).await;
+            }
+            done += entry.size;
+        }
+    }
+}
+
+async fn take_reports(holder: &Holder) {
+    loop {
+        for name in holder.copies.suspects().await {
+            holder.suspect(name);
+        }
+    }
+}
+
+async fn replace(holder: &Holder) {
+    let mut pause = RETRY_MIN;
+    loop {
+        let suspects = holder.suspects();
+        if suspects.is_empty() {
+            holder.has_suspect.notified().await;
+            pause = RETRY_MIN;
+            continue;
+        }
+        for names in suspects.chunks(BATCH) {
+            for (name, fate) in fate::ask(&holder.node, names).await {
+                examine(holder, name, fate).await;
+            }
+        }
+        sleep(RETRY_MIN).await;
+        if !holder.suspects().is_empty() {
+            let is_new = timeout(pause, holder.has_suspect.notified()).await.is_ok();
+            pause = if is_new { RETRY_MIN } else { RETRY_MAX.min(2 * pause) };
+        }
+    }
+}
+
+async fn examine(holder: &Holder, name: BlobName, fate: Fate) {
+    let is_resolved = match fate {
+        _ if holder.is_fetching(name) => false,
+        Fate::Live(blob) => {
+            let is_resolved = holder.inspect(name, &blob).await.unwrap_or_else(|| !holder.is_holder(name.slot()));
+            if !is_resolved {
+                holder.enqueue(name, blob, true);
+            }
+            is_resolved
+        }
+        Fate::Deleted | Fate::Missing | Fate::Undecided => true,
+    };
+    if holder.is_unaudited(name) && audit(holder, name).await {
+        holder.note_audited(name);
+    }
+    if is_resolved {
+        holder.acquit(name);
+    }
+}
+
+async fn audit(holder: &Holder, name: BlobName) -> bool {
+    let node = &*holder.node;
+    let Some(rows) = Rows::of(node, name.tenant, name.bucket) else { return true };
+    let (tenant, resource) = (Some(rows.tenant.name.clone()), Some(rows.resource(&name.id.to_string())));
+    let draft = AuditDraft { tenant, resource, node: node.local.id, ..AuditDraft::new(audit::Action::RecordingDamage) };
+    node.record(name.tenant, draft).await.is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_scrub_skips_no_slot_and_an_early_one_returns_to_the_clock() {
+        let next = |window, now: u64| next_window(window, now * WINDOW_MS);
+        assert_eq!([next(1_000, 1_000), next(1_000, 1_001), next(1_000, 1_100)], [1_001; 3]);
+        assert_eq!(next(1_000, 1_300), 1_001 + 256);
+        assert_eq!(next(1_000, 10), 11);
+    }
+}

@@ -1,0 +1,143 @@
+//! The backlog of the repair of recordings, whose bytes travel outside Raft. The topic of recordings serves these
+//! requests; changes of the topology and the cluster's status send them, and only if there is a bucket.
+
+use crate::Node;
+use crate::call::Call;
+use futures::future::join_all;
+use machine::control::Control;
+use machine::control::destroy::Discarded;
+use model::{NodeId, RegionId, TableId, TenantId, VersionVector};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Returns the buckets whose bytes a region keeps: also dropped ones, and those of deleted or arriving tenants.
+pub fn buckets(control: &Control, region: RegionId) -> BTreeSet<(TenantId, TableId)> {
+    let is_kept = |(tenant, table): &(TenantId, TableId)| {
+        control.tenants.get(tenant).is_some_and(|owner| control.topology.receives(owner, region))
+            && !control.is_destroyed(Discarded::Tenant(*tenant))
+            && !control.is_destroyed(Discarded::Table(*tenant, *table))
+    };
+    let all = control.table_details.iter().filter(|(_, details)| details.bucket.is_some());
+    all.map(|(bucket, _)| *bucket).filter(is_kept).collect()
+}
+
+/// Returns the tenants of [`buckets`].
+pub fn tenants(control: &Control, region: RegionId) -> BTreeSet<TenantId> {
+    buckets(control, region).into_iter().map(|(tenant, _)| tenant).collect()
+}
+
+/// A number of files, with their size.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Amount {
+    pub files: u64,
+    pub bytes: u64,
+}
+
+impl Amount {
+    pub const fn one(bytes: u64) -> Self {
+        Self { files: 1, bytes }
+    }
+
+    pub const fn add(&mut self, other: Self) {
+        self.files += other.files;
+        self.bytes += other.bytes;
+    }
+}
+
+/// The blobs that are not where they should be, as one region knows them. Times are in Unix milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Arrears {
+    /// Whether rows have yet to be compared with files. The other members may then be too low.
+    pub is_partial: bool,
+    /// The number of rows that the unfinished comparisons have passed.
+    pub checked_rows: u64,
+    /// The blobs that fewer than a majority of their holders have, unless it is certain that no copy is left.
+    pub below_majority: Amount,
+    /// Those of them that repair can help now: a copy and a holder without one both respond.
+    pub repairable: Amount,
+    /// The time of the oldest blob below a majority that is not absent, by the region that took the upload.
+    pub lacking_since_ms: BTreeMap<RegionId, u64>,
+    /// The number of blobs of which no responding node of any region has a copy.
+    pub absent: u64,
+    /// The number of recordings with an absent blob, by the region that took the upload.
+    pub absent_recordings: BTreeMap<RegionId, u64>,
+    /// The number of this region's blobs of which no other region of their tenant has a majority.
+    pub unreplicated: u64,
+    /// The time of the oldest of them.
+    pub unreplicated_since_ms: Option<u64>,
+}
+
+impl Arrears {
+    pub fn add(&mut self, other: &Self) {
+        self.is_partial |= other.is_partial;
+        self.checked_rows += other.checked_rows;
+        self.below_majority.add(other.below_majority);
+        self.repairable.add(other.repairable);
+        for (region, since_ms) in &other.lacking_since_ms {
+            let oldest_ms = self.lacking_since_ms.entry(*region).or_insert(*since_ms);
+            *oldest_ms = (*oldest_ms).min(*since_ms);
+        }
+        self.absent += other.absent;
+        for (region, count) in &other.absent_recordings {
+            *self.absent_recordings.entry(*region).or_default() += count;
+        }
+        self.unreplicated += other.unreplicated;
+        self.unreplicated_since_ms = self.unreplicated_since_ms.into_iter().chain(other.unreplicated_since_ms).min();
+    }
+}
+
+/// Asks a node for the arrears of the tenants whose groups it leads. A response has counts and times only.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Backlog {
+    /// The epoch of the topology. A node that has not applied it refuses.
+    pub epoch: u64,
+    pub scope: Scope,
+}
+
+/// The blobs that count. Under load there are always some that are on their way. New variants go last.
+#[derive(Clone, Serialize, Deserialize)]
+pub enum Scope {
+    All,
+    /// Those that a pass over all rows has found.
+    Passed,
+    /// Those of one tenant up to these changes. The node waits briefly for them.
+    Tenant(TenantId, VersionVector),
+}
+
+impl Call for Backlog {
+    const NAME: &'static str = "recordings.backlog";
+    const TIMEOUT: Duration = Duration::from_secs(4);
+    const CROSSES_REGIONS: bool = true;
+    type Response = BTreeMap<TenantId, Arrears>;
+}
+
+impl Backlog {
+    /// Asks nodes of one region. A tenant is missing in the result if its leader has not responded.
+    pub async fn ask(&self, node: &Node, nodes: Vec<NodeId>) -> BTreeMap<TenantId, Arrears> {
+        let mut calls = Vec::new();
+        for to in nodes {
+            calls.push(node.call(to, self));
+        }
+        join_all(calls).await.into_iter().flatten().flatten().collect()
+    }
+}
+
+/// Asks a node for the files that it has yet to hand over or remove. One that has not applied this epoch refuses.
+#[derive(Serialize, Deserialize)]
+pub struct Leftovers(pub u64);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Left {
+    /// The number of slots whose files it has yet to compare with their rows.
+    pub slots: u16,
+    /// The files that it is to give up, and that not all of their holders have.
+    pub amount: Amount,
+}
+
+impl Call for Leftovers {
+    const NAME: &'static str = "recordings.leftovers";
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Left;
+}
