@@ -28,6 +28,8 @@ detection:
   selection:
     class_uid: 6005
     activity_id: [1, 4]
+    # Recordings have the same class, and rules of their own.
+    api.operation|startswith: record.
     status_id: 1
   service:
     actor.user.type: Service
@@ -97,6 +99,7 @@ detection:
   selection:
     class_uid: 6005
     activity_id: 1
+    api.operation|startswith: record.
     status_id: 1
     actor.user.type: Service
   condition: selection

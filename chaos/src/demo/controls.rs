@@ -16,7 +16,7 @@ use std::time::SystemTime;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 
-const STATES: [&str; 4] = ["satisfied", "no-evidence", "failed", "waiting"];
+const STATES: [&str; 3] = ["satisfied", "no-evidence", "failed"];
 
 /// Returns the line with the number of measures in each state.
 pub(super) async fn count(site: &Site) -> Result<String> {
@@ -26,7 +26,7 @@ pub(super) async fn count(site: &Site) -> Result<String> {
     Ok(format!("{} measures: {}", measures.len(), counts.join(", ")))
 }
 
-/// Runs the script of the sample company, which fails if a measure that does not wait is unsatisfied.
+/// Runs the script of the sample company, which fails if a measure is unsatisfied.
 pub(super) async fn step(tour: &mut Tour, binary: &Path, is_kept: bool) -> Result<()> {
     let mut command = Command::new("python3");
     command.arg("-Bu").arg(place::data("cluster/controls/sample/company.py")?);
@@ -54,7 +54,7 @@ pub(super) async fn step(tour: &mut Tour, binary: &Path, is_kept: bool) -> Resul
     let status = script.wait().await?;
     ensure!(tour.count.is_some(), "the sample company was not set up ({status})");
     if !status.success() {
-        tour.fall_short("the sample company does not satisfy all measures that this version carries");
+        tour.fall_short("the sample company does not satisfy all measures");
     }
     Ok(())
 }
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn only_the_final_count_is_taken_for_it() {
-        assert!(is_count("134 measures: 132 satisfied, 2 waiting (SAMPLE)"));
+        assert!(is_count("134 measures: 134 satisfied, 0 failed (SAMPLE)"));
         assert!(!is_count("fresh: 134 measures: 0 satisfied"));
     }
 }

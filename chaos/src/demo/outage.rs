@@ -1,7 +1,7 @@
 //! Steps 2 and 3: outages under load. First a leader is killed, then a whole region.
 
 use super::tour::{Outage, Tour, ms};
-use super::transfers;
+use super::{recording, transfers};
 use crate::bank::Bank;
 use crate::client::Endpoint;
 use crate::cluster::READY_WITHIN;
@@ -117,6 +117,10 @@ pub(super) async fn region(tour: &mut Tour, bank: &mut Bank) -> Result<()> {
     let load = begin(tour, bank, RUN).await?;
     let struck = tour.lab.kill(&nodes)?;
     let survived = held(tour, RUN, 0, &format!("{name}-")).await?;
+    tour.say(format!("killed {} (SIGKILL, all at once)", nodes.join(", ")));
+    if let Err(error) = recording::play(tour).await {
+        tour.fall_short(format!("the recording cannot be played without {name}: {error:#}"));
+    }
     tokio::time::sleep_until((struck + OUTAGE).into()).await;
     let returned = Instant::now();
     tour.lab.restart(&nodes)?;
@@ -140,7 +144,6 @@ pub(super) async fn region(tour: &mut Tour, bank: &mut Bank) -> Result<()> {
     }
     let outage = judge(tour, "region destroyed", Disruption::RegionDestroyed, &watch, Some(&survived))?;
     let elsewhere = outage.elsewhere.tally;
-    tour.say(format!("killed {} (SIGKILL, all at once)", nodes.join(", ")));
     tour.say(format!(
         "elsewhere {} operations were asked, {} failed, {} unknown",
         elsewhere.operations, elsewhere.failed, elsewhere.unknown

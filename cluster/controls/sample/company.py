@@ -239,14 +239,14 @@ class Company:
         return self.it("controls", "status").splitlines()[-1]
 
     def settle(self) -> bool:
-        """Wait for the nodes' observations, list the unsatisfied measures, and return whether all of these wait."""
+        """Wait for the nodes' observations, list the unsatisfied measures, and return whether there are none."""
         with suppress(SampleError):
             eventually(lambda: self.it("controls", "status", "--check"), OBSERVED_WITHIN_SECONDS)
         rest = [one for one in self.it.json("controls", "status")["measures"] if one["state"] != "satisfied"]
         for one in rest:
             faults = [f"{check['name']}: {check['detail']}" for check in one["checks"] if check["state"] != "passed"]
-            print(f"{one['id']} {one['state']}: {one['waits_for'] if one['state'] == 'waiting' else '; '.join(faults)}")
-        return all(one["state"] == "waiting" for one in rest)
+            print(f"{one['id']} {one['state']}: {'; '.join(faults)}")
+        return not rest
 
     def hand_over(self) -> None:
         """Store the credentials and the process ids, and say how to use them."""
@@ -261,7 +261,7 @@ class Company:
 
 
 def set_up(cluster: Cluster, drills: list[Path]) -> bool:
-    """Run all steps, and return whether each measure is satisfied or waits."""
+    """Run all steps, and return whether each measure is satisfied."""
     print(f"SAMPLE: a made-up company, in a new strict cluster of two regions in {cluster.folder}")
     cluster.start("--first", "--bootstrap", cluster.folder / "bootstrap.toml")
     company = Company(cluster, drills)
@@ -277,7 +277,7 @@ def set_up(cluster: Cluster, drills: list[Path]) -> bool:
 
 
 def main() -> int:
-    """Return 0 if each measure is satisfied or waits."""
+    """Return 0 if each measure is satisfied."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", type=Path, help="the folder for the cluster; it must be empty or not exist")
     parser.add_argument("--holdfast", default="holdfast", metavar="PROGRAM", help="default: the one in PATH")

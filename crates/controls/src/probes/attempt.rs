@@ -2,6 +2,7 @@
 //!
 //! A finding never has the body of a successful response, which could hold the very values that a broken guard leaks.
 
+use super::canary;
 use super::cast::{ANONYMOUS, Actor, Cast};
 use super::probe::{Probe, Step, fill};
 use crate::condition::Finding;
@@ -11,6 +12,7 @@ use axum::body::{Body, to_bytes};
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderValue, Request};
 use model::probe::{ADDRESS, OTHER_ADDRESS};
+use recordings::Recordings;
 use replica::Node;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -35,6 +37,7 @@ struct Response {
 
 pub(super) struct Attempt<'a> {
     node: &'a Node,
+    recordings: &'a Recordings,
     router: Router,
     /// The values of the placeholders that do not follow from the tenant.
     kept: BTreeMap<String, String>,
@@ -43,11 +46,13 @@ pub(super) struct Attempt<'a> {
 }
 
 impl<'a> Attempt<'a> {
-    pub fn new(node: &'a Node, router: Router) -> Self {
+    pub fn new(recordings: &'a Recordings, router: Router) -> Self {
+        let node = &*recordings.node;
         // Letters only, so that it fits into every kind of name.
         let run = node.world.entropy.number().to_be_bytes().map(|byte| char::from(b'a' + byte % 26));
         Self {
             node,
+            recordings,
             router,
             kept: BTreeMap::from([("run".to_owned(), String::from_iter(run))]),
             tokens: BTreeMap::new(),
@@ -87,6 +92,9 @@ impl<'a> Attempt<'a> {
         let filled = |text: &Option<String>| text.as_deref().map(|text| self.filled(text)).transpose();
         let (contains, lacks) = (filled(&step.contains)?, filled(&step.lacks)?);
         let step = Step { contains, lacks, ..step.clone() };
+        if step.sealed {
+            canary::require_root_key(self.recordings)?;
+        }
         let mut response = self.send(&step).await?;
         for _ in 0..REPEATS_MAX {
             let is_early = step.request.starts_with("GET ") && step.contains.is_some() && response.status == 200;
@@ -97,6 +105,9 @@ impl<'a> Attempt<'a> {
             response = self.send(&step).await?;
         }
         judge(&step, &response)?;
+        if step.sealed {
+            canary::require_sealed(self.recordings, member(&response, "/id")).await?;
+        }
         for (name, pointer) in &step.keep {
             let value = member(&response, pointer);
             let value = value.ok_or_else(|| Finding::missing(format!("the response has no {pointer}")))?;
@@ -157,6 +168,8 @@ impl<'a> Attempt<'a> {
                 Some(("password", actor)) => Some(cast.password(cast.account(actor)?)),
                 _ if name == "tomorrow" => Some((cast.now_ms + model::duration::DAY_MS).to_string()),
                 _ if name == "tenant" => Some(cast.tenant.name.clone()),
+                _ if name == "node" => Some(self.node.local.name.clone()),
+                _ if name == "canary" => Some(canary::content()),
                 _ => self.kept.get(name).cloned(),
             }
         };

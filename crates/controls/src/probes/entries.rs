@@ -1,5 +1,6 @@
 //! The register of the probes' tenant: its agreement, recipients, policy and devices.
 
+use super::canary::BUCKET;
 use super::cast::{ACTORS, Actor, Cast, Part};
 use machine::control::duty::DEVICE_TOPICS;
 use model::duration::DAY_MS;
@@ -78,6 +79,7 @@ fn contents(cast: &Cast, regions: &str) -> Vec<Content> {
         Content { expires_ms: Some(NEVER_MS), ..entry(kind::AGREEMENT, kind::AGREEMENT_ID, &terms) },
         entry(kind::CATEGORIES, "calls", &[("*", "traffic"), ("card", "payment")]),
         entry(kind::CATEGORIES, "secrets", &[("*", "payment")]),
+        entry(kind::CATEGORIES, BUCKET, &[("*", "traffic")]),
         entry(kind::APPLICATION, &cast.login("service"), &[("purpose", "support")]),
         entry(kind::POLICY, POLICY, &[("subject", "security"), ("required", "yes"), ("sha256", SHA256)]),
         entry("nda", "all", &[("party", "All recipients"), ("categories", "traffic"), ("sha256", SHA256)]),

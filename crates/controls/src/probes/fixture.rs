@@ -3,6 +3,7 @@
 //! Every command follows from the state alone, and those that replace something compare its version. So the upkeep can
 //! stop anywhere, and two regions can do it at once. The commands have no session, and the address of the probes.
 
+use super::canary::BUCKET;
 use super::cast::{ACTORS, Actor, Cast, Part};
 use super::entries;
 use api::problem::Unavailable;
@@ -13,8 +14,10 @@ use identity::password::{self, Cost, PasswordHash};
 use identity::strict::StrictChange;
 use identity::{Account, Grant, Login, Profile, Role};
 use machine::control::access::AccessOrder;
+use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
+use model::bucket::BucketSettings;
 use model::duration::DAY_MS;
 use model::{FieldKind, Merge, UserId};
 use replica::Node;
@@ -53,7 +56,7 @@ pub(super) fn not_set_up() -> Problem {
     Problem::conflict("the probes have no tenant yet: a platform administrator runs `holdfast controls setup`")
 }
 
-/// Brings the tenant's accounts, tables, grants and register into the state that the probes expect.
+/// Brings the tenant's accounts, tables, bucket, grants and register into the state that the probes expect.
 pub(super) async fn keep_up(node: &Node) -> ApiResult<()> {
     if node.confirmed_now().await.is_none() {
         let detail = "no majority of all nodes confirms the accounts of the probes; nothing was tried";
@@ -95,6 +98,7 @@ impl Fixture<'_> {
     fn next(&self) -> Option<Mend> {
         self.strict_mode()
             .or_else(|| self.table())
+            .or_else(|| self.bucket())
             .or_else(|| ACTORS.iter().find_map(|actor| self.account(actor)))
             .or_else(|| self.policy())
             .or_else(|| ACTORS.iter().find_map(|actor| self.grant(actor)))
@@ -128,6 +132,14 @@ impl Fixture<'_> {
         let fields = fields.iter().map(|(name, kind)| ((*name).to_owned(), *kind, Merge::Lww)).collect();
         let command = |draft| ControlCommand::CreateTable { tenant: tenant.id, name: name.into(), fields, draft };
         Some(self.mend(Action::TableCreate, format!("tenants/{}/tables/{name}", tenant.name), command))
+    }
+
+    fn bucket(&self) -> Option<Mend> {
+        let Cast { tenant, now_ms, .. } = &self.cast;
+        let changes = vec![TableChange::SetBucket(BucketSettings { created_ms: *now_ms, ..BucketSettings::default() })];
+        let command = |draft| ControlCommand::MakeTable { tenant: tenant.id, name: BUCKET.into(), changes, draft };
+        let is_missing = tenant.bucket(BUCKET).is_none();
+        is_missing.then(|| self.mend(Action::TableCreate, format!("tenants/{}/tables/{BUCKET}", tenant.name), command))
     }
 
     fn account(&self, actor: &Actor) -> Option<Mend> {

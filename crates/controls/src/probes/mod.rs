@@ -2,9 +2,10 @@
 //!
 //! Start with `probe`, which reads `cluster/controls/probes/`, and `attempt`, which sends a probe's steps through the
 //! node's own router. `cast` has the accounts that act, and `fixture` keeps their tenant as the probes expect it.
-//! A probe must never act as an account of another tenant.
+//! `canary` looks into the file of a recording. A probe must never act as an account of another tenant.
 
 mod attempt;
+mod canary;
 mod cast;
 pub(crate) mod conditions;
 mod entries;
@@ -19,6 +20,7 @@ pub(crate) use requests::unprobed;
 pub use task::tasks;
 
 use api::{ApiResult, Router};
+use recordings::Recordings;
 use replica::Node;
 use replica::problems::starting;
 use std::sync::{Arc, OnceLock};
@@ -28,6 +30,7 @@ type MakeRouter = Box<dyn Fn() -> Option<Router> + Send + Sync>;
 /// Runs the probes on one node.
 pub struct Prober {
     node: Arc<Node>,
+    recordings: Arc<Recordings>,
     /// The source of the node's router. A stored router would hold this struct, and the node would never be dropped.
     make_router: OnceLock<MakeRouter>,
     /// Held while a probe runs, so that any number of requests for probes load the node like one.
@@ -35,8 +38,8 @@ pub struct Prober {
 }
 
 impl Prober {
-    pub fn new(node: Arc<Node>) -> Self {
-        Self { node, make_router: OnceLock::new(), turn: tokio::sync::Mutex::new(()) }
+    pub fn new(node: Arc<Node>, recordings: Arc<Recordings>) -> Self {
+        Self { node, recordings, make_router: OnceLock::new(), turn: tokio::sync::Mutex::new(()) }
     }
 
     /// Sets the source of the node's router. It must hold the topics weakly, and return `None` once they are gone.

@@ -21,11 +21,12 @@ const FILES: &[(&str, &str)] = files![
     "instructions",
     "continuity",
     "subjects",
-    "topology"
+    "topology",
+    "recordings"
 ];
 
 /// The placeholders that every step may use, beside `login:ACTOR` and `password:ACTOR`.
-const GIVEN: [&str; 3] = ["tenant", "run", "tomorrow"];
+const GIVEN: [&str; 5] = ["tenant", "run", "tomorrow", "node", "canary"];
 
 static PROBES: LazyLock<Vec<Probe>> = LazyLock::new(|| {
     let parsed = |(name, text): &(&str, &str)| parse(text).unwrap_or_else(|error| panic!("{name}.toml: {error}"));
@@ -72,6 +73,9 @@ pub(super) struct Step {
     pub contains: Option<String>,
     /// The text whose presence in the response is a violation.
     pub lacks: Option<String>,
+    /// Whether the request uploads `{canary}` as a recording, whose file must then be encrypted.
+    #[serde(default)]
+    pub sealed: bool,
     /// The placeholders for later steps, each with a JSON pointer into the response.
     #[serde(default)]
     pub keep: BTreeMap<String, String>,
@@ -128,6 +132,7 @@ impl Step {
         text.extend(self.problem.iter().map(|problem| format!(" {problem}")));
         text.extend(self.contains.iter().map(|part| format!(", with `{part}`")));
         text.extend(self.lacks.iter().map(|part| format!(", without `{part}`")));
+        text.extend(self.sealed.then_some(", and store an encrypted file"));
         text
     }
 
@@ -140,6 +145,9 @@ impl Step {
         }
         if self.refused.is_some_and(|status| self.expect.is_some() || !(400..500).contains(&status)) {
             return Err("`refused` must be a status from 400 to 499, and excludes `expect`".into());
+        }
+        if self.sealed && self.body.as_ref().is_none_or(|body| !body.contains("{canary}")) {
+            return Err("`sealed` needs a body with `{canary}`".into());
         }
         let is_known = |name: &str| match name.split_once(':') {
             Some(("login" | "password", actor)) => Actor::named(actor).is_some(),
@@ -215,6 +223,7 @@ mod tests {
             ("as = 'agent', request = 'GET /{password:carol}', refused = 403", "no value for {password:carol}"),
             ("as = 'agent', request = '/a', refused = 403", "step 1: `request` must be a method and a path"),
             ("as = 'agent', request = 'GET /a', refused = 503", "step 1: `refused` must be a status from 400"),
+            ("as = 'agent', request = 'PUT /a', lacks = 'a', sealed = true", "step 1: `sealed` needs a body"),
             ("as = 'agent', request = 'GET /a', expect = 200", "the probe 'p': it cannot fail"),
             ("as = 'agent', request = 'GET /a', refuse = 403", "line 4"),
         ] {

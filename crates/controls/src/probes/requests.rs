@@ -85,7 +85,7 @@ impl Prober {
         if !control.tenant(PROBE_TENANT).is_some_and(|tenant| tenant.allows(self.node.region.id)) {
             return Err(Problem::conflict(unprobed(&control).unwrap_or_else(|| "this region does not serve".into())));
         }
-        Attempt::new(&self.node, router.clone()).write_records().await;
+        Attempt::new(&self.recordings, router.clone()).write_records().await;
         Ok(router)
     }
 
@@ -103,7 +103,7 @@ impl Prober {
 
     async fn attempt_through(&self, router: Router, probe: &Probe) -> Finding {
         let _turn = self.turn.lock().await;
-        let finding = tokio::time::timeout(PROBE_TIME_MAX, Attempt::new(&self.node, router).run(probe)).await;
+        let finding = tokio::time::timeout(PROBE_TIME_MAX, Attempt::new(&self.recordings, router).run(probe)).await;
         finding.unwrap_or_else(|_| Finding::missing(format!("it took more than {} s", PROBE_TIME_MAX.as_secs())))
     }
 }

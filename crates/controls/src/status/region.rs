@@ -45,6 +45,8 @@ const RULES: [&str; 7] = [
     "replication_silence",
     "measure_broken",
 ];
+/// The rule that a cluster needs too once a customer has a bucket. Rules from before recordings lack it.
+const RULE_OF_RECORDINGS: &str = "mass_download";
 
 impl Assessor {
     pub(super) async fn observe_region(&self) -> ApiResult<()> {
@@ -59,7 +61,7 @@ impl Assessor {
             ("quorum", quorum(node, &groups)),
             ("replication", replication(node, &groups)),
             ("detection", detection),
-            ("detection-rules", self.incidents.check_rules(&RULES)),
+            ("detection-rules", self.incidents.check_rules(&needed_rules(node))),
             ("escalation", self.incidents.check_escalation()?),
             ("reporting-deadlines", deadlines(overdue)),
             ("backup-schedule", configured.clone().and_then(|_| schedule(&status, now_ms))),
@@ -92,6 +94,13 @@ impl Assessor {
             Ok("all shards of detection run, and are less than five minutes behind".into())
         })
     }
+}
+
+fn needed_rules(node: &Node) -> Vec<&'static str> {
+    let control = node.control();
+    let mut buckets = control.table_details.iter().filter(|(_, details)| details.bucket.is_some());
+    let has_recordings = buckets.any(|((tenant, _), _)| Some(*tenant) != control.probe_tenant);
+    RULES.into_iter().chain(has_recordings.then_some(RULE_OF_RECORDINGS)).collect()
 }
 
 fn quorum(node: &Node, groups: &[(GroupId, Option<GroupHealth>)]) -> Found {

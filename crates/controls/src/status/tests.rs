@@ -61,7 +61,7 @@ fn each_measure_has_words_an_owner_and_controls_of_annex_a() {
 
 #[test]
 fn each_measure_has_checks_and_none_is_enforced_by_registers_alone() {
-    for measure in all().filter(|measure| measure.waits_for.is_none()) {
+    for measure in all() {
         let is_attested_only = measure.checks.iter().all(|check| matches!(check, Check::Register { .. }));
         assert!(!measure.checks.is_empty(), "{}", measure.id);
         assert!(measure.class != MeasureClass::Enforced || !is_attested_only, "{}", measure.id);

@@ -15,7 +15,7 @@ use support::pack;
 /// The parts of a runbook, in order.
 const PARTS: [&str; 5] = ["**Means.**", "**First look.**", "**Decide.**", "**Contain.**", "**False positives.**"];
 /// The subjects that the pack must cover.
-const SUBJECTS: [&str; 19] = [
+const SUBJECTS: [&str; 20] = [
     "api_brute_force",
     "api_password_spraying",
     "impossible_travel",
@@ -24,6 +24,7 @@ const SUBJECTS: [&str; 19] = [
     "lockout_storm",
     "privilege_granted_outside_change",
     "bulk_export",
+    "mass_download",
     "reads_outside_purpose",
     "cross_tenant_probe",
     "audit_gap",

@@ -200,7 +200,12 @@ pub fn class_of(action: &str) -> (u32, u32) {
         ("record", "put" | "patch") => (class::DATASTORE, 2),
         ("record", "query" | "list") => (class::DATASTORE, 4),
         ("record", "delete") => (class::DATASTORE, 7),
-        ("record", _) => (class::DATASTORE, OTHER),
+        ("recording", "listen" | "view") => (class::DATASTORE, 1),
+        ("recording", "lock" | "unlock") => (class::DATASTORE, 2),
+        ("recording", "put" | "upload") => (class::DATASTORE, 5),
+        ("recording", "delete" | "purge") => (class::DATASTORE, 7),
+        ("recording", "list") => (class::DATASTORE, 8),
+        ("record" | "recording", _) => (class::DATASTORE, OTHER),
         ("proposal", "approve" | "refuse" | "done") | ("strict", _) => (class::API_ACTIVITY, 3),
         ("transaction", _) => (class::DATASTORE, 5),
         (_, "create" | "put" | "open") => (class::API_ACTIVITY, 1),
@@ -229,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn acts_on_sessions_accounts_and_safeguards_have_their_classes() {
+    fn acts_on_sessions_accounts_safeguards_and_recordings_have_their_classes() {
         for (action, expected) in [
             ("session.end", (3002, 2)),
             ("user.recover", (3001, 4)),
@@ -239,6 +244,9 @@ mod tests {
             ("strict.disable", (6003, 3)),
             ("access.bypass", (6003, OTHER)),
             ("access.setup", (6003, OTHER)),
+            ("recording.listen", (6005, 1)),
+            ("recording.purge", (6005, 7)),
+            ("recording.damage", (6005, OTHER)),
         ] {
             assert_eq!(class_of(action), expected, "{action}");
         }

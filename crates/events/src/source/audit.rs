@@ -55,7 +55,7 @@ pub struct AuditEvent<'a> {
     /// The country of the address, according to a list on the node that reads the entry. It is not part of the entry.
     #[serde(default)]
     pub country: Option<Text<'a>>,
-    /// `Service` if a service account acted on a record. The node that reads the entry adds it too.
+    /// `Service` if a service account acted on a record or a recording. The node that reads the entry adds it too.
     #[serde(default)]
     pub user_type: Option<Text<'a>>,
 }

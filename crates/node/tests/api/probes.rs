@@ -3,7 +3,7 @@
 use crate::fixture::{Client, until};
 use crate::globex::{GIVEN, accepted, assert_refused};
 use api::types::{CheckState, ProbeResult, ProbeRun};
-use controls::probes::{all, find};
+use controls::probes::{Prober, all, find};
 use identity::strict::StrictChange;
 use identity::{Grant, Role};
 use machine::control::ControlCommand;
@@ -13,6 +13,7 @@ use model::register::{RegisterChange, kind, safeguard};
 use model::{Defect, Planted, TenantId};
 use serde_json::{Value, json};
 use siem::rules::snapshot::RuleSnapshot;
+use std::sync::Arc;
 use transport::MemoryNetwork;
 
 const SETUP: &str = "/v1/controls/setup";
@@ -144,6 +145,21 @@ async fn a_probe_fails_on_a_node_whose_guard_is_defective_and_that_is_stored() {
         assert!(result.detail.ends_with("it got through with 200"), "{defect:?}: {}", result.detail);
         assert_eq!((result.state, stored(&client, probe)), (CheckState::Failed, Some(false)));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_probe_of_recordings_fails_for_an_unrecorded_listen_and_without_a_root_key() {
+    let client = start(Planted::from(Defect::ListenUnrecorded)).await;
+    let result = run(&client, &["tom-2.5"]).await.remove(0);
+    assert_eq!(result.state, CheckState::Failed, "{}", result.detail);
+    assert!(result.detail.contains("action=recording.listen&actor={login:service}"), "{}", result.detail);
+
+    let topic = ::recordings::Recordings::new(Arc::clone(&client.node), None);
+    let keyless = Prober::new(Arc::clone(&client.node), Arc::new(topic));
+    keyless.connect(|| Some(api::Router::new()));
+    let finding = keyless.attempt(find(&result.name).unwrap()).await.unwrap();
+    assert_eq!(finding.state, CheckState::Failed);
+    assert!(finding.detail.contains("has no root key"), "{}", finding.detail);
 }
 
 #[tokio::test(start_paused = true)]

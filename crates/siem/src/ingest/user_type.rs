@@ -1,10 +1,10 @@
-//! Marks the audit log entries about records whose user is a service account, so that rules can tell it from a person.
+//! Marks the audit log entries of service accounts about records and recordings, which rules treat unlike people's.
 //!
 //! The mark is added when an entry is read. The stored entry, and so its hash, stays as it is.
 
 use machine::control::Control;
 
-/// Adds `user_type` to the JSON of an entry, if a service account read or changed a record.
+/// Adds `user_type` to the JSON of an entry, if a service account acted on a record or a recording.
 pub(super) fn marked(control: &Control, mut leaf: Vec<u8>) -> Vec<u8> {
     let account = user_of_record(&leaf).and_then(|login| control.user(login));
     let is_service = account.is_some_and(|account| control.profile(account.id).program.is_some());
@@ -16,7 +16,8 @@ pub(super) fn marked(control: &Control, mut leaf: Vec<u8>) -> Vec<u8> {
 
 /// Returns the user of an entry about a record, without parsing it. No text can imitate a member: JSON escapes quotes.
 fn user_of_record(leaf: &[u8]) -> Option<&str> {
-    let (_, rest) = str::from_utf8(leaf).ok()?.split_once(r#","action":"record."#)?;
+    // Without its dot, the prefix also matches `recording.`.
+    let (_, rest) = str::from_utf8(leaf).ok()?.split_once(r#","action":"record"#)?;
     rest.split_once(r#","user":""#)?.1.split('"').next()
 }
 
@@ -26,8 +27,12 @@ mod tests {
     use audit::{Action, AuditEvent, Outcome};
 
     #[test]
-    fn the_user_is_found_in_entries_about_records_only() {
-        for (action, expect) in [(Action::RecordQuery, Some("billing")), (Action::LoginFailed, None)] {
+    fn the_user_is_found_in_entries_about_records_and_recordings_only() {
+        for (action, expect) in [
+            (Action::RecordQuery, Some("billing")),
+            (Action::RecordingListen, Some("billing")),
+            (Action::LoginFailed, None),
+        ] {
             let event = AuditEvent {
                 reason: Some(r#"","action":"record.view","user":"ann"#.into()),
                 user: Some("billing".into()),
