@@ -7,7 +7,7 @@ mod rest;
 mod wire;
 
 use crate::gateway::Gateway;
-use crate::limit::{ACCEPT_PAUSE, SHUTDOWN_TIME_MAX};
+use crate::limit::{ACCEPT_PAUSE, SHUTDOWN_TIME_MAX, STALL_TIME_MAX};
 use crate::proxy::Proxies;
 use axum::Router;
 use client::Clients;
@@ -18,10 +18,22 @@ use std::io;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
+
+pub use client::client_address;
+
+/// The settings in which listeners differ.
+#[derive(Clone, Copy, Debug)]
+pub struct Profile {
+    /// Whether HTTP/2 is offered beside HTTP/1.
+    pub has_http2: bool,
+    /// The time after which a connection is closed if the client reads nothing of what is written to it.
+    pub stall: Duration,
+}
 
 /// Serves the API until `shutdown` completes, then lets running requests finish for at most [`SHUTDOWN_TIME_MAX`].
 ///
@@ -35,8 +47,22 @@ pub async fn serve(
     router: Router,
     shutdown: impl Future<Output = ()>,
 ) {
+    let profile = Profile { has_http2: true, stall: STALL_TIME_MAX };
+    serve_with(profile, listener, tls, proxies, gateway, router, shutdown).await;
+}
+
+/// Like [`serve`], for another protocol on HTTP. Its router gets each request's sender from [`client_address`].
+pub async fn serve_with(
+    profile: Profile,
+    listener: TcpListener,
+    tls: Arc<rustls::ServerConfig>,
+    proxies: Proxies,
+    gateway: Arc<dyn Gateway>,
+    router: Router,
+    shutdown: impl Future<Output = ()>,
+) {
     let mut tls = rustls::ServerConfig::clone(&tls);
-    tls.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
+    tls.alpn_protocols = PROTOCOLS[usize::from(!profile.has_http2)..].iter().map(|name| name.to_vec()).collect();
     let acceptor = TlsAcceptor::from(Arc::new(tls));
     let clients = Arc::new(Clients { proxies, limit: ConnectionLimit::new() });
     let (stop, stopped) = watch::channel(());
@@ -50,8 +76,8 @@ pub async fn serve(
             accepted = accept(&listener, &clients) => accepted,
         };
         let (gateway, router, stopped) = (Arc::clone(&gateway), router.clone(), stopped.clone());
-        let clients = Arc::clone(&clients);
-        let connection = Connection { peer, clients, gateway, router, stopped, _slot: slot, _permit: permit };
+        let (clients, stall) = (Arc::clone(&clients), profile.stall);
+        let connection = Connection { peer, clients, gateway, router, stall, stopped, _slot: slot, _permit: permit };
         connections.spawn(connection.run(stream, acceptor.clone()));
     }
     drop(listener);

@@ -9,7 +9,7 @@ use crate::proxy::header::Header;
 use crate::proxy::protocol::{PROXY_HEADER_BYTES_MAX, Preamble, parse_preamble};
 use crate::proxy::{ClientError, Mechanism, Proxies};
 use crate::server::limit::{ConnectionLimit, Permit};
-use http::Request;
+use http::{Extensions, Request};
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -100,6 +100,15 @@ impl Sender {
                 None
             }
         }
+    }
+}
+
+/// Returns the address of a request's client, or the reason why its proxy has reported none that is served.
+pub fn client_address(extensions: &Extensions) -> Result<IpAddr, Problem> {
+    match (extensions.get::<Peer>(), extensions.get::<NoPeer>()) {
+        (Some(Peer(address)), _) => Ok(*address),
+        (None, Some(NoPeer::Unnamed(problem) | NoPeer::Refused(problem))) => Err(problem.clone()),
+        (None, None) => Err(Problem::Internal),
     }
 }
 

@@ -20,6 +20,7 @@ use std::convert::Infallible;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -36,6 +37,8 @@ pub(crate) struct Connection {
     pub(crate) clients: Arc<Clients>,
     pub(crate) gateway: Arc<dyn Gateway>,
     pub(crate) router: Router,
+    /// The time limit of a blocked write.
+    pub(crate) stall: Duration,
     /// Notifies when the node stops: its sender is dropped then.
     pub(crate) stopped: watch::Receiver<()>,
     pub(crate) _slot: Slot,
@@ -97,7 +100,7 @@ impl Connection {
         };
         let service = service_fn(move |request| handler.clone().handle(request));
         // `Wire` fails stalled writes. On HTTP/1 it also lingers on close while `sending` says that a request arrives.
-        let io = TokioIo::new(Wire::new(tls, (!is_h2).then_some(sending)));
+        let io = TokioIo::new(Wire::new(tls, (!is_h2).then_some(sending), self.stall));
         let mut stopped = self.stopped;
         if is_h2 {
             let mut http = http2::Builder::new(TokioExecutor::new());

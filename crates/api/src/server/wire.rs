@@ -1,6 +1,6 @@
 //! The byte stream of a connection, with a time limit for blocked writes and a lingering close.
 
-use crate::limit::{LINGER_TIME_MAX, STALL_TIME_MAX};
+use crate::limit::LINGER_TIME_MAX;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,12 +20,13 @@ impl Sending {
     }
 }
 
-/// A stream that fails when nothing can be written for [`STALL_TIME_MAX`].
+/// A stream that fails when nothing can be written for the time `stall`.
 ///
 /// If it is closed while the client still sends, it continues to read for a while. Otherwise the operating system would
 /// reset the connection because of the unread bytes, and the client would lose the last response.
 pub(crate) struct Wire<S> {
     stream: S,
+    stall: Duration,
     /// `None` for HTTP/2, where the stream is closed without reading on.
     sending: Option<Sending>,
     /// Runs while a write is blocked or the stream is closing.
@@ -43,8 +44,8 @@ enum State {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
-    pub(crate) fn new(stream: S, sending: Option<Sending>) -> Self {
-        Self { stream, sending, timer: Box::pin(sleep(Duration::ZERO)), state: State::Open }
+    pub(crate) fn new(stream: S, sending: Option<Sending>, stall: Duration) -> Self {
+        Self { stream, stall, sending, timer: Box::pin(sleep(Duration::ZERO)), state: State::Open }
     }
 
     /// Starts the timer, unless the stream is in this state already.
@@ -61,7 +62,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
             self.state = State::Open;
             return done;
         }
-        self.enter(State::Stalled, STALL_TIME_MAX);
+        self.enter(State::Stalled, self.stall);
         ready!(self.timer.as_mut().poll(context));
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client has stopped reading")))
     }
