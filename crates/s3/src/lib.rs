@@ -1,1 +1,44 @@
-//! x
+//! The S3 endpoint for recordings. It translates S3 into the handlers of [`Recordings`], and decides nothing itself.
+//!
+//! The crate `s3s` routes requests, checks signatures and writes XML. Read first:
+//!
+//! - `guard`: everything around `s3s`, from the checks that it lacks to the limits on time and memory;
+//! - `operations`: the list of what is implemented, and the handlers.
+
+mod checksum;
+mod error;
+mod guard;
+mod headers;
+mod host;
+mod operations;
+mod options;
+mod time;
+
+pub use options::Options;
+
+use axum::Router;
+use axum::extract::Request;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use guard::Guard;
+use recordings::Recordings;
+use std::sync::Arc;
+use tokio::net::TcpListener;
+
+/// Serves S3 until `stop` completes, with the limits on connections and the trusted proxies of [`api::serve`].
+pub fn serve(
+    listener: TcpListener,
+    tls: Arc<rustls::ServerConfig>,
+    proxies: api::Proxies,
+    gateway: Arc<dyn api::Gateway>,
+    topic: Arc<Recordings>,
+    options: Options,
+    stop: impl Future<Output = ()> + Send + 'static,
+) -> BoxFuture<'static, ()> {
+    let host = Arc::new(host::NodeHost { node: Arc::clone(&topic.node), gateway: Arc::clone(&gateway) });
+    let guard = Arc::new(Guard::new(host, operations::Endpoint::new(topic), operations::names(), options));
+    let router = Router::new().fallback(move |request: Request| Arc::clone(&guard).handle(request));
+    // The transfers of one HTTP/2 connection would share its window and one core. S3 clients open several instead.
+    let profile = api::Profile { has_http2: false, stall: options.stall };
+    api::serve_with(profile, listener, tls, proxies, gateway, router, stop).boxed()
+}

@@ -1,0 +1,214 @@
+//! The checksums of S3: of bytes, and of an object from those of its parts. Values are in base64.
+
+use crate::error::{Failure, Result};
+use crate::headers;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use crc_fast::CrcAlgorithm;
+use http::HeaderMap;
+use recordings::row::Checksum;
+use s3s::S3ErrorCode as Code;
+use s3s::crypto::{Checksum as _, Sha1, Sha256};
+use s3s::dto::ChecksumType;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Algorithm {
+    Crc32,
+    Crc32c,
+    Crc64Nvme,
+    Sha1,
+    Sha256,
+}
+
+pub struct Hasher {
+    algorithm: Algorithm,
+    state: State,
+}
+
+enum State {
+    /// A CRC, with its size in bytes.
+    Crc(crc_fast::Digest, usize),
+    Sha1(Sha1),
+    Sha256(Sha256),
+}
+
+/// Sets the one of a document's five checksum fields that belongs to an `Option<&Checksum>`, and returns the document.
+macro_rules! with_checksum {
+    ($document:expr, $checksum:expr) => {{
+        use $crate::checksum::Algorithm;
+        let mut document = $document;
+        if let Some(checksum) = $checksum {
+            let value = Some(checksum.value.clone());
+            match Algorithm::of(checksum) {
+                Some(Algorithm::Crc32) => document.checksum_crc32 = value,
+                Some(Algorithm::Crc32c) => document.checksum_crc32c = value,
+                Some(Algorithm::Crc64Nvme) => document.checksum_crc64nvme = value,
+                Some(Algorithm::Sha1) => document.checksum_sha1 = value,
+                Some(Algorithm::Sha256) => document.checksum_sha256 = value,
+                None => {}
+            }
+        }
+        document
+    }};
+}
+
+pub(crate) use with_checksum;
+
+impl Algorithm {
+    pub const ALL: [Self; 5] = [Self::Crc32, Self::Crc32c, Self::Crc64Nvme, Self::Sha1, Self::Sha256];
+
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Crc32 => "CRC32",
+            Self::Crc32c => "CRC32C",
+            Self::Crc64Nvme => "CRC64NVME",
+            Self::Sha1 => "SHA1",
+            Self::Sha256 => "SHA256",
+        }
+    }
+
+    pub const fn header(self) -> &'static str {
+        match self {
+            Self::Crc32 => "x-amz-checksum-crc32",
+            Self::Crc32c => "x-amz-checksum-crc32c",
+            Self::Crc64Nvme => "x-amz-checksum-crc64nvme",
+            Self::Sha1 => "x-amz-checksum-sha1",
+            Self::Sha256 => "x-amz-checksum-sha256",
+        }
+    }
+
+    /// Returns the CRC and its size in bytes; `None` for a hash, whose parts do not give that of the whole.
+    pub const fn crc(self) -> Option<(CrcAlgorithm, usize)> {
+        match self {
+            Self::Crc32 => Some((CrcAlgorithm::Crc32IsoHdlc, 4)),
+            Self::Crc32c => Some((CrcAlgorithm::Crc32Iscsi, 4)),
+            Self::Crc64Nvme => Some((CrcAlgorithm::Crc64Nvme, 8)),
+            Self::Sha1 | Self::Sha256 => None,
+        }
+    }
+
+    pub fn of(checksum: &Checksum) -> Option<Self> {
+        Self::ALL.into_iter().find(|one| one.name() == checksum.algorithm)
+    }
+
+    /// Parses the name of an algorithm, or that of its header.
+    pub fn parse(text: &str) -> Result<Self> {
+        let is_named = |one: &Self| text.eq_ignore_ascii_case(one.name()) || text.eq_ignore_ascii_case(one.header());
+        Self::ALL.into_iter().find(is_named).ok_or_else(unknown_algorithm)
+    }
+
+    /// Returns the algorithm that a request asks for without bringing a value.
+    pub fn requested(headers: &HeaderMap) -> Result<Option<Self>> {
+        headers::text(headers, "x-amz-checksum-algorithm").map(Self::parse).transpose()
+    }
+
+    /// Returns the checksum in the headers of a request.
+    pub fn declared(headers: &HeaderMap) -> Result<Option<(Self, String)>> {
+        let value = |one: Self| Some((one, headers::text(headers, one.header())?.to_owned()));
+        let mut all = Self::ALL.into_iter().filter_map(value);
+        match (all.next(), all.next()) {
+            (first, None) => Ok(first),
+            _ => Err(Failure::new(Code::InvalidRequest, "a request has one checksum")),
+        }
+    }
+
+    pub fn mismatch(self) -> Failure {
+        Failure::new(Code::BadDigest, format!("the {} checksum does not match the content", self.name()))
+    }
+
+    pub fn hasher(self) -> Hasher {
+        let state = match self.crc() {
+            Some((crc, size_bytes)) => State::Crc(crc_fast::Digest::new(crc), size_bytes),
+            None if self == Self::Sha1 => State::Sha1(Sha1::new()),
+            None => State::Sha256(Sha256::new()),
+        };
+        Hasher { algorithm: self, state }
+    }
+
+    /// Returns the checksum of an object from the checksums and sizes of its parts. It is that of all bytes if the
+    /// algorithm allows it and `is_composite` is false.
+    pub fn combine(self, is_composite: bool, parts: &[(String, u64)]) -> Checksum {
+        let decoded = parts.iter().map(|(value, size)| (BASE64_STANDARD.decode(value).unwrap_or_default(), *size));
+        if let Some((crc, size_bytes)) = self.crc().filter(|_| !is_composite) {
+            // All three CRCs of no bytes are 0.
+            let whole = decoded.filter(|(_, size)| *size > 0).fold(0, |whole, (bytes, size)| {
+                let part = bytes.iter().fold(0, |number, byte| (number << 8) | u64::from(*byte));
+                crc_fast::checksum_combine(crc, whole, part, size)
+            });
+            return self.checksum(&u64::to_be_bytes(whole)[8 - size_bytes..]);
+        }
+        let mut hasher = self.hasher();
+        decoded.for_each(|(bytes, _)| hasher.update(&bytes));
+        let checksum = hasher.finish();
+        Checksum { is_composite: true, value: format!("{}-{}", checksum.value, parts.len()), ..checksum }
+    }
+
+    fn checksum(self, digest: &[u8]) -> Checksum {
+        Checksum { algorithm: self.name().into(), is_composite: false, value: BASE64_STANDARD.encode(digest) }
+    }
+}
+
+impl Hasher {
+    pub const fn algorithm(&self) -> Algorithm {
+        self.algorithm
+    }
+
+    pub fn update(&mut self, bytes: &[u8]) {
+        match &mut self.state {
+            State::Crc(digest, _) => digest.update(bytes),
+            State::Sha1(digest) => digest.update(bytes),
+            State::Sha256(digest) => digest.update(bytes),
+        }
+    }
+
+    pub fn finish(self) -> Checksum {
+        match self.state {
+            State::Crc(digest, size) => self.algorithm.checksum(&digest.finalize().to_be_bytes()[8 - size..]),
+            State::Sha1(digest) => self.algorithm.checksum(&digest.finalize()),
+            State::Sha256(digest) => self.algorithm.checksum(&digest.finalize()),
+        }
+    }
+}
+
+pub fn unknown_algorithm() -> Failure {
+    Failure::new(Code::NotImplemented, "the checksum algorithms are CRC32, CRC32C, CRC64NVME, SHA1 and SHA256")
+}
+
+pub fn kind(checksum: &Checksum) -> ChecksumType {
+    ChecksumType::from_static(if checksum.is_composite { ChecksumType::COMPOSITE } else { ChecksumType::FULL_OBJECT })
+}
+
+/// Sets the header with the value of a checksum.
+pub fn set_header(headers: &mut HeaderMap, checksum: &Checksum) {
+    if let Some(algorithm) = Algorithm::of(checksum) {
+        headers::set(headers, algorithm.header(), &checksum.value);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(algorithm: Algorithm, bytes: &[u8]) -> Checksum {
+        let mut hasher = algorithm.hasher();
+        hasher.update(bytes);
+        hasher.finish()
+    }
+
+    #[test]
+    fn the_crcs_of_parts_give_that_of_the_whole() {
+        let known =
+            [(Algorithm::Crc32, "y/Q5Jg=="), (Algorithm::Crc32c, "4waSgw=="), (Algorithm::Crc64Nvme, "rosUhgp5mIg=")];
+        for (algorithm, value) in known {
+            let parts = ["1234", "56789", ""].map(|part| (of(algorithm, part.as_bytes()).value, part.len() as u64));
+            assert_eq!(of(algorithm, b"123456789").value, value);
+            assert_eq!(algorithm.combine(false, &parts), of(algorithm, b"123456789"));
+        }
+    }
+
+    #[test]
+    fn a_composite_checksum_is_that_of_the_digests_with_their_number() {
+        let parts = ["a", "b"].map(|part| (of(Algorithm::Sha256, part.as_bytes()).value, 1));
+        assert_eq!(Algorithm::Sha256.combine(true, &parts).value, "5aAf7hTg7VxIcU8iGA8lrYNltT+XefedxKPX6Tlj+Uo=-2");
+    }
+}

@@ -1,0 +1,135 @@
+//! The errors of S3, and the code of each error of a node.
+
+use crate::headers;
+use api::{Problem, Unauthenticated};
+use http::StatusCode;
+use recordings::Error;
+use s3s::{S3Error, S3ErrorCode as Code};
+use std::borrow::Cow;
+
+pub type Result<T, E = Failure> = std::result::Result<T, E>;
+
+/// An error of S3, into which `?` converts those of a node.
+#[derive(Debug)]
+pub struct Failure(pub S3Error);
+
+impl Failure {
+    pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
+        Self(S3Error::with_message(code, message))
+    }
+
+    /// Returns an error whose code `s3s` does not list.
+    pub fn custom(code: &'static str, status: StatusCode, message: impl Into<Cow<'static, str>>) -> Self {
+        let mut error = S3Error::with_message(Code::Custom(code.into()), message);
+        error.set_status_code(status);
+        Self(error)
+    }
+
+    pub fn with_header(mut self, name: &'static str, value: &str) -> Self {
+        let mut all = self.0.headers().cloned().unwrap_or_default();
+        headers::set(&mut all, name, value);
+        self.0.set_headers(all);
+        self
+    }
+
+    fn with_marker(self, version_id: &str) -> Self {
+        self.with_header("x-amz-delete-marker", "true").with_header("x-amz-version-id", version_id)
+    }
+}
+
+impl From<Failure> for S3Error {
+    fn from(failure: Failure) -> Self {
+        failure.0
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let text = error.to_string();
+        let code = match error {
+            Error::Problem(problem) => return problem.into(),
+            Error::NoSuchKey { marker: Some(id) } => return Self::new(Code::NoSuchKey, text).with_marker(&id),
+            Error::NoSuchKey { marker: None } => {
+                return Self::new(Code::NoSuchKey, text).with_header("x-amz-delete-marker", "false");
+            }
+            Error::DeleteMarker(id) => return Self::new(Code::MethodNotAllowed, text).with_marker(&id),
+            Error::DiskFull => return Self::custom("InsufficientStorage", StatusCode::INSUFFICIENT_STORAGE, text),
+            Error::NoSuchBucket => Code::NoSuchBucket,
+            Error::NoSuchVersion => Code::NoSuchVersion,
+            Error::NoSuchUpload => Code::NoSuchUpload,
+            Error::BucketExists => Code::BucketAlreadyOwnedByYou,
+            Error::NameTaken => Code::BucketAlreadyExists,
+            Error::BucketNotEmpty => Code::BucketNotEmpty,
+            Error::BucketName(_) => Code::InvalidBucketName,
+            Error::BucketState(_) => Code::InvalidBucketState,
+            Error::NameTooLong => Code::KeyTooLongError,
+            Error::MetadataTooLarge => Code::MetadataTooLarge,
+            Error::Invalid(_) => Code::InvalidArgument,
+            Error::InvalidPart(_) => Code::InvalidPart,
+            Error::PartOrder => Code::InvalidPartOrder,
+            Error::PartTooSmall(_) => Code::EntityTooSmall,
+            Error::TooLarge => Code::EntityTooLarge,
+            Error::Precondition => Code::PreconditionFailed,
+            Error::NoLock => Code::InvalidRequest,
+            Error::Locked(_) => Code::AccessDenied,
+        };
+        Self::new(code, text)
+    }
+}
+
+impl From<Problem> for Failure {
+    fn from(problem: Problem) -> Self {
+        let failure = match &problem {
+            Problem::Unauthenticated(reason) => unauthenticated(*reason),
+            Problem::Invalid { violations } => {
+                let messages: Vec<&str> = violations.iter().map(|violation| violation.message.as_str()).collect();
+                Self::new(Code::InvalidArgument, messages.join("; "))
+            }
+            other => Self::new(code_of(other.status()), other.to_string()),
+        };
+        match problem.retry_after() {
+            Some(after) => failure.with_header("retry-after", &after.as_millis().div_ceil(1_000).max(1).to_string()),
+            None => failure,
+        }
+    }
+}
+
+fn unauthenticated(reason: Unauthenticated) -> Failure {
+    let (code, why) = match reason {
+        Unauthenticated::SessionInvalid => (Code::InvalidAccessKeyId, "was not issued by this cluster"),
+        Unauthenticated::SessionExpired => (Code::ExpiredToken, "has expired"),
+        Unauthenticated::SessionIpMismatch => (Code::AccessDenied, "is not valid at this IP address"),
+        Unauthenticated::SessionUnconfirmed => (Code::AccessDenied, "cannot be confirmed while this region is cut off"),
+        _ => (Code::AccessDenied, "belongs to a session, a secret or an account that was revoked"),
+    };
+    Failure::new(code, format!("the access key {why}: get another with `holdfast s3-credentials`"))
+}
+
+fn code_of(status: StatusCode) -> Code {
+    match status {
+        StatusCode::FORBIDDEN => Code::AccessDenied,
+        StatusCode::NOT_FOUND => Code::NoSuchResource,
+        StatusCode::METHOD_NOT_ALLOWED => Code::MethodNotAllowed,
+        StatusCode::CONFLICT => Code::OperationAborted,
+        StatusCode::PRECONDITION_FAILED => Code::PreconditionFailed,
+        StatusCode::PAYLOAD_TOO_LARGE => Code::EntityTooLarge,
+        StatusCode::TOO_MANY_REQUESTS => Code::SlowDown,
+        StatusCode::TOO_EARLY | StatusCode::SERVICE_UNAVAILABLE => Code::ServiceUnavailable,
+        StatusCode::INTERNAL_SERVER_ERROR => Code::InternalError,
+        _ => Code::InvalidRequest,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn a_used_up_quota_tells_clients_to_slow_down_and_for_how_long() {
+        let problem = Problem::OverQuota { detail: "used up".into(), retry_after: Duration::from_millis(1_200) };
+        let Failure(error) = Error::Problem(problem).into();
+        assert_eq!((error.code(), error.status_code()), (&Code::SlowDown, Some(StatusCode::SERVICE_UNAVAILABLE)));
+        assert_eq!(error.headers().unwrap()["retry-after"], "2");
+    }
+}

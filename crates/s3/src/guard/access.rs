@@ -1,0 +1,74 @@
+//! Gives `s3s` the secret of an access key, and makes a session of a request whose signature it has verified.
+
+use super::exchange::Exchange;
+use super::{payload, support};
+use crate::error::{Failure, Result};
+use api::ApiResult;
+use api::types::Caller;
+use http::{Extensions, Method};
+use model::TenantId;
+use s3s::access::{S3Access, S3AccessContext};
+use s3s::auth::{S3Auth, SecretKey};
+use s3s::{S3ErrorCode as Code, S3Result};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The services of a node that the guard needs.
+#[async_trait::async_trait]
+pub trait Host: Send + Sync + 'static {
+    fn wall_ms(&self) -> u64;
+    fn request_id(&self) -> u128;
+    /// Returns the secret of an access key; `None` if there is no such key.
+    fn secret(&self, access_key: &str) -> ApiResult<Option<String>>;
+    /// Verifies the session of `caller.access_key`, and stores it in the extensions for the handler.
+    async fn authenticate(&self, caller: Caller, is_write: bool, extensions: &mut Extensions) -> ApiResult<TenantId>;
+    /// Audits a wrong signature or an unknown key.
+    async fn refuse(&self, caller: Caller, reason: &'static str) -> ApiResult<()>;
+    fn observe(&self, method: &'static str, operation: &str, status: u16, elapsed: Duration);
+    /// Counts bytes for the quota of a tenant.
+    fn transferred(&self, tenant: TenantId, bytes: u64);
+}
+
+#[derive(Clone)]
+pub struct Access {
+    pub host: Arc<dyn Host>,
+    /// The operations that are implemented.
+    pub names: Vec<&'static str>,
+}
+
+#[async_trait::async_trait]
+impl S3Auth for Access {
+    async fn get_secret_key(&self, access_key: &str) -> S3Result<SecretKey> {
+        let secret = self.host.secret(access_key).map_err(Failure::from)?;
+        secret.map(SecretKey::from).ok_or_else(|| Code::InvalidAccessKeyId.into())
+    }
+}
+
+#[async_trait::async_trait]
+impl S3Access for Access {
+    async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
+        Ok(self.admit(request).await?)
+    }
+}
+
+impl Access {
+    async fn admit(&self, request: &mut S3AccessContext<'_>) -> Result<()> {
+        let Some(access_key) = request.credentials().map(|credentials| credentials.access_key.clone()) else {
+            return Err(Failure::new(Code::AccessDenied, "the request is not signed"));
+        };
+        let exchange = Exchange::of(request.extensions_mut());
+        let name = self.names.iter().copied().find(|name| *name == request.s3_op().name());
+        exchange.operation.get_or_init(|| name.unwrap_or("NotImplemented"));
+        let (address, is_write) = (api::client_address(request.extensions_mut())?, !request.method().is_safe());
+        let caller = Caller { request: exchange.id, access_key: Some(access_key), ..Caller::new(address, None) };
+        let tenant = self.host.authenticate(caller, is_write, request.extensions_mut()).await?;
+        exchange.tenant.get_or_init(|| tenant);
+        let name = name.ok_or_else(|| support::unknown_operation(request.s3_op().name()))?;
+        support::check(name, request.uri(), request.headers())?;
+        if matches!(*request.method(), Method::PUT | Method::POST) && !matches!(name, "PutObject" | "UploadPart") {
+            let document = exchange.intake.document().await?;
+            payload::verify_document(request.headers(), &document, name != "CompleteMultipartUpload")?;
+        }
+        Ok(())
+    }
+}

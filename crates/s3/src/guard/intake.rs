@@ -1,0 +1,186 @@
+//! The body of a request as it arrives, with limits on how long it may stall and how much of it may be buffered.
+//!
+//! `s3s` keeps a whole chunk of `aws-chunked` before it passes any of it on, whatever size the chunk declares. So the
+//! bytes that it has taken are counted until the handler sees output.
+
+use crate::error::Failure;
+use axum::body::Body;
+use bytes::Bytes;
+use http_body::{Body as _, Frame, SizeHint};
+use parking_lot::Mutex;
+use s3s::S3ErrorCode as Code;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, Sleep, sleep};
+
+/// The size limit of a chunk. boto3 and the AWS command line send 1 MiB; some SDKs send a part as one chunk.
+pub const CHUNK_BYTES_MAX: usize = 16 << 20;
+/// The size limit of an XML body. A completion of 10,000 parts with checksums has about half of it.
+pub const DOCUMENT_BYTES_MAX: usize = 4 << 20;
+/// The limit on the buffered bytes of all requests. A request that needs more gets `SlowDown`.
+pub const BUFFERED_BYTES_MAX: usize = 256 << 20;
+/// The unit in which a request reserves memory. The first is free, so that uploads cannot keep small requests out.
+const RESERVATION_BYTES: usize = 64 << 10;
+/// The allowance for the framing of a chunk, and for the beginning of the next one in the same read.
+const SLACK_BYTES: usize = 1 << 20;
+/// Smaller pieces are copied, because each would keep a whole read buffer alive.
+const SHARED_BYTES_MIN: usize = 4 << 10;
+/// The memory that a piece takes beside its bytes.
+const PIECE_OVERHEAD_BYTES: usize = 64;
+
+/// The reason why a body was not read to its end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Fault {
+    #[error("the client has stopped sending the body")]
+    Stalled,
+    #[error("the connection ended before the body")]
+    Cut,
+    #[error("a chunk of aws-chunked has at most 16 MiB: send smaller chunks, or smaller parts")]
+    ChunkTooLarge,
+    #[error("an XML body has at most 4 MiB")]
+    DocumentTooLarge,
+    #[error("this node has no memory for more uploads: try again later")]
+    Busy,
+}
+
+/// Clones read the same body.
+#[derive(Clone)]
+pub struct Intake(Arc<Mutex<State>>);
+
+struct State {
+    body: Body,
+    stall: Duration,
+    /// Runs only while the client is waited for, so that a slow disk or a quota is no stall.
+    timer: Pin<Box<Sleep>>,
+    is_waiting: bool,
+    budget: Arc<Semaphore>,
+    /// Kept until the request ends: the next chunk is as large as the last.
+    reservations: Vec<OwnedSemaphorePermit>,
+    reserved_bytes: usize,
+    buffered_bytes: usize,
+    document_bytes: usize,
+    fault: Option<Fault>,
+}
+
+impl From<Fault> for Failure {
+    fn from(fault: Fault) -> Self {
+        let code = match fault {
+            Fault::Stalled => Code::RequestTimeout,
+            Fault::Cut => Code::IncompleteBody,
+            Fault::ChunkTooLarge => Code::EntityTooLarge,
+            Fault::DocumentTooLarge => Code::MaxMessageLengthExceeded,
+            Fault::Busy => Code::SlowDown,
+        };
+        Self::new(code, fault.to_string())
+    }
+}
+
+impl Intake {
+    pub fn new(body: Body, stall: Duration, budget: Arc<Semaphore>) -> Self {
+        Self(Arc::new(Mutex::new(State {
+            body,
+            stall,
+            timer: Box::pin(sleep(stall)),
+            is_waiting: false,
+            budget,
+            reservations: Vec::new(),
+            reserved_bytes: RESERVATION_BYTES,
+            buffered_bytes: 0,
+            document_bytes: 0,
+            fault: None,
+        })))
+    }
+
+    /// Notes that `s3s` has passed on what it had buffered.
+    pub fn passed_on(&self) {
+        self.0.lock().buffered_bytes = 0;
+    }
+
+    pub fn fault(&self) -> Option<Fault> {
+        self.0.lock().fault
+    }
+
+    /// Reads the whole body, and leaves it for `s3s` to read again.
+    pub async fn document(&self) -> Result<Bytes, Fault> {
+        if self.size_hint().lower() > DOCUMENT_BYTES_MAX as u64 {
+            return Err(Fault::DocumentTooLarge);
+        }
+        let mut document = Vec::new();
+        while let Some(piece) = poll_fn(|context| self.poll_piece(context)).await {
+            document.extend_from_slice(&piece?);
+            if document.len() > DOCUMENT_BYTES_MAX {
+                return Err(Fault::DocumentTooLarge);
+            }
+        }
+        let (document, mut state) = (Bytes::from(document), self.0.lock());
+        (state.body, state.buffered_bytes, state.document_bytes) = (document.clone().into(), 0, document.len());
+        Ok(document)
+    }
+
+    /// Returns the unread part to the connection and the memory to the budget. The result is the size of the document.
+    pub fn close(&self) -> usize {
+        let mut state = self.0.lock();
+        state.body = Body::empty();
+        state.reservations.clear();
+        state.document_bytes
+    }
+
+    fn poll_piece(&self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Fault>>> {
+        let mut state = self.0.lock();
+        let piece = ready!(state.poll_piece(context));
+        if let Some(Err(fault)) = &piece {
+            state.fault = Some(*fault);
+        }
+        Poll::Ready(piece)
+    }
+}
+
+impl State {
+    fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Fault>>> {
+        while let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) {
+            self.is_waiting = false;
+            match frame.map(|frame| frame.map(Frame::into_data)) {
+                None => return Poll::Ready(None),
+                Some(Err(_)) => return Poll::Ready(Some(Err(Fault::Cut))),
+                Some(Ok(Ok(piece))) => return Poll::Ready(Some(self.admit(piece))),
+                // Trailers of HTTP; those of S3 are inside the body.
+                Some(Ok(Err(_))) => {}
+            }
+        }
+        if !std::mem::replace(&mut self.is_waiting, true) {
+            self.timer.as_mut().reset(Instant::now() + self.stall);
+        }
+        self.timer.as_mut().poll(context).map(|()| Some(Err(Fault::Stalled)))
+    }
+
+    fn admit(&mut self, piece: Bytes) -> Result<Bytes, Fault> {
+        self.buffered_bytes += piece.len() + PIECE_OVERHEAD_BYTES;
+        if self.buffered_bytes > CHUNK_BYTES_MAX + SLACK_BYTES {
+            return Err(Fault::ChunkTooLarge);
+        }
+        if self.buffered_bytes > self.reserved_bytes {
+            let more = (self.buffered_bytes - self.reserved_bytes).next_multiple_of(RESERVATION_BYTES);
+            let reservation = Arc::clone(&self.budget).try_acquire_many_owned(more as u32);
+            self.reservations.push(reservation.map_err(|_| Fault::Busy)?);
+            self.reserved_bytes += more;
+        }
+        Ok(if piece.len() < SHARED_BYTES_MIN { Bytes::copy_from_slice(&piece) } else { piece })
+    }
+}
+
+impl http_body::Body for Intake {
+    type Data = Bytes;
+    type Error = Fault;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Fault>>> {
+        self.poll_piece(context).map_ok(Frame::data)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.lock().body.size_hint()
+    }
+}

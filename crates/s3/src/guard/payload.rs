@@ -1,0 +1,153 @@
+//! Verifies bodies against what their requests declare. `s3s` checks only signatures and `x-amz-content-sha256`.
+
+use super::exchange::Exchange;
+use super::intake::Intake;
+use crate::checksum::{Algorithm, Hasher};
+use crate::error::{Failure, Result};
+use crate::headers;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use futures::StreamExt as _;
+use http::{HeaderMap, StatusCode};
+use recordings::row::Checksum;
+use s3s::crypto::{Checksum as _, Md5, Sha256};
+use s3s::dto::StreamingBlob;
+use s3s::stream::ByteStream as _;
+use s3s::{S3ErrorCode as Code, S3Request, StdError, TrailingHeaders};
+
+/// The decoded body of an upload. Nothing may be committed before [`Payload::verify`] has passed.
+pub struct Payload {
+    body: StreamingBlob,
+    intake: Intake,
+    size: u64,
+    received: u64,
+    md5: Option<[u8; 16]>,
+    hasher: Option<Hasher>,
+    expected: Expected,
+}
+
+/// The place of the client's checksum.
+enum Expected {
+    Nowhere,
+    Header(String),
+    Trailer(TrailingHeaders),
+}
+
+impl Payload {
+    /// Checks the headers, and reads nothing. `required` is the algorithm of the upload that a part belongs to.
+    pub fn new<T>(request: &S3Request<T>, body: Option<StreamingBlob>, required: Option<Algorithm>) -> Result<Self> {
+        let (headers, body) = (&request.headers, body.unwrap_or_else(|| s3s::Body::empty().into()));
+        let invalid = |message: &'static str| Failure::new(Code::InvalidRequest, message);
+        let is_framed =
+            ["x-amz-decoded-content-length", "x-amz-trailer"].into_iter().any(|name| headers.contains_key(name));
+        if is_framed && request.trailing_headers.is_none() {
+            return Err(invalid("a body in aws-chunked needs an x-amz-content-sha256 that begins with STREAMING-"));
+        }
+        let Some(size) = body.remaining_length().exact() else {
+            return Err(Failure::new(Code::MissingContentLength, "an upload declares its size: send Content-Length"));
+        };
+        let trailer = headers::text(headers, "x-amz-trailer").map(Algorithm::parse).transpose()?;
+        let (sent, expected) = match (Algorithm::declared(headers)?, trailer.zip(request.trailing_headers.clone())) {
+            (Some(_), Some(_)) => return Err(invalid("a request has one checksum")),
+            (Some((algorithm, value)), None) => (Some(algorithm), Expected::Header(value)),
+            (None, Some((algorithm, trailers))) => (Some(algorithm), Expected::Trailer(trailers)),
+            (None, None) => (Algorithm::requested(headers)?, Expected::Nowhere),
+        };
+        if sent.zip(required).is_some_and(|(sent, required)| sent != required) {
+            return Err(invalid("the checksum of a part has the algorithm with which its upload was created"));
+        }
+        let (intake, hasher) =
+            (Exchange::of(&request.extensions).intake.clone(), sent.or(required).map(Algorithm::hasher));
+        Ok(Self { body, intake, size: size as u64, received: 0, md5: declared_md5(headers)?, hasher, expected })
+    }
+
+    /// Returns the declared size, in bytes.
+    pub const fn size(&self) -> u64 {
+        self.size
+    }
+
+    /// Returns the next bytes. The first call sends `100 Continue`.
+    pub async fn read(&mut self) -> Result<Option<Bytes>> {
+        let piece = match self.body.next().await {
+            Some(Ok(piece)) => piece,
+            Some(Err(error)) => return Err(self.intake.fault().map_or_else(|| undecodable(error), Failure::from)),
+            None => return Ok(None),
+        };
+        self.intake.passed_on();
+        self.received += piece.len() as u64;
+        if self.received > self.size {
+            return Err(wrong_size());
+        }
+        if let Some(hasher) = &mut self.hasher {
+            hasher.update(&piece);
+        }
+        Ok(Some(piece))
+    }
+
+    /// Verifies all that was read, whose MD5 is `md5`. Returns its checksum, if an algorithm was named.
+    pub fn verify(self, md5: [u8; 16]) -> Result<Option<Checksum>> {
+        if self.received != self.size {
+            return Err(wrong_size());
+        }
+        check_md5(self.md5, || md5)?;
+        let Some(hasher) = self.hasher else { return Ok(None) };
+        let (algorithm, checksum) = (hasher.algorithm(), hasher.finish());
+        let expected = match self.expected {
+            Expected::Nowhere => return Ok(Some(checksum)),
+            Expected::Header(value) => value,
+            Expected::Trailer(trailers) => {
+                let value = trailers.read(|all| headers::text(all, algorithm.header()).map(str::to_owned)).flatten();
+                let message = "the body ends without the trailer that x-amz-trailer announces";
+                value.ok_or_else(|| Failure::custom("MalformedTrailerError", StatusCode::BAD_REQUEST, message))?
+            }
+        };
+        if expected == checksum.value { Ok(Some(checksum)) } else { Err(algorithm.mismatch()) }
+    }
+}
+
+/// Verifies an XML body. `has_checksum` is false if the request's checksum is that of an object instead.
+pub fn verify_document(headers: &HeaderMap, document: &[u8], has_checksum: bool) -> Result<()> {
+    let hash = headers::text(headers, "x-amz-content-sha256").and_then(|text| hex::decode(text).ok());
+    if hash.is_some_and(|hash| hash != Sha256::checksum(document)) {
+        return Err(wrong_hash());
+    }
+    check_md5(declared_md5(headers)?, || Md5::checksum(document))?;
+    let Some((algorithm, value)) = Algorithm::declared(headers)?.filter(|_| has_checksum) else { return Ok(()) };
+    let mut hasher = algorithm.hasher();
+    hasher.update(document);
+    if hasher.finish().value == value { Ok(()) } else { Err(algorithm.mismatch()) }
+}
+
+fn declared_md5(headers: &HeaderMap) -> Result<Option<[u8; 16]>> {
+    let Some(value) = headers.get("content-md5") else { return Ok(None) };
+    let md5 = BASE64_STANDARD.decode(value.as_bytes()).ok().and_then(|bytes| <[u8; 16]>::try_from(bytes).ok());
+    md5.map(Some).ok_or_else(|| Failure::new(Code::InvalidDigest, "Content-MD5 has 16 bytes in base64"))
+}
+
+fn check_md5(declared: Option<[u8; 16]>, actual: impl FnOnce() -> [u8; 16]) -> Result<()> {
+    if declared.is_some_and(|declared| declared != actual()) {
+        return Err(Failure::new(Code::BadDigest, "Content-MD5 does not match the content"));
+    }
+    Ok(())
+}
+
+/// Translates an error of the decoders of `s3s`. Their types are private, so only the text tells them apart.
+fn undecodable(error: StdError) -> Failure {
+    match error.to_string() {
+        text if text.ends_with("Sha256Mismatch") => wrong_hash(),
+        text if text.ends_with("SignatureMismatch") => {
+            Failure::new(Code::SignatureDoesNotMatch, "the signature of a chunk does not match")
+        }
+        _ => Failure::new(Code::IncompleteBody, "the body ends early, or its chunks are malformed"),
+    }
+}
+
+fn wrong_hash() -> Failure {
+    let message = "x-amz-content-sha256 does not match the content";
+    Failure::custom("XAmzContentSHA256Mismatch", StatusCode::BAD_REQUEST, message)
+}
+
+fn wrong_size() -> Failure {
+    Failure::new(Code::IncompleteBody, "the body does not have the size that the request declares")
+}

@@ -1,0 +1,84 @@
+//! Completes the responses of `s3s`, and keeps clients waiting for long copies and completions.
+
+use super::exchange::Exchange;
+use crate::error::Result;
+use crate::headers;
+use axum::body::Body;
+use axum::response::Response;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::{StreamExt as _, stream};
+use http::{HeaderMap, StatusCode};
+use s3s::HttpResponse;
+use std::convert::Infallible;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The longest silence during a long operation. Clients give up after 30 or 60 seconds.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const DECLARATION: &str = r#"<?xml version="1.0" encoding="UTF-8"?>"#;
+
+/// Returns whether a response is the error with this code.
+pub fn has_code(response: &HttpResponse, code: &str) -> bool {
+    response.status().is_client_error() && document(response).contains(&format!("<Code>{code}</Code>"))
+}
+
+/// Returns the response to a request, with the headers that all have and without the mistakes of `s3s`.
+pub fn complete(outcome: Result<HttpResponse>, exchange: &Exchange) -> HttpResponse {
+    let mut response = outcome.unwrap_or_else(|failure| {
+        failure.0.to_http_response().expect("an error document is written to memory, and has only text")
+    });
+    if response.status() == StatusCode::NOT_MODIFIED {
+        *response.body_mut() = s3s::Body::empty();
+    } else if !response.status().is_success() {
+        let end = format!("<RequestId>{:032x}</RequestId></Error>", exchange.id);
+        *response.body_mut() = document(&response).replace("</Error>", &end).into();
+        headers::set(response.headers_mut(), "content-type", "application/xml");
+    } else if response.headers().contains_key("content-range") {
+        *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+    } else if exchange.operation.get() == Some(&"GetObjectAttributes") {
+        // In this document alone, an entity tag has no quotes.
+        *response.body_mut() = document(&response).replace("<ETag>\"", "<ETag>").replace("\"</ETag>", "</ETag>").into();
+    }
+    set_common_headers(response.headers_mut(), exchange);
+    response
+}
+
+/// Waits for a response. If that takes long and the handler allows it, sends `200 OK` and then spaces until the result
+/// or the error follows, as S3 does. The headers of the result are lost then.
+pub async fn keep_alive(mut work: BoxFuture<'static, HttpResponse>, exchange: &Exchange) -> Response {
+    loop {
+        match timeout(KEEP_ALIVE_INTERVAL, &mut work).await {
+            Ok(response) => return response.map(Body::new),
+            Err(_) if exchange.allows_keep_alive() => break,
+            Err(_) => {}
+        }
+    }
+    let pieces = stream::iter([Bytes::from(DECLARATION)]).chain(stream::unfold(Some(work), next_piece));
+    let mut response = Response::new(Body::from_stream(pieces.map(Ok::<Bytes, Infallible>)));
+    headers::set(response.headers_mut(), "content-type", "application/xml");
+    set_common_headers(response.headers_mut(), exchange);
+    response
+}
+
+async fn next_piece(
+    work: Option<BoxFuture<'static, HttpResponse>>,
+) -> Option<(Bytes, Option<BoxFuture<'static, HttpResponse>>)> {
+    let mut work = work?;
+    let outcome = timeout(KEEP_ALIVE_INTERVAL, &mut work).await;
+    Some(match outcome {
+        Ok(response) => (document(&response).replacen(DECLARATION, "", 1).into(), None),
+        Err(_) => (Bytes::from(" "), Some(work)),
+    })
+}
+
+fn document(response: &HttpResponse) -> String {
+    String::from_utf8_lossy(&response.body().bytes().unwrap_or_default()).into_owned()
+}
+
+fn set_common_headers(all: &mut HeaderMap, exchange: &Exchange) {
+    headers::set(all, "x-amz-request-id", &format!("{:032x}", exchange.id));
+    // A browser must run nothing that was uploaded, whatever type it claims.
+    headers::set(all, "x-content-type-options", "nosniff");
+    headers::set(all, "content-security-policy", "sandbox");
+}

@@ -1,0 +1,156 @@
+//! Checks how a request is signed, before `s3s` verifies the signature. Both must read a request alike, so whatever
+//! could be read in two ways is refused.
+
+use crate::error::{Failure, Result};
+use crate::time;
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use model::duration::MINUTE_MS;
+use s3s::S3ErrorCode as Code;
+
+/// The beginnings of the headers that some SDKs move into the query of a link, where `s3s` would ignore them.
+const HOISTED: [&str; 7] = [
+    "x-amz-meta-",
+    "x-amz-object-lock-",
+    "x-amz-acl",
+    "x-amz-grant-",
+    "x-amz-server-side-encryption",
+    "x-amz-storage-class",
+    "x-amz-tagging",
+];
+
+/// The extension of a request that is signed in its query.
+#[derive(Clone, Copy)]
+pub struct Link;
+
+struct Query(Vec<(String, String)>);
+
+/// Refuses a request that is not signed with SigV4 for S3, has an unsigned `x-amz-*` header, or is an expired link.
+pub fn check(head: &mut Parts, now_ms: u64, link_minutes: u32) -> Result<()> {
+    if head.method == Method::POST && head.headers.get_all(CONTENT_TYPE).iter().any(is_form) {
+        return Err(Failure::new(Code::NotImplemented, "uploads from forms are not implemented: use a link for PUT"));
+    }
+    let query = Query(form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes()).into_owned().collect());
+    let authorizations: Vec<&[u8]> = head.headers.get_all(AUTHORIZATION).iter().map(HeaderValue::as_bytes).collect();
+    if query.has("Signature") || authorizations.iter().any(|value| value.starts_with(b"AWS ")) {
+        let message = "Signature Version 2 is not supported: use AWS4-HMAC-SHA256, in boto3 with \
+                       Config(signature_version=\"s3v4\")";
+        return Err(Failure::new(Code::InvalidRequest, message));
+    }
+    let is_link = query.has("X-Amz-Signature");
+    let signed = match (&authorizations[..], is_link) {
+        ([], false) => {
+            let message = "the request is not signed: get an access key with `holdfast s3-credentials`";
+            return Err(Failure::new(Code::AccessDenied, message));
+        }
+        ([], true) => check_link(&query, now_ms, link_minutes)?,
+        ([value], false) => signed_headers(value).ok_or_else(|| {
+            Failure::new(Code::AuthorizationHeaderMalformed, "Authorization is no AWS4-HMAC-SHA256 signature for s3")
+        })?,
+        _ => return Err(Failure::new(Code::InvalidArgument, "a request has one signature")),
+    };
+    check_headers(&head.headers, signed)?;
+    if is_link {
+        head.extensions.insert(Link);
+    }
+    hoist(&query, &mut head.headers)
+}
+
+impl Query {
+    fn has(&self, name: &str) -> bool {
+        self.0.iter().any(|(own, _)| own == name)
+    }
+
+    /// Returns `None` also for a parameter that is repeated.
+    fn get(&self, name: &str) -> Option<&str> {
+        let mut values = self.0.iter().filter(|(own, _)| own == name).map(|(_, value)| value.as_str());
+        values.next().filter(|_| values.next().is_none())
+    }
+}
+
+fn is_form(content_type: &HeaderValue) -> bool {
+    content_type.as_bytes().trim_ascii().to_ascii_lowercase().starts_with(b"multipart/form-data")
+}
+
+/// Returns the list of signed headers in an `Authorization` header.
+fn signed_headers(authorization: &[u8]) -> Option<&str> {
+    let fields = str::from_utf8(authorization).ok()?.strip_prefix("AWS4-HMAC-SHA256 ")?;
+    let [credential, signed, _] = fields.split(',').map(str::trim_start).collect::<Vec<_>>()[..] else { return None };
+    signed.strip_prefix("SignedHeaders=").filter(|_| is_for_s3(credential))
+}
+
+fn is_for_s3(credential: &str) -> bool {
+    credential.ends_with("/s3/aws4_request")
+}
+
+/// Checks the age of a link, and returns its list of signed headers.
+fn check_link(query: &Query, now_ms: u64, link_minutes: u32) -> Result<&str> {
+    let parse = || {
+        query.get("X-Amz-Credential").filter(|credential| is_for_s3(credential))?;
+        let declared_ms = query.get("X-Amz-Expires")?.parse::<i64>().ok()?.saturating_mul(1_000);
+        Some((parse_date(query.get("X-Amz-Date")?)?, declared_ms, query.get("X-Amz-SignedHeaders")?))
+    };
+    let Some((signed_ms, declared_ms, signed)) = parse() else {
+        return Err(Failure::new(Code::AuthorizationQueryParametersError, "the X-Amz-* parameters are malformed"));
+    };
+    if now_ms > signed_ms.saturating_add_signed(declared_ms) || declared_ms <= 0 {
+        return Err(Failure::new(Code::AccessDenied, "Request has expired"));
+    }
+    if now_ms > signed_ms + u64::from(link_minutes) * MINUTE_MS {
+        let message = format!("Request has expired: a link is honoured for {link_minutes} minutes after it was signed");
+        return Err(Failure::new(Code::AccessDenied, message));
+    }
+    Ok(signed)
+}
+
+/// Parses a time such as `20300101T120000Z` into Unix milliseconds.
+fn parse_date(text: &str) -> Option<u64> {
+    let (date, clock) = (text.get(..8)?, text.get(8..)?);
+    let date = format!("{}-{}-{}", date.get(..4)?, date.get(4..6)?, date.get(6..)?);
+    time::parse(&format!("{date}{}:{}:{}", clock.get(..3)?, clock.get(3..5)?, clock.get(5..)?))
+}
+
+/// Refuses unsigned headers. With `x-amz-copy-source`, the holder of a link for an upload could copy any recording.
+fn check_headers(headers: &HeaderMap, signed: &str) -> Result<()> {
+    for (name, value) in headers {
+        let name = name.as_str();
+        // The payload's hash asks for nothing but a check, and a signature in a header covers it anyway.
+        if name != "host" && (!name.starts_with("x-amz-") || name == "x-amz-content-sha256") {
+            continue;
+        }
+        if !signed.split(';').any(|one| one == name) {
+            return Err(Failure::new(Code::AccessDenied, format!("the header {name} is not signed")));
+        }
+        check_value(name, value.as_bytes())?;
+    }
+    Ok(())
+}
+
+/// `s3s` leaves a value that is no UTF-8 out of the signature, and panics when it decodes the word `=?=` in metadata.
+fn check_value(name: &str, value: &[u8]) -> Result<()> {
+    match str::from_utf8(value) {
+        Ok(text) if !text.split_whitespace().any(|word| word == "=?=") => Ok(()),
+        _ => Err(malformed(name)),
+    }
+}
+
+fn malformed(name: &str) -> Failure {
+    Failure::new(Code::InvalidArgument, format!("the value of {name} is malformed"))
+}
+
+/// Turns parameters into the headers that they stand for. The signature covers the whole query.
+fn hoist(query: &Query, headers: &mut HeaderMap) -> Result<()> {
+    for (name, value) in &query.0 {
+        let name = name.to_ascii_lowercase();
+        if HOISTED.iter().any(|prefix| name.starts_with(*prefix)) && !headers.contains_key(name.as_str()) {
+            check_value(&name, value.as_bytes())?;
+            let (Ok(header), Ok(value)) = (HeaderName::from_bytes(name.as_bytes()), HeaderValue::from_str(value))
+            else {
+                return Err(malformed(&name));
+            };
+            headers.insert(header, value);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,65 @@
+//! The guard's view of a real node.
+
+use crate::guard::Host;
+use api::types::Caller;
+use api::{ApiResult, Gateway, Problem, Unavailable};
+use http::Extensions;
+use machine::draft::AuditDraft;
+use model::TenantId;
+use replica::Node;
+use replica::problems::RETRY_AFTER;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub struct NodeHost {
+    pub node: Arc<Node>,
+    pub gateway: Arc<dyn Gateway>,
+}
+
+#[async_trait::async_trait]
+impl Host for NodeHost {
+    fn wall_ms(&self) -> u64 {
+        self.node.world.clock.wall_ms()
+    }
+
+    fn request_id(&self) -> u128 {
+        self.gateway.request_id()
+    }
+
+    fn secret(&self, access_key: &str) -> ApiResult<Option<String>> {
+        // A node that is starting must not tell clients that their keys are wrong.
+        self.node.session_keys().ok_or_else(replica::problems::starting)?;
+        Ok(self.node.access_secret(access_key))
+    }
+
+    async fn authenticate(&self, caller: Caller, is_write: bool, extensions: &mut Extensions) -> ApiResult<TenantId> {
+        if is_write && self.gateway.is_closing() {
+            let detail = "this region is being removed: use another; nothing was done";
+            return Err(Problem::unavailable(Unavailable::ShuttingDown, detail, RETRY_AFTER));
+        }
+        let who = self.gateway.authenticate(caller).await?;
+        let tenant = who.session.tenant();
+        extensions.insert(who);
+        Ok(tenant)
+    }
+
+    async fn refuse(&self, caller: Caller, reason: &'static str) -> ApiResult<()> {
+        // Anybody can name any key, so the entry blames no account.
+        let draft = AuditDraft {
+            refused: Some(reason.into()),
+            address: Some(caller.address.to_canonical().to_string()),
+            request_id: Some(format!("{:032x}", caller.request)),
+            node: self.node.local.id,
+            ..AuditDraft::new(audit::Action::SessionRefused)
+        };
+        self.node.record_refusal(TenantId::PLATFORM, caller.address, None, draft).await
+    }
+
+    fn observe(&self, method: &'static str, operation: &str, status: u16, elapsed: Duration) {
+        self.gateway.observe(method, operation, status, elapsed);
+    }
+
+    fn transferred(&self, tenant: TenantId, bytes: u64) {
+        self.gateway.transferred(tenant, bytes);
+    }
+}

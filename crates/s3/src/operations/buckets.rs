@@ -1,0 +1,113 @@
+//! Buckets and their versioning.
+
+use super::endpoint::Endpoint;
+use crate::error::{Failure, Result};
+use crate::time;
+use api::types::Who;
+use identity::Action;
+use model::bucket::{BucketSettings, Versioning};
+use recordings::Error;
+use recordings::objects::Bucket;
+use s3s::dto::{self, BucketVersioningStatus as Status};
+use s3s::{S3ErrorCode as Code, S3Request, S3Response};
+
+pub async fn list(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::ListBucketsInput>,
+) -> Result<S3Response<dto::ListBucketsOutput>> {
+    let (input, mut all) = (request.input, endpoint.topic.buckets(who).await?);
+    let Some(limit) = usize::try_from(input.max_buckets.unwrap_or(i32::MAX)).ok().filter(|limit| *limit > 0) else {
+        return Err(Failure::new(Code::InvalidArgument, "max-buckets is at least 1"));
+    };
+    let (prefix, after) = (input.prefix.as_deref().unwrap_or_default(), input.continuation_token.unwrap_or_default());
+    all.retain(|bucket| bucket.name.starts_with(prefix) && bucket.name > after);
+    let continuation_token = (all.len() > limit).then(|| all[limit - 1].name.clone());
+    let entry = |bucket: Bucket| dto::Bucket {
+        bucket_region: Some(endpoint.topic.node.region.name.clone()),
+        creation_date: Some(time::timestamp(bucket.settings.created_ms)),
+        name: Some(bucket.name),
+    };
+    let (buckets, owner) = (Some(all.into_iter().take(limit).map(entry).collect()), Some(endpoint.owner(who)));
+    Ok(S3Response::new(dto::ListBucketsOutput { buckets, continuation_token, owner, prefix: input.prefix }))
+}
+
+/// Succeeds for a bucket that exists as requested, as S3 does in its first region: clients create before they upload.
+pub async fn create(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::CreateBucketInput>,
+) -> Result<S3Response<dto::CreateBucketOutput>> {
+    let (name, has_lock) = (&request.input.bucket, request.input.object_lock_enabled_for_bucket == Some(true));
+    let versioning = if has_lock { Versioning::Enabled } else { Versioning::Off };
+    let settings = BucketSettings { versioning, has_lock, ..BucketSettings::default() };
+    let bucket = match endpoint.topic.create_bucket(who, name, settings).await {
+        Err(Error::BucketExists) => endpoint.topic.bucket(who, Action::TableRead, name).await?,
+        created => created?,
+    };
+    if has_lock && !bucket.settings.has_lock {
+        return Err(Failure::new(Code::BucketAlreadyOwnedByYou, "the tenant has this bucket, without object lock"));
+    }
+    Ok(S3Response::new(dto::CreateBucketOutput { location: Some(format!("/{name}")) }))
+}
+
+pub async fn head(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::HeadBucketInput>,
+) -> Result<S3Response<dto::HeadBucketOutput>> {
+    endpoint.view_bucket(who, &request.input.bucket).await?;
+    let bucket_region = Some(endpoint.topic.node.region.name.clone());
+    Ok(S3Response::new(dto::HeadBucketOutput { bucket_region, ..Default::default() }))
+}
+
+pub async fn location(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::GetBucketLocationInput>,
+) -> Result<S3Response<dto::GetBucketLocationOutput>> {
+    endpoint.view_bucket(who, &request.input.bucket).await?;
+    let location_constraint = Some(endpoint.topic.node.region.name.clone().into());
+    Ok(S3Response::new(dto::GetBucketLocationOutput { location_constraint }))
+}
+
+pub async fn delete(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::DeleteBucketInput>,
+) -> Result<S3Response<dto::DeleteBucketOutput>> {
+    endpoint.topic.delete_bucket(who, &request.input.bucket).await?;
+    Ok(S3Response::new(dto::DeleteBucketOutput {}))
+}
+
+pub async fn versioning(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::GetBucketVersioningInput>,
+) -> Result<S3Response<dto::GetBucketVersioningOutput>> {
+    let status = match endpoint.view_bucket(who, &request.input.bucket).await?.settings.versioning {
+        Versioning::Off => None,
+        Versioning::Enabled => Some(Status::from_static(Status::ENABLED)),
+        Versioning::Suspended => Some(Status::from_static(Status::SUSPENDED)),
+    };
+    Ok(S3Response::new(dto::GetBucketVersioningOutput { mfa_delete: None, status }))
+}
+
+pub async fn set_versioning(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::PutBucketVersioningInput>,
+) -> Result<S3Response<dto::PutBucketVersioningOutput>> {
+    let dto::VersioningConfiguration { mfa_delete, status } = &request.input.versioning_configuration;
+    if mfa_delete.as_ref().is_some_and(|wanted| wanted.as_str() != dto::MFADelete::DISABLED) {
+        return Err(Failure::new(Code::NotImplemented, "MfaDelete is not supported; use object lock"));
+    }
+    let versioning = match status.as_ref().map(Status::as_str) {
+        Some(Status::ENABLED) => Versioning::Enabled,
+        Some(Status::SUSPENDED) => Versioning::Suspended,
+        _ => return Err(Failure::new(Code::MalformedXML, "Status is Enabled or Suspended")),
+    };
+    let change = move |settings: &mut BucketSettings| settings.versioning = versioning;
+    endpoint.topic.configure(who, &request.input.bucket, change).await?;
+    Ok(S3Response::new(dto::PutBucketVersioningOutput {}))
+}

@@ -1,0 +1,177 @@
+//! Copies of objects and parts. A copy is a listen to its source and an upload, under a new key.
+
+use super::conditions::{Conditions, Verdict};
+use super::endpoint::{Endpoint, Transfer};
+use super::metadata::{self, content, encryption};
+use crate::checksum::{self, Algorithm, Hasher, with_checksum};
+use crate::error::{Failure, Result};
+use crate::guard::Exchange;
+use crate::time;
+use api::types::Who;
+use futures::TryStreamExt as _;
+use identity::Action;
+use recordings::objects::{Bucket, Incoming, NewObject};
+use recordings::row::{Checksum, Metadata, Version};
+use recordings::{Error, Recordings};
+use s3s::dto::{self, CopySource, MetadataDirective};
+use s3s::{S3ErrorCode as Code, S3Request, S3Response};
+use std::ops::Range;
+
+/// The bytes that are about to be copied.
+struct Source {
+    bucket: Bucket,
+    version: Version,
+    range: Range<u64>,
+}
+
+/// Returns the conditions on the source, from the input of either operation.
+macro_rules! conditions {
+    ($input:expr) => {
+        Conditions {
+            if_match: $input.copy_source_if_match.as_ref(),
+            if_none_match: $input.copy_source_if_none_match.as_ref(),
+            if_modified_since: $input.copy_source_if_modified_since.as_ref(),
+            if_unmodified_since: $input.copy_source_if_unmodified_since.as_ref(),
+        }
+    };
+}
+
+pub async fn object(
+    endpoint: &Endpoint,
+    who: &Who,
+    mut request: S3Request<dto::CopyObjectInput>,
+) -> Result<S3Response<dto::CopyObjectOutput>> {
+    let user = request.input.metadata.take();
+    let (topic, input) = (&endpoint.topic, &request.input);
+    let bucket = topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
+    let mut new = metadata::new_object(&input.key, &request.headers, user)?;
+    let (precondition, requested) =
+        (metadata::precondition(&request.headers)?, Algorithm::requested(&request.headers)?);
+    let replaces = replaces_metadata(input)?;
+    let source = Source::find(endpoint, who, &input.copy_source, conditions!(input), None).await?;
+    let original = content(&source.version);
+    new.metadata = if replaces { with_subjects(new.metadata, &original.metadata) } else { original.metadata.clone() };
+    topic.check_object(&bucket, &new)?;
+    topic.check_precondition(&bucket, &precondition)?;
+    let algorithm = requested.or(original.checksum.as_ref().and_then(Algorithm::of));
+    let transfer = endpoint.begin_transfer(who)?;
+    Exchange::of(&request.extensions).allow_keep_alive();
+    let (incoming, checksum) = source.copy(endpoint, who, (&bucket, &transfer), algorithm).await?;
+    let version = topic.put(who, &bucket, NewObject { checksum, ..new }, &precondition, incoming).await?;
+    let checksum = content(&version).checksum.as_ref();
+    let result = dto::CopyObjectResult {
+        e_tag: Some(metadata::etag(&version)),
+        last_modified: Some(time::timestamp(version.created_ms)),
+        checksum_type: checksum.map(checksum::kind),
+        ..Default::default()
+    };
+    Ok(S3Response::new(dto::CopyObjectOutput {
+        copy_object_result: Some(with_checksum!(result, checksum)),
+        copy_source_version_id: metadata::own_id(&source.version),
+        version_id: metadata::own_id(&version),
+        server_side_encryption: Some(encryption()),
+        ..Default::default()
+    }))
+}
+
+pub async fn part(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::UploadPartCopyInput>,
+) -> Result<S3Response<dto::UploadPartCopyOutput>> {
+    let (topic, input) = (&endpoint.topic, &request.input);
+    let bucket = topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
+    let number = Recordings::check_part_number(input.part_number)?;
+    let range = input.copy_source_range.as_deref().map(parse_range).transpose()?;
+    let upload = topic.upload(&bucket, &input.key, &input.upload_id).await?;
+    let source = Source::find(endpoint, who, &input.copy_source, conditions!(input), range).await?;
+    let (algorithm, transfer) = (upload.checksum.as_ref().and_then(Algorithm::of), endpoint.begin_transfer(who)?);
+    Exchange::of(&request.extensions).allow_keep_alive();
+    let (incoming, checksum) = source.copy(endpoint, who, (&bucket, &transfer), algorithm).await?;
+    let part = topic.put_part(who, &bucket, (&upload, number), checksum, incoming).await?;
+    let (e_tag, last_modified) = (Some(metadata::part_etag(part.md5)), Some(time::timestamp(part.created_ms)));
+    let result = dto::CopyPartResult { e_tag, last_modified, ..Default::default() };
+    Ok(S3Response::new(dto::UploadPartCopyOutput {
+        copy_part_result: Some(with_checksum!(result, part.checksum.as_ref())),
+        copy_source_version_id: metadata::own_id(&source.version),
+        server_side_encryption: Some(encryption()),
+        ..Default::default()
+    }))
+}
+
+impl Source {
+    async fn find(
+        endpoint: &Endpoint,
+        who: &Who,
+        source: &CopySource,
+        conditions: Conditions<'_>,
+        range: Option<Range<u64>>,
+    ) -> Result<Self> {
+        let CopySource::Bucket { bucket, key, version_id } = source else {
+            return Err(Failure::new(Code::NotImplemented, "the source of a copy is BUCKET/KEY, not an ARN"));
+        };
+        let bucket = endpoint.topic.bucket(who, Action::RecordRead, bucket).await?;
+        let version = endpoint.topic.find(who, &bucket, key, version_id.as_deref()).await?;
+        let size = content(&version).size;
+        let range = range.unwrap_or(0..size);
+        let failure = match conditions.judge(&version) {
+            Verdict::Holds if range.end <= size => return Ok(Self { bucket, version, range }),
+            Verdict::Holds => Failure::new(Code::InvalidRange, "the range ends after the end of the source"),
+            Verdict::Fails | Verdict::NotModified => Error::Precondition.into(),
+        };
+        // The refusal tells something about the version.
+        endpoint.topic.viewed(who, &bucket, &version).await?;
+        Err(failure)
+    }
+
+    /// Streams the bytes into an upload, and returns it with their checksum.
+    async fn copy(
+        &self,
+        endpoint: &Endpoint,
+        who: &Who,
+        (target, transfer): (&Bucket, &Transfer),
+        algorithm: Option<Algorithm>,
+    ) -> Result<(Incoming, Option<Checksum>)> {
+        let mut incoming = endpoint.topic.receive(target, Some(self.range.end - self.range.start)).await?;
+        let mut download = endpoint.topic.listen(who, &self.bucket, &self.version, self.range.clone(), "copy").await?;
+        let mut hasher = algorithm.map(Algorithm::hasher);
+        while let Some(bytes) = download.try_next().await? {
+            if let Some(hasher) = &mut hasher {
+                hasher.update(&bytes);
+            }
+            transfer.write(&mut incoming, &bytes).await?;
+        }
+        Ok((incoming, hasher.map(Hasher::finish)))
+    }
+}
+
+/// Returns whether a copy has metadata of its own. Refuses one that would change nothing.
+fn replaces_metadata(input: &dto::CopyObjectInput) -> Result<bool> {
+    let is_itself = matches!(
+        &input.copy_source,
+        CopySource::Bucket { bucket, key, version_id: None } if **bucket == *input.bucket && **key == *input.key
+    );
+    match input.metadata_directive.as_ref().map_or(MetadataDirective::COPY, MetadataDirective::as_str) {
+        MetadataDirective::REPLACE => Ok(true),
+        MetadataDirective::COPY if is_itself && input.checksum_algorithm.is_none() => {
+            Err(Failure::new(Code::InvalidRequest, "a copy of a recording to itself must replace its metadata"))
+        }
+        MetadataDirective::COPY => Ok(false),
+        _ => Err(Failure::new(Code::InvalidArgument, "x-amz-metadata-directive is COPY or REPLACE")),
+    }
+}
+
+/// The same people speak in a copy, so their erasure must find it, unless the client names them anew.
+fn with_subjects(mut metadata: Metadata, original: &Metadata) -> Metadata {
+    if let Some(subjects) = original.user.get(Metadata::SUBJECT) {
+        metadata.user.entry(Metadata::SUBJECT.into()).or_insert_with(|| subjects.clone());
+    }
+    metadata
+}
+
+fn parse_range(text: &str) -> Result<Range<u64>> {
+    match dto::Range::parse(text) {
+        Ok(dto::Range::Int { first, last: Some(last) }) => Ok(first..last + 1),
+        _ => Err(Failure::new(Code::InvalidArgument, "x-amz-copy-source-range is bytes=FIRST-LAST")),
+    }
+}

@@ -1,0 +1,81 @@
+//! Deletions of names and of versions.
+
+use super::endpoint::Endpoint;
+use crate::error::{Failure, Result};
+use api::types::Who;
+use futures::future::join_all;
+use identity::Action;
+use recordings::objects::{Bucket, Deleted};
+use s3s::dto::{self, ObjectIdentifier};
+use s3s::{S3ErrorCode as Code, S3Request, S3Response};
+
+/// The highest number of objects in one request, as in S3.
+const OBJECTS_MAX: usize = 1_000;
+/// The number of a request's deletions that run at once, and so share entries of the Raft log.
+const CONCURRENT_MAX: usize = 32;
+
+pub async fn object(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::DeleteObjectInput>,
+) -> Result<S3Response<dto::DeleteObjectOutput>> {
+    let input = request.input;
+    let bucket = endpoint.topic.bucket(who, Action::RecordDelete, &input.bucket).await?;
+    let object = ObjectIdentifier { key: input.key, version_id: input.version_id, ..Default::default() };
+    let bypasses = input.bypass_governance_retention == Some(true);
+    let Deleted { version_id, is_marker } = delete(endpoint, who, &bucket, &object, bypasses).await?;
+    let delete_marker = is_marker.then_some(true);
+    Ok(S3Response::new(dto::DeleteObjectOutput { delete_marker, version_id, request_charged: None }))
+}
+
+pub async fn objects(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::DeleteObjectsInput>,
+) -> Result<S3Response<dto::DeleteObjectsOutput>> {
+    let input = request.input;
+    let bucket = endpoint.topic.bucket(who, Action::RecordDelete, &input.bucket).await?;
+    let (objects, bypasses) = (input.delete.objects, input.bypass_governance_retention == Some(true));
+    if !(1..=OBJECTS_MAX).contains(&objects.len()) {
+        return Err(Failure::new(Code::MalformedXML, "a request deletes between 1 and 1,000 objects"));
+    }
+    let mut outcomes = Vec::with_capacity(objects.len());
+    for some in objects.chunks(CONCURRENT_MAX) {
+        let deletions: Vec<_> = some.iter().map(|object| delete(endpoint, who, &bucket, object, bypasses)).collect();
+        outcomes.extend(join_all(deletions).await);
+    }
+    let (mut deleted, mut errors) = (Vec::new(), Vec::new());
+    for (object, outcome) in objects.iter().zip(outcomes) {
+        let (key, version_id) = (Some(object.key.clone()), object.version_id.clone());
+        match outcome {
+            Ok(_) if input.delete.quiet == Some(true) => {}
+            Ok(done) => {
+                let delete_marker_version_id = done.version_id.filter(|_| done.is_marker);
+                let delete_marker = done.is_marker.then_some(true);
+                deleted.push(dto::DeletedObject { delete_marker, delete_marker_version_id, key, version_id });
+            }
+            Err(Failure(error)) => {
+                let (code, message) = (Some(error.code().as_str().to_owned()), error.message().map(str::to_owned));
+                errors.push(dto::Error { code, key, message, version_id });
+            }
+        }
+    }
+    let output = dto::DeleteObjectsOutput { deleted: Some(deleted), errors: Some(errors), request_charged: None };
+    Ok(S3Response::new(output))
+}
+
+async fn delete(
+    endpoint: &Endpoint,
+    who: &Who,
+    bucket: &Bucket,
+    object: &ObjectIdentifier,
+    bypasses: bool,
+) -> Result<Deleted> {
+    if object.e_tag.is_some() || object.last_modified_time.is_some() || object.size.is_some() {
+        return Err(Failure::new(Code::NotImplemented, "deletions have no conditions: delete a version by its id"));
+    }
+    Ok(match &object.version_id {
+        Some(id) => endpoint.topic.purge(who, bucket, &object.key, id, bypasses).await?,
+        None => endpoint.topic.delete(who, bucket, &object.key).await?,
+    })
+}

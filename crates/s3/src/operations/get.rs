@@ -1,0 +1,223 @@
+//! Downloads, and their headers alone.
+
+use super::conditions::{Conditions, Verdict};
+use super::endpoint::Endpoint;
+use super::metadata::{self, checksum_headers, content};
+use crate::error::{Failure, Result};
+use crate::guard::Link;
+use crate::{headers, time};
+use api::types::Who;
+use futures::TryStreamExt as _;
+use http::HeaderMap;
+use http_body::Frame;
+use http_body_util::StreamBody;
+use identity::Action;
+use model::bucket::Versioning;
+use recordings::objects::Bucket;
+use recordings::row::{Checksum, PartRef, Version};
+use recordings::{Error, Id};
+use s3s::dto::{self, GetObjectInput, TimestampFormat};
+use s3s::{S3ErrorCode as Code, S3Request, S3Response};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// A version that is about to be sent. It has not been audited yet.
+struct Reading {
+    bucket: Bucket,
+    version: Version,
+    range: Range<u64>,
+    headers: HeaderMap,
+}
+
+/// The bytes that a request asks for.
+#[derive(Debug, PartialEq, Eq)]
+enum Selection {
+    All,
+    Range(Range<u64>),
+    Part(Id, Range<u64>),
+}
+
+pub async fn object(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<GetObjectInput>,
+) -> Result<S3Response<dto::GetObjectOutput>> {
+    let transfer = Arc::new(endpoint.begin_transfer(who)?);
+    let Reading { bucket, version, range, headers } = prepare(endpoint, who, &request).await?;
+    let (via, id) = (if request.extensions.get::<Link>().is_some() { "link" } else { "s3" }, who.caller.request);
+    let download = endpoint.topic.listen(who, &bucket, &version, range, via).await?;
+    let frames = download.and_then(move |bytes| {
+        let transfer = Arc::clone(&transfer);
+        async move {
+            transfer.pace(bytes.len()).await;
+            Ok(Frame::data(bytes))
+        }
+    });
+    // An error closes the connection short of `Content-Length`.
+    let frames = frames.inspect_err(move |error| {
+        tracing::warn!(request = %format_args!("{id:032x}"), %error, "a download was cut off");
+    });
+    let body = Some(s3s::Body::http_body_unsync(StreamBody::new(frames)).into());
+    let output = dto::GetObjectOutput { body, metadata: Some(user_metadata(&version)), ..Default::default() };
+    Ok(S3Response::with_headers(output, headers))
+}
+
+pub async fn head(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::HeadObjectInput>,
+) -> Result<S3Response<dto::HeadObjectOutput>> {
+    let request = request.map_input(as_get);
+    let Reading { bucket, version, headers, .. } = prepare(endpoint, who, &request).await?;
+    endpoint.topic.viewed(who, &bucket, &version).await?;
+    let output = dto::HeadObjectOutput { metadata: Some(user_metadata(&version)), ..Default::default() };
+    Ok(S3Response::with_headers(output, headers))
+}
+
+fn as_get(head: dto::HeadObjectInput) -> GetObjectInput {
+    GetObjectInput {
+        bucket: head.bucket,
+        key: head.key,
+        version_id: head.version_id,
+        checksum_mode: head.checksum_mode,
+        if_match: head.if_match,
+        if_none_match: head.if_none_match,
+        if_modified_since: head.if_modified_since,
+        if_unmodified_since: head.if_unmodified_since,
+        part_number: head.part_number,
+        range: head.range,
+        response_cache_control: head.response_cache_control,
+        response_content_disposition: head.response_content_disposition,
+        response_content_encoding: head.response_content_encoding,
+        response_content_language: head.response_content_language,
+        response_content_type: head.response_content_type,
+        response_expires: head.response_expires,
+        ..Default::default()
+    }
+}
+
+async fn prepare(endpoint: &Endpoint, who: &Who, request: &S3Request<GetObjectInput>) -> Result<Reading> {
+    let (topic, input) = (&endpoint.topic, &request.input);
+    let bucket = topic.bucket(who, Action::RecordRead, &input.bucket).await?;
+    let version = topic.find(who, &bucket, &input.key, input.version_id.as_deref()).await?;
+    let selection = match select(&version, request) {
+        Ok(selection) => selection,
+        // The refusal tells something about the version.
+        Err(failure) => return topic.viewed(who, &bucket, &version).await.map_err(Failure::from).and(Err(failure)),
+    };
+    let wants_checksum = input.checksum_mode.as_ref().is_some_and(|mode| mode.as_str() == dto::ChecksumMode::ENABLED);
+    let checksum = match (content(&version).checksum.as_ref().filter(|_| wants_checksum), &selection) {
+        (Some(whole), Selection::All) => Some(whole.clone()),
+        (Some(whole), Selection::Part(id, _)) => {
+            let own = topic.part_rows(&bucket, &[*id]).await?.pop().and_then(|part| part.checksum);
+            own.map(|own| Checksum { is_composite: whole.is_composite, ..own })
+        }
+        // Clients would compare the checksum of the whole with the bytes of the range.
+        _ => None,
+    };
+    let mut all = checksum_headers(checksum.as_ref());
+    if request.extensions.get::<Link>().is_some() {
+        // Caches on the way would serve the link again, past the audit log.
+        headers::set(&mut all, "cache-control", "no-store");
+    }
+    metadata::describe(&mut all, &version);
+    set_overrides(&mut all, input);
+    if !version.is_null || bucket.settings.versioning != Versioning::Off {
+        headers::set(&mut all, "x-amz-version-id", &version.version_id());
+    }
+    let range = set_extent(&mut all, &version, selection);
+    Ok(Reading { bucket, version, range, headers: all })
+}
+
+fn select(version: &Version, request: &S3Request<GetObjectInput>) -> Result<Selection> {
+    let (input, size) = (&request.input, content(version).size);
+    let (etag, modified) = (format!("\"{}\"", content(version).etag), time::http_date(version.created_ms));
+    let conditions = Conditions {
+        if_match: input.if_match.as_ref(),
+        if_none_match: input.if_none_match.as_ref(),
+        if_modified_since: input.if_modified_since.as_ref(),
+        if_unmodified_since: input.if_unmodified_since.as_ref(),
+    };
+    match conditions.judge(version) {
+        Verdict::Holds => {}
+        Verdict::Fails => return Err(Error::Precondition.into()),
+        Verdict::NotModified => {
+            let failure = Failure::new(Code::NotModified, "Not Modified");
+            return Err(failure.with_header("etag", &etag).with_header("last-modified", &modified));
+        }
+    }
+    let is_unchanged = headers::text(&request.headers, "if-range").is_none_or(|seen| seen == etag || seen == modified);
+    match (input.part_number, input.range.filter(|_| is_unchanged)) {
+        (None, None) => Ok(Selection::All),
+        (None, Some(range)) => match range.check(size) {
+            Ok(range) if !range.is_empty() => Ok(Selection::Range(range)),
+            _ => Err(Failure::new(Code::InvalidRange, "the range begins after the end of the recording")
+                .with_header("content-range", &format!("bytes */{size}"))),
+        },
+        (Some(1), None) if version.parts().is_empty() => Ok(Selection::Range(0..size)),
+        (Some(number), None) => select_part(version.parts(), number)
+            .ok_or_else(|| Failure::new(Code::InvalidPart, "the recording has no part of this number")),
+        (Some(_), Some(_)) => Err(Failure::new(Code::InvalidRequest, "a request has Range or partNumber, not both")),
+    }
+}
+
+/// Parts are counted from 1 without gaps, whichever numbers they were uploaded under.
+fn select_part(parts: &[PartRef], number: i32) -> Option<Selection> {
+    let at = usize::try_from(number).ok()?.checked_sub(1)?;
+    let (part, start) = (parts.get(at)?, parts.iter().take(at).map(|part| part.size).sum::<u64>());
+    Some(Selection::Part(part.id, start..start + part.size))
+}
+
+/// Sets the headers that say which bytes follow, and returns those.
+fn set_extent(all: &mut HeaderMap, version: &Version, selection: Selection) -> Range<u64> {
+    let size = content(version).size;
+    if matches!(selection, Selection::Part(..)) {
+        headers::set(all, "x-amz-mp-parts-count", &version.parts().len().to_string());
+    }
+    let range = match selection {
+        Selection::All => 0..size,
+        Selection::Range(range) | Selection::Part(_, range) => {
+            if !range.is_empty() {
+                headers::set(all, "content-range", &format!("bytes {}-{}/{size}", range.start, range.end - 1));
+            }
+            range
+        }
+    };
+    headers::set(all, "content-length", &(range.end - range.start).to_string());
+    range
+}
+
+fn set_overrides(all: &mut HeaderMap, input: &GetObjectInput) {
+    let expires = input.response_expires.as_ref().map(|at| time::text(at, TimestampFormat::HttpDate));
+    let overrides = [
+        ("cache-control", &input.response_cache_control),
+        ("content-disposition", &input.response_content_disposition),
+        ("content-encoding", &input.response_content_encoding),
+        ("content-language", &input.response_content_language),
+        ("content-type", &input.response_content_type),
+        ("expires", &expires),
+    ];
+    for (name, value) in overrides {
+        if let Some(value) = value {
+            headers::set(all, name, value);
+        }
+    }
+}
+
+/// Leaves out what the Core API has stored under a name that no header may have.
+fn user_metadata(version: &Version) -> dto::Metadata {
+    let all = content(version).metadata.user.clone();
+    all.into_iter().filter(|(name, _)| http::HeaderName::from_bytes(name.as_bytes()).is_ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_part_is_found_by_its_position() {
+        let parts = [(3, 7), (9, 2)].map(|(number, size)| PartRef { id: Id([size; 16]), number, size: size.into() });
+        assert_eq!(select_part(&parts, 2), Some(Selection::Part(Id([2; 16]), 7..9)));
+        assert_eq!([-1, 0, 3].map(|number| select_part(&parts, number)), [None, None, None]);
+    }
+}

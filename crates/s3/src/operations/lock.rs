@@ -1,0 +1,147 @@
+//! Object lock: the settings of a bucket, and the retention and the legal hold of a version.
+
+use super::endpoint::Endpoint;
+use super::metadata::{hold_name, mode_name, parse_hold, parse_mode};
+use crate::error::{Failure, Result};
+use crate::time;
+use api::types::Who;
+use http::StatusCode;
+use identity::Action;
+use model::bucket::{BucketSettings, DefaultRetention, LockMode, RETENTION_DAYS_MAX};
+use recordings::Error;
+use recordings::lifecycle::lock::LockChange;
+use recordings::row::{Lock, Retention};
+use s3s::dto::{self, ObjectLockEnabled, ObjectLockRetentionMode};
+use s3s::{S3ErrorCode as Code, S3Request, S3Response};
+
+const YEAR_DAYS: u32 = 365;
+
+pub async fn settings(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::GetObjectLockConfigurationInput>,
+) -> Result<S3Response<dto::GetObjectLockConfigurationOutput>> {
+    let settings = endpoint.view_bucket(who, &request.input.bucket).await?.settings;
+    if !settings.has_lock {
+        return Err(Failure::new(Code::ObjectLockConfigurationNotFoundError, Error::NoLock.to_string()));
+    }
+    let rule = settings.default_retention.map(|DefaultRetention { mode, days, is_in_years }| dto::ObjectLockRule {
+        default_retention: Some(dto::DefaultRetention {
+            mode: Some(ObjectLockRetentionMode::from_static(mode_name(mode))),
+            days: (!is_in_years).then_some(days.cast_signed()),
+            years: is_in_years.then_some((days / YEAR_DAYS).cast_signed()),
+        }),
+    });
+    let object_lock_enabled = Some(ObjectLockEnabled::from_static(ObjectLockEnabled::ENABLED));
+    let object_lock_configuration = Some(dto::ObjectLockConfiguration { object_lock_enabled, rule });
+    Ok(S3Response::new(dto::GetObjectLockConfigurationOutput { object_lock_configuration }))
+}
+
+/// Turns object lock on, and replaces the default retention.
+pub async fn enable(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::PutObjectLockConfigurationInput>,
+) -> Result<S3Response<dto::PutObjectLockConfigurationOutput>> {
+    let wanted = request.input.object_lock_configuration.unwrap_or_default();
+    if wanted.object_lock_enabled.is_none_or(|status| status.as_str() != ObjectLockEnabled::ENABLED) {
+        return Err(malformed("ObjectLockEnabled is Enabled: object lock cannot be turned off"));
+    }
+    let default_retention = wanted.rule.and_then(|rule| rule.default_retention).map(parse_default).transpose()?;
+    let change = move |settings: &mut BucketSettings| {
+        *settings = BucketSettings { has_lock: true, default_retention, ..*settings };
+    };
+    endpoint.topic.configure(who, &request.input.bucket, change).await?;
+    Ok(S3Response::new(Default::default()))
+}
+
+pub async fn retention(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::GetObjectRetentionInput>,
+) -> Result<S3Response<dto::GetObjectRetentionOutput>> {
+    let input = request.input;
+    let lock = view(endpoint, who, &input.bucket, &input.key, input.version_id.as_deref()).await?;
+    let Some(Retention { mode, until_ms }) = lock.retention else {
+        return Err(Failure::new(Code::NoSuchObjectLockConfiguration, "the version has no retention"));
+    };
+    let mode = Some(ObjectLockRetentionMode::from_static(mode_name(mode)));
+    let retention = Some(dto::ObjectLockRetention { mode, retain_until_date: Some(time::timestamp(until_ms)) });
+    Ok(S3Response::new(dto::GetObjectRetentionOutput { retention }))
+}
+
+pub async fn set_retention(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::PutObjectRetentionInput>,
+) -> Result<S3Response<dto::PutObjectRetentionOutput>> {
+    let (input, topic) = (request.input, &endpoint.topic);
+    let bucket = topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
+    let retention = match input.retention.unwrap_or_default() {
+        dto::ObjectLockRetention { mode: None, retain_until_date: None } => None,
+        dto::ObjectLockRetention { mode, retain_until_date: Some(until) } => {
+            Some(Retention { mode: required_mode(mode)?, until_ms: time::unix_ms(&until) })
+        }
+        _ => return Err(malformed("a retention has a RetainUntilDate")),
+    };
+    let (version, change) = ((input.key.as_str(), input.version_id.as_deref()), LockChange::Retain(retention));
+    topic.lock(who, &bucket, version, change, input.bypass_governance_retention == Some(true)).await?;
+    Ok(S3Response::new(Default::default()))
+}
+
+pub async fn hold(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::GetObjectLegalHoldInput>,
+) -> Result<S3Response<dto::GetObjectLegalHoldOutput>> {
+    let input = request.input;
+    let lock = view(endpoint, who, &input.bucket, &input.key, input.version_id.as_deref()).await?;
+    let status = Some(dto::ObjectLockLegalHoldStatus::from_static(hold_name(lock.is_held)));
+    Ok(S3Response::new(dto::GetObjectLegalHoldOutput { legal_hold: Some(dto::ObjectLockLegalHold { status }) }))
+}
+
+pub async fn set_hold(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::PutObjectLegalHoldInput>,
+) -> Result<S3Response<dto::PutObjectLegalHoldOutput>> {
+    let (input, topic) = (request.input, &endpoint.topic);
+    let bucket = topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
+    let is_held = input.legal_hold.and_then(|hold| parse_hold(hold.status?.as_str()));
+    let change = LockChange::Hold(is_held.ok_or_else(|| malformed("Status is ON or OFF"))?);
+    topic.lock(who, &bucket, (input.key.as_str(), input.version_id.as_deref()), change, false).await?;
+    Ok(S3Response::new(Default::default()))
+}
+
+/// Returns the lock of a version, which is about to be shown.
+async fn view(endpoint: &Endpoint, who: &Who, bucket: &str, name: &str, version: Option<&str>) -> Result<Lock> {
+    let bucket = endpoint.topic.bucket(who, Action::RecordRead, bucket).await?;
+    if !bucket.settings.has_lock {
+        return Err(Error::NoLock.into());
+    }
+    let version = endpoint.topic.find(who, &bucket, name, version).await?;
+    endpoint.topic.viewed(who, &bucket, &version).await?;
+    Ok(version.lock)
+}
+
+fn parse_default(wanted: dto::DefaultRetention) -> Result<DefaultRetention> {
+    let mode = required_mode(wanted.mode)?;
+    let days = match (wanted.days, wanted.years) {
+        (Some(days), None) => i64::from(days),
+        (None, Some(years)) => i64::from(years) * i64::from(YEAR_DAYS),
+        _ => return Err(malformed("a default retention has either Days or Years")),
+    };
+    let Some(days) = u32::try_from(days).ok().filter(|days| (1..=RETENTION_DAYS_MAX).contains(days)) else {
+        let message = "a default retention is between a day and a hundred years";
+        return Err(Failure::custom("InvalidRetentionPeriod", StatusCode::BAD_REQUEST, message));
+    };
+    Ok(DefaultRetention { mode, days, is_in_years: wanted.years.is_some() })
+}
+
+fn required_mode(mode: Option<ObjectLockRetentionMode>) -> Result<LockMode> {
+    mode.and_then(|mode| parse_mode(mode.as_str())).ok_or_else(|| malformed("Mode is GOVERNANCE or COMPLIANCE"))
+}
+
+fn malformed(message: &'static str) -> Failure {
+    Failure::new(Code::MalformedXML, message)
+}

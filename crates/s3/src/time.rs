@@ -1,0 +1,40 @@
+//! Converts between Unix milliseconds and the timestamps of `s3s`.
+
+use s3s::dto::{Timestamp, TimestampFormat};
+use std::time::{Duration, UNIX_EPOCH};
+
+pub fn timestamp(unix_ms: u64) -> Timestamp {
+    Timestamp::from(UNIX_EPOCH + Duration::from_millis(unix_ms))
+}
+
+/// Returns 0 for a time before 1970.
+pub fn unix_ms(timestamp: &Timestamp) -> u64 {
+    let seconds: f64 = text(timestamp, TimestampFormat::EpochSeconds).parse().unwrap_or_default();
+    (seconds * 1_000.0).round() as u64
+}
+
+pub fn text(timestamp: &Timestamp, format: TimestampFormat) -> String {
+    let mut bytes = Vec::new();
+    timestamp.format(format, &mut bytes).ok().and_then(|()| String::from_utf8(bytes).ok()).unwrap_or_default()
+}
+
+pub fn http_date(unix_ms: u64) -> String {
+    text(&timestamp(unix_ms), TimestampFormat::HttpDate)
+}
+
+/// Parses a time of RFC 3339.
+pub fn parse(text: &str) -> Option<u64> {
+    Timestamp::parse(TimestampFormat::DateTime, text).ok().as_ref().map(unix_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_keeps_its_milliseconds_and_its_offset() {
+        assert_eq!(parse("2030-01-01T01:00:00.001+01:00"), Some(1_893_456_000_001));
+        assert_eq!(unix_ms(&timestamp(4_893_456_000_999)), 4_893_456_000_999);
+        assert_eq!(parse("1969-01-01T00:00:00Z"), Some(0));
+    }
+}
