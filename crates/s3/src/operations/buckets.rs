@@ -24,7 +24,7 @@ pub async fn list(
     all.retain(|bucket| bucket.name.starts_with(prefix) && bucket.name > after);
     let continuation_token = (all.len() > limit).then(|| all[limit - 1].name.clone());
     let entry = |bucket: Bucket| dto::Bucket {
-        bucket_region: Some(endpoint.topic.node.region.name.clone()),
+        bucket_region: Some(endpoint.region()),
         creation_date: Some(time::timestamp(bucket.settings.created_ms)),
         name: Some(bucket.name),
     };
@@ -57,7 +57,7 @@ pub async fn head(
     request: S3Request<dto::HeadBucketInput>,
 ) -> Result<S3Response<dto::HeadBucketOutput>> {
     endpoint.view_bucket(who, &request.input.bucket).await?;
-    let bucket_region = Some(endpoint.topic.node.region.name.clone());
+    let bucket_region = Some(endpoint.region());
     Ok(S3Response::new(dto::HeadBucketOutput { bucket_region, ..Default::default() }))
 }
 
@@ -67,7 +67,7 @@ pub async fn location(
     request: S3Request<dto::GetBucketLocationInput>,
 ) -> Result<S3Response<dto::GetBucketLocationOutput>> {
     endpoint.view_bucket(who, &request.input.bucket).await?;
-    let location_constraint = Some(endpoint.topic.node.region.name.clone().into());
+    let location_constraint = Some(endpoint.region().into());
     Ok(S3Response::new(dto::GetBucketLocationOutput { location_constraint }))
 }
 

@@ -59,6 +59,11 @@ impl Endpoint {
         Ok(bucket)
     }
 
+    /// Returns the name of this region as S3 credentials have it. Clients sign with it, and `s3s` refuses underscores.
+    pub fn region(&self) -> String {
+        self.topic.node.region.name.replace(['-', '_'], "")
+    }
+
     /// Returns the owner of everything that a session sees: its tenant.
     pub fn owner(&self, who: &Who) -> Owner {
         let name = self.topic.node.tenant_name(who.session.tenant());
