@@ -72,7 +72,7 @@ detection:
     class_uid: 3005
     activity_id: 1
     status_id: 1
-    privileges: [platform-admin, tenant-admin, auditor, soc, provisioner]
+    privileges: [platform-admin, tenant-admin, auditor, soc, provisioner, custodian]
   change:
     resources.name|startswith: changes/
   condition: selection and not change

@@ -172,7 +172,10 @@ impl<S: Send + Sync> FromRequestParts<S> for InTable {
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         let Path((tenant, table)) = Path::<(String, String)>::from_request_parts(parts, state).await?;
         check_name("tenant", &tenant)?;
-        check_name("table", &table)?;
+        // A dropped bucket is restored as a table is.
+        if model::bucket::check_name(&table).is_err() {
+            check_name("table", &table)?;
+        }
         Ok(Self { tenant, table })
     }
 }

@@ -4,6 +4,8 @@
 
 mod disk;
 mod memory;
+#[cfg(test)]
+mod tests;
 
 pub use disk::Disk;
 pub use memory::Memory;

@@ -3,6 +3,7 @@
 pub mod account;
 pub mod grants;
 pub mod login;
+pub mod s3_credentials;
 pub mod service_accounts;
 mod sso;
 pub mod users;

@@ -1,7 +1,7 @@
 //! All commands of `holdfast`, and the headings under which `--help` lists them.
 
 use crate::access::{proposals, strict};
-use crate::accounts::{account, login, service_accounts, users};
+use crate::accounts::{account, login, s3_credentials, service_accounts, users};
 use crate::backups::{commands as backups, restore};
 use crate::connection::Connected;
 use crate::controls::{self, bia, deliveries, registers, releases, sites, subjects};
@@ -69,6 +69,9 @@ enum Command {
     Users(Connected<users::Command>),
     /// Manage the accounts of applications, and their secrets.
     ServiceAccounts(Connected<service_accounts::Command>),
+    /// Print the variables with which clients of S3 act as your account.
+    #[command(name = "s3-credentials")]
+    S3Credentials(s3_credentials::Options),
     /// Print the current one-time code for a secret.
     Totp {
         /// The secret in base32, or its otpauth:// URI.
@@ -211,6 +214,7 @@ pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
         Command::Account(on) => block_on(account::run(&on.remote, on.command)),
         Command::Users(on) => block_on(users::run(&on.remote, on.command)),
         Command::ServiceAccounts(on) => block_on(service_accounts::run(&on.remote, on.command)),
+        Command::S3Credentials(options) => block_on(s3_credentials::run(options)),
         Command::Totp { secret } => login::totp(&secret).map(|code| println!("{code}")),
         Command::Access(on) => block_on(access::run(&on.remote, on.command)),
         Command::Strict(on) => block_on(strict::run(&on.remote, on.command)),

@@ -23,6 +23,7 @@ pub static ROUTES: LazyLock<Routes<Topics>> = LazyLock::new(|| {
     Routes::<Topics>::default()
         .topic(store::records::routes::router(), |topics| &topics.records)
         .topic(store::catalog::routes::router(), |topics| &topics.catalog)
+        .topic(recordings::routes::router(), |topics| &topics.recordings)
         .topic(store::retention::routes::router(), |topics| &topics.retention)
         .topic(iam::accounts::routes::router(), |topics| &topics.accounts)
         .topic(iam::access::routes::router(), |topics| &topics.workflow)
@@ -67,7 +68,7 @@ struct Gateway {
 impl api::Gateway for Gateway {
     async fn authenticate(&self, caller: Caller) -> ApiResult<Who> {
         // Before the session is verified, because it may end meanwhile.
-        let wait = self.pace.wait(&self.node, caller.bearer.as_deref().unwrap_or_default());
+        let wait = self.pace.wait(&self.node, caller.credential().unwrap_or_default());
         if !wait.is_zero() {
             self.node.metrics.paced_seconds.inc_by(wait.as_secs_f64());
             tokio::time::sleep(wait).await;

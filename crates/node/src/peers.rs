@@ -115,7 +115,7 @@ impl Handler for Router {
                 snapshot::answer(&topics.node, &topics.links, peer, &request).await
             }
             Service::Call | Service::Forward => self.running()?.calls.answer(peer, &request).await,
-            Service::Snapshot => None,
+            Service::Snapshot | Service::Blob => None,
         }
     }
 
@@ -141,6 +141,12 @@ impl Handler for Router {
             Service::Status => {
                 if let Some(topics) = self.running().filter(|topics| topics.node.region.id == peer.region) {
                     copy::serve(&topics.search, stream).await;
+                }
+            }
+            // The bytes of recordings. Residency is checked for each blob.
+            Service::Blob => {
+                if let Some(copies) = self.running().map(|topics| Arc::clone(&topics.recordings.copies)) {
+                    copies.serve(peer.clone(), stream).await;
                 }
             }
             Service::Raft | Service::Propose | Service::Home | Service::Call | Service::Forward => {}

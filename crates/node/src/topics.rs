@@ -152,7 +152,7 @@ impl Topics {
             rotations: Arc::new(Rotations { node: node() }),
             blocks: Arc::new(Blocks::new(node(), settings.rules.clone(), settings.blocks.clone())),
             registers: Arc::new(Registers::new(node())),
-            prober: Arc::new(Prober::new(node())),
+            prober: Arc::new(Prober::new(node(), Arc::clone(&recordings))),
             sites: Arc::new(Sites::new(node())),
             releases: Arc::new(Releases::new(node())),
             continuity: Arc::new(Continuity::new(node())),

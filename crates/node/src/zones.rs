@@ -56,14 +56,16 @@ impl Zones {
     /// refusal that was counted here shows that the zone was the reason.
     pub(crate) async fn trial(&self, node: &Node, handler: &dyn Handler) -> Result<String, String> {
         let peer = Peer { node: node.local.id, region: node.region.id, zone: TRIAL_ZONE.to_owned() };
-        for service in SERVICES {
+        let has_bucket = node.control().table_details.values().any(|details| details.bucket.is_some());
+        let services: Vec<Service> = SERVICES.into_iter().chain(has_bucket.then_some(Service::Blob)).collect();
+        for &service in &services {
             let before = self.refusals.load(Ordering::Relaxed);
             let response = handler.call(&peer, service, Bytes::new()).await;
             if response.is_some() || self.refusals.load(Ordering::Relaxed) == before {
                 return Err(format!("a peer of another zone reached the service {service:?}"));
             }
         }
-        Ok(format!("a peer of another zone was refused by all {} services", SERVICES.len()))
+        Ok(format!("a peer of another zone was refused by all {} services", services.len()))
     }
 
     /// Stores the result of a trial as the observation `zones`, once an hour, until the node stops.

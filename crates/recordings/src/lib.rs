@@ -46,14 +46,13 @@ impl Recordings {
     pub fn register(self: &Arc<Self>, calls: &mut Calls) {
         rows::register(calls, &self.node);
         lifecycle::home::register(calls, &self.node);
+        routes::register(calls, &self.node);
         self.copies.register(calls);
         self.repair.register(calls);
     }
 
-    /// Runs the background tasks until the node stops. They wake up only for the control plane until a bucket exists.
+    /// Runs the background tasks until the node stops. The node starts them once it has a bucket or a file.
     pub async fn run(self: Arc<Self>) {
-        let has_bucket = |_: &u64| self.node.control().table_details.values().any(|details| details.bucket.is_some());
-        let _ = self.node.control.machine.changes().wait_for(has_bucket).await;
         futures::join!(lifecycle::collect::run(&self.node, &self.replaced), Arc::clone(&self.repair).run());
     }
 }

@@ -18,5 +18,6 @@ pub use delete::Deleted;
 pub use incoming::{BLOB_BYTES_MAX, Incoming};
 pub use list::{Listed, Listing, Page};
 pub use listen::Download;
+pub(crate) use listen::resolve;
 pub use multipart::Assembly;
 pub use put::{NewObject, Precondition};

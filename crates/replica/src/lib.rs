@@ -8,6 +8,7 @@
 //! - [`world::World`]: clock, randomness, disk and network, which the simulator replaces;
 //! - [`leases::handle::LeasedTask`]: work that one node of a region does at a time.
 
+pub mod backlog;
 pub mod audit_log;
 pub mod auth;
 pub mod call;

@@ -167,6 +167,8 @@ actions! {
     ProgramExpiring = "program.expiring",
     /// The owner of a service account has left or is disabled: it needs a new owner and a new secret.
     ProgramOrphaned = "program.orphaned",
+    /// An account fetched the access key for S3 of its session or secret.
+    CredentialsCreate = "credentials.create",
     /// Somebody asked for access.
     AccessRequest = "access.request",
     /// Somebody took access without approval, in an emergency.

@@ -235,7 +235,8 @@ impl Job<'_> {
         for field in &mut view.fields {
             let Some(to) = field.references.take() else { continue };
             let to = if to == self.table.name { self.name.clone() } else { to };
-            match client.find::<TableView>(&self.path(&format!("tables/{to}"))).await? {
+            let kind = if self.scratch.tenant.bucket(&to).is_some() { "buckets" } else { "tables" };
+            match client.find::<serde_json::Value>(&self.path(&format!("{kind}/{to}"))).await? {
                 Some(_) => field.references = Some(to),
                 None => println!("{}.{} refers to no table, because there is no {to} now", self.name, field.name),
             }

@@ -44,14 +44,15 @@ where
     // Only spans of this program: those of libraries would record every packet.
     tracing_opentelemetry::layer::<S>()
         .with_tracer(provider.tracer("holdfast"))
-        .with_filter(EnvFilter::new(for_all_crates("off,node=debug,api::guard=debug")))
+        .with_filter(EnvFilter::new(for_all_crates("off,node=debug,api::guard=debug,s3s=off")))
 }
 
 fn filter(config: &Telemetry) -> anyhow::Result<EnvFilter> {
     let log = &config.log;
     // The node itself logs the relevant Raft events. The library's messages are for its developers.
     let raft = if log.contains("openraft") { "" } else { ",openraft=off" };
-    EnvFilter::try_new(for_all_crates(log) + raft).with_context(|| format!("telemetry.log = '{log}'"))
+    // The messages of s3s have the names of recordings and the signatures of links.
+    EnvFilter::try_new(for_all_crates(log) + raft + ",s3s=off").with_context(|| format!("telemetry.log = '{log}'"))
 }
 
 /// Checks the settings. Returns an error for settings that prevent a node from starting, and warnings for settings that

@@ -320,8 +320,12 @@ impl Running {
                 self.node.data.keys().for_each(|group| self.gates.set(*group, Gate::Open));
             }
         }
+        let has_lost_disk = matches!(self.recovery, Recovery::Rejoining(_));
         self.recovery = Recovery::Complete;
         self.spawn_tasks();
+        if has_lost_disk {
+            self.topics.recordings.repair.await_majorities().await;
+        }
     }
 
     /// Hands over leadership, then stops all tasks and groups. Acknowledged writes are durable already.
@@ -364,7 +368,9 @@ async fn run_indexes_and_recordings(recordings: Arc<Recordings>) {
         if has_bucket { Poll::Ready(()) } else { Poll::Pending }
     });
     let recordings = async move {
-        first_bucket.await;
+        if !recordings.repair.has_files().await {
+            first_bucket.await;
+        }
         recordings.run().await;
     };
     futures::future::join(indexes, recordings).await;

@@ -15,6 +15,7 @@ mod machines;
 mod pages;
 mod passkeys;
 mod past;
+mod recordings;
 mod recovery_point;
 mod sessions;
 mod shards;

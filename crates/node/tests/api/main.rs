@@ -29,6 +29,7 @@ mod registers_between;
 mod release;
 mod reports;
 mod rights;
+mod s3_credentials;
 mod second_person;
 mod sites;
 mod sources;

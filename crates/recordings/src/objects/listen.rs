@@ -28,7 +28,7 @@ const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
 pub type Download = BoxStream<'static, Result<Bytes>>;
 
 /// Returns a version of a name by its id in S3, or without one the newest. It may be a marker, or a replaced one.
-pub(super) async fn resolve(rows: &Rows<'_>, name: &str, version: Option<&str>) -> Result<Option<Version>> {
+pub(crate) async fn resolve(rows: &Rows<'_>, name: &str, version: Option<&str>) -> Result<Option<Version>> {
     check_name(name)?;
     let of_name = |stored: Stored| match stored.row {
         Row::Version(version) if version.name == name => Some(version),
@@ -69,7 +69,7 @@ impl Recordings {
         let rows = self.rows(bucket, Action::RecordRead)?;
         let found = with_content(resolve(&rows, name, version).await?, version.is_some());
         match &found {
-            Ok(version) if self.node.control().is_restricted(bucket.tenant.id, bucket.id, name) => {
+            Ok(version) if self.node.control().is_restricted(bucket.tenant.id, bucket.id, &version.id.to_string()) => {
                 let problem = Problem::NotInstructed { detail: "a data subject has had this recording restricted".into() };
                 return Err(self.node.deny(who, rows.resource(&version.id.to_string()), "restricted", problem).await.into());
             }

@@ -41,6 +41,8 @@ pub enum Precondition {
     Exists,
     /// It exists with this entity tag, without quotes.
     Matches(String),
+    /// It is absent, or has another entity tag.
+    Differs(String),
 }
 
 impl Precondition {
@@ -48,6 +50,7 @@ impl Precondition {
         match (self, current) {
             (Self::Exists | Self::Matches(_), None) => Err(Error::NoSuchKey { marker: None }),
             (Self::Absent, Some(_)) => Err(Error::Precondition),
+            (Self::Differs(etag), Some(current)) if current.etag == *etag => Err(Error::Precondition),
             (Self::Matches(etag), Some(current)) if current.etag != *etag => Err(Error::Precondition),
             _ => Ok(()),
         }

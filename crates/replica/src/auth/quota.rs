@@ -83,6 +83,20 @@ impl Usage {
         })
     }
 
+    /// Counts a piece of a stream, or returns the time after which to ask again. Unlike [`Usage::spend`] it leaves no
+    /// debt, for which the tenant's other requests would be refused, unless the piece exceeds the quota of a second.
+    pub fn stream(&self, now: Duration, tenant: TenantId, quota: Quota, bytes: u64) -> Result<(), Duration> {
+        self.with(now, tenant, quota, |balance| {
+            let (_, rate) = rates(quota);
+            let missing = rate.min(bytes as f64) - balance.bytes;
+            if missing > 0.0 {
+                return Err(Duration::from_secs_f64(missing / rate).max(Duration::from_millis(1)));
+            }
+            balance.bytes -= bytes as f64;
+            Ok(())
+        })
+    }
+
     /// Counts the bytes of a request and its response.
     pub fn spend(&self, now: Duration, tenant: TenantId, quota: Quota, bytes: u64) {
         self.with(now, tenant, quota, |balance| balance.bytes -= bytes as f64);
@@ -116,6 +130,15 @@ mod tests {
         let (usage, quota) = (Usage::default(), Quota { requests_per_second: Some(4), bytes_per_second: None });
         let waits: Vec<_> = (0..9).map_while(|_| usage.admit(at(0), TENANT, quota).ok()).collect();
         assert_eq!(waits, [0, 0, 0, 0, 250, 500].map(at));
+    }
+
+    #[test]
+    fn a_stream_waits_for_its_bytes_and_keeps_no_request_out() {
+        let (usage, quota) = (Usage::default(), Quota { requests_per_second: None, bytes_per_second: Some(1_000) });
+        assert_eq!(usage.stream(at(0), TENANT, quota, 750), Ok(()));
+        assert_eq!(usage.stream(at(0), TENANT, quota, 750), Err(at(500)));
+        assert_eq!(usage.stream(at(500), TENANT, quota, 750), Ok(()));
+        assert_eq!(usage.admit(at(500), TENANT, quota), Ok(at(0)));
     }
 
     #[test]

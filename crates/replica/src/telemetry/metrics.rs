@@ -80,8 +80,18 @@ pub struct Metrics {
     pub backup_seconds: GaugeVec,
     /// The size of the files of the last backup, and of the last full one; set on the node that makes them.
     pub backup_bytes: GaugeVec,
+    /// The files of recordings that backups name and lack; set on the node that makes them.
+    pub backup_recordings: GaugeVec,
     pub backup_failures: IntCounter,
     pub archive_errors: IntCounter,
+    /// The bytes of recordings that this node has written to its files, or read from them for a transfer.
+    pub copied_bytes: IntCounterVec,
+    pub damaged_reads: IntCounter,
+    /// The files of recordings on this node, and those to be repaired of the tenants that it leads.
+    pub recordings: GaugeVec,
+    /// The age of the oldest recording of this region that no other region of its tenant has.
+    pub recordings_exposure_seconds: Gauge,
+    pub recording_repairs: IntCounterVec,
     pub audit_leaves: IntGaugeVec,
     /// The memory used by this process, in bytes.
     pub resident_bytes: Gauge,
@@ -226,13 +236,43 @@ impl Metrics {
                 &["what"],
             ),
             backup_bytes: gauge("holdfast_backup_bytes", "Size of the last backup, and of the last full one.", &["what"]),
+            backup_recordings: gauge(
+                "holdfast_backup_recordings",
+                "Files of recordings that backups lack (missing, purged), and backups whose files wait (backups_behind).",
+                &["what"],
+            ),
             backup_failures: IntCounter::new("holdfast_backup_failures_total", "Backups that failed; each is tried again.")
                 .expect("the name is well formed"),
+            copied_bytes: counter(
+                "holdfast_recording_io_bytes_total",
+                "Bytes of recordings that this node has written to its disk, or read from it for a transfer.",
+                &["what"],
+            ),
+            damaged_reads: IntCounter::new(
+                "holdfast_recording_damaged_reads_total",
+                "How often this node got a damaged copy of a recording, and did not use it.",
+            )
+            .expect("the name is well formed"),
             archive_errors: IntCounter::new(
                 "holdfast_archive_errors_total",
                 "How often files of the archive could not be written: events wait in the region's log.",
             )
             .expect("the name is well formed"),
+            recordings: gauge(
+                "holdfast_recordings",
+                "Files of recordings: on this node (files, bytes, room_bytes, damaged), and of the tenants that it \
+                 leads (below_majority, absent, unreplicated).",
+                &["what"],
+            ),
+            recordings_exposure_seconds: single(
+                "holdfast_recordings_exposure_seconds",
+                "Age of the oldest recording of this region that no other region of its tenant has.",
+            ),
+            recording_repairs: counter(
+                "holdfast_recording_repairs_total",
+                "Copies of recordings that this node has fetched, found damaged, or replaced.",
+                &["what"],
+            ),
             audit_leaves: int_gauge("holdfast_audit_leaves", "Leaves of the audit log.", &["group"]),
             resident_bytes: Gauge::with_opts(Opts::new("holdfast_resident_memory_bytes", "Memory of this process."))
                 .expect("the name is well formed"),
@@ -299,8 +339,14 @@ impl Metrics {
             Box::new(self.archive.clone()),
             Box::new(self.backup_seconds.clone()),
             Box::new(self.backup_bytes.clone()),
+            Box::new(self.backup_recordings.clone()),
             Box::new(self.backup_failures.clone()),
             Box::new(self.archive_errors.clone()),
+            Box::new(self.copied_bytes.clone()),
+            Box::new(self.damaged_reads.clone()),
+            Box::new(self.recordings.clone()),
+            Box::new(self.recordings_exposure_seconds.clone()),
+            Box::new(self.recording_repairs.clone()),
             Box::new(self.audit_leaves.clone()),
             Box::new(self.resident_bytes.clone()),
             Box::new(self.events_repeated.clone()),

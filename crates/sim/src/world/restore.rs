@@ -5,6 +5,7 @@ use crate::clock::EPOCH_MS;
 use crate::plant::Plant;
 use crate::random::{Random, SeededEntropy};
 use backup::restore::Source;
+use backup::restore::buckets::Buckets;
 use backup::restore::region::{self, Restored, Target};
 use backup::{Catalog, ManifestError};
 use machine::keys::KEYSPACES;
@@ -50,6 +51,23 @@ impl World {
         self.cluster.regions.iter().map(rebuild).collect()
     }
 
+    /// Writes the blobs of a rebuilt region to a machine's disk. Missing ones are no error: their copy may not have ended.
+    fn restore_blobs(
+        &self,
+        region: usize,
+        at_ms: Option<u64>,
+        engine: &MemoryEngine,
+        to: model::NodeId,
+    ) -> Result<(), String> {
+        let source = self.source(&self.cluster.regions[region], at_ms);
+        let chain = source.chain().map_err(|error| format!("{error:#}"))?;
+        let buckets = Buckets::find(&source, &chain, engine).map_err(|error| format!("{error:#}"))?;
+        let Some(buckets) = buckets else { return Ok(()) };
+        let files: &dyn blobs::files::Files = &*self.machines[&to].blobs;
+        let tally = buckets.restore(Some(files), &|_| {}).map_err(|error| format!("{error:#}"))?;
+        if tally.damaged.count == 0 { Ok(()) } else { Err(tally.notes().join(" ")) }
+    }
+
     /// Destroys all nodes, and waits until the cluster is back as it was at a moment.
     ///
     /// # Errors
@@ -59,6 +77,7 @@ impl World {
             .log(format!("the cluster is destroyed, and restored to {:?} ms", at_ms.map(|at_ms| at_ms - EPOCH_MS)));
         for id in self.all() {
             self.crash(id, 0).await;
+            self.machine(id).lose_blobs();
             (self.machine(id).disk, self.machine(id).incarnation) = (None, 0);
         }
         let (regions, mut random) = (self.rebuild(at_ms)?, Random::new(self.seed, self.trace.now_us()));
@@ -73,6 +92,7 @@ impl World {
         // it drops its control state and rejoins (`Disk::Lost`). All other nodes rejoin with empty disks.
         for (index, (engine, restored)) in regions.into_iter().enumerate() {
             let (nodes, starts) = (self.of_region(index), first == Some(index));
+            self.restore_blobs(index, at_ms, &engine, nodes[0]).map_err(|error| format!("backups: {error:#}"))?;
             let led = region::lead(&engine, self.cluster.groups, nodes[0], starts);
             led.and_then(|()| if starts { Ok(()) } else { clear_control(&engine) })
                 .map_err(|error| format!("backups: {error}"))?;
