@@ -21,9 +21,20 @@ pub fn ranked(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
     nodes
 }
 
-/// Returns the nodes of a region that shall keep a slot: three, or all of a smaller region.
-pub fn holders(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
+/// Returns the [`ranked`] nodes that may take an upload. Joining and leaving ones may not, unless there is no other: a
+/// small region would need them for its majority.
+pub fn eligible(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
     let mut nodes = ranked(topology, region, slot);
+    let serving = nodes.partition_point(|node| tier(topology, *node) <= 1);
+    if serving > 0 {
+        nodes.truncate(serving);
+    }
+    nodes
+}
+
+/// Returns the nodes of a region that shall keep a slot: three, or all [`eligible`] ones of a smaller region.
+pub fn holders(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
+    let mut nodes = eligible(topology, region, slot);
     nodes.truncate(COPIES);
     nodes
 }
@@ -100,6 +111,16 @@ mod tests {
             member.state = state;
         }
         assert_eq!(ranked(&topology, EU, 7)[2..], [3, 2, 1].map(NodeId::new));
+    }
+
+    #[test]
+    fn a_single_node_needs_no_joining_or_leaving_one_for_its_majority() {
+        for (state, count) in [(NodeState::Joining, 1), (NodeState::Leaving, 1), (NodeState::Draining, 2)] {
+            let mut topology = region_of(3);
+            topology.members.get_mut(&NodeId::new(2)).unwrap().state = state;
+            topology.members.get_mut(&NodeId::new(3)).unwrap().state = NodeState::Joining;
+            assert_eq!(holders(&topology, EU, 7), [1, 2].map(NodeId::new)[..count]);
+        }
     }
 
     #[test]

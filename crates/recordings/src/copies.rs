@@ -2,9 +2,11 @@
 //!
 //! - `write` sends an upload to the holders of its slot, through `queues` and `transfer`;
 //! - `read` returns verified plaintext, and `fetch` whole files, both from the nearest of the `sources` that responds;
-//! - `serve` is the other end of both, and `wire` their protocol.
+//! - `pins` keep files for the downloads that read them;
+//! - `serve` is the other end of all, and `wire` their protocol.
 
 mod fetch;
+mod pins;
 mod queues;
 mod read;
 mod receiving;

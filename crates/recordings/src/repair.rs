@@ -32,11 +32,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use sweep::Sweeper;
+use tokio::time::Instant;
 use transport::Peer;
 
 /// The interval at which the metrics are set, and the files of one slot are counted.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 const REJOIN_POLL: Duration = Duration::from_millis(500);
+/// The time without progress after which a rejoin stops waiting, as with a full disk or a tenant's stalled move.
+const REJOIN_STALL: Duration = Duration::from_secs(600);
 
 pub struct Repair {
     node: Arc<Node>,
@@ -69,7 +72,7 @@ impl Repair {
                 repair.leader.check_again();
             }
             repair.sweeper.visit(tidy.slots);
-            repair.holder.remove(tidy.deleted).await.ok()
+            repair.holder.delete(tidy.deleted).await.ok()
         });
     }
 
@@ -136,6 +139,7 @@ impl Repair {
         tracing::info!("waiting until the recordings of this region are back on a majority of their nodes");
         // The other nodes' passes may be from before the loss.
         let mut told = BTreeSet::new();
+        let (mut progress, mut deadline) = ((0_u64, 0_u64), Instant::now() + REJOIN_STALL);
         loop {
             for to in node.topology().nodes_in(node.region.id) {
                 if !told.contains(&to) && node.call(to, &restarted).await.is_ok() {
@@ -148,6 +152,13 @@ impl Repair {
                 if arrears.absent > 0 {
                     tracing::error!(files = arrears.absent, "no node that responds has a copy of some recordings");
                 }
+                return;
+            }
+            let counts = (arrears.checked_rows, arrears.repairable.files);
+            if counts != progress {
+                (progress, deadline) = (counts, Instant::now() + REJOIN_STALL);
+            } else if Instant::now() >= deadline {
+                tracing::error!(files = counts.1, "the repair of recordings makes no progress; starting without it");
                 return;
             }
             tokio::time::sleep(REJOIN_POLL).await;

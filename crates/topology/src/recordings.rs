@@ -3,6 +3,7 @@
 //! Nothing is asked where there is no bucket. Bytes of which no copy is left hold no change up.
 
 use crate::plan::{Facts, size};
+use model::topology::Change;
 use model::{NodeId, RegionId, TenantId, VersionVector};
 use replica::Node;
 use replica::backlog::{self, Amount, Arrears, Backlog, Leftovers, Scope};
@@ -52,7 +53,10 @@ pub(crate) async fn node_waits(node: &Node, facts: Facts<'_>, of: NodeId) -> Opt
     let mut sum =
         Arrears { is_partial: tenants.iter().any(|tenant| !found.contains_key(tenant)), ..Arrears::default() };
     found.values().for_each(|arrears| sum.add(arrears));
-    reason(facts, region, &sum, sum.repairable)
+    // A node that was not given up for dead may have the only copies, and would destroy them when it is back.
+    let change = facts.topology.running.as_ref().map(|running| &running.change);
+    let is_expected = matches!(change, Some(Change::RemoveNode { is_dead: false, .. }));
+    reason(facts, region, &sum, if is_expected { sum.below_majority } else { sum.repairable })
 }
 
 /// Returns the regions that lack a majority of some of a tenant's bytes, up to these changes.

@@ -242,8 +242,15 @@ async fn replaced_and_deleted_recordings_leave_no_file_and_no_route_for_records_
     let as_table = pbx.node(0).target(who, Action::RecordRead, ACME, AUDIO).await;
     assert!(matches!(as_table, Err(api::Problem::NotFound { .. })));
 
+    let readable = pbx.open(0, Action::RecordRead).await;
+    let version = topic.find(who, &readable, "call", None).await.unwrap();
+    let download = topic.listen(who, &readable, &version, 0..large.len() as u64 + 3, "api").await.unwrap();
     pbx.delete("call").await;
     assert_eq!(pbx.get(0, "call").await, Err(Error::NoSuchKey { marker: None }));
+    sleep(MINUTE / 2).await;
+    assert!(pbx.versions(0).await.is_empty());
+    let heard = download.try_collect::<Vec<_>>().await.unwrap().concat();
+    assert!(heard == [&large[..], &b"end"[..]].concat(), "a download outlasts the purge of its version");
     pbx.has_files(0).await;
     pbx.stop().await;
 }

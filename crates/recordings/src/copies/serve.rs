@@ -1,6 +1,7 @@
 //! Serves other nodes' requests for copies. Only nodes of this region may write or remove them.
 
 use super::Copies;
+use super::pins::Pin;
 use super::receiving::{BATCH_FRAMES_MAX, Receiving};
 use super::wire::{self, Discard, Failure, Reply, Request, Suspect};
 use blobs::BlobName;
@@ -21,6 +22,10 @@ impl Copies {
     pub fn register(self: &Arc<Self>, calls: &mut Calls) {
         calls.on(&self.shared, |shared, _: Peer, Discard(names)| async move {
             shared.remove(names).await;
+            Some(())
+        });
+        calls.on(&self.shared, |shared, _: Peer, Pin(names)| async move {
+            shared.pins.lock().add(names);
             Some(())
         });
         calls.on(&self.shared, |shared, peer: Peer, Suspect(name)| async move {

@@ -1,5 +1,6 @@
 //! The state that all transfers of a node share, and the rules of residency that each of them checks.
 
+use super::pins::Pins;
 use super::wire::{Discard, Failure, SEGMENT_BYTES};
 use blobs::files::Files;
 use blobs::{BlobName, place};
@@ -31,6 +32,7 @@ pub(super) struct Shared {
     /// The files that are being written on this node.
     pub(super) arriving: Mutex<Vec<Arc<Arrival>>>,
     pub(super) lingering: Semaphore,
+    pub(super) pins: Mutex<Pins>,
     suspects: Mutex<BTreeSet<BlobName>>,
     suspected: Notify,
     /// The monotonic times until which nodes are tried last.
@@ -49,6 +51,7 @@ impl Shared {
             files,
             arriving: Mutex::default(),
             lingering: Semaphore::new(LINGERING_MAX),
+            pins: Mutex::default(),
             suspects: Mutex::default(),
             suspected: Notify::new(),
             avoided: Mutex::default(),
@@ -78,7 +81,11 @@ impl Shared {
 
     /// Returns whether a node is one of this region that shall keep a blob.
     pub(super) fn is_holder(&self, name: BlobName, node: NodeId) -> bool {
-        self.node.known.with(|topology| place::holders(topology, self.node.region.id, name.slot())).contains(&node)
+        self.holders(name).contains(&node)
+    }
+
+    pub(super) fn holders(&self, name: BlobName) -> Vec<NodeId> {
+        self.node.known.with(|topology| place::holders(topology, self.node.region.id, name.slot()))
     }
 
     /// Returns the nodes of a region in the order in which to try them for a blob.

@@ -2,6 +2,7 @@
 
 use super::Copies;
 use super::queues::Queues;
+use super::shared::Shared;
 use super::transfer::{Event, Transfer};
 use super::wire::Failure;
 use crate::error::{Error, Result};
@@ -16,6 +17,8 @@ use tokio::sync::{mpsc, oneshot};
 
 /// A blob that is being written. Dropping it removes all copies.
 pub struct Writer {
+    shared: Arc<Shared>,
+    name: BlobName,
     queues: Queues,
     tally: Tally,
     kept: oneshot::Sender<()>,
@@ -44,7 +47,9 @@ impl Copies {
         if !shared.may_have(name, region) {
             return Err(Error::unavailable("this region may not store the tenant's recordings; nothing was done"));
         }
-        let mut stand_ins = VecDeque::from(shared.candidates(name, region));
+        let mut eligible = shared.node.known.with(|topology| place::eligible(topology, region, name.slot()));
+        eligible.sort_by_key(|node| shared.avoids(*node));
+        let mut stand_ins = VecDeque::from(eligible);
         let wanted = stand_ins.len().min(COPIES);
         let majority = place::majority(wanted);
         let mut queues = Queues::new(majority);
@@ -58,7 +63,7 @@ impl Copies {
         while tally.accepted < majority && wanted > 0 {
             tally.next().await?;
         }
-        Ok(Writer { queues, tally, kept })
+        Ok(Writer { shared: Arc::clone(&self.shared), name, queues, tally, kept })
     }
 }
 
@@ -71,7 +76,11 @@ impl Writer {
     /// Returns once a majority of the copies is durable; the last one goes on. After an error no file is left on a node
     /// that responds.
     pub async fn finish(self) -> Result<()> {
-        let Self { mut queues, mut tally, kept } = self;
+        let Self { shared, name, mut queues, mut tally, kept } = self;
+        // The region may have grown during a long upload, and the only node that has it may be about to leave.
+        if place::majority(shared.holders(name).len()) > tally.majority {
+            return Err(Error::unavailable("the nodes of this region have changed during the upload; nothing was done"));
+        }
         let result = if queues.push(Bytes::new()).await { tally.until_durable().await } else { Err(tally.error()) };
         if result.is_ok() {
             let _ = kept.send(());

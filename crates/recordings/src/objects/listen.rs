@@ -9,7 +9,7 @@ use crate::rows::{Rows, Stored};
 use crate::{Recordings, keys};
 use api::Problem;
 use api::types::Who;
-use blobs::Id;
+use blobs::{BlobName, Id};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -23,6 +23,10 @@ use std::time::Duration;
 
 /// The interval at which a download checks that its session still has the right to it.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
+/// The length up to which a range of one blob needs no pin, because it is read before the response begins.
+const UNPINNED_BYTES_MAX: u64 = 256 << 10;
+/// The number of rows of parts in one read.
+const PARTS_AT_ONCE: usize = 256;
 
 /// Verified plaintext. After an error the response must be cut off, so that no client takes it for complete.
 pub type Download = BoxStream<'static, Result<Bytes>>;
@@ -110,14 +114,39 @@ impl Recordings {
         draft.values = Some((None, Some(values.to_string())));
         let is_skipped = range.start > 0 && self.node.home().machine.has(Defect::ListenUnrecorded);
         let recorded = async { if is_skipped { Ok(()) } else { self.node.record(bucket.tenant.id, draft).await } };
-        let mut download = self.download(who, bucket, version, range.clone());
-        let (recorded, first) = futures::join!(recorded, download.try_next());
+        let begun = Box::pin(async {
+            let mut download = self.download(who, bucket, version, range.clone()).await?;
+            let first = download.try_next().await?;
+            Ok::<_, Error>((first, download))
+        });
+        let (recorded, begun) = futures::join!(recorded, begun);
         recorded?;
-        Ok(stream::iter(first?.map(Ok)).chain(download).boxed())
+        let (first, download) = begun?;
+        Ok(stream::iter(first.map(Ok)).chain(download).boxed())
     }
 
-    fn download(self: &Arc<Self>, who: &Who, bucket: &Bucket, version: &Version, range: Range<u64>) -> Download {
-        let reader = Arc::new((Arc::clone(self), who.clone(), bucket.clone()));
+    /// Pins the files and reads the rows of all parts first, so that the download survives a purge of its version.
+    async fn download(
+        self: &Arc<Self>,
+        who: &Who,
+        bucket: &Bucket,
+        version: &Version,
+        range: Range<u64>,
+    ) -> Result<Download> {
+        let (rows, mut pieces) = (self.rows(bucket, Action::RecordRead)?, pieces(version, &range));
+        let names: Vec<BlobName> = pieces.iter().map(|piece| rows.blob_name(piece.id)).collect();
+        let is_long = names.len() > 1 || range.end.saturating_sub(range.start) > UNPINNED_BYTES_MAX;
+        let pin = is_long.then(|| self.copies.pin(names));
+        if !version.parts().is_empty() {
+            for some in pieces.chunks_mut(PARTS_AT_ONCE) {
+                let ids: Vec<Id> = some.iter().map(|piece| piece.id).collect();
+                let found = rows.get_all(&ids).await?;
+                for (piece, stored) in some.iter_mut().zip(found) {
+                    piece.blob = Some(part(stored)?.blob);
+                }
+            }
+        }
+        let reader = Arc::new((Arc::clone(self), who.clone(), bucket.clone(), pin));
         let (opener, clock) = (Arc::clone(&reader), Arc::clone(&self.node.world.clock));
         let open = move |piece: Piece| {
             let opener = Arc::clone(&opener);
@@ -134,15 +163,12 @@ impl Recordings {
                 Ok(bytes)
             }
         };
-        stream::iter(pieces(version, &range)).then(open).try_flatten().and_then(confirm).boxed()
+        Ok(stream::iter(pieces).then(open).try_flatten().and_then(confirm).boxed())
     }
 
     async fn open(&self, bucket: &Bucket, Piece { id, blob, range }: Piece) -> Result<Download> {
         let rows = self.rows(bucket, Action::RecordRead)?;
-        let blob = match blob {
-            Some(blob) => blob,
-            None => part(rows.get(id).await?)?.blob,
-        };
+        let blob = blob.expect("the rows of parts are read first");
         let key = keys::of_blob(&rows, id, &blob).await?;
         Ok(self.copies.read(rows.blob_name(id), &blob, &key, range))
     }
@@ -155,7 +181,7 @@ fn part(stored: Option<Stored>) -> Result<Part> {
     }
 }
 
-/// A range of one blob. The description of a part is read when its turn comes.
+/// A range of one blob. The description of a part is in its own row.
 struct Piece {
     id: Id,
     blob: Option<Blob>,

@@ -62,7 +62,9 @@ fn fate(record: Option<&Record>, is_complete: bool) -> Fate {
     match record {
         None if is_complete => Fate::Missing,
         None => Fate::Undecided,
-        Some(record) if !record.exists() => Fate::Deleted,
+        // A record that a snapshot has joined only in part proves nothing, except with a tombstone.
+        Some(record) if !record.exists() && record.tombstone.is_some() => Fate::Deleted,
+        Some(record) if !record.exists() && is_complete => Fate::Missing,
         Some(record) => {
             let row = Row::of_record(record).ok();
             row.as_ref().and_then(Row::blob).map_or(Fate::Undecided, |(_, blob)| Fate::Live(blob.clone()))

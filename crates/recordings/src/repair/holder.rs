@@ -26,6 +26,8 @@ const NAMES_MAX: usize = 8_192;
 const FETCHES_AT_ONCE: [usize; 2] = [4, 8];
 /// The time for which a request waits for its fetches.
 const FETCH_WAIT: Duration = Duration::from_secs(1);
+/// The pause between two looks at the pins of deleted files.
+const PIN_POLL: Duration = Duration::from_secs(1);
 
 /// Asks whether a node has these files, not known as damaged. `None` means that it cannot or may not tell.
 #[derive(Default, Serialize, Deserialize)]
@@ -94,6 +96,8 @@ struct State {
     /// The fetched files whose rows must be read again: a deletion may have overtaken the fetch.
     fetched: BTreeSet<BlobName>,
     damaged: BTreeSet<BlobName>,
+    /// The files whose rows are deleted, and that downloads still read.
+    pinned: BTreeSet<BlobName>,
     /// The copies to check or replace, each with whether the audit log has yet to get its damage.
     suspected: BTreeMap<BlobName, bool>,
 }
@@ -107,6 +111,7 @@ pub(super) struct Holder {
     ended: watch::Sender<()>,
     pub(super) has_fetched: Notify,
     pub(super) has_suspect: Notify,
+    has_pinned: Notify,
 }
 
 pub(super) fn register(calls: &mut Calls, holder: &Arc<Holder>) {
@@ -133,7 +138,7 @@ impl Holder {
     pub(super) fn new(node: Arc<Node>, copies: Arc<Copies>) -> Self {
         let (queued, ended) = ([Notify::new(), Notify::new()], watch::Sender::new(()));
         let (has_fetched, has_suspect) = (Notify::new(), Notify::new());
-        Self { node, copies, state: Mutex::default(), queued, ended, has_fetched, has_suspect }
+        Self { node, copies, state: Mutex::default(), queued, ended, has_fetched, has_suspect, has_pinned: Notify::new() }
     }
 
     /// Fetches until the node stops.
@@ -145,7 +150,17 @@ impl Holder {
                 workers.push(self.work(lane));
             }
         }
-        join_all(workers).await;
+        futures::join!(join_all(workers), self.delete_unpinned());
+    }
+
+    async fn delete_unpinned(&self) {
+        loop {
+            self.has_pinned.notified().await;
+            tokio::time::sleep(PIN_POLL).await;
+            let names = Vec::from_iter(std::mem::take(&mut self.state.lock().pinned));
+            // The next sweep removes them if this fails.
+            let _ = self.delete(names).await;
+        }
     }
 
     async fn work(&self, lane: usize) {
@@ -307,6 +322,20 @@ impl Holder {
         aside(move || files.room()).await.ok()?.ok()
     }
 
+    /// Removes files that no row needs any more: now, or when their downloads have ended.
+    pub(super) async fn delete(&self, names: Vec<BlobName>) -> io::Result<()> {
+        let mut unpinned = Vec::new();
+        for name in names {
+            if self.copies.is_pinned(name) && self.receives(name.tenant, self.node.region.id) {
+                self.state.lock().pinned.insert(name);
+                self.has_pinned.notify_one();
+            } else {
+                unpinned.push(name);
+            }
+        }
+        self.remove(unpinned).await
+    }
+
     pub(super) async fn remove(&self, names: Vec<BlobName>) -> io::Result<()> {
         let Some(files) = self.copies.files().cloned().filter(|_| !names.is_empty()) else { return Ok(()) };
         let remove = move || names.iter().try_for_each(|name| files.remove(*name)).map(|()| names);
@@ -339,6 +368,7 @@ impl Holder {
         let state = self.state.lock();
         state.fetching.is_empty()
             && state.fetched.is_empty()
+            && state.pinned.is_empty()
             && state.suspected.is_empty()
             && !self.copies.is_receiving()
     }

@@ -223,7 +223,7 @@ impl Sweeper {
                     None => is_whole = false,
                 }
             }
-            self.holder.remove(unneeded).await.ok()?;
+            self.holder.delete(unneeded).await.ok()?;
             left.add(self.hand_over(slot, surplus).await?);
             sleep(BATCH_PAUSE).await;
         }
@@ -300,7 +300,7 @@ impl Sweeper {
                     }
                 }
                 // The next sweep removes them if this fails.
-                let _ = self.holder.remove(deleted).await;
+                let _ = self.holder.delete(deleted).await;
                 self.holder.confirm(&names);
             }
         }

@@ -1,0 +1,78 @@
+//! Keeps the files of running downloads on their holders, so that an overwrite or a deletion does not cut them off.
+//!
+//! A pin is a lease in memory. Without it a download fails; it never returns other bytes.
+
+use super::Copies;
+use blobs::BlobName;
+use futures::future::join_all;
+use model::NodeId;
+use replica::call::Call;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+const LEASE: Duration = Duration::from_secs(15);
+const RENEW_INTERVAL: Duration = Duration::from_secs(5);
+/// The time for which a download renews its pins. A slow client must not keep a deleted recording for ever.
+const RENEWED_MAX: Duration = Duration::from_secs(3_600);
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Pin(pub(super) Vec<BlobName>);
+
+impl Call for Pin {
+    const NAME: &'static str = "recordings.pin";
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    type Response = ();
+}
+
+/// The pins of this node's files.
+#[derive(Default)]
+pub(super) struct Pins {
+    until: BTreeMap<BlobName, Instant>,
+    /// The time at which expired ones are next dropped.
+    prune_at: Option<Instant>,
+}
+
+impl Pins {
+    pub(super) fn add(&mut self, names: Vec<BlobName>) {
+        let now = Instant::now();
+        if self.prune_at.is_none_or(|due| due <= now) {
+            self.until.retain(|_, until| now < *until);
+            self.prune_at = Some(now + LEASE);
+        }
+        self.until.extend(names.into_iter().map(|name| (name, now + LEASE)));
+    }
+}
+
+impl Copies {
+    /// Has the holders of blobs keep them until the result is dropped. It does not wait for them.
+    pub(crate) fn pin(&self, names: Vec<BlobName>) -> oneshot::Sender<()> {
+        let (node, mut requests) = (Arc::clone(&self.shared.node), BTreeMap::<NodeId, Pin>::new());
+        for name in names {
+            for holder in self.shared.holders(name) {
+                requests.entry(holder).or_default().0.push(name);
+            }
+        }
+        let ((guard, mut dropped), end) = (oneshot::channel::<()>(), Instant::now() + RENEWED_MAX);
+        self.spawn(async move {
+            while Instant::now() < end {
+                let mut calls = Vec::new();
+                for (to, request) in &requests {
+                    calls.push(node.call(*to, request));
+                }
+                join_all(calls).await;
+                if timeout(RENEW_INTERVAL, &mut dropped).await.is_ok() {
+                    return;
+                }
+            }
+        });
+        guard
+    }
+
+    pub(crate) fn is_pinned(&self, name: BlobName) -> bool {
+        self.shared.pins.lock().until.get(&name).is_some_and(|until| Instant::now() < *until)
+    }
+}
