@@ -29,6 +29,8 @@ pub const ATTEMPTS_MAX: usize = 64;
 const INDEX_WAIT: Duration = Duration::from_secs(3);
 /// The number of rows that a scan reads first. Each further read has four times as many.
 const SCAN_ROWS_MIN: usize = 4;
+/// The number of rows that one query reads by their ids. A response has room for so many of the largest.
+const KEYS_AT_ONCE: usize = 32;
 
 /// A row, with the version of its record.
 #[derive(Clone, Debug)]
@@ -175,10 +177,13 @@ impl<'a> Rows<'a> {
         Ok(self.get_all(&[id]).await?.pop().flatten())
     }
 
-    /// Returns the rows with these ids, in order. Callers ask for a few hundred at most.
+    /// Returns the rows with these ids, in order. They are not of one moment.
     pub async fn get_all(&self, ids: &[Id]) -> Result<Vec<Option<Stored>>> {
-        let selects = ids.iter().map(|id| Select::Key(id.to_string())).collect();
-        let found = self.query(self.table, selects, VersionVector::new()).await?;
+        let mut found = Vec::<Found>::with_capacity(ids.len());
+        for some in ids.chunks(KEYS_AT_ONCE) {
+            let selects = some.iter().map(|id| Select::Key(id.to_string())).collect();
+            found.extend(self.query(self.table, selects, VersionVector::new()).await?);
+        }
         found.iter().map(|found| found.records.first().map(|(_, record)| stored(record)).transpose()).collect()
     }
 
@@ -213,8 +218,12 @@ impl<'a> Rows<'a> {
     }
 }
 
-fn stored(record: &Record) -> Result<Stored> {
-    let row = Row::of_record(record).map_err(|error| internal("a row of a bucket cannot be decoded", &error))?;
+/// Decodes a record. A snapshot brings a large one in ranges of its fields, so a failure may pass.
+pub(crate) fn stored(record: &Record) -> Result<Stored> {
+    let row = Row::of_record(record).map_err(|error| {
+        tracing::warn!(%error, "a row of a bucket cannot be decoded");
+        Error::unavailable("a recording has not arrived in this region as a whole")
+    })?;
     Ok(Stored { row, version: record.version() })
 }
 

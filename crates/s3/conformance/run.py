@@ -31,7 +31,6 @@ EXCEPTIONS = {
     "test_list_buckets_paginated": "expects no bucket at its start, and `holdfast dev` creates one",
     "test_multipart_resend_first_finishes_last": "a completion that lists a part number twice gets InvalidPartOrder",
     "test_object_copy_not_owned_bucket": "another tenant's bucket gets 404 like a missing one, not 403",
-    "test_object_lock_put_obj_retention": "its retention ends in 2140, more than a hundred years ahead",
     "test_object_read_unreadable": "a name may have control characters, so a missing one gets 404, not 400",
     "test_object_set_get_unicode_metadata": "metadata that is not ASCII is returned as in RFC 2047, not in Latin-1",
 }

@@ -16,7 +16,6 @@ use model::limit::PAGE_RECORDS_MAX;
 use model::{Defect, TableId, TenantId, VersionVector};
 use replica::Node;
 use replica::call::{Call, Calls};
-use replica::problems::internal;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::sync::Arc;
@@ -223,8 +222,7 @@ async fn has_lock(rows: &Rows<'_>) -> Result<bool> {
         let select = Select::Range { from: String::new(), to: None, after, limit: PAGE_RECORDS_MAX as u32 };
         let page = rows.query(rows.table, vec![select], VersionVector::new()).await?.pop().unwrap_or_default();
         for (_, record) in &page.records {
-            let row =
-                Row::of_record(record).map_err(|error| internal("a row of a bucket cannot be decoded", &error))?;
+            let row = crate::rows::stored(record)?.row;
             if matches!(row, Row::Version(version) if obstacle(version.lock, grounds).is_some()) {
                 return Ok(true);
             }

@@ -6,7 +6,7 @@ use super::put::{Addition, Precondition, check_name};
 use crate::Recordings;
 use crate::error::Result;
 use crate::lifecycle::home::{self, Act};
-use crate::row::{Body, Lock, Version};
+use crate::row::{Body, Lock};
 use crate::rows::{ATTEMPTS_MAX, Write, contended};
 use api::types::Who;
 use blobs::Id;
@@ -29,7 +29,8 @@ impl Recordings {
         check_name(name)?;
         let (rows, id) = (self.rows(bucket, Action::RecordDelete)?, Id::generate(&*self.node.world.entropy));
         let is_marker = bucket.settings.versioning != Versioning::Off;
-        if !is_marker && resolve(&rows, name, None).await?.as_ref().and_then(Version::content).is_none() {
+        // Another region's deletion is not enough: the home may purge it before it has the versions that it hides here.
+        if !is_marker && resolve(&rows, name, None).await?.is_none() {
             let draft = self.draft(who, audit::Action::RecordingDelete, &rows, "*");
             self.node.record(bucket.tenant.id, AuditDraft { refused: Some("not found".into()), ..draft }).await?;
             return Ok(Deleted::default());

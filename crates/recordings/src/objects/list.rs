@@ -7,6 +7,7 @@ use crate::row::{Body, Kind, Row, Upload, Version};
 use crate::rows::Rows;
 use api::types::Who;
 use identity::Action;
+use replica::release::Gate;
 
 /// The highest number of entries of a page, as in S3.
 const ENTRIES_MAX: usize = 1_000;
@@ -97,13 +98,14 @@ impl Recordings {
         if bounds.into_iter().flatten().any(|bound| bound.len() > BOUND_BYTES_MAX || bound.contains('\0')) {
             return Err(Error::Invalid("a prefix or a marker is too long, or has a zero byte".into()));
         }
-        let rows = self.rows(bucket, Action::RecordRead)?;
+        let (rows, gate) = (self.rows(bucket, Action::RecordRead)?, Gate::open(&self.node, who));
         let page = walk(&rows, kind, listing, entry).await?;
         // The entry has ids only: names and prefixes often contain telephone numbers, which no erasure would find here.
         let seen: Vec<String> = page.items.iter().map(|item| format!("{}@", id(item))).collect();
         let mut draft = self.draft(who, audit::Action::RecordingList, &rows, "*");
         draft.values = Some((None, serde_json::to_string(&seen).ok()));
         self.node.record(bucket.tenant.id, draft).await?;
+        gate.confirm().await?;
         Ok(page)
     }
 }

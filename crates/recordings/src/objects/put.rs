@@ -11,7 +11,7 @@ use api::types::Who;
 use blobs::Id;
 use identity::Action;
 use model::VersionVector;
-use model::bucket::{RETENTION_DAYS_MAX, Versioning};
+use model::bucket::Versioning;
 use model::duration::DAY_MS;
 use model::register::safeguard;
 use serde_json::json;
@@ -21,6 +21,8 @@ const NAME_BYTES_MAX: usize = 1_024;
 const METADATA_BYTES_MAX: usize = 8 * 1_024;
 const SUBJECTS_MAX: usize = 16;
 const SUBJECT_BYTES_MAX: usize = 256;
+/// The end of the year 9999, in Unix milliseconds. S3 cannot write a later time.
+const UNTIL_MS_MAX: u64 = 253_402_300_799_999;
 
 /// The description of an object that is about to be uploaded.
 #[derive(Clone, Debug, Default)]
@@ -70,10 +72,10 @@ pub(super) fn check_name(name: &str) -> Result<()> {
 
 /// Checks the end of a retention that is being set.
 pub(super) fn check_retention(retention: Retention, now_ms: u64) -> Result<()> {
-    if (now_ms..=now_ms + u64::from(RETENTION_DAYS_MAX) * DAY_MS).contains(&retention.until_ms) {
+    if (now_ms..=UNTIL_MS_MAX).contains(&retention.until_ms) {
         return Ok(());
     }
-    Err(Error::Invalid("a retention ends in the future, and within a hundred years".into()))
+    Err(Error::Invalid("a retention ends in the future, and before the year 10000".into()))
 }
 
 /// A version that is about to be added to its name.

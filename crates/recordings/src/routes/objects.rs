@@ -18,7 +18,7 @@ use api::{ApiResult, Problem};
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use identity::Action;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -191,7 +191,11 @@ async fn delete_recording(
     who: Who,
     at: InBucket,
     Query(query): Query<DeleteQuery>,
+    headers: HeaderMap,
 ) -> ApiResult<Response> {
+    if headers.keys().any(|name| name.as_str().starts_with("if-")) {
+        return Err(Problem::invalid("If-Match", "deletions have no conditions: delete a version by its id"));
+    }
     let (name, id) = checked(&query.name, query.version.as_deref())?;
     let bucket = at.open(&topic, &who, Action::RecordDelete).await?;
     let Deleted { version_id, is_marker } = match id {

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use transport::Peer;
 
 /// The time after which the search of one log ends, as incomplete.
@@ -29,8 +30,15 @@ const REGION_TIME_MAX: Duration = Duration::from_secs(12);
 const SKEW_MS: u64 = 10 * MINUTE_MS;
 /// The number of entries that are read without yielding.
 const BATCH_ENTRIES: usize = 512;
+/// The number of logs that a node searches at once. A search that gets no turn in time ends as incomplete.
+const SEARCHES_MAX: usize = 2;
 
-/// Searches the log of one group, from its end back to a time.
+struct Searcher {
+    node: Arc<Node>,
+    turns: Semaphore,
+}
+
+/// Searches the log of one group, from its end back to the upload or to a time.
 #[derive(Serialize, Deserialize)]
 struct Search {
     tenant: TenantId,
@@ -50,6 +58,8 @@ impl Call for Search {
 struct Found {
     listeners: BTreeMap<Listener, Requests>,
     is_complete: bool,
+    /// Whether the entry of the upload was found, and is not older than the time at which the search was to end.
+    has_upload: bool,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -69,21 +79,18 @@ struct Requests {
 }
 
 pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, serve);
+    calls.on(&Arc::new(Searcher { node: Arc::clone(node), turns: Semaphore::new(SEARCHES_MAX) }), serve);
 }
 
 /// Returns the listens to a version that was created at a time.
 pub(super) async fn listens(node: &Node, tenant: &Tenant, version: Id, created_ms: u64) -> ListenList {
-    let search = |group| Search { tenant: tenant.id, group, version, from_ms: created_ms.saturating_sub(SKEW_MS) };
-    // Partitions move only in an adopted cluster.
-    let groups: Vec<GroupId> =
-        if node.is_adopted() { node.data.keys().copied().collect() } else { vec![node.group_of(tenant.id)] };
-    let mut asking = Vec::new();
-    for region in regions(node, tenant) {
-        asking.push(ask_region(node, region, groups.iter().copied().map(search).collect()));
+    let mut all = ask_regions(node, tenant, version, created_ms.saturating_sub(SKEW_MS)).await;
+    // Only the entry of the upload shows that the version's date is right, and that no listen is older.
+    if all.iter().all(|(_, found, is_reached)| *is_reached && found.is_complete && !found.has_upload) {
+        all = ask_regions(node, tenant, version, 0).await;
     }
     let (mut listens, mut unreachable_regions, mut incomplete_regions) = (Vec::new(), Vec::new(), Vec::new());
-    for (region, Found { listeners, is_complete }, is_reached) in join_all(asking).await {
+    for (region, Found { listeners, is_complete, .. }, is_reached) in all {
         if !is_reached {
             unreachable_regions.push(region.clone());
         } else if !is_complete {
@@ -96,6 +103,18 @@ pub(super) async fn listens(node: &Node, tenant: &Tenant, version: Id, created_m
     }
     listens.sort_by_key(|listen| std::cmp::Reverse(listen.last_ms));
     ListenList { id: version.to_string(), listens, unreachable_regions, incomplete_regions }
+}
+
+async fn ask_regions(node: &Node, tenant: &Tenant, version: Id, from_ms: u64) -> Vec<(String, Found, bool)> {
+    let search = |group| Search { tenant: tenant.id, group, version, from_ms };
+    // Partitions move only in an adopted cluster.
+    let groups: Vec<GroupId> =
+        if node.is_adopted() { node.data.keys().copied().collect() } else { vec![node.group_of(tenant.id)] };
+    let mut asking = Vec::new();
+    for region in regions(node, tenant) {
+        asking.push(ask_region(node, region, groups.iter().copied().map(search).collect()));
+    }
+    join_all(asking).await
 }
 
 /// Returns the regions that have the tenant, and those of the cluster that had it.
@@ -120,6 +139,7 @@ async fn ask_region(node: &Node, region: RegionId, searches: Vec<Search>) -> (St
             continue;
         };
         all.is_complete &= found.is_complete;
+        all.has_upload |= found.has_upload;
         for (listener, requests) in found.listeners {
             all.add(listener, requests);
         }
@@ -127,7 +147,8 @@ async fn ask_region(node: &Node, region: RegionId, searches: Vec<Search>) -> (St
     (node.region_name(region), all, is_reached)
 }
 
-async fn serve(node: Arc<Node>, peer: Peer, search: Search) -> Option<Found> {
+async fn serve(searcher: Arc<Searcher>, peer: Peer, search: Search) -> Option<Found> {
+    let node = Arc::clone(&searcher.node);
     // Accounts and addresses of listeners go only where the tenant's data may be.
     let tenant = node.control().tenants.get(&search.tenant).cloned()?;
     if !tenant.allows(peer.region) || !node.holds(search.group) {
@@ -138,6 +159,9 @@ async fn serve(node: Arc<Node>, peer: Peer, search: Search) -> Option<Found> {
     if log.is_local() && !data.machine.owns(partition) && data.machine.generation(partition) == 0 {
         return Some(Found { is_complete: true, ..Found::default() });
     }
+    let Ok(Ok(_turn)) = tokio::time::timeout(SEARCH_TIME_MAX, searcher.turns.acquire()).await else {
+        return Some(Found::default());
+    };
     let found = search.run(&node, &log, &tenant.name).await;
     found.inspect_err(|error| tracing::warn!(%error, "the audit log cannot be searched for listens")).ok()
 }
@@ -153,7 +177,10 @@ impl Search {
                 return Ok(Found { is_complete: head.first == 0, ..found });
             };
             for (index, leaf) in &leaves {
-                let Some(event) = listen_in(leaf, tenant, &suffix) else { continue };
+                let Some(event) = entry_about(leaf, tenant, &suffix) else { continue };
+                if event.action == audit::Action::RecordingPut {
+                    return Ok(Found { is_complete: true, has_upload: event.time_ms >= self.from_ms, ..found });
+                }
                 let details = log.scan(Scan::forwards(Part::Details, *index..*index + 1, 1), head.size).await?.rows;
                 found.note(event, details.first().and_then(|(_, bytes)| Detail::decode(bytes).ok()));
             }
@@ -167,13 +194,14 @@ impl Search {
     }
 }
 
-/// Decodes an entry if it is a listen to the resource with this suffix. Searching its text first is far faster.
-fn listen_in(leaf: &[u8], tenant: &str, suffix: &str) -> Option<AuditEvent> {
+/// Decodes an entry if it is a listen to, or the upload of, the resource with this suffix. Searching its text first is
+/// far faster.
+fn entry_about(leaf: &[u8], tenant: &str, suffix: &str) -> Option<AuditEvent> {
     if !str::from_utf8(leaf).ok()?.contains(suffix) {
         return None;
     }
     AuditEvent::decode(leaf).ok().filter(|event| {
-        event.action == audit::Action::RecordingListen
+        matches!(event.action, audit::Action::RecordingListen | audit::Action::RecordingPut)
             && event.outcome == Outcome::Success
             && event.tenant.as_deref() == Some(tenant)
             && event.resource.as_ref().is_some_and(|resource| resource.ends_with(suffix))

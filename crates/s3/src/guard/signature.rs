@@ -10,7 +10,10 @@ use model::duration::MINUTE_MS;
 use s3s::S3ErrorCode as Code;
 
 /// The beginnings of the headers that some SDKs move into the query of a link, where `s3s` would ignore them.
-const HOISTED: [&str; 7] = [
+const HOISTED: [&str; 10] = [
+    "x-amz-copy-source",
+    "x-amz-metadata-directive",
+    "x-amz-if-match-",
     "x-amz-meta-",
     "x-amz-object-lock-",
     "x-amz-acl",
@@ -96,6 +99,10 @@ fn check_link(query: &Query, now_ms: u64, link_minutes: u32) -> Result<&str> {
     };
     if now_ms > signed_ms.saturating_add_signed(declared_ms) || declared_ms <= 0 {
         return Err(Failure::new(Code::AccessDenied, "Request has expired"));
+    }
+    // A signer who dates a link ahead would prolong it.
+    if signed_ms > now_ms + MINUTE_MS {
+        return Err(Failure::new(Code::RequestTimeTooSkewed, "the link is dated more than a minute ahead"));
     }
     if now_ms > signed_ms + u64::from(link_minutes) * MINUTE_MS {
         let message = format!("Request has expired: a link is honoured for {link_minutes} minutes after it was signed");

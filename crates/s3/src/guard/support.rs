@@ -67,8 +67,10 @@ pub fn check(operation: &str, uri: &Uri, headers: &HeaderMap) -> Result<()> {
             }
         }
     }
-    if operation == "DeleteObject" && headers.contains_key("if-match") {
-        return Err(refuse("If-Match", CONDITIONS));
+    if (operation.starts_with("Delete") || operation == "AbortMultipartUpload")
+        && let Some(name) = headers.keys().find(|name| name.as_str().starts_with("if-"))
+    {
+        return Err(refuse(name.as_str(), CONDITIONS));
     }
     for (name, value) in headers.iter().filter(|(_, value)| !value.is_empty()) {
         let name = name.as_str();

@@ -124,8 +124,9 @@ fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64
 }
 
-fn amz_date(age_seconds: u64) -> String {
-    let text = time::text(&time::timestamp(now_ms() - age_seconds * 1_000), TimestampFormat::DateTime);
+fn amz_date(age_seconds: i64) -> String {
+    let at_ms = now_ms().saturating_add_signed(-age_seconds * 1_000);
+    let text = time::text(&time::timestamp(at_ms), TimestampFormat::DateTime);
     format!("{}Z", text[..19].replace(['-', ':'], ""))
 }
 
@@ -173,7 +174,7 @@ fn chunked(size: usize, body: impl Into<Body>) -> Request<Body> {
 }
 
 /// Returns an upload by a link that declares to be valid for a week.
-fn link(age_seconds: u64, more: &str) -> Request<Body> {
+fn link(age_seconds: i64, more: &str) -> Request<Body> {
     let date = amz_date(age_seconds);
     let query = format!(
         "X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential=KEY%2F{}&X-Amz-Date={date}&X-Amz-Expires=604800&\
@@ -215,7 +216,15 @@ async fn a_link_is_honoured_for_the_configured_time_whatever_it_declares() {
     let bench = Bench::new();
     assert_eq!(bench.send(link(14 * 60, "&x-amz-meta-subject=7")).await.0, 200);
     assert!(bench.refuses(link(16 * 60, ""), "AccessDenied").await.contains("15 minutes"));
+    bench.refuses(link(-5 * 60, ""), "RequestTimeTooSkewed").await;
     assert_eq!(bench.notes(), ["link7"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_link_for_a_copy_does_not_store_an_empty_upload() {
+    let bench = Bench::new();
+    bench.send(link(0, "&x-amz-copy-source=calls%2Ftwo").map(|_| Body::empty())).await;
+    assert_eq!(bench.notes(), ["copy"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -308,6 +317,8 @@ async fn settings_that_would_be_ignored_are_refused() {
     for header in [("x-amz-acl", "public-read"), ("x-amz-tagging", "a=b"), ("x-amz-checksum-sha512", "AAAA")] {
         bench.refuses(put(&[header]), "NotImplemented").await;
     }
+    let conditional = signed("POST /calls?delete=", "UNSIGNED-PAYLOAD", &[("if-match", "*")], "");
+    assert!(bench.refuses(conditional, "NotImplemented").await.contains("no conditions"));
     let lifecycle = signed("GET /calls?lifecycle=", "UNSIGNED-PAYLOAD", &[], "");
     assert!(bench.refuses(lifecycle, "NotImplemented").await.contains("holdfast retention"));
     bench.refuses(signed("PUT /calls/one?renameObject=", "UNSIGNED-PAYLOAD", &[], ""), "NotImplemented").await;
