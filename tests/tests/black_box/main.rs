@@ -41,6 +41,7 @@ mod programs;
 mod proxies;
 mod python;
 mod quotas;
+mod recordings;
 mod records;
 mod regions;
 mod released;
