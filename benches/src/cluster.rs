@@ -111,6 +111,20 @@ impl Lab {
         self.servers.clear();
     }
 
+    /// Kills the last node.
+    pub fn kill_last(&mut self) {
+        self.servers.pop();
+    }
+
+    /// Starts the last node again, and does not wait for it.
+    pub fn start_last(&mut self) -> Result<()> {
+        let name = self.nodes().last().context("a cluster has nodes")?.name.clone();
+        let config = self.folder_of(&name).join("node.toml").display().to_string();
+        let (arguments, log) = (["start".into(), "--config".into(), config], self.folder.join(format!("{name}.log")));
+        self.servers.push(Server::start(&name, &self.binary, &arguments, &log)?);
+        Ok(())
+    }
+
     /// Asks every node to stop, and waits until all have.
     pub async fn stop(&mut self) -> Result<()> {
         self.processes().into_iter().try_for_each(|id| signal(id, Signal::TERM))?;

@@ -82,6 +82,12 @@ impl Holdfast {
         Ok(self.admin.send(holdfast_client::Request::new(method, path)).await?.json()?)
     }
 
+    /// Returns the credentials for S3 of the first tenant's user.
+    pub async fn s3_credentials(&self) -> Result<serde_json::Value> {
+        let user = self.admin.with_token(&self.tenancies[0].token);
+        Ok(user.send(holdfast_client::Request::new(Method::POST, "/v1/s3-credentials")).await?.json()?)
+    }
+
     /// Replaces the quota of a tenant.
     pub async fn limit(&self, tenancy: usize, quota: &serde_json::Value) -> Result<()> {
         let path = format!("/v1/tenants/{}", self.tenancies[tenancy].tenant);

@@ -14,6 +14,7 @@ mod idle;
 mod indexed;
 mod lag;
 mod load;
+mod objects;
 mod process;
 mod proxy;
 mod recovery;
@@ -60,7 +61,7 @@ struct Arguments {
     /// The etcd program.
     #[arg(long, default_value = "/usr/bin/etcd")]
     etcd: PathBuf,
-    /// The parts to measure; everything by default.
+    /// The parts to measure; by default all but objects.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Part>,
     /// The products to measure with writes and reads.
@@ -142,6 +143,8 @@ struct Arguments {
     /// Only for this program itself: keep one core awake.
     #[arg(value_name = "spin", hide = true)]
     spin: Option<Spin>,
+    #[command(flatten)]
+    objects: objects::Options,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -172,6 +175,8 @@ enum Part {
     Ycsb,
     /// The records of each node after three have become six, and the cost of moves to clients.
     Topology,
+    /// Recordings over S3, with Garage and MinIO in turn.
+    Objects,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -191,6 +196,14 @@ enum Which {
 enum Spin {
     Spin,
 }
+
+/// The parts that compare one operation with etcd.
+const OPERATIONS: [(Part, Operation); 4] = [
+    (Part::Writes, Operation::Write),
+    (Part::Reads, Operation::Read),
+    (Part::LocalReads, Operation::LocalRead),
+    (Part::CombinedReads, Operation::CombinedRead),
+];
 
 /// The round trip times between regions that are measured, in milliseconds.
 const ROUND_TRIPS_MS: [u64; 2] = [0, 80];
@@ -294,6 +307,12 @@ async fn parts(arguments: &Arguments, binary: &Path, home: &tempfile::TempDir, r
         let asked = topology::Asked { binary, rules: watched, sizes_mb, quick, seconds };
         report.topology = Some(topology::run(asked, home.path()).await?);
     }
+    if arguments.only.contains(&Part::Objects) {
+        say("objects: recordings over S3");
+        let Arguments { objects: ref options, quick, rounds, seconds, .. } = *arguments;
+        let asked = objects::Asked { binary, rules: watched, options, quick, rounds, seconds };
+        report.objects = Some(objects::run(asked, home.path()).await?);
+    }
     let _spinners = if arguments.spinners { Some(spin::Spinners::start()?) } else { None };
     if wanted(Part::Remote) {
         let (seconds, samples) = if arguments.quick { (3.0, 20) } else { (10.0, 100) };
@@ -314,14 +333,8 @@ async fn parts(arguments: &Arguments, binary: &Path, home: &tempfile::TempDir, r
     if wanted(Part::Ycsb) {
         run_ycsb(arguments, binary, &home.path().join("ycsb"), watched, &mut report).await?;
     }
-    let parts = [
-        (Part::Writes, Operation::Write),
-        (Part::Reads, Operation::Read),
-        (Part::LocalReads, Operation::LocalRead),
-        (Part::CombinedReads, Operation::CombinedRead),
-    ];
     let operations: Vec<Operation> =
-        parts.into_iter().filter_map(|(part, operation)| wanted(part).then_some(operation)).collect();
+        OPERATIONS.into_iter().filter_map(|(part, operation)| wanted(part).then_some(operation)).collect();
     if !operations.is_empty() {
         compare(arguments, binary, home.path(), watched, &operations, &mut report).await?;
     }
@@ -464,7 +477,7 @@ fn empty(arguments: &Arguments) -> Report {
     let mut given = std::env::args().skip(1);
     while let Some(argument) = given.next() {
         match argument.as_str() {
-            "--binary" | "--report" | "--folder" => drop(given.next()),
+            "--binary" | "--report" | "--folder" | "--peers" => drop(given.next()),
             _ => command.push(argument),
         }
     }
@@ -491,6 +504,7 @@ fn empty(arguments: &Arguments) -> Report {
         shares: Vec::new(),
         lag: None,
         topology: None,
+        objects: None,
         index: Vec::new(),
         ycsb: Vec::new(),
         ycsb_clients: arguments.ycsb_clients,

@@ -54,6 +54,8 @@ pub struct Report {
     pub lag: Option<crate::lag::Lag>,
     /// The measurements of more nodes and of moves.
     pub topology: Option<crate::topology::Topology>,
+    /// The measurements of recordings.
+    pub objects: Option<crate::objects::Objects>,
     /// The measurements of tables with and without an index.
     pub index: Vec<IndexCost>,
     /// The outcomes of the YCSB workloads.
@@ -183,6 +185,9 @@ impl Report {
         }
         if let Some(topology) = &self.topology {
             topology.write_tables(out)?;
+        }
+        if let Some(objects) = &self.objects {
+            objects.write_tables(out)?;
         }
         if !self.shares.is_empty() {
             shares::write_table(out, &self.shares)?;

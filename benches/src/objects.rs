@@ -1,0 +1,166 @@
+//! Measures recordings over S3: rates beside Garage and MinIO, and a node's memory, its records and its repair.
+
+mod client;
+mod content;
+mod memory;
+mod peers;
+mod rates;
+mod records;
+mod repair;
+mod transfers;
+
+use crate::cluster::Lab;
+use crate::holdfast::{Holdfast, NAME};
+use crate::wire::{Protocol, trust};
+use anyhow::{Context as _, Result, ensure};
+use clap::{Args, ValueEnum};
+use client::{Endpoint, Key, eventually};
+use serde::Serialize;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+#[derive(Args)]
+#[command(next_help_heading = "Options of --only objects")]
+pub struct Options {
+    /// The parts to measure; all by default.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    object_parts: Vec<Part>,
+    /// The folder with the programs garage and minio; ./dev bench installs them from conda-forge.
+    #[arg(long, env = "HOLDFAST_PEERS", value_name = "FOLDER")]
+    peers: Option<PathBuf>,
+    /// Measure the rates of Holdfast alone.
+    #[arg(long)]
+    alone: bool,
+    /// The sizes of objects. Default: 100,2048,102400; without the last with --quick.
+    #[arg(long, value_name = "KIB", value_delimiter = ',', value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
+    object_kib: Vec<u64>,
+    /// The longest turn of puts or gets. Default: 2; 1 with --quick.
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
+    object_seconds: Option<u64>,
+    /// The gibibytes that each product gets in all turns together; the disk needs nine times as much, or three --alone.
+    #[arg(long, value_name = "GIB", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
+    object_gib: u64,
+    /// The size of the object by which memory is measured. Default: 5000; 200 with --quick.
+    #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u64).range(1..=5_368))]
+    large_mb: Option<u64>,
+    /// The drives of each node of MinIO: with 2 it stores twice the bytes of an object, with 1 one and a half times.
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=2))]
+    minio_drives: u8,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Part {
+    /// Puts, gets and the first byte of a range.
+    Rates,
+    /// The memory of nodes during one large upload and download.
+    Memory,
+    /// The latency of records, alone and beside uploads.
+    Records,
+    /// The time in which a node gets the recordings that it has missed.
+    Repair,
+}
+
+/// All measurements.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Objects {
+    rates: Vec<rates::Rate>,
+    memory: Option<memory::Memory>,
+    records: Option<records::Records>,
+    repair: Option<repair::Repair>,
+}
+
+/// The extent of the measurements.
+pub struct Asked<'a> {
+    pub binary: &'a Path,
+    pub rules: Option<&'a Path>,
+    pub options: &'a Options,
+    pub quick: bool,
+    pub rounds: usize,
+    /// The duration of one measurement of records.
+    pub seconds: f64,
+}
+
+pub async fn run(asked: Asked<'_>, home: &Path) -> Result<Objects> {
+    let (options, mut objects) = (asked.options, Objects::default());
+    let wanted = |part| options.object_parts.is_empty() || options.object_parts.contains(&part);
+    if wanted(Part::Rates) {
+        // Garage keeps deleted blocks for ten minutes, so room is made by deleting whole clusters.
+        let folder = tempfile::tempdir_in(home)?;
+        objects.rates = compare(&asked, folder.path()).await?;
+    }
+    if ![Part::Memory, Part::Records, Part::Repair].into_iter().any(wanted) {
+        return Ok(objects);
+    }
+    let folder = tempfile::tempdir_in(home)?;
+    let (store, endpoint) = start(&asked, folder.path()).await?;
+    if wanted(Part::Memory) {
+        let size_mb = options.large_mb.unwrap_or(if asked.quick { 200 } else { 5_000 });
+        objects.memory = Some(memory::run(&endpoint, size_mb).await?);
+    }
+    if wanted(Part::Records) {
+        let lasting = Duration::from_secs_f64(asked.seconds);
+        objects.records = Some(records::run(&store, &endpoint, asked.rounds, lasting).await?);
+    }
+    if wanted(Part::Repair) {
+        objects.repair = Some(repair::run(store.into_lab(), endpoint, if asked.quick { 32 } else { 256 }).await?);
+    }
+    Ok(objects)
+}
+
+async fn compare(asked: &Asked<'_>, folder: &Path) -> Result<Vec<rates::Rate>> {
+    let (options, mut others) = (asked.options, Vec::new());
+    if !options.alone {
+        let programs =
+            options.peers.as_deref().context("name the folder of garage and minio by --peers, or say --alone")?;
+        for name in ["garage", "minio"] {
+            ensure!(programs.join(name).is_file(), "{}: no such program", programs.join(name).display());
+        }
+        others.push(peers::garage(&programs.join("garage"), &folder.join("garage")).await?);
+        others.push(peers::minio(&programs.join("minio"), &folder.join("minio"), options.minio_drives).await?);
+    }
+    let (_store, ours) = start(asked, &folder.join("holdfast")).await?;
+    let endpoints: Vec<&Endpoint> = [&ours].into_iter().chain(others.iter().map(|peer| &peer.endpoint)).collect();
+    let default: &[u64] = if asked.quick { &[100, 2_048] } else { &[100, 2_048, 102_400] };
+    let plan = rates::Plan {
+        sizes_kib: if options.object_kib.is_empty() { default } else { options.object_kib.as_slice() },
+        rounds: asked.rounds,
+        lasting: Duration::from_secs(options.object_seconds.unwrap_or(if asked.quick { 1 } else { 2 })),
+        bytes_max: options.object_gib << 30,
+    };
+    rates::run(&endpoints, &plan).await
+}
+
+/// Starts one region of three nodes, with a bucket.
+async fn start(asked: &Asked<'_>, folder: &Path) -> Result<(Holdfast, Endpoint)> {
+    let store = Holdfast::start(NAME, asked.binary, folder, 1, asked.rules).await?;
+    let key: Key = serde_json::from_value(eventually(async || store.s3_credentials().await).await?)?;
+    let lab = store.lab();
+    let addresses = lab.nodes().iter().map(|node| address(lab, &node.name)).collect::<Result<_>>()?;
+    let tls = trust(&lab.authority()?, Protocol::Http1)?;
+    let endpoint = Endpoint { name: NAME, addresses, tls, key, processes: lab.processes() };
+    endpoint.prepare().await?;
+    Ok((store, endpoint))
+}
+
+fn address(lab: &Lab, node: &str) -> Result<SocketAddr> {
+    let config: toml::Table = std::fs::read_to_string(lab.folder_of(node).join("node.toml"))?.parse()?;
+    let listen = config.get("s3").and_then(|s3| s3.get("listen")?.as_str());
+    Ok(listen.context("node.toml has no [s3]")?.parse()?)
+}
+
+impl Objects {
+    /// Writes the measurements as tables.
+    pub fn write_tables(&self, out: &mut impl std::fmt::Write) -> std::fmt::Result {
+        if !self.rates.is_empty() {
+            rates::write_table(out, &self.rates)?;
+        }
+        if let Some(memory) = &self.memory {
+            memory.write_table(out)?;
+        }
+        if let Some(records) = &self.records {
+            records.write_table(out)?;
+        }
+        self.repair.as_ref().map_or(Ok(()), |repair| repair.write_table(out))
+    }
+}

@@ -1,0 +1,65 @@
+//! Measures the time from the start of a node until it has the recordings that were uploaded while it was down.
+
+use super::client::Endpoint;
+use super::transfers::{Direction, Load};
+use crate::cluster::Lab;
+use anyhow::{Result, ensure};
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+const SIZE_BYTES: u64 = 2 << 20;
+/// The time limit of the uploads, and that of the repair.
+const WITHIN: Duration = Duration::from_secs(300);
+const POLL: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Repair {
+    recordings: u64,
+    seconds: f64,
+}
+
+pub async fn run(mut lab: Lab, mut endpoint: Endpoint, count: u64) -> Result<Repair> {
+    let folders: Vec<PathBuf> =
+        lab.nodes().iter().map(|node| lab.folder_of(&node.name).join("data/recordings")).collect();
+    let (first, last) = (&folders[0], &folders[folders.len() - 1]);
+    lab.kill_last();
+    endpoint.addresses.pop();
+    endpoint.prepare().await?;
+    let earlier = files(first)?;
+    let recordings = Load::new(SIZE_BYTES, count * SIZE_BYTES).run(&endpoint, Direction::Put, WITHIN).await?.count;
+    // Both remaining nodes have every upload, since they are the majority.
+    let mut missing = &files(first)? - &earlier;
+    ensure!(missing.len() as u64 >= recordings, "{}: fewer new files than uploads", first.display());
+    let began = Instant::now();
+    lab.start_last()?;
+    while !missing.is_empty() {
+        ensure!(began.elapsed() < WITHIN, "{} files are not repaired within {WITHIN:?}", missing.len());
+        lab.check()?;
+        tokio::time::sleep(POLL).await;
+        missing.retain(|file| !last.join(file).exists());
+    }
+    Ok(Repair { recordings, seconds: began.elapsed().as_secs_f64() })
+}
+
+/// Returns the finished files below a node's folder of recordings.
+fn files(folder: &Path) -> Result<BTreeSet<PathBuf>> {
+    let mut all = BTreeSet::new();
+    for slot in (0..=u8::MAX).map(|slot| PathBuf::from(format!("{slot:02x}"))).filter(|slot| folder.join(slot).is_dir())
+    {
+        for file in std::fs::read_dir(folder.join(&slot))? {
+            all.insert(slot.join(file?.file_name()));
+        }
+    }
+    Ok(all)
+}
+
+impl Repair {
+    pub fn write_table(&self, out: &mut impl std::fmt::Write) -> std::fmt::Result {
+        let Self { recordings, seconds } = *self;
+        writeln!(out, "\n### Repair of a node that was down\n")?;
+        writeln!(out, "| missed recordings of 2 MiB | seconds from its start | MB/s |\n|--:|--:|--:|")?;
+        writeln!(out, "| {recordings} | {seconds:.1} | {:.0} |", (recordings * SIZE_BYTES) as f64 / 1e6 / seconds)
+    }
+}
