@@ -121,7 +121,8 @@ mod tests {
             assert_eq!(file, sealed(&secret, &plaintext, 1 << 20));
             assert_eq!(file.len() as u64, sealed_size(size as u64));
             let chunks = (0..).zip(file.chunks(SEALED_CHUNK_BYTES));
-            let opened: Vec<u8> = chunks.flat_map(|(at, one)| open(&key, at, size as u64, one.into()).unwrap()).collect();
+            let opened: Vec<u8> =
+                chunks.flat_map(|(at, one)| open(&key, at, size as u64, one.into()).unwrap()).collect();
             assert_eq!(opened, plaintext);
             if size > CHUNK_BYTES {
                 assert!(open(&key, 0, CHUNK_BYTES as u64, file[..SEALED_CHUNK_BYTES].into()).is_err());

@@ -25,7 +25,11 @@ pub enum Row {
     Upload(Upload),
     Part(Part),
     /// The entry by which an erasure finds a version: the `number`th of its subjects.
-    Subject { subject: String, version: Id, number: u8 },
+    Subject {
+        subject: String,
+        version: Id,
+        number: u8,
+    },
     /// A version or upload that is purged, and whose parts are still being deleted.
     Discarded(Id),
     /// A version that no request sees any more, and that an erasure deletes. The time is that of the decision.
@@ -277,7 +281,8 @@ impl Row {
     /// Returns the fields of its record: the pieces of the sort key, then those of the encoded row.
     fn fields(&self) -> BTreeMap<FieldId, Value> {
         let (sort_key, encoded) = (self.sort_key(), encode(self));
-        let pieces = (1..).zip(sort_key.chunks(TEXT_BYTES_MAX)).chain((SORT_FIELDS + 1..).zip(encoded.chunks(VALUE_BYTES_MAX)));
+        let pieces =
+            (1..).zip(sort_key.chunks(TEXT_BYTES_MAX)).chain((SORT_FIELDS + 1..).zip(encoded.chunks(VALUE_BYTES_MAX)));
         pieces.map(|(id, piece)| (FieldId::new(id), Value::Bytes(piece.to_vec()))).collect()
     }
 

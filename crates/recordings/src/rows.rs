@@ -106,7 +106,8 @@ impl Query {
         let read = || -> std::io::Result<Vec<Found>> {
             self.selects.iter().map(|select| data.machine.read_local(self.tenant, self.table, select)).collect()
         };
-        let lacks_index = |found: &std::io::Result<_>| found.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound);
+        let lacks_index =
+            |found: &std::io::Result<_>| found.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound);
         let mut found = read();
         if lacks_index(&found) {
             until(&data.machine, INDEX_WAIT, || !lacks_index(&read())).await;

@@ -8,9 +8,9 @@
 //! - [`world::World`]: clock, randomness, disk and network, which the simulator replaces;
 //! - [`leases::handle::LeasedTask`]: work that one node of a region does at a time.
 
-pub mod backlog;
 pub mod audit_log;
 pub mod auth;
+pub mod backlog;
 pub mod call;
 pub mod caller;
 pub mod control;

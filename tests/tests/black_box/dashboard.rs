@@ -9,9 +9,14 @@ use std::process::{Child, Command};
 
 const DASHBOARD: &str = include_str!("../../../deploy/dashboard.json");
 
-/// The metrics that have no series in a cluster of a few seconds without backups, conflicts and incidents.
-const IDLE: [&str; 4] =
-    ["holdfast_backup_seconds", "holdfast_conflicts_total", "holdfast_incidents", "holdfast_measures"];
+/// The metrics that have no series in a cluster of a few seconds without backups, buckets, conflicts and incidents.
+const IDLE: [&str; 5] = [
+    "holdfast_recordings",
+    "holdfast_backup_seconds",
+    "holdfast_conflicts_total",
+    "holdfast_incidents",
+    "holdfast_measures",
+];
 
 struct Prometheus(Child);
 

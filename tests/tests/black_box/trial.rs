@@ -60,7 +60,8 @@ async fn a_trial_that_is_kept_goes_on() {
     let change = json!({"set": {"city": "Basel"}});
     client(&told).ask(Method::PATCH, &record(&told)).header("if-match", "*").json(&change).send().await.is(200);
     stop(child).await;
-    let (child, told) = start(&arguments).unwrap();
+    let (s3, (child, told)) = (told["s3"].clone(), start(&arguments).unwrap());
+    assert!(s3["endpoint"].is_string() && told["s3"] == s3, "the credentials for S3 stay");
     assert_eq!(client(&told).get(&record(&told)).await.is(200).json()["fields"]["city"], "Basel");
     stop(child).await;
 }

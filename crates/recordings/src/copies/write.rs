@@ -79,7 +79,9 @@ impl Writer {
         let Self { shared, name, mut queues, mut tally, kept } = self;
         // The region may have grown during a long upload, and the only node that has it may be about to leave.
         if place::majority(shared.holders(name).len()) > tally.majority {
-            return Err(Error::unavailable("the nodes of this region have changed during the upload; nothing was done"));
+            return Err(Error::unavailable(
+                "the nodes of this region have changed during the upload; nothing was done",
+            ));
         }
         let result = if queues.push(Bytes::new()).await { tally.until_durable().await } else { Err(tally.error()) };
         if result.is_ok() {

@@ -53,11 +53,14 @@ impl LockChange {
     /// Returns the changed lock, and whether it is looser. The error is the reason for a refusal.
     pub(super) fn apply(self, lock: Lock, now_ms: u64, bypasses: bool) -> Result<(Lock, bool), String> {
         match self {
-            Self::Hold(false) if lock.is_held && !bypasses => Err("only the role `custodian` can release a legal hold".into()),
+            Self::Hold(false) if lock.is_held && !bypasses => {
+                Err("only the role `custodian` can release a legal hold".into())
+            }
             Self::Hold(is_held) => Ok((Lock { is_held, ..lock }, lock.is_held && !is_held)),
             Self::Retain(retention) => {
                 // S3 takes a change of the mode for a bypass too, in either direction.
-                let is_kept = |old: &Retention| retention.is_some_and(|new| new.mode == old.mode && new.until_ms >= old.until_ms);
+                let is_kept =
+                    |old: &Retention| retention.is_some_and(|new| new.mode == old.mode && new.until_ms >= old.until_ms);
                 match in_force(lock, now_ms).filter(|old| !is_kept(old)) {
                     Some(old) if old.mode == LockMode::Compliance || !bypasses => Err(explain(old)),
                     loosened => Ok((Lock { retention, ..lock }, loosened.is_some())),
@@ -78,7 +81,8 @@ mod tests {
 
     #[test]
     fn a_bypass_overrides_governance_only() {
-        let keeps = |lock, is_tenant_held, bypasses| obstacle(lock, Grounds { now_ms: 10, is_tenant_held, bypasses }).is_some();
+        let keeps =
+            |lock, is_tenant_held, bypasses| obstacle(lock, Grounds { now_ms: 10, is_tenant_held, bypasses }).is_some();
         assert!(keeps(retained(Governance, 11), false, false));
         assert!(!keeps(retained(Governance, 11), false, true));
         assert!(keeps(retained(Compliance, 11), false, true));

@@ -44,7 +44,8 @@ impl Recordings {
             target => target?,
         };
         if !target.table.is_bucket() {
-            let (resource, problem) = (target.resource("*"), Problem::forbidden("the grant covers no field of the bucket"));
+            let (resource, problem) =
+                (target.resource("*"), Problem::forbidden("the grant covers no field of the bucket"));
             return Err(self.node.deny(who, resource, "no field", problem).await.into());
         }
         self.describe(&target.tenant, &target.table, action).ok_or(Error::NoSuchBucket)
@@ -98,9 +99,18 @@ impl Recordings {
             return Err(Error::Invalid(format!("a tenant has at most {BUCKETS_MAX} buckets")));
         }
         check_copies(&tenant, &settings)?;
-        let draft = described(self.node.draft(who, audit::Action::TableCreate), resource, &serde_json::json!({"bucket": settings}));
-        let changes = vec![TableChange::SetBucket(BucketSettings { created_ms: self.node.world.clock.wall_ms(), ..settings })];
-        match self.node.submit(&ControlCommand::MakeTable { tenant: tenant.id, name: name.into(), changes, draft }).await? {
+        let draft = described(
+            self.node.draft(who, audit::Action::TableCreate),
+            resource,
+            &serde_json::json!({"bucket": settings}),
+        );
+        let changes =
+            vec![TableChange::SetBucket(BucketSettings { created_ms: self.node.world.clock.wall_ms(), ..settings })];
+        match self
+            .node
+            .submit(&ControlCommand::MakeTable { tenant: tenant.id, name: name.into(), changes, draft })
+            .await?
+        {
             ControlOutcome::Exists if self.own_tenant(who).await?.bucket(name).is_some() => Err(Error::BucketExists),
             ControlOutcome::Exists => Err(Error::NameTaken),
             outcome => self.changed(&tenant, outcome),
@@ -118,7 +128,11 @@ impl Recordings {
         if settings.remote_copies > bucket.settings.remote_copies {
             check_copies(&bucket.tenant, &settings)?;
         }
-        let draft = described(self.node.draft(who, audit::Action::TableUpdate), resource, &serde_json::json!({"bucket": settings}));
+        let draft = described(
+            self.node.draft(who, audit::Action::TableUpdate),
+            resource,
+            &serde_json::json!({"bucket": settings}),
+        );
         let (tenant, changes) = (bucket.tenant.id, vec![TableChange::SetBucket(settings)]);
         let command = ControlCommand::ChangeTable { tenant, table: bucket.id, version: bucket.version, changes, draft };
         self.changed(&bucket.tenant, self.node.submit(&command).await?)
@@ -132,14 +146,19 @@ impl Recordings {
         require_empty(&rows).await?;
         if bucket.tenant.allowed_regions.len() > 1 {
             // This fence forbids nothing, but each region has the others' earlier writes once it is raised.
-            if let Some(region) = fence::raise(&self.node, &bucket.tenant, Fence::Constraints(bucket.id, 0)).await.first() {
+            if let Some(region) =
+                fence::raise(&self.node, &bucket.tenant, Fence::Constraints(bucket.id, 0)).await.first()
+            {
                 let region = self.node.region_name(*region);
-                return Err(Error::unavailable(format!("region {region} may have recordings in it, and cannot be reached")));
+                return Err(Error::unavailable(format!(
+                    "region {region} may have recordings in it, and cannot be reached"
+                )));
             }
             require_empty(&self.rows(&bucket, Action::TableRead)?).await?;
         }
         let draft = AuditDraft { resource: Some(resource), ..self.node.draft(who, audit::Action::TableDelete) };
-        match self.node.submit(&ControlCommand::DropTable { tenant: bucket.tenant.id, table: bucket.id, draft }).await? {
+        match self.node.submit(&ControlCommand::DropTable { tenant: bucket.tenant.id, table: bucket.id, draft }).await?
+        {
             ControlOutcome::Table(_) => Ok(()),
             ControlOutcome::Invalid(reason) => Err(Error::BucketState(reason)),
             _ => Err(Error::NoSuchBucket),

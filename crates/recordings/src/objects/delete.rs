@@ -49,7 +49,14 @@ impl Recordings {
 
     /// Removes a version or a marker for good, unless a hold or a retention keeps it. It is no error if it is gone.
     /// `bypasses` asks to ignore a governance retention, which needs the permission `lock.bypass`.
-    pub async fn purge(&self, who: &Who, bucket: &Bucket, name: &str, version_id: &str, bypasses: bool) -> Result<Deleted> {
+    pub async fn purge(
+        &self,
+        who: &Who,
+        bucket: &Bucket,
+        name: &str,
+        version_id: &str,
+        bypasses: bool,
+    ) -> Result<Deleted> {
         let rows = self.rows(bucket, Action::RecordDelete)?;
         let deleted = |is_marker| Deleted { version_id: Some(version_id.into()), is_marker };
         let Some(version) = resolve(&rows, name, Some(version_id)).await? else {

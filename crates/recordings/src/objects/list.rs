@@ -66,7 +66,13 @@ impl Recordings {
 
     /// Lists versions and delete markers, the newest of each name first. `with_replaced` adds those that S3 takes for
     /// gone, which a legal hold can keep for long.
-    pub async fn list_versions(&self, who: &Who, bucket: &Bucket, listing: &Listing, with_replaced: bool) -> Result<Page<Listed>> {
+    pub async fn list_versions(
+        &self,
+        who: &Who,
+        bucket: &Bucket,
+        listing: &Listing,
+        with_replaced: bool,
+    ) -> Result<Page<Listed>> {
         let entry = |row, place: &Place| {
             let Row::Version(version) = row else { return None };
             let is_replaced = version.is_null && place.follows_null;
@@ -80,7 +86,9 @@ impl Recordings {
     /// Lists the open uploads of this region, the oldest of each name first.
     pub async fn list_uploads(&self, who: &Who, bucket: &Bucket, listing: &Listing) -> Result<Page<Upload>> {
         let entry = |row, _: &Place| match row {
-            Row::Upload(upload) if upload.region == self.node.region.id => Some((upload.clone(), Some(upload.id.to_string()))),
+            Row::Upload(upload) if upload.region == self.node.region.id => {
+                Some((upload.clone(), Some(upload.id.to_string())))
+            }
             _ => None,
         };
         self.page(who, bucket, (Kind::Upload, listing), entry, |upload| upload.id).await
@@ -128,17 +136,28 @@ async fn start(rows: &Rows<'_>, kind: Kind, listing: &Listing) -> Result<(Vec<u8
         (None, Some(id)) => {
             // Clients delete what they have listed. The name then begins again, which repeats entries and loses none.
             let exists = match blobs::Id::parse(id) {
-                Some(id) => rows.get(id).await?.is_some_and(|stored| stored.row.sort_key().starts_with(&kind.named(after).from)),
-                None => super::listen::resolve(rows, after, Some(id)).await?.is_some_and(|one| one.body != Body::Deletion),
+                Some(id) => {
+                    rows.get(id).await?.is_some_and(|stored| stored.row.sort_key().starts_with(&kind.named(after).from))
+                }
+                None => {
+                    super::listen::resolve(rows, after, Some(id)).await?.is_some_and(|one| one.body != Body::Deletion)
+                }
             };
             Ok((kind.named(after).from, exists.then(|| id.clone())))
         }
     }
 }
 
-async fn walk<T>(rows: &Rows<'_>, kind: Kind, listing: &Listing, entry: impl Fn(Row, &Place) -> Entry<T>) -> Result<Page<T>> {
-    let (mut page, limit) = (Page { items: Vec::new(), prefixes: Vec::new(), next: None }, listing.limit.min(ENTRIES_MAX));
-    let (mut scan, (from, mut skipped)) = (rows.scan(kind.with_prefix(&listing.prefix)), start(rows, kind, listing).await?);
+async fn walk<T>(
+    rows: &Rows<'_>,
+    kind: Kind,
+    listing: &Listing,
+    entry: impl Fn(Row, &Place) -> Entry<T>,
+) -> Result<Page<T>> {
+    let (mut page, limit) =
+        (Page { items: Vec::new(), prefixes: Vec::new(), next: None }, listing.limit.min(ENTRIES_MAX));
+    let (mut scan, (from, mut skipped)) =
+        (rows.scan(kind.with_prefix(&listing.prefix)), start(rows, kind, listing).await?);
     scan.seek(from);
     let (mut name, mut place, mut last, mut count) = (String::new(), Place::default(), None, 0);
     while let Some(stored) = scan.next().await?.filter(|_| limit > 0) {

@@ -74,8 +74,13 @@ impl Recordings {
         let found = with_content(resolve(&rows, name, version).await?, version.is_some());
         match &found {
             Ok(version) if self.node.control().is_restricted(bucket.tenant.id, bucket.id, &version.id.to_string()) => {
-                let problem = Problem::NotInstructed { detail: "a data subject has had this recording restricted".into() };
-                return Err(self.node.deny(who, rows.resource(&version.id.to_string()), "restricted", problem).await.into());
+                let problem =
+                    Problem::NotInstructed { detail: "a data subject has had this recording restricted".into() };
+                return Err(self
+                    .node
+                    .deny(who, rows.resource(&version.id.to_string()), "restricted", problem)
+                    .await
+                    .into());
             }
             Ok(_) => {}
             Err(_) => {

@@ -105,7 +105,9 @@ impl Recordings {
         let (upload, _) = open_upload(&rows, name, id).await?;
         let mut parts = purge::parts_of(&rows, upload.id).await?;
         parts.dedup_by_key(|part| part.number);
-        self.node.record(bucket.tenant.id, self.draft(who, audit::Action::RecordingView, &rows, &upload.id.to_string())).await?;
+        self.node
+            .record(bucket.tenant.id, self.draft(who, audit::Action::RecordingView, &rows, &upload.id.to_string()))
+            .await?;
         Ok((upload, parts))
     }
 
@@ -162,7 +164,8 @@ impl Recordings {
         let body = Body::Content(Content { size, etag: assembly.etag(), checksum, metadata, layout });
         for _ in 0..ATTEMPTS_MAX {
             let mut write = Write { guards: vec![assembly.stored.guard()], ..Write::default() };
-            let addition = Addition { id: upload.id, name: &upload.name, body: body.clone(), lock: upload.lock, precondition };
+            let addition =
+                Addition { id: upload.id, name: &upload.name, body: body.clone(), lock: upload.lock, precondition };
             let old = Some(&assembly.stored.row);
             let (version, replaces) = self.add_version(who, (bucket, &rows), addition, old, &mut write).await?;
             if let Some(changes) = rows.write(write).await? {
@@ -193,7 +196,9 @@ impl Recordings {
 async fn open_upload(rows: &Rows<'_>, name: &str, id: &str) -> Result<(Upload, Stored)> {
     let stored = rows.get(Id::parse(id).ok_or(Error::NoSuchUpload)?).await?.ok_or(Error::NoSuchUpload)?;
     match &stored.row {
-        Row::Upload(upload) if upload.name == name && upload.region == rows.node.region.id => Ok((upload.clone(), stored)),
+        Row::Upload(upload) if upload.name == name && upload.region == rows.node.region.id => {
+            Ok((upload.clone(), stored))
+        }
         _ => Err(Error::NoSuchUpload),
     }
 }

@@ -92,7 +92,8 @@ impl Recordings {
     pub fn check_object(&self, bucket: &Bucket, new: &NewObject) -> Result<()> {
         check_name(&new.name)?;
         let Metadata { headers, user } = &new.metadata;
-        if headers.iter().chain(user).map(|(name, value)| name.len() + value.len()).sum::<usize>() > METADATA_BYTES_MAX {
+        if headers.iter().chain(user).map(|(name, value)| name.len() + value.len()).sum::<usize>() > METADATA_BYTES_MAX
+        {
             return Err(Error::MetadataTooLarge);
         }
         let is_bad = |subject: &str| subject.len() > SUBJECT_BYTES_MAX || subject.contains('\0');
@@ -149,7 +150,8 @@ impl Recordings {
         loop {
             let (blob, mut write) = commit.begin(&rows).await?;
             let (etag, checksum, metadata) = (hex::encode(durable.md5), new.checksum.clone(), new.metadata.clone());
-            let body = Body::Content(Content { size: durable.size, etag, checksum, metadata, layout: Layout::Whole(blob) });
+            let body =
+                Body::Content(Content { size: durable.size, etag, checksum, metadata, layout: Layout::Whole(blob) });
             let addition = Addition { id: durable.name.id, name: &new.name, body, lock: new.lock, precondition };
             let (version, replaces) = self.add_version(who, (&bucket, &rows), addition, None, &mut write).await?;
             if let Some(changes) = commit.write(&rows, write).await? {
@@ -171,19 +173,22 @@ impl Recordings {
     ) -> Result<(Version, bool)> {
         let span = Kind::Version.named(name);
         let first = rows.first(&span).await?;
-        let newest = first.as_ref().and_then(|stored| if let Row::Version(one) = &stored.row { Some(one) } else { None });
+        let newest =
+            first.as_ref().and_then(|stored| if let Row::Version(one) = &stored.row { Some(one) } else { None });
         precondition.check(newest.and_then(Version::content))?;
         let created_ms = self.node.world.clock.wall_ms();
         if let (Body::Content(_), None, Some(default)) = (&body, lock.retention, bucket.settings.default_retention) {
-            lock.retention = Some(Retention { mode: default.mode, until_ms: created_ms + u64::from(default.days) * DAY_MS });
+            lock.retention =
+                Some(Retention { mode: default.mode, until_ms: created_ms + u64::from(default.days) * DAY_MS });
         }
         let order = newest.map_or(0, |newest| newest.order + 1).max(created_ms << 16);
         let (is_null, region) = (bucket.settings.versioning != Versioning::Enabled, self.node.region.id);
         let version = Version { id, name: name.into(), order, created_ms, region, is_null, body, lock };
         let (action, values) = match version.content() {
-            Some(content) => {
-                (audit::Action::RecordingPut, json!({"name": name, "bytes": content.size, "etag": content.etag, "lock": lock}))
-            }
+            Some(content) => (
+                audit::Action::RecordingPut,
+                json!({"name": name, "bytes": content.size, "etag": content.etag, "lock": lock}),
+            ),
             None => (audit::Action::RecordingDelete, json!({"name": name})),
         };
         let mut draft = self.draft(who, action, rows, &id.to_string());

@@ -138,7 +138,16 @@ impl Holder {
     pub(super) fn new(node: Arc<Node>, copies: Arc<Copies>) -> Self {
         let (queued, ended) = ([Notify::new(), Notify::new()], watch::Sender::new(()));
         let (has_fetched, has_suspect) = (Notify::new(), Notify::new());
-        Self { node, copies, state: Mutex::default(), queued, ended, has_fetched, has_suspect, has_pinned: Notify::new() }
+        Self {
+            node,
+            copies,
+            state: Mutex::default(),
+            queued,
+            ended,
+            has_fetched,
+            has_suspect,
+            has_pinned: Notify::new(),
+        }
     }
 
     /// Fetches until the node stops.

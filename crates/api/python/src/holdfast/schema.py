@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 
 AccessDecision: TypeAlias = Literal["approve", "grant", "refuse", "revoke", "keep", "submit", "suspend", "resume"]
+BucketVersioning: TypeAlias = Literal["off", "enabled", "suspended"]
 CheckKind: TypeAlias = Literal["probe", "observation", "attestation"]
 CheckState: TypeAlias = Literal["passed", "missing", "failed"]
 ClockKind: TypeAlias = Literal["gdpr_authority", "nis2_early_warning", "nis2_notification", "processor_notice"]
@@ -17,6 +18,7 @@ LogKind: TypeAlias = Literal["failed-logins", "access-log"]
 MeasureClass: TypeAlias = Literal["enforced", "evidenced", "organisational"]
 MeasureState: TypeAlias = Literal["satisfied", "no-evidence", "failed", "waiting", "not-applicable", "risk-accepted"]
 Priority: TypeAlias = Literal["low", "medium", "high", "critical"]
+RetentionMode: TypeAlias = Literal["governance", "compliance"]
 SearchLanguage: TypeAlias = Literal["words", "sql"]
 Severity: TypeAlias = Literal["informational", "low", "medium", "high", "critical"]
 SiteDeviceState: TypeAlias = Literal["ok", "waiting", "silent", "out-of-range"]
@@ -528,6 +530,7 @@ class Backups(TypedDict):
     """The number of days for which the place's object lock keeps a file; none without a lock, or before the first
     backup.
     """
+    recordings: NotRequired[RecordingBackups | None]
     region: str
     """The region."""
     requested_ms: NotRequired[int | None]
@@ -638,6 +641,51 @@ class BlockView(TypedDict):
     """The name of the alert's rule, or the given reason. Only the audit log has the reasons of a tenant that is
     limited to some regions.
     """
+
+
+class BucketChanges(TypedDict):
+    """Changes of a bucket: all are made, or none."""
+
+    default_retention: NotRequired[BucketRetention | None]
+    object_lock: NotRequired[bool | None]
+    """Whether versions can be locked. It needs versioning, and cannot be turned off."""
+    remote_copies: NotRequired[int | None]
+    """The number of other regions that must have an upload before it is acknowledged."""
+    remove_default_retention: NotRequired[bool]
+    """Whether new versions get no retention any more."""
+    versioning: NotRequired[BucketVersioning | None]
+
+
+class BucketList(TypedDict):
+    """The buckets that a session may see."""
+
+    buckets: list[BucketView]
+    """The buckets, by name."""
+
+
+class BucketRetention(TypedDict):
+    """The retention of new versions that do not bring their own."""
+
+    days: int
+    """The number of days after the upload."""
+    mode: RetentionMode
+    """The strictness."""
+
+
+class BucketView(TypedDict):
+    """A bucket."""
+
+    created_ms: int
+    """The time of its creation, in Unix milliseconds."""
+    default_retention: NotRequired[BucketRetention | None]
+    name: str
+    """The name."""
+    object_lock: bool
+    """Whether versions can have a retention and a legal hold."""
+    remote_copies: int
+    """The number of other regions that must have an upload before it is acknowledged."""
+    versioning: BucketVersioning
+    """Whether earlier versions are kept."""
 
 
 class CertificateView(TypedDict):
@@ -986,7 +1034,7 @@ class CustomRole(TypedDict):
 
     actions: NotRequired[list[str] | None]
     """The actions, such as `record.read`; all of the role if absent."""
-    like: Literal["platform-admin", "tenant-admin", "agent", "reader", "soc", "auditor", "provisioner", "firewall"]
+    like: Literal["platform-admin", "tenant-admin", "agent", "reader", "soc", "auditor", "provisioner", "firewall", "bucket-admin", "custodian"]
     """The user's role."""
 
 
@@ -1181,6 +1229,8 @@ class DrillView(TypedDict):
 class DroppedTable(TypedDict):
     """A dropped table."""
 
+    bucket: NotRequired[bool]
+    """Whether it is a bucket of recordings."""
     dropped_ms: int
     """The time at which it was dropped, in Unix milliseconds."""
     name: str
@@ -1284,6 +1334,21 @@ class EntityView(TypedDict):
     """The risk over all recent incidents, muted ones included; computed for the first 32 entities only, otherwise 0."""
 
 
+class ErasedRecordings(TypedDict):
+    """The recordings that an erasure has found. All numbers are zero if there were none."""
+
+    erased: int
+    """The number of erased versions."""
+    more: bool
+    """Whether more versions match than one erasure takes: repeat the request."""
+    retained: int
+    """The number of versions that locks have kept. They need another erasure once their locks have ended."""
+    retained_versions: list[RetainedVersion]
+    """The first 1,000 of those, for users of the tenant."""
+    unreached_regions: list[str]
+    """The regions that could not be searched, and may have further versions: repeat the request once they are back."""
+
+
 class ErasedRegion(TypedDict):
     """The progress of an erasure in a region."""
 
@@ -1335,9 +1400,10 @@ class ErasureView(TypedDict):
     id: int
     """The number."""
     keys: NotRequired[dict[str, list[str]]]
-    """Their keys, by table, for users of the tenant."""
+    """The keys of the records by table, and the ids of the erased rows by bucket, for users of the tenant."""
     pending_regions: NotRequired[list[str]]
     """In the response to a request to erase records: the regions that may still show them, and erase them later."""
+    recordings: NotRequired[ErasedRecordings | None]
     records: int
     """The number of records that were named."""
     regions: list[ErasedRegion]
@@ -1493,7 +1559,9 @@ class FieldSpec(TypedDict):
     pattern: NotRequired[str | None]
     """A regular expression that a whole text must match."""
     references: NotRequired[str | None]
-    """The name of the table whose records the field names by their keys."""
+    """The table whose records the field names by their keys, or the bucket whose recordings it names. A recording
+    need not exist.
+    """
     required: NotRequired[bool]
     """Whether a record needs a value."""
 
@@ -1501,7 +1569,7 @@ class FieldSpec(TypedDict):
 class Grant(TypedDict):
     """A role held by a user, optionally restricted to tables and, in each, to fields."""
 
-    role: Literal["platform-admin", "tenant-admin", "agent", "reader", "soc", "auditor", "provisioner", "firewall"]
+    role: Literal["platform-admin", "tenant-admin", "agent", "reader", "soc", "auditor", "provisioner", "firewall", "bucket-admin", "custodian"]
     """The user's role."""
     tables: NotRequired[dict[str, list[str] | None] | None]
     """The permitted tables by name, each with the names of its permitted fields or `null` for all of them. If
@@ -1858,7 +1926,7 @@ class LinkStatus(TypedDict):
     """The number of changes not yet received from the other region; `null` while it does not respond."""
     exposed_ms: int
     """The age of the oldest change of this region that the other region has not made durable, in milliseconds; 0 if
-    none.
+    none. A recording counts until its bytes are there too.
     """
     group: str
     """The group."""
@@ -1879,6 +1947,42 @@ class ListedNode(TypedDict):
     """The name of its region."""
     url: str
     """Its base URL."""
+
+
+class Listen(TypedDict):
+    """The requests by which one session has read a version, from one address and in one way and region."""
+
+    account: str
+    """The login of the user, or the name of the service account."""
+    address: NotRequired[str | None]
+    """The client's address."""
+    bytes: int
+    """The number of bytes that were requested. A client that disconnects receives fewer."""
+    first_ms: int
+    """The time of the first request, in Unix milliseconds."""
+    last_ms: int
+    """The time of the last request, in Unix milliseconds."""
+    region: str
+    """The region that served it."""
+    requests: int
+    """The number of requests."""
+    session: NotRequired[str | None]
+    """The id of the session, or of the service account's secret."""
+    via: NotRequired[str | None]
+    """The way: `player`, `api`, `s3`, `link` (presigned) or `copy`; none if the entry's values are gone."""
+
+
+class ListenList(TypedDict):
+    """The listens to a version."""
+
+    id: str
+    """The id of the version."""
+    incomplete_regions: list[str]
+    """The regions whose audit logs were not searched to their ends. Listens there may be missing."""
+    listens: list[Listen]
+    """The listens, the latest first."""
+    unreachable_regions: list[str]
+    """The regions whose audit logs could not be read. Listens there are missing."""
 
 
 class LogDecision(TypedDict):
@@ -2233,6 +2337,19 @@ class NewBlock(TypedDict):
     """The reason."""
 
 
+class NewBucket(TypedDict):
+    """A bucket to create."""
+
+    default_retention: NotRequired[BucketRetention | None]
+    name: str
+    """The name, unique among the tenant's buckets and tables."""
+    object_lock: NotRequired[bool]
+    """Whether versions can have a retention and a legal hold. It cannot be turned off."""
+    remote_copies: NotRequired[int]
+    """The number of other regions that must have an upload before it is acknowledged."""
+    versioning: NotRequired[BucketVersioning | None]
+
+
 class NewCopy(TypedDict):
     """A copy of a table to make."""
 
@@ -2257,10 +2374,14 @@ class NewDrills(TypedDict):
 
 
 class NewErasure(TypedDict):
-    """Records to erase."""
+    """Records and recordings to erase: 1 to 1,000 keys, names, ids and subjects in all."""
 
-    records: dict[str, list[str]]
-    """The keys of the records, by table: at most 1,000."""
+    records: NotRequired[dict[str, list[str]]]
+    """The keys of records by table, and the names of recordings by bucket. A name stands for all its versions."""
+    subjects: NotRequired[list[str]]
+    """People whose recordings are erased in all buckets, exactly as the metadata `subject` names them."""
+    versions: NotRequired[dict[str, list[str]]]
+    """The ids of single versions of recordings, by bucket."""
 
 
 class NewInvitation(TypedDict):
@@ -2315,6 +2436,21 @@ class NewProgram(TypedDict):
     """The login of the person who is responsible for it; the caller if absent."""
     tenant: NotRequired[str | None]
     """The name of the service account's tenant; the platform if absent."""
+
+
+class NewRecording(TypedDict):
+    """A small recording to store."""
+
+    content: str
+    """At most 1 MiB, in base64 (RFC 4648, section 4)."""
+    content_type: NotRequired[str | None]
+    """The media type, such as `audio/wav`."""
+    lock: NotRequired[RecordingLock]
+    """The initial lock, in a bucket with object lock."""
+    metadata: NotRequired[dict[str, str]]
+    """The user's metadata, by names in lower case. `subject` names the people in the recording, for erasures."""
+    name: str
+    """The name, which is the object's key in S3: 1 to 1,024 bytes."""
 
 
 class NewRelease(TypedDict):
@@ -2938,6 +3074,132 @@ class RecordView(TypedDict):
     """The time of the last change according to the hybrid logical clock, in Unix milliseconds."""
 
 
+class RecordingBackups(TypedDict):
+    """The files of the recordings that the last full backup and its increments name. They are copied after each
+    backup.
+    """
+
+    failed: NotRequired[str | None]
+    """The last reason why something was not copied."""
+    missing: int
+    """The number of files that could not be copied, and are tried again."""
+    purged: int
+    """The number of files that were deleted before they could be copied."""
+    through: int
+    """The number of the backup up to which each file is copied, or counted as missing or purged."""
+
+
+class RecordingContent(TypedDict):
+    """A range of a recording's bytes."""
+
+    content: str
+    """The bytes, in base64."""
+    id: str
+    """The id of the version. Pass it as `version` to read further ranges of the same one."""
+    offset: int
+    """The position of the first byte."""
+    size: int
+    """The size of the whole recording, in bytes."""
+
+
+class RecordingDeletion(TypedDict):
+    """The result of a deletion."""
+
+    marker: bool
+    """Whether that version is a delete marker."""
+    version_id: NotRequired[str | None]
+    """The version id of the marker that was added, or of the version that was purged; none without versioning."""
+
+
+class RecordingLink(TypedDict):
+    """A link by which a media player reads one version, as the session that asked for it."""
+
+    expires_ms: int
+    """The time at which it stops working, in Unix milliseconds."""
+    url: str
+    """The path, on any node of the tenant's regions."""
+
+
+class RecordingList(TypedDict):
+    """A page of a bucket's recordings. It may be empty although another follows."""
+
+    next_page_token: NotRequired[str | None]
+    """The token of the next page, for `page_token`; `null` at the end."""
+    prefixes: list[str]
+    """The common beginnings of other names, each up to and including the delimiter."""
+    recordings: list[RecordingView]
+    """The recordings by name, and the versions of one name newest first."""
+
+
+class RecordingLock(TypedDict):
+    """The protection of a version against removal."""
+
+    hold: NotRequired[bool]
+    """Whether the version is under a legal hold of its own."""
+    retention: NotRequired[RecordingRetention | None]
+
+
+class RecordingLockChange(TypedDict):
+    """A change of a version's lock: exactly one of `hold`, `retention` and `remove_retention`."""
+
+    bypass: NotRequired[bool]
+    """Whether a custodian shortens, removes or changes the mode of a governance retention."""
+    hold: NotRequired[bool | None]
+    """Places or releases the legal hold. Only a custodian can release it."""
+    remove_retention: NotRequired[bool]
+    """Removes the retention."""
+    retention: NotRequired[RecordingRetention | None]
+
+
+class RecordingLoss(TypedDict):
+    """The recordings of one tenant whose bytes have reached no other region."""
+
+    recordings: int
+    """The number of versions and unfinished uploads. One that is purged no longer counts."""
+    tenant: str
+    """The name of the tenant."""
+
+
+class RecordingRetention(TypedDict):
+    """The time until which a version cannot be removed."""
+
+    mode: RetentionMode
+    """The strictness."""
+    until_ms: int
+    """The end, in Unix milliseconds."""
+
+
+class RecordingView(TypedDict):
+    """A version of a recording, or a delete marker."""
+
+    content_type: NotRequired[str | None]
+    """The media type that was uploaded with it."""
+    created_ms: int
+    """The time of the upload, in Unix milliseconds."""
+    etag: NotRequired[str | None]
+    """The entity tag in S3, without quotes; none for a marker."""
+    id: str
+    """The id, by which the audit log names this version. The parameter `version` accepts it."""
+    latest: bool
+    """Whether it is the newest version of its name."""
+    lock: RecordingLock
+    """The protection against removal."""
+    marker: bool
+    """Whether it is a delete marker."""
+    metadata: dict[str, str]
+    """The user's metadata."""
+    name: str
+    """The name, which is the object's key in S3."""
+    region: str
+    """The region that acknowledged it."""
+    replaced: bool
+    """Whether an upload or a deletion without versioning has replaced it, so that it only waits for its purge."""
+    size: int
+    """The size in bytes; 0 for a marker."""
+    version_id: str
+    """The version id in S3: `id`, or `null` if it was written without versioning."""
+
+
 class RecoveryCodes(TypedDict):
     """New recovery codes. Earlier ones are void."""
 
@@ -3015,7 +3277,7 @@ class RegionLink(_RegionLink):
     """The number of changes not yet received, if known."""
     exposed_ms: NotRequired[int | None]
     """The age of the oldest change that the receiving region has not made durable: the data at risk. `null` if no
-    leader of the writing region answers.
+    leader of the writing region answers. A recording counts until its bytes are there too.
     """
     lag_ms: NotRequired[int | None]
     """The mean time from the commit of a change to its commit in the receiving region, over a recent ten seconds;
@@ -3048,6 +3310,8 @@ class RegionLoss(TypedDict):
     """The changes of which other regions have a header, but none has the content. Empty once it is unfenced."""
     only_there: list[str]
     """The names of the tenants that had no other region. Empty once it is unfenced."""
+    recordings: NotRequired[list[RecordingLoss]]
+    """The recordings that other regions list, but whose bytes none of them has. Empty once it is unfenced."""
     region: str
     """The name of the region."""
     state: str
@@ -3320,6 +3584,17 @@ class RenamedTechnique(TypedDict):
     """The id in the rule."""
 
 
+class RetainedVersion(TypedDict):
+    """A version of a recording that a lock has kept from an erasure."""
+
+    bucket: str
+    """The bucket."""
+    id: str
+    """The id of the version."""
+    reason: str
+    """The lock, in words."""
+
+
 class RetentionChanges(TypedDict):
     """Changes of what is kept: all or none take effect."""
 
@@ -3541,6 +3816,21 @@ class RulesOnTrial(TypedDict):
     """A hash of the rules."""
     since_ms: int
     """The start of this phase of the trial, in Unix milliseconds."""
+
+
+class S3Credentials(TypedDict):
+    """The settings of a client of S3. They have the rights of the session or the secret that asked for them."""
+
+    access_key_id: str
+    """The value of `AWS_ACCESS_KEY_ID`."""
+    endpoint: NotRequired[str | None]
+    """The value of `AWS_ENDPOINT_URL`; none if the node that responds does not serve S3."""
+    expires_ms: int
+    """The time at which they end at the latest, in Unix milliseconds."""
+    region: str
+    """The value of `AWS_DEFAULT_REGION`."""
+    secret_access_key: str
+    """The value of `AWS_SECRET_ACCESS_KEY`."""
 
 
 class SavedSearch(TypedDict):
@@ -3950,7 +4240,7 @@ class Stuck(TypedDict):
     since_ms: NotRequired[int | None]
     """The time since when it has lasted, in Unix milliseconds, if known."""
     what: str
-    """The affected node, region, group, link, clock or backups."""
+    """The affected node, region, group, link, clock, backups or recordings."""
     why: str
     """The reason."""
 
@@ -3959,9 +4249,13 @@ class SubjectAct(TypedDict):
     """A step, with its input."""
 
     records: NotRequired[dict[str, list[str]]]
-    """The keys of records, by table."""
+    """The keys of records by table, and the names of recordings by bucket. Only the ids of their versions are
+    stored.
+    """
     step: SubjectStep
     """The step."""
+    subjects: NotRequired[list[str]]
+    """Values of the metadata `subject`, which are searched in the buckets that the session may read, and not stored."""
     text: NotRequired[str | None]
     """The answer."""
 
@@ -3974,13 +4268,15 @@ class SubjectRequest(TypedDict):
     due_ms: int
     """The deadline, in Unix milliseconds."""
     exported: NotRequired[dict[str, list[RecordView]] | None]
-    """The records by table, in the response to `export`."""
+    """The records by table, in the response to `export`. A version of a recording has the fields `name` and `bytes`."""
     id: str
     """The reference."""
     owner: str
     """The login of the responsible person."""
     records: dict[str, list[str]]
-    """The keys of the person's records, by table. Only administrators and the owner see them."""
+    """The keys of the person's records by table, and the ids of their recordings' versions by bucket. Only
+    administrators and the owner see them.
+    """
     restricted: int
     """The number of its records that are restricted now."""
     right: str
@@ -4071,7 +4367,9 @@ class TableRetention(TypedDict):
     seconds: NotRequired[int | None]
     """The time in seconds instead of `days`. Only clusters for development accept less than a day."""
     table: str
-    """The table."""
+    """The table, or a bucket: each version of a recording is then purged this long after its upload, or once its
+    lock has ended.
+    """
     tenant: str
     """The tenant."""
 
