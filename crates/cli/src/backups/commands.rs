@@ -119,17 +119,23 @@ async fn status(remote: &Remote, explain: bool) -> Result<()> {
     }
     if let Some(recordings) = &found.recordings {
         println!("recordings are copied up to backup {}", recordings.through);
-        warnings(recordings).iter().for_each(|warning| println!("warning: {warning}"));
+        remarks(recordings).iter().for_each(|remark| println!("{remark}"));
     }
     found.failed.map_or(Ok(()), |reason| bail!("the latest attempt failed: {reason}"))
 }
 
 /// Describes the recordings that the backups lack.
-fn warnings(RecordingBackups { missing, purged, failed, .. }: &RecordingBackups) -> Vec<String> {
+fn remarks(RecordingBackups { missing, purged, failed, .. }: &RecordingBackups) -> Vec<String> {
     let all = [
-        (*missing > 0).then(|| format!("files of recordings that are missing, and are tried again: {missing}")),
-        (*purged > 0).then(|| format!("files of recordings that were deleted before they were copied: {purged}")),
-        failed.as_ref().map(|reason| format!("the last failure to copy recordings: {}", plain(reason))),
+        (*missing > 0)
+            .then(|| format!("warning: files of recordings that are missing, and are tried again: {missing}")),
+        (*purged > 0).then(|| {
+            format!(
+                "note: files of recordings that were deleted before they were copied: {purged}. Only a restore to a \
+                 moment at which they existed lacks them; there is nothing to do."
+            )
+        }),
+        failed.as_ref().map(|reason| format!("warning: the last failure to copy recordings: {}", plain(reason))),
     ];
     all.into_iter().flatten().collect()
 }
@@ -160,7 +166,7 @@ async fn create(remote: &Remote, is_full: bool) -> Result<()> {
             }
             let through = found.recordings.as_ref().map_or(u64::MAX, |recordings| recordings.through);
             if let Some((last, _)) = made.take_if(|(_, number)| *number <= through) {
-                found.recordings.iter().flat_map(warnings).for_each(|warning| eprintln!("warning: {warning}"));
+                found.recordings.iter().flat_map(remarks).for_each(|remark| eprintln!("{remark}"));
                 return Ok(last);
             }
         }

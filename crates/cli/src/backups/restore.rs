@@ -143,6 +143,7 @@ fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool) -> Result
     }
     if restored.blobs.intact > 0 {
         println!("Files of recordings that match their hashes: {}.", restored.blobs.intact);
+        println!("At its start the region repeats the later erasures that the last backup knows, so fewer may remain.");
     }
     restored.notes.iter().for_each(|note| println!("{}", plain(note)));
     let (own, this) = cluster.node_named(&config.node).context("the configuration was checked")?;

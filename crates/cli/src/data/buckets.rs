@@ -52,7 +52,7 @@ pub struct Settings {
     /// Allow retentions and legal holds of versions. It enables versioning, and cannot be turned off.
     #[arg(long)]
     object_lock: bool,
-    /// The retention of new versions, such as governance:90d. Nobody can shorten one of the mode compliance.
+    /// The lock of new versions, such as governance:90d. Nobody can shorten one of the mode compliance.
     #[arg(long, value_name = "MODE:DAYS", value_parser = retention)]
     default_retention: Option<BucketRetention>,
     /// The number of other regions that must have an upload before it is acknowledged.
@@ -106,7 +106,10 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             let tenant = if tenant.is_some() { tenant } else { client.me().await?.user.tenant };
             let tenant = tenant.context("your account belongs to no tenant: name one")?;
             let found = client.get(&format!("/v1/tenants/{}/buckets", encode(&tenant))).await?;
-            return remote.print(&found, |found: BucketList| describe(&tenant, &found.buckets));
+            return remote.print(&found, |found: BucketList| {
+                let note = "\nThe periods after which recordings expire are in `holdfast retention show`.";
+                describe(&tenant, &found.buckets) + show::when(!found.buckets.is_empty(), note)
+            });
         }
         Command::Create {
             settings: Settings { bucket, versioning, object_lock, default_retention, remote_copies },
@@ -142,7 +145,7 @@ fn describe(tenant: &str, buckets: &[BucketView]) -> String {
         let name = format!("{tenant}/{}", one.name);
         cells![name, one.versioning, one.object_lock, retention, one.remote_copies, time(one.created_ms)]
     };
-    let header = ["bucket", "versioning", "object lock", "default retention", "remote copies", "created"];
+    let header = ["bucket", "versioning", "object lock", "default lock", "remote copies", "created"];
     show::table_or("No buckets.", header, buckets.iter().map(row))
 }
 

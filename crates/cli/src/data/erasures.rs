@@ -1,6 +1,8 @@
 //! `holdfast erasures`: erases personal data, and shows the progress in each region.
 
 use super::name::TableName;
+use super::recordings::search::{self, Preview};
+use super::recordings::{lock, state};
 use crate::connection::{Client, Remote, Response};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, text, time};
@@ -34,7 +36,8 @@ pub struct Create {
     /// Also the recordings, in all buckets of your tenant, whose metadata `subject` names this person.
     #[arg(long, value_name = "PERSON", group = "chosen")]
     subject: Vec<String>,
-    /// Only list the keys. It checks neither that the records exist, nor legal holds.
+    /// Only list the keys, and the recordings of --subject in the buckets that you may list. It checks neither that
+    /// the records exist, nor the legal hold of the tenant.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -58,7 +61,15 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
                 eprintln!("{} may have the records of {} too: name them there as well", copy.name, table.name);
             }
         }
-        return remote.print(&Response(json!(erasure)), |_: Value| show::lines(&all));
+        let (mut output, mut shown) = (json!(erasure), show::lines(&all));
+        if !erasure.subjects.is_empty() {
+            let preview = search::preview(&client, &tenant, &erasure.subjects).await?;
+            let versions: Vec<Value> =
+                preview.versions.iter().map(|(bucket, one)| json!({"bucket": bucket, "recording": one})).collect();
+            output["preview"] = json!({"versions": versions, "gaps": preview.gaps});
+            shown += &describe_preview(&preview);
+        }
+        return remote.print(&Response(output), |_: Value| shown);
     }
     create.confirmation.ask(&format!("Erase the records of {tenant} in all regions ({} named)", all.len()))?;
     remote.print(&client.post(&format!("/v1/tenants/{tenant}/erasures"), &erasure).await?, |begun| list(&[begun]))
@@ -98,6 +109,21 @@ impl Create {
     }
 }
 
+fn describe_preview(preview: &Preview) -> String {
+    let rows = preview
+        .versions
+        .iter()
+        .map(|(bucket, one)| cells![bucket, one.name, time(one.created_ms), one.id, state(one), lock(one.lock)]);
+    let header = ["bucket", "name", "uploaded", "version", "state", "lock"];
+    let (found, searched) = (preview.versions.len(), preview.searched);
+    let summary = match preview.gaps.len() {
+        0 => format!("Versions found: {found}. Buckets searched: {searched}."),
+        gaps => format!("The preview is incomplete: the erasure may take more. Buckets not searched in full: {gaps}."),
+    };
+    let table = show::section("These versions would be erased, unless a lock keeps them", header, rows);
+    format!("{table}\n\n{}", show::lines(preview.gaps.iter().chain([&summary])))
+}
+
 /// Returns whether one of two tables was copied or restored from the other.
 fn are_related(one: &TableView, other: &TableView) -> bool {
     let is_from =
@@ -130,6 +156,10 @@ fn list(erasures: &[ErasureView]) -> String {
         for kept in erasure.recordings.iter().flat_map(|found| &found.retained_versions) {
             lines.push(format!("Erasure {} has retained {} in {}: {}", erasure.id, kept.id, kept.bucket, kept.reason));
         }
+    }
+    if lines.len() > 1 {
+        lines
+            .push("A reader finds the name of a version with `holdfast recordings list TENANT/BUCKET --id ID`.".into());
     }
     lines.join("\n")
 }

@@ -1,15 +1,17 @@
 //! `holdfast recordings`: the recordings of a bucket, their locks and their listeners. Their bytes travel over S3.
 
+mod listens;
+pub(super) mod search;
+
+use self::search::Search;
 use super::buckets::BucketName;
-use crate::connection::{Client, Remote, query};
+use crate::connection::{Client, Remote, Response, query};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, list, parse_time, text, time, when, word};
 use anyhow::Result;
-use api::types::{
-    Listen, ListenList, RecordingList, RecordingLock, RecordingLockChange, RecordingRetention, RecordingView,
-    RetentionMode,
-};
+use api::types::{RecordingList, RecordingLock, RecordingLockChange, RecordingRetention, RecordingView, RetentionMode};
 use clap::{Args, Subcommand};
+use serde_json::json;
 
 #[derive(Subcommand)]
 #[command(after_help = "Upload, download and delete recordings with any S3 client: see `holdfast s3-credentials`.\n\n\
@@ -29,14 +31,29 @@ pub enum Command {
         /// List all versions and delete markers.
         #[arg(long)]
         versions: bool,
+        /// Only recordings whose metadata `subject` names this person. It reads the whole list.
+        #[arg(long, value_name = "PERSON")]
+        subject: Option<String>,
+        /// Only the version with this id, as reports of erasures and the audit log name it. It implies --versions.
+        #[arg(long)]
+        id: Option<String>,
         /// The maximum number of recordings.
         #[arg(long, default_value_t = 100)]
         limit: usize,
     },
     /// Show the metadata and the lock of a recording.
     Show(One),
-    /// List who has listened to a recording, in all regions.
-    Listens(One),
+    /// List who has listened to the existing versions of a recording, in all regions.
+    Listens {
+        /// The bucket.
+        #[arg(value_name = "TENANT/BUCKET")]
+        bucket: BucketName,
+        /// The name of the recording, which is its key in S3.
+        name: String,
+        /// Only the version with this id.
+        #[arg(long, value_name = "ID")]
+        version_id: Option<String>,
+    },
     /// Place a recording under a legal hold: it cannot be purged.
     Hold(One),
     /// Release the legal hold of a recording. It needs the role custodian.
@@ -94,13 +111,24 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = remote.connect().await?;
     let hold = |is_held: bool| RecordingLockChange { hold: Some(is_held), ..RecordingLockChange::default() };
     match command {
-        Command::List { bucket, prefix, versions, limit } => {
+        Command::List { bucket, prefix, versions, subject: None, id: None, limit } => {
             let parameters = [("prefix", prefix), ("versions", Some(versions.to_string()))];
             let path = query(&format!("{}/recordings", bucket.path()), parameters);
             remote.print(&client.pages(&path, limit, |page: RecordingList| page.next).await?, recordings)
         }
+        Command::List { bucket, prefix, versions, subject, id, limit } => {
+            let versions = versions || id.is_some();
+            let search = Search { prefix, versions, subjects: Vec::from_iter(subject), id, limit };
+            let mut found = RecordingList { recordings: Vec::new(), prefixes: Vec::new(), next: None };
+            if search.run(&client, &bucket, &mut found.recordings).await? {
+                eprintln!("More than {limit} match: raise --limit.");
+            }
+            remote.print(&Response(json!(found)), recordings)
+        }
         Command::Show(one) => remote.print(&client.get(&one.path("")).await?, describe),
-        Command::Listens(one) => remote.print(&client.get(&one.path("/listens")).await?, listens),
+        Command::Listens { bucket, name, version_id } => {
+            listens::run(remote, &client, &bucket, &name, version_id).await
+        }
         Command::Hold(one) => one.lock(remote, &client, hold(true), "is under a legal hold").await,
         Command::Release(one) => one.lock(remote, &client, hold(false), "has no legal hold of its own").await,
         Command::Retain(Retain { one, until, mode, remove, bypass, confirmation }) => {
@@ -115,12 +143,12 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     }
 }
 
-fn lock(lock: RecordingLock) -> String {
+pub(super) fn lock(lock: RecordingLock) -> String {
     let retention = lock.retention.map(|one| format!("{} until {}", text(&one.mode), time(one.until_ms)));
     list(lock.hold.then(|| "legal hold".to_owned()).into_iter().chain(retention))
 }
 
-fn state(one: &RecordingView) -> &'static str {
+pub(super) fn state(one: &RecordingView) -> &'static str {
     match one {
         RecordingView { marker: true, .. } => "delete marker",
         RecordingView { replaced: true, .. } => "replaced",
@@ -149,19 +177,4 @@ fn describe(one: RecordingView) -> String {
     ];
     show::table(["name", &show::plain(&one.name)], facts)
         + &show::section("Metadata", ["name", "value"], one.metadata.iter().map(|(name, value)| cells![name, value]))
-}
-
-fn listens(found: ListenList) -> String {
-    let row = |one: &Listen| {
-        cells![one.account, one.address, one.via, one.region, time(one.first_ms), time(one.last_ms), one.bytes]
-    };
-    let header = ["account", "address", "way", "region", "first", "last", "bytes"];
-    let mut shown = show::table_or("No listen was found.", header, found.listens.iter().map(row));
-    for region in &found.unreachable_regions {
-        shown += &format!("\nRegion {region} cannot be reached: listens there are missing.");
-    }
-    for region in &found.incomplete_regions {
-        shown += &format!("\nThe audit log of region {region} was searched in part: earlier listens may be missing.");
-    }
-    shown
 }

@@ -22,7 +22,7 @@ pub enum Command {
     Show,
     /// Change retention periods. Expired data is purged within minutes.
     Change {
-        /// NAME is one that `show` lists, or TENANT/TABLE.
+        /// NAME is one that `show` lists, or TENANT/TABLE. A table takes days; in development also seconds, such as 5s.
         #[arg(required = true, value_name = "NAME=DURATION")]
         periods: Vec<String>,
         #[command(flatten)]
@@ -69,8 +69,13 @@ fn changes(periods: &[String]) -> Result<RetentionChanges> {
         let TableName { tenant, table } = name.parse()?;
         let ms = if ["forever", "ever"].contains(&period.as_str()) { None } else { Some(parse_span(&period)?) };
         // `12m`, meant as months, must not purge a table.
-        ensure!(ms.is_none_or(|ms| ms % DAY_MS == 0), "'{period}' is not a number of days, such as 365d");
-        changes.tables.push(TableRetention { tenant, table, days: ms.map(|ms| ms / DAY_MS), seconds: None });
+        let days = ms.filter(|ms| ms % DAY_MS == 0).map(|ms| ms / DAY_MS);
+        let seconds = period.strip_suffix('s').and_then(|number| number.parse::<u64>().ok()).filter(|_| days.is_none());
+        ensure!(
+            ms.is_none() || days.is_some() || seconds.is_some(),
+            "'{period}' is not a number of days, such as 365d, or in development of seconds, such as 5s"
+        );
+        changes.tables.push(TableRetention { tenant, table, days, seconds });
     }
     Ok(changes)
 }
@@ -101,7 +106,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn tables_keep_records_for_whole_days() {
+    fn tables_keep_records_for_whole_days_or_seconds() {
         let read = |periods: &str| changes(&periods.split(' ').map(str::to_owned).collect::<Vec<_>>());
         let expect = json!({
             "logs": {"changes": 129_600, "events": 864_000},
@@ -112,6 +117,7 @@ mod tests {
             "holds": [],
         });
         assert_eq!(json!(read("changes=36h events=10d acme/calls=365d acme/notes=ever").unwrap()), expect);
+        assert_eq!(read("acme/calls=5s").unwrap().tables[0].seconds, Some(5));
         for wrong in
             ["changes", "changes=", "changes=x", "acme/calls=36h", "acme/calls=12m", "acme/=1d", "changes=ever"]
         {

@@ -263,7 +263,8 @@ fn announce(
     session: &Client,
     s3: Option<&S3Credentials>,
 ) -> anyhow::Result<()> {
-    let (api, ca, token) = (session.api(), folder.join("ca.pem"), session.token());
+    // The path is used in other terminals, which may be in other folders.
+    let (api, ca, token) = (session.api(), std::path::absolute(folder.join("ca.pem"))?, session.token());
     if dev.json {
         let mut output: Value = serde_json::to_value(access)?;
         let more = json!({"api": api, "ca": ca, "token": token, "tenant": TENANT, "table": TABLE,
