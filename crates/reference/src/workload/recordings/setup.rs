@@ -35,7 +35,9 @@ impl Client {
             }
         }
         run.must_send(first, &create(json!({"name": "unused"}))).await?;
-        let custodian = self.program("custodian", json!([{"role": "agent"}, {"role": "custodian"}])).await?;
+        let tables: Value = buckets.iter().map(|bucket| (bucket.name, Value::Null)).collect();
+        let grants = json!([{"role": "agent", "tables": tables}, {"role": "custodian"}]);
+        let custodian = self.program("custodian", grants).await?;
         let stranger = self.program("stranger", json!([{"role": "agent", "tables": {"marks": ["n"]}}])).await?;
         tenant.programs.get_or_init(|| Programs { custodian, stranger });
         run.must_send(first, &of(Route::DeleteBucket, "unused")).await?;
