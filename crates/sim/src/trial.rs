@@ -6,7 +6,7 @@ use crate::run::nodes_of;
 use crate::run::options::{Load, Options};
 use crate::scenario::{Scenario, Script};
 use machine::Defect;
-use reference::{Feature, RECORDINGS_FROM, Swarm};
+use reference::{Feature, Swarm};
 
 /// A planted bug with the check that must catch it. Anything else that fails, a crash or a hang included, is no catch.
 #[derive(Clone, Copy, Debug)]
@@ -53,8 +53,8 @@ const fn change(name: &'static str, defect: Defect, check: &'static str, script:
 }
 
 /// A bug of recordings, which only the seeds with buckets can show.
-const fn recording(name: &'static str, defect: Defect, check: &'static str) -> Trial {
-    model(name, Plant::Inside(defect), check, &[Feature::Recordings]).at(RECORDINGS_FROM)
+const fn recording(name: &'static str, defect: Defect, check: &'static str, from: u64) -> Trial {
+    model(name, Plant::Inside(defect), check, &[Feature::Recordings]).at(from)
 }
 
 /// Every planted bug.
@@ -100,10 +100,10 @@ pub const TRIALS: &[Trial] = {
         model("lying-fsync", Plant::LyingFsync, "records", &[]).under(&[Fault::Flicker]).at(15),
         model("stale-read", Plant::StaleRead, "records", &[]).in_raft().at(2),
         model("leader-restore", Inside(D::LeaderRestored), "records", &[]).under(&[Fault::Bounce]).in_raft().at(106),
-        recording("copies-unsynced", D::CopiesUnsynced, "bytes").under(&[Fault::Sever, Fault::Flicker]),
-        recording("bytes-abroad", D::BytesAbroad, "files"),
-        recording("listen-unrecorded", D::ListenUnrecorded, "listens"),
-        recording("purged-anywhere", D::PurgedAnywhere, "locks"),
+        recording("copies-unsynced", D::CopiesUnsynced, "bytes", 1_000_002).under(&[Fault::Sever, Fault::Flicker]),
+        recording("bytes-abroad", D::BytesAbroad, "files", 1_000_005),
+        recording("listen-unrecorded", D::ListenUnrecorded, "listens", 1_000_005),
+        recording("purged-anywhere", D::PurgedAnywhere, "locks", 1_000_005),
         logs("early-ack", Plant::EarlyAck, "durability"),
         logs("vote-forgotten", Plant::VoteForgotten, "durability"),
         logs("duplicate-apply", Plant::DuplicateApply, "twice"),
