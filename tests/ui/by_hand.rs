@@ -2,7 +2,7 @@
 #![allow(unreachable_code)]
 
 fn session() {
-    let _ = identity::Session { claims: panic!(), account: panic!() }; //~ fields `claims` and `account`
+    let _ = identity::Session { claims: panic!(), key: panic!(), account: panic!() }; //~ are private
 }
 
 fn scope() {

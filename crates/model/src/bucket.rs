@@ -1,7 +1,7 @@
 //! Buckets of recordings. A bucket is a table that only the topic of recordings reads and writes, so that grants,
 //! residency, replication, retention periods and erasures apply to it as to any other.
 
-use crate::{Field, FieldId, FieldKind, Index, Merge};
+use crate::{Field, FieldId, FieldKind, Index, Merge, Table};
 use serde::{Deserialize, Serialize};
 
 /// The only field that a bucket declares, for grants and categories of data. No field of another table has this id.
@@ -95,4 +95,10 @@ pub fn field() -> Field {
 
 pub fn index() -> Index {
     Index { id: INDEX, fields: (1..=SORT_FIELDS).map(FieldId::new).collect(), unique: false }
+}
+
+impl Table {
+    pub fn is_bucket(&self) -> bool {
+        self.fields.first().is_some_and(|field| field.id == FIELD)
+    }
 }

@@ -165,11 +165,6 @@ pub fn check_name(name: &str) -> Result<(), SchemaError> {
 }
 
 impl Table {
-    /// Returns whether the table is a [bucket](crate::bucket).
-    pub fn is_bucket(&self) -> bool {
-        self.fields.first().is_some_and(|field| field.id == crate::bucket::FIELD)
-    }
-
     pub fn field(&self, name: &str) -> Option<&Field> {
         self.fields.iter().find(|field| field.name == name)
     }

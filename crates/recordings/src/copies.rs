@@ -6,6 +6,7 @@
 //! - `serve` is the other end of all, and `wire` their protocol.
 
 mod fetch;
+mod pinned;
 mod pins;
 mod queues;
 mod read;

@@ -59,6 +59,6 @@ mod tests {
     #[test]
     fn a_shell_takes_every_value_as_text() {
         assert_eq!(quoted("https://127.0.0.1:7403"), "https://127.0.0.1:7403");
-        assert_eq!(quoted("/home/o'neil/$(a b)"), r"'/home/o'\''neil/$(a b)'");
+        assert_eq!(quoted("/srv/o'neil/$(a b)"), r"'/srv/o'\''neil/$(a b)'");
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-const LEASE: Duration = Duration::from_secs(15);
+/// A third of a lease.
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 /// The time for which a download renews its pins. A slow client must not keep a deleted recording for ever.
 const RENEWED_MAX: Duration = Duration::from_secs(3_600);
@@ -26,25 +26,6 @@ impl Call for Pin {
     const NAME: &'static str = "recordings.pin";
     const TIMEOUT: Duration = Duration::from_secs(2);
     type Response = ();
-}
-
-/// The pins of this node's files.
-#[derive(Default)]
-pub(super) struct Pins {
-    until: BTreeMap<BlobName, Instant>,
-    /// The time at which expired ones are next dropped.
-    prune_at: Option<Instant>,
-}
-
-impl Pins {
-    pub(super) fn add(&mut self, names: Vec<BlobName>) {
-        let now = Instant::now();
-        if self.prune_at.is_none_or(|due| due <= now) {
-            self.until.retain(|_, until| now < *until);
-            self.prune_at = Some(now + LEASE);
-        }
-        self.until.extend(names.into_iter().map(|name| (name, now + LEASE)));
-    }
 }
 
 impl Copies {
@@ -73,6 +54,6 @@ impl Copies {
     }
 
     pub(crate) fn is_pinned(&self, name: BlobName) -> bool {
-        self.shared.pins.lock().until.get(&name).is_some_and(|until| Instant::now() < *until)
+        self.shared.pins.lock().has(name)
     }
 }

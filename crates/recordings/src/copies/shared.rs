@@ -1,6 +1,6 @@
 //! The state that all transfers of a node share, and the rules of residency that each of them checks.
 
-use super::pins::Pins;
+use super::pinned::Pins;
 use super::wire::{Discard, Failure, SEGMENT_BYTES};
 use blobs::files::Files;
 use blobs::{BlobName, place};
