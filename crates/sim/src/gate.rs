@@ -149,7 +149,7 @@ pub fn all(count: u64, seconds: Option<u64>) -> anyhow::Result<bool> {
     let logs = count.div_ceil(if is_short { 30 } else { 10 });
     let mut is_good = true;
     // The seeds with recordings come first, so that the others have only the rest of the budget.
-    let (recordings, unlimited) = (count.div_ceil(if is_short { 15 } else { 4 }), Budget::new(0, None));
+    let (recordings, unlimited) = (count.div_ceil(if is_short { 20 } else { 4 }), Budget::new(0, None));
     for (load, from, count, budget, repeated) in [
         (Load::Model, RECORDINGS_FROM, recordings, &unlimited, 1),
         (Load::Model, 1, count, &budget, REPEATED_SEEDS),

@@ -121,6 +121,10 @@ struct Step {
 impl Case {
     pub fn events(&self) -> Vec<Event> {
         let (mut events, mut at_ms) = (Vec::new(), 0);
+        // A long case begins earlier, because the time of an event from the future is not believed.
+        let length_s =
+            self.events.iter().map(|step| step.after_s + step.count.unwrap_or(1) * step.every_s.unwrap_or(1));
+        let start_ms = NOW_MS - (length_s.sum::<u64>() * 1_000).max(10_000_000);
         for step in &self.events {
             at_ms += step.after_s * 1_000;
             for n in 0..step.count.unwrap_or(1) {
@@ -128,7 +132,9 @@ impl Case {
                 let fill = |text: String| text.replace("{n}", &n.to_string());
                 events.push(match (&step.audit, &step.syslog, &step.json) {
                     (Some(body), None, None) => {
-                        audit(sequence, at_ms, serde_json::from_str(&fill(body.to_string())).unwrap())
+                        let mut body: Value = serde_json::from_str(&fill(body.to_string())).unwrap();
+                        body.as_object_mut().unwrap().entry("time_ms").or_insert(json!(start_ms + at_ms));
+                        audit(sequence, at_ms, body)
                     }
                     (None, Some(line), None) => {
                         let second = at_ms / 1_000;
