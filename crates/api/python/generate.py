@@ -67,9 +67,17 @@ def text(description: str, indent: str) -> str:
     return f'{indent}"""' + f"\n{indent}".join(lines) + end
 
 
+def one_a_line(literal: str, indent: str) -> str:
+    """Return an enumeration with a line for each value."""
+    values = json.loads(literal.removeprefix("Literal"))
+    return "Literal[\n" + "".join(f"{indent}    {json.dumps(one)},\n" for one in values) + f"{indent}]"
+
+
 def member(name: str, schema: Schema, *, is_required: bool) -> str:
     """Return a member of an object with its description."""
     value = kind(schema) if is_required else f"NotRequired[{kind(schema)}]"
+    if len(f"    {name}: {value}") > WIDTH and value.startswith("Literal["):
+        value = one_a_line(value, "    ")
     described = f"\n{text(schema['description'], '    ')}" if schema.get("description") else ""
     return f"    {name}: {value}{described}"
 
@@ -120,8 +128,7 @@ def module(schemas: dict[str, Schema]) -> str:
 def alias(name: str, value: str) -> str:
     """Return the definition of an alias. An enumeration that is too long for a line has a line for each value."""
     if len(f"{name}: TypeAlias = {value}") > WIDTH and value.startswith("Literal["):
-        values = json.loads(value.removeprefix("Literal"))
-        value = "Literal[\n" + "".join(f"    {json.dumps(one)},\n" for one in values) + "]"
+        value = one_a_line(value, "")
     return f"{name}: TypeAlias = {value}\n"
 
 

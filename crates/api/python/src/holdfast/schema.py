@@ -1034,7 +1034,18 @@ class CustomRole(TypedDict):
 
     actions: NotRequired[list[str] | None]
     """The actions, such as `record.read`; all of the role if absent."""
-    like: Literal["platform-admin", "tenant-admin", "agent", "reader", "soc", "auditor", "provisioner", "firewall", "bucket-admin", "custodian"]
+    like: Literal[
+        "platform-admin",
+        "tenant-admin",
+        "agent",
+        "reader",
+        "soc",
+        "auditor",
+        "provisioner",
+        "firewall",
+        "bucket-admin",
+        "custodian",
+    ]
     """The user's role."""
 
 
@@ -1569,7 +1580,18 @@ class FieldSpec(TypedDict):
 class Grant(TypedDict):
     """A role held by a user, optionally restricted to tables and, in each, to fields."""
 
-    role: Literal["platform-admin", "tenant-admin", "agent", "reader", "soc", "auditor", "provisioner", "firewall", "bucket-admin", "custodian"]
+    role: Literal[
+        "platform-admin",
+        "tenant-admin",
+        "agent",
+        "reader",
+        "soc",
+        "auditor",
+        "provisioner",
+        "firewall",
+        "bucket-admin",
+        "custodian",
+    ]
     """The user's role."""
     tables: NotRequired[dict[str, list[str] | None] | None]
     """The permitted tables by name, each with the names of its permitted fields or `null` for all of them. If
