@@ -1,0 +1,41 @@
+//! Queries in SQL over the tables of a tenant.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::ToSchema;
+
+/// A query in SQL.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(example = json!({"sql": "SELECT city, count(*) AS contacts FROM contacts GROUP BY city"}))]
+pub struct SqlQuery {
+    /// One `SELECT`. A table has its fields as columns, and `key`, or `_key` if a field has that name.
+    #[schema(min_length = 1, max_length = 16384)]
+    pub sql: String,
+    /// The time zone in which days begin and times without a zone are meant, such as `Europe/Berlin`. Default `UTC`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(min_length = 1, max_length = 64, example = "Europe/Berlin")]
+    pub time_zone: Option<String>,
+}
+
+/// A column of the result of a query.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SqlColumn {
+    /// The name that `AS` gives it, or else its field or expression.
+    pub name: String,
+    /// The type of its values, named as that of a field: `bool`, `int`, `float`, `text`, `bytes`, `time`, `date` or
+    /// `decimal`. Lists and maps are texts in JSON.
+    #[schema(example = "int")]
+    pub kind: String,
+}
+
+/// The result of a query in SQL.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct SqlResult {
+    /// The columns.
+    pub columns: Vec<SqlColumn>,
+    /// The rows, each with a value for each column, written as in records.
+    pub rows: Vec<Vec<Value>>,
+    /// Whether further rows were left out because the result was too large.
+    pub truncated: bool,
+}
