@@ -63,6 +63,12 @@ pub mod since {
     pub const TOPOLOGY: Edition = Third;
     /// Tenants have buckets of recordings, and accounts the roles for them.
     pub const RECORDINGS: Edition = Third;
+    /// A write can create or change a record, have a condition on values, and generate its key.
+    pub const CONDITIONAL_WRITES: Edition = Third;
+    /// Records can expire at the time in one of their fields.
+    pub const RECORD_EXPIRY: Edition = Third;
+    /// A text field can become a number, a time or a date.
+    pub const PARSED_TEXTS: Edition = Third;
 }
 
 impl Edition {

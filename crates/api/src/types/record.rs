@@ -74,6 +74,20 @@ pub enum Precondition {
     Differs(Vec<Etag>),
     /// `If-Match: *` with `If-None-Match: "a"`: the record exists and has none of these tags.
     ExistsOtherwise(Vec<Etag>),
+    /// Another precondition, and a filter (`if`) that the record must match if it exists. With `Unstated` it must
+    /// exist, unless a patch may create it.
+    If(Box<Precondition>, String),
+}
+
+impl Precondition {
+    /// Adds a filter, if there is one.
+    #[must_use]
+    pub fn and(self, filter: Option<String>) -> Self {
+        match filter {
+            Some(filter) => Self::If(Box::new(self), filter),
+            None => self,
+        }
+    }
 }
 
 /// A change of a record.
@@ -85,9 +99,11 @@ pub enum Change {
     Patch(Patch),
     /// Deletes the record.
     Delete,
+    /// Creates a record under a generated key. The key and the precondition of the request are ignored.
+    Insert(Fields),
 }
 
-/// The body of a PUT of a record.
+/// The body of a PUT or POST of a record.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(example = json!({"fields": {"name": "Barbara", "city": "Boston"}}))]
@@ -97,7 +113,7 @@ pub struct PutBody {
     pub fields: Fields,
 }
 
-/// The body of a PATCH of a record: at least one member is not empty.
+/// The body of a PATCH of a record: `set` or `increment` names a field.
 #[derive(Clone, Debug, PartialEq, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(min_properties = 1, example = json!({"set": {"city": "Basel"}, "increment": {"visits": 1}}))]
@@ -109,6 +125,14 @@ pub struct Patch {
     /// The counters to increment, with the amounts.
     #[serde(default, deserialize_with = "crate::number::wholes")]
     pub increment: BTreeMap<String, i64>,
+    /// Whether to create the record if it does not exist. It then gets the defaults of the other fields, and its
+    /// counters begin at zero.
+    #[serde(default)]
+    pub create: bool,
+    /// A filter, as for lists, that the record must match if it exists. It needs no index.
+    #[serde(default, rename = "if")]
+    #[schema(min_length = 1, max_length = 4096, example = "state = \"ringing\"")]
+    pub condition: Option<String>,
 }
 
 /// The consistency level of a read.
@@ -311,6 +335,8 @@ pub enum Durable {
 pub struct Written {
     /// The durability reached.
     pub durable: Durable,
+    /// The key, if it was generated.
+    pub key: Option<String>,
     /// Whether the record was created.
     pub created: bool,
     /// The record's new entity tag; `None` after a deletion.
@@ -395,6 +421,9 @@ pub struct Transacted {
 pub struct OperationResult {
     /// The record's entity tag; `null` if the record does not exist.
     pub etag: Option<Etag>,
+    /// The key, if it was generated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
 }
 
 /// The position and size of a page of a list.

@@ -35,6 +35,10 @@ pub struct NewTable {
     /// Whether a session's reads by key share entries of the audit log, as the records of a query do.
     #[serde(default)]
     pub combine_reads: bool,
+    /// The `time` field at whose value a record is deleted. It gets an index.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(pattern = "^[a-z][a-z0-9_-]{0,63}$", example = "until")]
+    pub expires_at: Option<String>,
     /// The table whose records from a backup this one is for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<TableSource>,
@@ -83,6 +87,10 @@ pub struct TableChanges {
     /// Whether a session's reads by key share entries of the audit log, as the records of a query do.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub combine_reads: Option<bool>,
+    /// The `time` field at whose value a record is deleted; an empty text for none. It gets an index.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(pattern = "^([a-z][a-z0-9_-]{0,63})?$", example = "until")]
+    pub expires_at: Option<String>,
     /// The table to exchange names with, and with them grants, references and the time of expiry. Allows no other
     /// change.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -166,6 +174,9 @@ pub struct TableView {
     pub history_days: u16,
     /// Whether a session's reads by key share entries of the audit log, as the records of a query do.
     pub combine_reads: bool,
+    /// The `time` field at whose value a record is deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<String>,
     /// The table that it is a copy of.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copied_from: Option<TableSource>,
@@ -175,6 +186,39 @@ pub struct TableView {
     /// In the response to a change: the regions that may not enforce its constraints yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending_regions: Vec<String>,
+    /// In the response to a dry run, and to a change that was checked: the result of the check.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check: Option<TableCheck>,
+}
+
+/// The result of comparing the records that a session may read with a change of their table.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TableCheck {
+    /// The number of records that were read; 0 if the change concerns none.
+    pub checked: u64,
+    /// Whether the check reached the end of the table within its limits of time and memory.
+    pub complete: bool,
+    /// The number of records that are in the way.
+    pub count: u64,
+    /// The first 100 of them, by key.
+    pub obstacles: Vec<Obstacle>,
+    /// The fields that were not checked, because the session may not read them or the table that they refer to, or
+    /// because this region does not have the records.
+    pub unchecked: Vec<String>,
+}
+
+/// A record that is in the way of a change of its table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Obstacle {
+    /// The record's key.
+    pub key: String,
+    /// The fields of its first fault, with the names that they have after the change.
+    pub fields: Vec<String>,
+    /// The fault.
+    pub reason: String,
+    /// For a unique index: the key of the first record with the same values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub same_as: Option<String>,
 }
 
 /// The table whose records another one began with.
