@@ -1,6 +1,7 @@
 // The only way to the node. Paths, parameters and responses have the types of the OpenAPI document.
 
 import createClient from "openapi-fetch";
+import { Cluster, HoldfastError, OutcomeUnknownError } from "../../../api/typescript/src/index";
 import type { components, paths } from "./schema";
 import { setToken, token } from "./token";
 
@@ -18,17 +19,30 @@ export class Problem extends Error {
 
 export const isProblem = (error: unknown, kind: string) => error instanceof Problem && error.kind === kind;
 
+/** Pages have time limits of their own. */
+const TIMEOUT_MS = 3_600_000;
+
+function problemOf(error: unknown): Problem {
+  if (error instanceof HoldfastError) {
+    return new Problem({ type: "unreachable", detail: `HTTP status ${error.status}`, ...error.problem });
+  }
+  const doubt = error instanceof OutcomeUnknownError ? "; the change may have been made" : "";
+  return new Problem({ type: "unreachable", detail: `the node does not respond${doubt}` });
+}
+
 async function send(request: Request): Promise<Response> {
-  const sent = token.value;
-  if (sent) request.headers.set("authorization", `Bearer ${sent}`);
-  const response = await fetch(request).catch(() => {
-    throw new Problem({ type: "unreachable", detail: "the node does not respond" });
+  const sent = token.value ?? undefined;
+  // The page may contact its own node only, and shows a refusal at once.
+  const cluster = new Cluster({ regions: [[location.origin]], token: sent, discover: false, patient: false });
+  const { method, url, headers, signal } = request;
+  const content = await request.arrayBuffer();
+  const options = { headers, signal, body: content.byteLength > 0 ? content : undefined, timeoutMs: TIMEOUT_MS };
+  const answer = await cluster.send(method, url.slice(location.origin.length), options).catch((error) => {
+    const problem = problemOf(error);
+    if (problem.kind.startsWith("session-") && sent && sent === token.value) setToken(null, problem.message);
+    throw problem;
   });
-  if (response.ok) return response;
-  const ofProxy = { type: "unreachable", detail: `HTTP status ${response.status}` };
-  const problem = new Problem({ ...ofProxy, ...(await response.json().catch(() => ({}))) });
-  if (problem.kind.startsWith("session-") && sent && sent === token.value) setToken(null, problem.message);
-  throw problem;
+  return new Response(answer.bytes.byteLength > 0 ? answer.bytes : null, answer);
 }
 
 /** The API. Each call throws a `Problem` unless it succeeds. */

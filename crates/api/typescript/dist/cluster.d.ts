@@ -1,0 +1,50 @@
+import { type Answer, type Options } from "./request.js";
+import type { Input, Method, Output, Path, Schema } from "./routes.js";
+import { type Fields, type Sent, Table } from "./table.js";
+export interface Settings {
+    /** The addresses of each region's nodes, the nearest region first. */
+    regions: readonly (readonly string[])[];
+    /** The secret of a service account, or the token of a session. */
+    token?: string;
+    /** The time limit of a request; 10 seconds by default. */
+    timeoutMs?: number;
+    /** Whether the client also uses the nodes that the cluster names, as by default. Turn it off behind a load balancer. */
+    discover?: boolean;
+    /** Whether the client tries until the time is over, as by default, or asks each node once at most. */
+    patient?: boolean;
+    /** Replaces the global `fetch`. */
+    fetch?: typeof fetch;
+}
+type Rest<Given> = object extends Given ? [given?: Given] : [given: Given];
+export declare class Cluster {
+    #private;
+    token: string | undefined;
+    /** The position of this client. Every response is at least as new, in every region. */
+    seen: string | undefined;
+    constructor({ regions, token, timeoutMs, discover, patient, fetch: send }: Settings);
+    /** Returns a client for a task that runs beside this one: the position that it reaches is its own. */
+    copy(): Cluster;
+    /** Begins a session. `code` is the one-time code, if the user has a second factor. */
+    login(login: string, password: string, code?: string): Promise<void>;
+    /** Returns a tenant's table. `F` is the type of its fields. */
+    table<F extends object = Fields>(tenant: string, name: string): Table<F>;
+    tables(tenant: string): Promise<Schema<"TableList">>;
+    /** Creates a table. Refused with the kind `conflict` if it exists. */
+    createTable<F extends object = Fields>(tenant: string, table: Schema<"NewTable">): Promise<Table<F>>;
+    /** Carries out all operations or none, and returns the result of each. */
+    transact(tenant: string, operations: Schema<"OperationBody">[]): Promise<Schema<"OperationResult">[]>;
+    /** Runs a `SELECT` over a tenant's tables, and returns its rows by column name. Throws if they are too many. */
+    sql<Row extends object = Fields>(tenant: string, sql: string, options?: {
+        timeZone?: string;
+    }): Promise<Row[]>;
+    /** Sends a request to a route of the API, with the types of its document, and returns the body of the response. */
+    request<M extends Method, P extends Path<M>>(method: M, route: P, ...[given]: Rest<Input<M, P> & Options>): Promise<Output<M, P>>;
+    /** Sends a request to any path. A body becomes JSON, unless it is an `ArrayBuffer`. */
+    send<Body = unknown>(method: string, path: string, sent?: Sent): Promise<Answer<Body>>;
+}
+/**
+ * Connects as Node's environment says. `HOLDFAST_API` has the addresses of nodes, with commas inside a region and spaces
+ * between regions; `HOLDFAST_TOKEN` is as for the command line. `HOLDFAST_DISCOVER=no` keeps to these addresses.
+ */
+export declare function connect(settings?: Partial<Settings>): Cluster;
+export {};

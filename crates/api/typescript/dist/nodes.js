@@ -1,0 +1,75 @@
+// The order in which nodes are asked: the one that responded last first, and the nearest region again after a while.
+/** The time after which the nearest region is tried again. */
+const HOME_MS = 30_000;
+/** The time for which a node that has responded is taken to run. */
+const ALIVE_MS = 1_000;
+export class Nodes {
+    /** The epoch of the last list. */
+    epoch = 0;
+    #regions;
+    /** The addresses that any list has had. */
+    #named = new Set();
+    #heardMs = new Map();
+    #first;
+    constructor(regions) {
+        this.#regions = regions.map((urls) => ({ urls: urls.map((url) => url.replace(/\/+$/, "")) }));
+    }
+    get count() {
+        return this.#regions.reduce((sum, { urls }) => sum + urls.length, 0);
+    }
+    /** Yields each node once, also those that are learnt meanwhile. */
+    *walk() {
+        if (this.#first && performance.now() - this.#first.sinceMs > HOME_MS)
+            this.#first = undefined;
+        const rank = (region) => (region.hasLeft ? 2 : Number(region !== this.#first?.region));
+        for (const asked = new Set();;) {
+            const regions = [...this.#regions].sort((one, other) => rank(one) - rank(other));
+            const all = regions.flatMap((region) => region.urls.map((url) => [region, url]));
+            const next = all.find(([, url]) => !asked.has(url));
+            if (!next)
+                return;
+            asked.add(next[1]);
+            yield next;
+        }
+    }
+    /** Begins the next request with the node that has responded. */
+    prefer(region, url) {
+        region.urls.sort((one, other) => Number(one !== url) - Number(other !== url));
+        if (region !== this.#first?.region)
+            this.#first = { region, sinceMs: performance.now() };
+    }
+    note(url, hasResponded) {
+        if (hasResponded)
+            this.#heardMs.set(url, performance.now());
+        else
+            this.#heardMs.delete(url);
+    }
+    isAlive(url) {
+        return performance.now() - (this.#heardMs.get(url) ?? -Infinity) < ALIVE_MS;
+    }
+    /** Takes the list that a node of `from` has sent. An address that no list has had stays: it may be a load balancer. */
+    learn(from, list) {
+        const names = new Map(list.nodes.flatMap(({ url, region }) => (url?.startsWith("https://") ? [[url, region]] : [])));
+        from.name ??= list.region;
+        if (list.epoch < this.epoch || names.size === 0)
+            return;
+        this.epoch = list.epoch;
+        for (const [url, name] of names) {
+            this.#named.add(url);
+            const holder = this.#regions.find(({ urls }) => urls.includes(url));
+            const named = this.#regions.find((region) => region.name === name);
+            if (holder)
+                holder.name ??= name;
+            else if (named)
+                named.urls.push(url);
+            else
+                this.#regions.push({ urls: [url], name });
+        }
+        for (const region of this.#regions) {
+            region.hasLeft = region.name !== undefined && ![...names.values()].includes(region.name);
+            // A write whose outcome is unknown can only be repeated in its region, so that keeps its nodes.
+            if (!region.hasLeft)
+                region.urls = region.urls.filter((url) => names.has(url) || !this.#named.has(url));
+        }
+    }
+}

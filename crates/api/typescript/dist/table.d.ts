@@ -1,0 +1,112 @@
+import type { Answer, Options } from "./request.js";
+import type { Schema } from "./routes.js";
+import { type Filter } from "./values.js";
+/** The limits of a request that may read whole tables. */
+export declare const SCAN: {
+    timeoutMs: number;
+    attemptMs: number;
+};
+export type Fields = Record<string, unknown>;
+/** A record. Its `etag` changes with each write. */
+export interface TableRecord<F = Fields> {
+    key: string;
+    fields: F;
+    etag: string;
+    updated_ms: number;
+}
+export interface Change<F = Fields> {
+    /** The id, the same in every region. */
+    id: string;
+    key: string;
+    region: string;
+    changed_ms: number;
+    /** The fields that were written; none for a deletion. */
+    changed: string[];
+    /** The record when the change was delivered; `null` if it had been deleted. */
+    record: TableRecord<F> | null;
+    /** With a filter: false if the change has taken the record out of it. */
+    matches?: boolean;
+    /** With `images`: the record just before and after the change. */
+    old?: TableRecord<F> | null;
+    new?: TableRecord<F> | null;
+    /** Whether the region cannot show the record as it was: there are no images, and `matches` is about `record`. */
+    images_missing?: boolean;
+    /** A later `follow` from here has all changes after this one. It may repeat some. */
+    position: string;
+}
+/** The parts of a request besides method and path. */
+export interface Sent extends Options {
+    query?: Record<string, unknown>;
+    body?: unknown;
+}
+interface Sender {
+    send<Body>(method: string, path: string, sent?: Sent): Promise<Answer<Body>>;
+}
+/** Values to write. A time may be a `Date`, a whole number a `bigint`, and bytes a `Uint8Array`. */
+type Written<F> = {
+    [Name in keyof F]?: F[Name] | Date | bigint | Uint8Array | null;
+};
+type Amounts<F> = {
+    [Name in keyof F]?: number;
+};
+/** A write is refused with the kind `precondition-failed` unless the record has this etag, and matches this filter. */
+interface Conditions {
+    etag?: string;
+    if?: Filter;
+}
+interface Listing {
+    /** The fields to return; all by default. */
+    fields?: string[];
+    /** With `text`, whole numbers and times are texts, which keeps numbers beyond 2^53 exact. */
+    values?: "number" | "text";
+    signal?: AbortSignal;
+}
+/** A table. Methods throw `HoldfastError` if a request is refused; writes return the new etag. */
+export declare class Table<F extends object = Fields> {
+    #private;
+    readonly path: string;
+    constructor(cluster: Sender, tenant: string, name: string);
+    /** Returns a record, or `null` if the table has none with this key. */
+    get(key: string, { signal, ...query }?: Listing): Promise<TableRecord<F> | null>;
+    /** Returns the records that exist with these keys, all of one moment. */
+    lookup(keys: string[]): Promise<Map<string, TableRecord<F>>>;
+    /** Creates a record. Refused with the kind `precondition-failed` if it exists. */
+    create(key: string, fields: Written<F>): Promise<string>;
+    /** Creates a record, and returns the key that it was given. */
+    insert(fields: Written<F>): Promise<string>;
+    /** Gives an existing record exactly these fields. */
+    replace(key: string, fields: Written<F>, when?: Conditions): Promise<string>;
+    /** Sets some fields of an existing record, and adds to its counters. */
+    update(key: string, set: Written<F>, options?: Conditions & {
+        add?: Amounts<F>;
+    }): Promise<string>;
+    /** Like `update`, but creates the record if there is none. */
+    upsert(key: string, set: Written<F>, options?: {
+        add?: Amounts<F>;
+        if?: Filter;
+    }): Promise<string>;
+    delete(key: string, when?: Conditions): Promise<void>;
+    /** Yields the records that match, up to `limit`. A filter and an order need an index; `prefix` is that of the keys. */
+    find(filter?: Filter, { limit, signal, ...query }?: Listing & {
+        order?: string;
+        prefix?: string;
+        limit?: number;
+    }): AsyncGenerator<TableRecord<F>>;
+    /** Yields the records that match, all of one moment. It needs no index. */
+    export(filter?: Filter, { signal, ...query }?: Listing): AsyncGenerator<TableRecord<F>>;
+    count(filter?: Filter): Promise<number>;
+    /** Returns the present position for `follow`. Take it before you list records, so that nothing is missed. */
+    position(): Promise<string>;
+    /** Yields the changes after a position, or from now on, as they happen. It goes on in another region. */
+    follow(position?: string, { filter, signal, ...rest }?: Listing & {
+        filter?: Filter;
+        images?: boolean;
+    }): AsyncGenerator<Change<F>, never>;
+    describe(): Promise<Schema<"TableView">>;
+    /** Changes fields, indexes and settings. With `dryRun` it changes nothing, but is refused as the change would be. */
+    change(changes: Schema<"TableChanges">, options?: {
+        dryRun?: boolean;
+    }): Promise<Schema<"TableView">>;
+    drop(): Promise<void>;
+}
+export {};

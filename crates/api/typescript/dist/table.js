@@ -1,0 +1,130 @@
+// A tenant's table: its records, changes and fields.
+import { HoldfastError } from "./errors.js";
+import { filterText, segment } from "./values.js";
+/** The limits of a request that may read whole tables. */
+export const SCAN = { timeoutMs: 120_000, attemptMs: 60_000 };
+/** The time that a node waits for changes. */
+const WAIT_SECONDS = 10;
+/** The limits of a follower's request. */
+const FOLLOW = { timeoutMs: 60_000, attemptMs: 15_000 };
+/** The number of changes that are recognised if they come again. */
+const KNOWN_MAX = 10_000;
+const PAGE_RECORDS = 500;
+const unchanged = (etag) => ({ "if-match": etag ? `"${etag}"` : "*" });
+const positionOf = ({ headers }) => headers.get("holdfast-session") ?? "";
+/** A table. Methods throw `HoldfastError` if a request is refused; writes return the new etag. */
+export class Table {
+    path;
+    #cluster;
+    constructor(cluster, tenant, name) {
+        this.#cluster = cluster;
+        this.path = `/v1/tenants/${segment(tenant)}/tables/${segment(name)}`;
+    }
+    /** Returns a record, or `null` if the table has none with this key. */
+    async get(key, { signal, ...query } = {}) {
+        try {
+            return await this.#ask("GET", `/records/${segment(key)}`, { query, signal });
+        }
+        catch (error) {
+            if (error instanceof HoldfastError && error.problem.object === "record")
+                return null;
+            throw error;
+        }
+    }
+    /** Returns the records that exist with these keys, all of one moment. */
+    async lookup(keys) {
+        if (keys.length === 0)
+            return new Map();
+        const { records } = await this.#ask("POST", "/lookup", { body: { keys } });
+        return new Map(records.map((record) => [record.key, record]));
+    }
+    /** Creates a record. Refused with the kind `precondition-failed` if it exists. */
+    create(key, fields) {
+        return this.#write("PUT", key, { body: { fields }, headers: { "if-none-match": "*" } });
+    }
+    /** Creates a record, and returns the key that it was given. */
+    async insert(fields) {
+        return (await this.#ask("POST", "/records", { body: { fields } })).key;
+    }
+    /** Gives an existing record exactly these fields. */
+    replace(key, fields, when = {}) {
+        const query = { if: filterText(when.if) };
+        return this.#write("PUT", key, { body: { fields }, query, headers: unchanged(when.etag) });
+    }
+    /** Sets some fields of an existing record, and adds to its counters. */
+    update(key, set, options = {}) {
+        const body = { set, increment: options.add, if: filterText(options.if) };
+        return this.#write("PATCH", key, { body, headers: unchanged(options.etag) });
+    }
+    /** Like `update`, but creates the record if there is none. */
+    upsert(key, set, options = {}) {
+        return this.#write("PATCH", key, {
+            body: { set, increment: options.add, if: filterText(options.if), create: true },
+        });
+    }
+    async delete(key, when = {}) {
+        const sent = { query: { if: filterText(when.if) }, headers: unchanged(when.etag) };
+        await this.#ask("DELETE", `/records/${segment(key)}`, sent);
+    }
+    /** Yields the records that match, up to `limit`. A filter and an order need an index; `prefix` is that of the keys. */
+    find(filter, { limit = Infinity, signal, ...query } = {}) {
+        const size = Math.min(limit, PAGE_RECORDS);
+        return this.#pages("/records", { query: { ...query, filter: filterText(filter), limit: size }, signal }, limit);
+    }
+    /** Yields the records that match, all of one moment. It needs no index. */
+    export(filter, { signal, ...query } = {}) {
+        return this.#pages("/export", { ...SCAN, query: { ...query, filter: filterText(filter) }, signal }, Infinity);
+    }
+    async count(filter) {
+        return (await this.#ask("GET", "/count", { query: { filter: filterText(filter) } })).count;
+    }
+    /** Returns the present position for `follow`. Take it before you list records, so that nothing is missed. */
+    async position() {
+        return positionOf(await this.#cluster.send("GET", `${this.path}/records`, { query: { limit: 1 } }));
+    }
+    /** Yields the changes after a position, or from now on, as they happen. It goes on in another region. */
+    async *follow(position, { filter, signal, ...rest } = {}) {
+        const query = { ...rest, filter: filterText(filter), wait: WAIT_SECONDS };
+        const known = new Set();
+        for (let at = position ?? (await this.position());;) {
+            const sent = { ...FOLLOW, query, signal, headers: { "holdfast-session": at } };
+            const answer = await this.#cluster.send("GET", `${this.path}/changes`, sent);
+            const { changes } = answer.body;
+            for (const change of changes) {
+                if (known.has(change.id))
+                    continue;
+                known.add(change.id);
+                if (known.size > KNOWN_MAX)
+                    known.delete(known.values().next().value ?? "");
+                yield { ...change, position: change === changes.at(-1) ? positionOf(answer) : at };
+            }
+            at = positionOf(answer);
+        }
+    }
+    describe() {
+        return this.#ask("GET", "");
+    }
+    /** Changes fields, indexes and settings. With `dryRun` it changes nothing, but is refused as the change would be. */
+    change(changes, options = {}) {
+        return this.#ask("PATCH", "", { ...SCAN, body: changes, query: { dry_run: options.dryRun || undefined } });
+    }
+    async drop() {
+        await this.#ask("DELETE", "");
+    }
+    async #ask(method, below, sent) {
+        return (await this.#cluster.send(method, this.path + below, sent)).body;
+    }
+    async #write(method, key, sent) {
+        return (await this.#ask(method, `/records/${segment(key)}`, sent)).etag;
+    }
+    async *#pages(below, sent, limit) {
+        for (let left = limit, token = null; left > 0;) {
+            const page = await this.#ask("GET", below, { ...sent, query: { ...sent.query, page_token: token } });
+            yield* page.records.slice(0, left);
+            left -= page.records.length;
+            token = page.next_page_token;
+            if (!token)
+                return;
+        }
+    }
+}

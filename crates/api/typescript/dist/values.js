@@ -1,0 +1,30 @@
+// Values of JavaScript as the API takes them, in bodies, filters and paths.
+export function json(value) {
+    return JSON.stringify(value, (_, inner) => {
+        if (typeof inner === "bigint")
+            return inner.toString();
+        return inner instanceof Uint8Array ? btoa(Array.from(inner, (byte) => String.fromCharCode(byte)).join("")) : inner;
+    });
+}
+/** Returns a value as it stands in a filter. With `prefix`, it matches the texts that begin with it. */
+export function literal(value, { prefix = false } = {}) {
+    if (typeof value === "bigint")
+        return value.toString();
+    if (typeof value !== "string")
+        return json(value);
+    // A star at the end would stand for anything.
+    return json(prefix ? `${value}*` : value.replace(/\*$/, "\\*"));
+}
+export function filterText(filter) {
+    if (typeof filter !== "object")
+        return filter || undefined;
+    const conditions = Object.entries(filter).map(([name, value]) => `${name} = ${literal(value)}`);
+    return conditions.join(" AND ") || undefined;
+}
+/** Returns a name or key as it stands in a path. */
+export function segment(text) {
+    // `fetch` would resolve these, and address something else.
+    if (/^\.{0,2}$/.test(text))
+        throw new RangeError(`"${text}" cannot be part of a path`);
+    return encodeURIComponent(text);
+}

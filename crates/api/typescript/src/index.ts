@@ -1,0 +1,8 @@
+// A client of Holdfast. It turns to another node or region when one does not respond, and reads its own writes.
+
+export { Cluster, connect, type Settings } from "./cluster.js";
+export { HoldfastError, OutcomeUnknownError, UnavailableError } from "./errors.js";
+export type { Answer, Options } from "./request.js";
+export type { Schema } from "./routes.js";
+export { type Change, type Fields, Table, type TableRecord } from "./table.js";
+export { type Filter, literal } from "./values.js";
