@@ -25,7 +25,7 @@ struct Note {
     applied: VersionVector,
 }
 
-fn key_of(partition: PartitionId, change: Stamp, op: &Op) -> Vec<u8> {
+pub(super) fn key_of(partition: PartitionId, change: Stamp, op: &Op) -> Vec<u8> {
     let record = blake3::hash(&encode(&(op.table, &op.key)));
     [keys::deletions(partition, change.origin, change.sequence).as_slice(), &record.as_bytes()[..16]].concat()
 }
@@ -47,7 +47,7 @@ impl Step<'_> {
         }
     }
 
-    /// Purges the notes of an origin's changes up to the sequence number `last`.
+    /// Purges the notes, also those of images, of an origin's changes up to the sequence number `last`.
     pub(super) fn purge_deletions(&mut self, partition: PartitionId, origin: Origin, last: u64) -> io::Result<()> {
         let (from, to) = (keys::deletions(partition, origin, 0), keys::deletions(partition, origin, last + 1));
         // Deleting an empty range would still slow down scans of the indexes, which share the keyspace.

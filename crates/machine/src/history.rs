@@ -7,7 +7,7 @@
 
 use crate::command::PAGE_BYTES;
 use crate::compat::since;
-use crate::data::Step;
+use crate::data::{Began, Step};
 use crate::keys;
 use crate::reader::Reader;
 use crate::reads::has_more;
@@ -30,7 +30,7 @@ fn visible_state(record: &Record) -> impl Iterator<Item = impl PartialEq> {
 
 impl Step<'_> {
     /// Stores the new version of a record. `old` is stored too if the record has no versions yet, because the table did
-    /// not keep versions when it was written.
+    /// not keep versions when it was written. Returns `None` if the table keeps none.
     pub(super) fn put_version(
         &mut self,
         tenant: TenantId,
@@ -38,30 +38,31 @@ impl Step<'_> {
         key: &str,
         old: Option<&Record>,
         new: &Record,
-    ) -> io::Result<()> {
+    ) -> io::Result<Option<Began>> {
         let days = self.derived(tenant, table)?.history_days;
-        let has_positions = self.edition >= since::POSITIONS;
-        // Skip changes that readers cannot see, such as stock moving between regions.
-        if days == 0 || has_positions && old.is_some_and(|old| visible_state(old).eq(visible_state(new))) {
-            return Ok(());
-        }
-        let now = self.state.values.scalars.hlc;
-        if self.machine.has(Defect::VersionLost) && now.logic().is_multiple_of(2) {
-            return Ok(());
+        let (has_positions, now) = (self.edition >= since::POSITIONS, self.state.values.scalars.hlc);
+        if days == 0 || self.machine.has(Defect::VersionLost) && now.logic().is_multiple_of(2) {
+            return Ok(None);
         }
         let prefix = keys::versions(tenant, table, key);
         let end = keys::version(&prefix, Hlc::ZERO);
         let newest = self.view.scan(keys::HISTORY, Bound::Included(&prefix), Bound::Included(&end), 1)?;
         let mut last = newest.first().map(|(row, _)| keys::began(row));
+        let before = last.or(old.map(|old| old.version().hlc)).unwrap_or_default();
+        // Skip changes that readers cannot see, such as stock moving between regions.
+        if has_positions && old.is_some_and(|old| visible_state(old).eq(visible_state(new))) {
+            return Ok(Some(Began { old: before, new: before }));
+        }
         if let Some(old) = old.filter(|_| last.is_none()) {
-            self.view.put(keys::HISTORY, keys::version(&prefix, *last.insert(old.version().hlc)), encode(old));
+            self.view.put(keys::HISTORY, keys::version(&prefix, *last.insert(before)), encode(old));
         }
         // A change of another region need not advance the clock, and must not overwrite the previous version's row.
         let began = last.filter(|_| has_positions).map_or(now, |last| now.max(Hlc::from_bits(last.bits() + 1)));
         self.view.put(keys::HISTORY, keys::version(&prefix, began), encode(new));
+        let kept = Some(Began { old: before, new: began });
         // Since `POSITIONS`, only the retention task purges versions, because only it knows of legal holds.
         if has_positions {
-            return Ok(());
+            return Ok(kept);
         }
         let oldest = Hlc::new(self.wall_ms.saturating_sub(u64::from(days) * DAY_MS), 0);
         let from = keys::version(&prefix, oldest);
@@ -69,7 +70,7 @@ impl Step<'_> {
         let outdated = self.view.scan(keys::HISTORY, from, end, REMOVED_AT_ONCE + 1)?;
         // Keep the newest of them: it was current at the start of the retention period.
         outdated.into_iter().skip(1).for_each(|(row, _)| self.view.delete(keys::HISTORY, row));
-        Ok(())
+        Ok(kept)
     }
 }
 

@@ -3,24 +3,29 @@
 //! A consumer's position is a consistency token, so it can continue after any read or write, and in any region.
 //! `Defect` branches are bugs that tests plant.
 
-use super::Records;
 use super::cursor::Position;
+use super::images::{Passed, matches, matches_around};
 use super::read::{requested_fields, view};
+use super::{Records, filter, versions};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
-use api::types::{ChangeList, ChangeView, Follow, Read, ReadOptions};
+use api::types::{ChangeList, ChangeView, Follow, Read, ReadOptions, RecordView};
 use machine::Defect;
 use machine::compat::since;
 use machine::draft::AuditDraft;
+use machine::history::Version;
+use machine::images::Images;
 use machine::page::PAGE_BYTES;
 use machine::reader::Reader;
-use model::{Field, FieldId, TenantId, VersionVector};
+use model::filter::Filter;
+use model::{Field, FieldId, Record, Stamp, TenantId, VersionVector};
 use replica::auth::authorize::Target;
 use replica::problems::{RETRY_AFTER, internal};
 use replica::release::mask::visible_ids;
 use replica::release::reading::{Reading, SCHEMA_WAIT, last_field};
 use replica::wait::reach;
 use replication::{Change, Op, OpKind};
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -40,6 +45,7 @@ const CHANGE_BYTES: usize = 128;
 /// The changes after a position, from one snapshot of storage, and the position after them.
 struct Step {
     changes: Vec<ChangeView>,
+    /// The size of the changes, and of the images that the filter has dropped.
     size_bytes: usize,
     at: Position,
     rest: Rest,
@@ -67,7 +73,7 @@ impl Records {
         let mut at = match &options.token {
             Some(token) => self.position_in(&reading.target, token)?,
             None => {
-                requested_fields(&reading.target, options)?;
+                self.selection(&reading.target, follow, options)?;
                 let now = Position { seen: data.machine.vector(partition), partial: None };
                 return Ok(Read { value: ChangeList::default(), token: self.sign_position(&reading.target, now)? });
             }
@@ -85,7 +91,7 @@ impl Records {
         loop {
             applied.mark_unchanged();
             schema.mark_unchanged();
-            let step = self.audited_step(&reading, &at, follow.limit, options).await;
+            let step = self.audited_step(&reading, &at, follow, options).await;
             // The table or the session's permissions have changed: the step is discarded, and taken with the new ones.
             if !data.machine.has(Defect::FeedOutdated) && !reading.is_current().await? {
                 if reading.target.table.id != table {
@@ -116,20 +122,57 @@ impl Records {
         }
     }
 
+    /// Returns the fields that a consumer gets, and its filter.
+    fn selection<'a>(
+        &self,
+        target: &'a Target,
+        follow: &Follow,
+        options: &ReadOptions,
+    ) -> ApiResult<(Cow<'a, [Field]>, Option<Filter>)> {
+        let mut requested = requested_fields(target, options)?;
+        if follow.filter.is_none() && !follow.images {
+            return Ok((requested, None));
+        }
+        let filter = follow.filter.as_deref().map(|text| filter::resolve(target, text, "filter")).transpose()?;
+        if self.node.control().edition < since::IMAGES {
+            return Err(Problem::conflict("filters and images of changes require all nodes to be upgraded"));
+        }
+        if !versions::are_kept(target) {
+            let message = "this needs the record as it was at each change, and the table keeps no earlier versions: \
+                           set its 'history_days' to 1 or more";
+            return Err(Problem::invalid(if filter.is_some() { "filter" } else { "images" }, message));
+        }
+        // A change of the filter's fields must arrive, and the audit log must name them.
+        for field in filter.iter().flat_map(Filter::fields).filter_map(|id| target.table.field_by_id(id)) {
+            if !requested.iter().any(|known| known.id == field.id) {
+                requested.to_mut().push(field.clone());
+            }
+        }
+        Ok((requested, filter))
+    }
+
     /// Takes a step, and audits the changes that the consumer gets.
     async fn audited_step(
         &self,
         reading: &Reading<'_>,
         at: &Position,
-        limit: usize,
+        follow: &Follow,
         options: &ReadOptions,
     ) -> ApiResult<Step> {
         let Reading { who, target, .. } = reading;
-        let requested = requested_fields(target, options)?;
-        let consumer = Consumer { target, requested: &requested, options, mask: visible_ids(target), seen: &at.seen };
-        let mut step = self.next_changes(&consumer, at, limit)?;
+        let (requested, filter) = self.selection(target, follow, options)?;
+        let consumer = Consumer {
+            target,
+            requested: &requested,
+            options,
+            filter: filter.as_ref(),
+            wants_images: follow.images,
+            mask: visible_ids(target),
+            seen: &at.seen,
+        };
+        let mut step = self.next_changes(&consumer, at, follow.limit)?;
         if !step.changes.is_empty() {
-            let records: Vec<String> = step.changes.iter().map(|one| format!("{}@{}", one.key, one.id)).collect();
+            let records: Vec<String> = step.changes.iter().map(audited).collect();
             let resource = format!("tenants/{}/tables/{}/changes", target.tenant.name, target.table.name);
             let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &requested);
             let values = Some((None, serde_json::to_string(&records).ok()));
@@ -155,13 +198,13 @@ impl Records {
         if self.has_copied_change(tenant, &found)? {
             return Err(Problem::ChangesGone);
         }
-        let (last_field, mut count) = (last_field(consumer.target), 0);
+        let (last_field, mut count, mut passed) = (last_field(consumer.target), 0, Passed::new(&at.seen));
         for change in &found {
             if consumer.ops(change).any(|(_, op)| has_new_field(op, last_field)) && !machine.has(Defect::FeedOutdated) {
                 return Ok(Step { rest: Rest::UnknownField, ..step });
             }
             let before = step.changes.len();
-            self.add_change(&mut step, &reader, consumer, change)?;
+            self.add_change(&mut step, &mut passed, &reader, consumer, change)?;
             count += usize::from(step.changes.len() > before);
             if count >= limit || step.size_bytes >= PAGE_BYTES {
                 break;
@@ -184,16 +227,26 @@ impl Records {
     }
 
     /// Adds the operations of a transaction that the consumer may see, and advances the step's position.
-    fn add_change(&self, step: &mut Step, reader: &Reader, consumer: &Consumer<'_>, change: &Change) -> ApiResult<()> {
-        let (Consumer { target, requested, options, .. }, header) = (consumer, &change.header);
+    fn add_change(
+        &self,
+        step: &mut Step,
+        passed: &mut Passed,
+        reader: &Reader,
+        consumer: &Consumer<'_>,
+        change: &Change,
+    ) -> ApiResult<()> {
+        let (Consumer { target, requested, .. }, header) = (consumer, &change.header);
         let partial =
             step.at.partial.take_if(|(origin, sequence, _)| (*origin, *sequence) == (header.origin, header.sequence));
         let (first, full_bytes) = (partial.map_or(0, |(.., op)| op), step.size_bytes + TRANSACTION_BYTES);
-        for (at, op) in consumer.ops(change).filter(|(at, _)| *at >= first) {
+        for (at, op) in consumer.ops(change) {
             let Some(changed) = changed(target, requested, op) else { continue };
+            if consumer.filter.is_some() {
+                passed.add(&op.key, header.stamp());
+            }
             // A deletion gets through, so that consumers drop a restricted record that was erased.
-            let is_restricted = !changed.is_empty() && self.is_restricted(target, &op.key);
-            if is_restricted || consumer.is_hidden_deletion(reader, change, op)? {
+            let is_restricted = self.is_restricted(target, &op.key);
+            if at < first || is_restricted && !changed.is_empty() || consumer.is_hidden_deletion(reader, change, op)? {
                 continue;
             }
             // Splits a large transaction, if all nodes understand tokens that point into one.
@@ -201,29 +254,55 @@ impl Records {
                 step.at.partial = Some((header.origin, header.sequence, at));
                 return Ok(());
             }
-            let found = reader.record(target.tenant.id, op.table, &op.key);
+            let images = if is_restricted { None } else { self.images(reader, consumer, change, op)? };
+            step.size_bytes += images.as_ref().map_or(0, |images| images.size_bytes);
+            let around = consumer.matches_in_order(reader, passed, op, images.as_ref(), header.stamp())?;
+            if around == Some([false, false]) {
+                continue;
+            }
+            let found = if is_restricted { Ok(None) } else { reader.record(target.tenant.id, op.table, &op.key) };
             let (record, record_bytes) = found.map_err(|error| internal("a record cannot be read", &error))?.unzip();
             let names_bytes: usize = changed.iter().map(String::len).sum();
             step.size_bytes += CHANGE_BYTES + op.key.len() + names_bytes + record_bytes.unwrap_or(0);
+            let matches_now = |filter: &Filter| matches(target, filter, record.as_ref());
+            let shown = images.as_ref().filter(|_| consumer.wants_images);
+            let image = |version: &Option<Version>| consumer.view(op, version.as_ref().map(|(_, record)| record));
             step.changes.push(ChangeView {
                 id: format!("{}-{}-{at}", header.origin, header.sequence),
                 key: op.key.clone(),
                 region: self.node.region_name(header.origin.region),
                 changed_ms: header.hlc.wall_ms(),
                 changed,
-                record: record.and_then(|record| view(target, requested, options.values, &op.key, &record)),
+                record: consumer.view(op, record.as_ref()),
+                matches: around.map(|[_, after]| after).or_else(|| consumer.filter.map(matches_now)),
+                old: shown.map(|images| image(&images.old)),
+                new: shown.map(|images| image(&images.new)),
+                images_missing: consumer.needs_images().then_some(images.is_none()),
             });
         }
         step.at.seen.raise(header.origin, header.sequence);
         Ok(())
     }
+
+    /// Returns the images of an operation if the consumer needs them, this region has them, and no erasure hides them.
+    fn images(&self, reader: &Reader, consumer: &Consumer<'_>, change: &Change, op: &Op) -> ApiResult<Option<Images>> {
+        if !consumer.needs_images() {
+            return Ok(None);
+        }
+        let images = reader.images(&change.header, op).map_err(|error| internal("versions cannot be read", &error))?;
+        let until = self.node.control().erased_until(self.node.region.id, change.header.tenant, op.table, &op.key);
+        let is_erased = |version: &Version| versions::is_erased(consumer.target, until, version);
+        Ok(images.filter(|images| !images.old.iter().chain(&images.new).any(is_erased)))
+    }
 }
 
-/// The table, fields and value format that a consumer requested.
+/// The table, fields, filter and value format that a consumer requested.
 struct Consumer<'a> {
     target: &'a Target,
     requested: &'a [Field],
     options: &'a ReadOptions,
+    filter: Option<&'a Filter>,
+    wants_images: bool,
     /// The ids of the fields that it may see; `None` for all.
     mask: Option<BTreeSet<FieldId>>,
     /// The changes that it had before this step.
@@ -231,6 +310,36 @@ struct Consumer<'a> {
 }
 
 impl Consumer<'_> {
+    fn needs_images(&self) -> bool {
+        self.wants_images || self.filter.is_some()
+    }
+
+    fn view(&self, op: &Op, record: Option<&Record>) -> Option<RecordView> {
+        view(self.target, self.requested, self.options.values, &op.key, record?)
+    }
+
+    /// Returns whether the record matches before and after an operation. Returns `None` without a filter, and if the
+    /// images cannot decide: they are missing, or older than a change that the consumer has passed.
+    fn matches_in_order(
+        &self,
+        reader: &Reader,
+        passed: &mut Passed,
+        op: &Op,
+        images: Option<&Images>,
+        change: Stamp,
+    ) -> ApiResult<Option<[bool; 2]>> {
+        let Some((filter, images)) = self.filter.zip(images) else { return Ok(None) };
+        let keys = |earlier: &Change| {
+            let seen = self.ops(earlier).filter(|(_, op)| changed(self.target, self.requested, op).is_some());
+            seen.map(|(_, op)| op.key.clone()).collect::<Vec<_>>()
+        };
+        let mut applied = images.applied.clone();
+        applied.raise(change.origin, change.sequence);
+        let is_overtaken = passed.is_overtaken(reader, &op.key, &applied, keys);
+        let is_overtaken = is_overtaken.map_err(|error| internal("the change log cannot be read", &error))?;
+        Ok((!is_overtaken).then(|| matches_around(self.target, filter, images)))
+    }
+
     /// Returns the operations of a change that concern the table, with their numbers.
     fn ops<'a>(&self, change: &'a Change) -> impl Iterator<Item = (u16, &'a Op)> {
         let body = change.body().filter(|_| change.header.tenant == self.target.tenant.id);
@@ -244,6 +353,11 @@ impl Consumer<'_> {
         let is_hidden = reader.is_hidden_deletion(change.header.stamp(), op, mask, self.seen);
         is_hidden.map_err(|error| internal("the change log cannot be read", &error))
     }
+}
+
+/// Returns a change as the audit log lists it.
+fn audited(change: &ChangeView) -> String {
+    format!("{}@{}{}", change.key, change.id, if change.new.is_some() { "+images" } else { "" })
 }
 
 fn has_new_field(op: &Op, last: FieldId) -> bool {

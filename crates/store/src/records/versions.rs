@@ -46,6 +46,12 @@ pub(super) fn are_kept(target: &Target) -> bool {
     target.details.as_ref().is_some_and(|details| details.history_days > 0)
 }
 
+/// Returns whether an unfinished erasure hides a version: it began before the request at `until`, or has an older value.
+pub(super) fn is_erased(target: &Target, until: Option<Hlc>, (began, record): &Version) -> bool {
+    let has_older = |until: Hlc| masked(target, record).visible().any(|(_, state)| state.stamp().hlc <= until);
+    until.is_some_and(|until| *began <= until || has_older(until))
+}
+
 /// Returns a page of the versions that differ from their predecessors in the fields that the session may see.
 fn visible_changes(reader: &Reader, target: &Target, key: &str, until: Hlc, limit: usize) -> io::Result<Page> {
     let (tenant, table) = (target.tenant.id, target.table.id);

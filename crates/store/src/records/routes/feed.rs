@@ -51,6 +51,12 @@ pub(crate) struct FollowQuery {
     /// The format of values, as in reads of records.
     #[param(inline)]
     values: Option<ValueForm>,
+    /// Only the changes of records that match before or after them. The grammar is that of lists; no index is needed,
+    /// but the table's `history_days`. Its fields are added to `fields`.
+    #[param(example = "state != \"ended\"")]
+    filter: Option<String>,
+    /// Whether each change has `old` and `new`: the record just before and after it. Needs the table's `history_days`.
+    images: Option<bool>,
 }
 
 /// Follow the changes of a table
@@ -74,7 +80,12 @@ async fn follow(
     if wait > WAIT_S_MAX {
         return Err(Problem::invalid("wait", format!("0 to {WAIT_S_MAX} seconds")));
     }
-    let follow = Follow { wait: Duration::from_secs(wait), limit: page_limit(query.limit)? };
+    let follow = Follow {
+        wait: Duration::from_secs(wait),
+        limit: page_limit(query.limit)?,
+        filter: query.filter.filter(|filter| !filter.trim().is_empty()),
+        images: query.images.unwrap_or(false),
+    };
     let options = read_options(None, query.fields.as_deref(), query.values, consumer_token(&headers)?)?;
     let read = topic.changes(&who, &at.tenant, &at.table, &follow, &options).await?;
     let accepted = headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok()).unwrap_or_default();

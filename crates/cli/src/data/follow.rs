@@ -1,0 +1,48 @@
+//! `holdfast records follow`: prints the changes of a table as they happen.
+
+use super::name::TableName;
+use crate::connection::{Client, query};
+use anyhow::{Context as _, Result};
+use clap::Args;
+use holdfast_client::Request;
+use serde_json::Value;
+use std::io::Write as _;
+
+/// The time for which a node waits for changes, in seconds. It is shorter than the client's limit for one attempt.
+const WAIT_S: u64 = 5;
+
+#[derive(Args)]
+pub struct Follow {
+    /// The table.
+    #[arg(value_name = "TENANT/TABLE")]
+    table: TableName,
+    /// Only changes of records that match this filter before or after them. The table must keep earlier versions.
+    filter: Option<String>,
+    /// Print the record as it was just before and after each change. The table must keep earlier versions.
+    #[arg(long)]
+    images: bool,
+}
+
+impl Follow {
+    /// Prints one line of JSON for each change, until the program is interrupted or its output is closed.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let parameters = [
+            ("wait", Some(WAIT_S.to_string())),
+            ("filter", self.filter),
+            ("images", self.images.then(|| "true".into())),
+        ];
+        let (path, mut position) = (query(&format!("{}/changes", self.table.path()), parameters), None::<String>);
+        loop {
+            let request =
+                position.iter().fold(Request::get(&path), |request, at| request.header("holdfast-session", at));
+            let answer = client.exchange(&path, request).await?;
+            for change in answer.json::<Value>()?["changes"].as_array().context("the response has no changes")? {
+                match writeln!(std::io::stdout(), "{change}") {
+                    Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => return Ok(()),
+                    written => written?,
+                }
+            }
+            position = Some(answer.header("holdfast-session").context("the response has no position")?.to_owned());
+        }
+    }
+}

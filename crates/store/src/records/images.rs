@@ -1,0 +1,79 @@
+//! Filters and images of the change feed: the record before and after a change, as a consumer may see it.
+//!
+//! A filter drops a change only if that is certain to be safe. In every doubt the change is delivered.
+
+use machine::images::Images;
+use machine::reader::Reader;
+use model::filter::Filter;
+use model::{Origin, Record, Stamp, VersionVector};
+use replica::auth::authorize::Target;
+use replica::release::mask::masked;
+use replication::Change;
+use std::collections::BTreeMap;
+use std::io;
+
+/// The number of an origin's earlier changes that one step searches. Beyond it, every change counts as overtaken.
+const EARLIER_MAX: u64 = 1_000;
+
+/// Returns whether a record exists for the session, and passes the filter.
+pub(super) fn matches(target: &Target, filter: &Filter, record: Option<&Record>) -> bool {
+    record.map(|record| masked(target, record)).is_some_and(|seen| seen.exists() && filter.holds(&seen))
+}
+
+/// Returns whether the record matches before a change, and after it.
+pub(super) fn matches_around(target: &Target, filter: &Filter, images: &Images) -> [bool; 2] {
+    [&images.old, &images.new].map(|image| matches(target, filter, image.as_ref().map(|(_, record)| record)))
+}
+
+/// The latest changes of each record that a consumer has passed.
+///
+/// Concurrent changes come in the order of their stamps, or from another region before a failover, and may have taken
+/// effect here in the opposite order. The images of such an overtaken change are older than the consumer's knowledge.
+pub(super) struct Passed {
+    /// The sequence number of each origin after which `latest` has all changes.
+    floors: BTreeMap<Origin, u64>,
+    /// The position at the start of the step.
+    start: VersionVector,
+    latest: BTreeMap<String, VersionVector>,
+    /// Whether earlier changes could not be read, which is not tried again.
+    is_incomplete: bool,
+}
+
+impl Passed {
+    pub(super) fn new(start: &VersionVector) -> Self {
+        Self { floors: start.iter().collect(), start: start.clone(), latest: BTreeMap::new(), is_incomplete: false }
+    }
+
+    pub(super) fn add(&mut self, key: &str, change: Stamp) {
+        self.latest.entry(key.to_owned()).or_default().raise(change.origin, change.sequence);
+    }
+
+    /// Returns whether the consumer may have passed a change of this record that is not among those `applied` here.
+    /// `keys` lists the records of a change that the consumer sees.
+    pub(super) fn is_overtaken(
+        &mut self,
+        reader: &Reader,
+        key: &str,
+        applied: &VersionVector,
+        keys: impl Fn(&Change) -> Vec<String>,
+    ) -> io::Result<bool> {
+        for (origin, floor) in self.floors.clone() {
+            let needed = applied.get(origin);
+            if needed >= floor {
+                continue;
+            }
+            if self.is_incomplete || self.start.get(origin) - needed > EARLIER_MAX {
+                return Ok(true);
+            }
+            let Some(earlier) = reader.changes_between(origin, needed, floor)? else {
+                self.is_incomplete = true;
+                return Ok(true);
+            };
+            for change in &earlier {
+                keys(change).iter().for_each(|key| self.add(key, change.header.stamp()));
+            }
+            self.floors.insert(origin, needed);
+        }
+        Ok(self.latest.get(key).is_some_and(|latest| !applied.covers(latest)))
+    }
+}
