@@ -26,6 +26,8 @@ const FILES: [(&str, &str, &[u8]); 5] = [
 
 pub(crate) fn router() -> Router {
     let mut router = Router::new().route("/console/", get(|| async { Redirect::permanent("/console") }));
+    // Browsers would remember a permanent redirect, and a proxy may serve something else at `/` later.
+    router = router.route("/", get(|| async { Redirect::temporary("/console") }));
     for (path, content_type, content) in FILES {
         router = router.route(path, get(move || async move { file(content_type, content) }));
     }

@@ -1,13 +1,17 @@
 //! `holdfast dev`: starts a one-node cluster with sample data, and removes it at the end unless it is kept.
 
+mod calls;
+mod people;
 mod recorder;
+mod stories;
 
 use super::init::{self, Init};
 use crate::accounts::grants::grant;
 use crate::accounts::s3_credentials;
 use crate::connection::Client;
+use crate::terminal::show::now_ms;
 use anyhow::{Context, bail};
-use api::types::{ChangePassword, CreatedUser, NewTenant, NewUser, S3Credentials};
+use api::types::{CreatedUser, NewTenant, NewUser, S3Credentials};
 use clap::Args;
 use encryption::key_file::replace_secret;
 use identity::totp::{STEP_SECONDS, TotpSecret};
@@ -17,8 +21,9 @@ use node::config::Config;
 use node::host::data_folder::StartFlags;
 use node::host::prepared::Prepared;
 use node::host::{self, telemetry};
+use people::{ANALYST, FIRST_PASSWORD, USER, own_password};
 use pipeline::gate::{Gate, Passage};
-use replica::world::{SystemClock, SystemEntropy};
+use replica::world::SystemClock;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, TcpListener};
@@ -28,11 +33,6 @@ use std::time::Duration;
 const NODE: &str = "eu-1";
 const TENANT: &str = "acme";
 const TABLE: &str = "contacts";
-const USER: &str = "dev";
-/// The analyst's login. The analyst sees the alerts and incidents of all tenants, and none of their records.
-const ANALYST: &str = "ines";
-/// The initial password of new users. It is replaced before anybody else learns of the account.
-const FIRST_PASSWORD: &str = "Quiet-Harbour-Lamp-71";
 /// The file with the logins, in the cluster's folder.
 const ACCESS: &str = "access.json";
 const READY_LIMIT: Duration = Duration::from_secs(30);
@@ -51,9 +51,22 @@ pub struct Dev {
     /// The first of four consecutive ports on 127.0.0.1, for nodes, clients, metrics and S3; 0 picks free ports.
     #[arg(long, default_value_t = 7400)]
     port: u16,
-    /// When the cluster is ready, print one line of JSON instead of text.
+    /// When the cluster is ready, print one line of JSON instead of text. Implies --no-samples.
     #[arg(long)]
     json: bool,
+    /// Give a new cluster sample calls, an incident and an access request, also with --json.
+    #[arg(long, conflicts_with = "no_samples")]
+    samples: bool,
+    /// Give a new cluster only its users, the table `contacts` and an empty bucket.
+    #[arg(long)]
+    no_samples: bool,
+}
+
+impl Dev {
+    /// Tests of other programs, which read the JSON, expect no more data than earlier releases had.
+    fn has_samples(&self) -> bool {
+        self.samples || !(self.no_samples || self.json)
+    }
 }
 
 /// The logins of the cluster's users. The developer's are on the top level.
@@ -99,10 +112,13 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
     if is_new {
         check_ports_free(dev.port)?;
         init::create(&Init::single(&folder, dev.port))?;
+        stories::except_setup(&folder, now_ms())?;
     }
     let (mut config, cluster) = Config::load(&folder.join("nodes").join(NODE).join("node.toml"))?;
     config.telemetry.log = "error".into();
     config.stop.notice_ms = 0;
+    let rules = Some(folder.join(stories::RULES)).filter(|rules| rules.is_dir());
+    config.detection.rules = config.detection.rules.take().or(rules);
     let (_, node) =
         cluster.node_named(NODE).with_context(|| format!("{}: not made by this command", folder.display()))?;
     let (api, ready) = (format!("https://{}", node.api), format!("http://{}/readyz", node.metrics));
@@ -131,7 +147,10 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
                 }
                 s3 => Some(s3?),
             };
-            announce(dev, &folder, &access, &session, s3.as_ref())
+            if is_new && dev.has_samples() {
+                add_samples(&session, &client.with(&access.soc.token)).await.context("the samples cannot be made")?;
+            }
+            announce(dev, &folder, &access, &session, s3.as_ref(), is_new)
         };
         // The node runs while the sample data is set up. After the announcement it runs on, and handles signals itself.
         tokio::select! {
@@ -192,17 +211,13 @@ async fn populate(client: &Client, folder: &Path) -> anyhow::Result<(Access, Cli
         let (login, person, tenant) = (login.into(), person.into(), tenant.map(Into::into));
         NewUser { login, person, tenant, password: FIRST_PASSWORD.into(), grants, change: None }
     };
-    let new_password = |new: &str, totp| ChangePassword { current: FIRST_PASSWORD.into(), new: new.into(), totp };
     let user = new_user(USER, "Developer", Some(TENANT), "tenant-admin agent auditor soc");
     let CreatedUser { totp_uri, .. } = admin.post("/v1/users", &user).await?.read()?;
     let uri = totp_uri.context("an administrator without an enrolment")?;
     let totp = uri.split_once("secret=").and_then(|(_, rest)| rest.split('&').next()).context("no secret")?;
-    let password = init::generate_password(USER, &SystemEntropy);
-    // A new user must replace the initial password. That ends the session, so a second login follows.
-    let [login, change, again] = codes(totp).await?;
-    let session = client.login(USER, FIRST_PASSWORD, Some(&login)).await?;
-    session.put("/v1/me/password", &new_password(&password, Some(change))).await?;
-    let session = client.login(USER, &password, Some(&again)).await?;
+    // The code of the next time step is left for the console.
+    let [login, change, _] = codes(totp).await?;
+    let (password, session) = own_password(client, USER, Some([login, change])).await?;
     let table = json!({"name": TABLE, "fields": [
         {"name": "name", "kind": "text"}, {"name": "city", "kind": "text"},
         {"name": "visits", "kind": "int", "merge": "counter"}]});
@@ -211,16 +226,19 @@ async fn populate(client: &Client, folder: &Path) -> anyhow::Result<(Access, Cli
         session.put(&record(key), &json!({"fields": {"name": name, "city": city}})).await?;
     }
     admin.post("/v1/users", &new_user(ANALYST, "Analyst", None, "soc auditor")).await?;
-    let analyst = client.login(ANALYST, FIRST_PASSWORD, None).await?;
-    let own = init::generate_password(ANALYST, &SystemEntropy);
-    analyst.put("/v1/me/password", &new_password(&own, None)).await?;
-    let token = client.login(ANALYST, &own, None).await?.token().to_owned();
-    let soc = Analyst { login: ANALYST.into(), password: own, token };
+    let (own, analyst) = own_password(client, ANALYST, None).await?;
+    let soc = Analyst { login: ANALYST.into(), password: own, token: analyst.token().to_owned() };
     let admin = Administrator { login: first.login, password: first.password, totp: first.totp };
     let token = session.token().to_owned();
     let access = Access { login: USER.into(), password, totp: totp.to_owned(), token, admin, soc, recorder: None };
     save(folder, &access)?;
     Ok((access, session))
+}
+
+async fn add_samples(developer: &Client, analyst: &Client) -> anyhow::Result<()> {
+    stories::break_in(analyst, now_ms()).await?;
+    calls::create(developer, TENANT, now_ms()).await?;
+    stories::request_access(developer, TENANT, calls::TABLE, now_ms()).await
 }
 
 fn save(folder: &Path, access: &Access) -> anyhow::Result<()> {
@@ -262,6 +280,7 @@ fn announce(
     access: &Access,
     session: &Client,
     s3: Option<&S3Credentials>,
+    is_new: bool,
 ) -> anyhow::Result<()> {
     let (api, ca, token) = (session.api(), folder.join("ca.pem"), session.token());
     if dev.json {
@@ -288,11 +307,9 @@ fn announce(
         Some(programs) if !is_on_path(programs) => format!("export PATH=\"$PATH:{}\"\n", programs.display()),
         _ => String::new(),
     };
-    // Passkeys need a name: browsers refuse them for an IP address.
-    let (console, password) = (api.replace("127.0.0.1", "localhost"), &access.soc.password);
+    let console = console_logins(api, access, is_new, is_new && dev.has_samples());
     println!(
-        "Holdfast runs at {api}, with the tenant '{TENANT}' and its table '{TABLE}'.\n{bucket}{kept}\n\n\
-         The console is at {console}/console: log in as the analyst {ANALYST} with {password}\n\n\
+        "Holdfast runs at {api}, with the tenant '{TENANT}' and its table '{TABLE}'.\n{bucket}{kept}\n\n{console}\n\n\
          In another terminal:\n\n\
          export HOLDFAST_API={api} HOLDFAST_CA={ca} HOLDFAST_TOKEN={token} \
          HOLDFAST_SOC_TOKEN={soc}\n{aws}{path}\
@@ -303,6 +320,26 @@ fn announce(
          ask \"$HOLDFAST_API/v1/audit/entries?tenant={TENANT}&key=c-1\"\n"
     );
     Ok(())
+}
+
+/// Returns the address of the console, and how to log in there.
+fn console_logins(api: &str, access: &Access, is_new: bool, has_samples: bool) -> String {
+    // Passkeys need a name: browsers refuse them for an IP address.
+    let (address, Access { login, password, totp, soc, .. }) = (api.replace("127.0.0.1", "localhost"), access);
+    // The setup has used the present code, and a node accepts the next one from now on.
+    let next = TotpSecret::from_base32(totp).filter(|_| is_new).map(|key| key.code(now_ms() + STEP_SECONDS * 1_000));
+    let code = next.map(|code| format!("{code} for the next minute, then ")).unwrap_or_default();
+    let (data, incidents) = match has_samples {
+        true => ("Sample calls, and an access request to approve", "A sample incident"),
+        false => ("Data and administration", "Incidents"),
+    };
+    format!(
+        "The console is at {address}/console\n  \
+         {data}: log in as {login} with {password}\n    \
+         One-time code: {code}from `holdfast totp {totp}`\n  \
+         {incidents}: log in as the analyst {ANALYST} with {}",
+        soc.password
+    )
 }
 
 /// Returns whether a shell finds programs in this folder by their names.

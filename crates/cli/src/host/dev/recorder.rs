@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 pub(super) const BUCKET: &str = "recordings";
-const NAME: &str = "dev-recorder";
+pub(super) const NAME: &str = "dev-recorder";
 /// A start replaces a secret that has less time left.
 const LEFT_MS_MIN: u64 = 30 * DAY_MS;
 /// The time for which the node may still be raising its edition after it is ready.

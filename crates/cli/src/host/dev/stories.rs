@@ -1,0 +1,76 @@
+//! The sample incident and access request of `holdfast dev`, and the exception that keeps its own setup from alerting.
+
+use super::people::{ANALYST, FIRST_PASSWORD, USER, own_password};
+use super::recorder;
+use crate::connection::Client;
+use anyhow::{Context as _, Result};
+use model::duration::DAY_MS;
+use serde_json::{Value, json};
+use std::path::Path;
+
+/// The folder with rules beside the built-in ones, in the cluster's folder.
+pub(super) const RULES: &str = "rules";
+/// The login of the person who requests access.
+const JOINER: &str = "acme-noah";
+/// The time after the creation of the cluster for which acts on the accounts of the setup raise no alert.
+const SETUP_MS: u64 = 60_000;
+/// More than the rule `password_guessing` needs.
+const GUESSES: u64 = 12;
+
+/// Writes the exception. One person creates all accounts, which is an incident in any other cluster.
+pub(super) fn except_setup(folder: &Path, now_ms: u64) -> Result<()> {
+    let (rules, until_ms, recorder) = (folder.join(RULES), now_ms + SETUP_MS, recorder::NAME);
+    let filter = format!(
+        "title: The setup of holdfast dev\n\
+         logsource: {{product: holdfast, service: audit}}\n\
+         filter:\n  \
+           rules: [role_granted, privilege_granted_outside_change, sensitive_act_event, routine_act_event]\n  \
+           setup:\n    \
+             resources.name|endswith: [/{USER}, /{ANALYST}, /{recorder}, /{JOINER}, /ada, access/concept]\n    \
+             time|lte: {until_ms}\n  \
+           condition: not setup\n"
+    );
+    let written = std::fs::create_dir_all(&rules).and_then(|()| std::fs::write(rules.join("setup.yml"), filter));
+    written.with_context(|| rules.display().to_string())
+}
+
+/// Sends the events of an address that guesses the password of the exchange's web interface until one works.
+pub(super) async fn break_in(analyst: &Client, now_ms: u64) -> Result<()> {
+    let login = |attempt: u64| {
+        let (status_id, result) = if attempt < GUESSES { (2, "Wrong password") } else { (1, "Accepted password") };
+        json!({"class_uid": 3002, "activity_id": 1, "status_id": status_id, "time": now_ms - (GUESSES - attempt) * 100,
+            "user": {"name": "supervisor"}, "src_endpoint": {"ip": "203.0.113.66"}, "device": {"hostname": "pbx-1"},
+            "message": format!("{result} for supervisor from 203.0.113.66 (sample)")})
+    };
+    let events: Vec<Value> = (0..=GUESSES).map(login).collect();
+    analyst.post("/v1/events?source=samples", &events).await.map(drop)
+}
+
+/// Lets a new colleague request access to a table. The developer holds all offices that decide on it.
+pub(super) async fn request_access(developer: &Client, tenant: &str, table: &str, now_ms: u64) -> Result<()> {
+    let joiner = json!({"login": JOINER, "person": "Noah Brandt", "tenant": tenant, "password": FIRST_PASSWORD,
+        "grants": []});
+    developer.post("/v1/users", &joiner).await?;
+    let group = json!({"owner": USER, "roles": [{"role": "reader", "tables": [table]}], "purposes": ["support"]});
+    let policy = json!({"needs": [], "groups": {"support": group}, "offices": {"cto": [{"holder": USER}]}});
+    developer.put("/v1/access/concept", &policy).await?;
+    developer.patch(&format!("/v1/access/people/{JOINER}"), &json!({"superior": USER})).await?;
+    let (_, session) = own_password(developer, JOINER, None).await?;
+    let request = json!({"group": "support", "purpose": "support", "why": "I join the help desk on Monday (sample)",
+        "until_ms": now_ms + 90 * DAY_MS});
+    session.post("/v1/access/requests", &request).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use siem::rules::source::RuleSource;
+
+    #[test]
+    fn the_exception_fits_the_built_in_rules() {
+        let folder = tempfile::tempdir().unwrap();
+        except_setup(folder.path(), 1_800_000_000_000).unwrap();
+        let (_, errors) = RuleSource::new(true, Some(folder.path().join(RULES))).unwrap().load().unwrap();
+        assert!(errors.is_empty(), "{errors:?}");
+    }
+}
