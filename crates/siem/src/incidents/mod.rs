@@ -8,6 +8,7 @@ mod alerts;
 pub mod cache;
 pub(crate) mod change_log;
 pub mod escalation;
+mod event_text;
 pub mod grouping;
 pub(crate) mod kinds;
 mod mutes;

@@ -4,6 +4,7 @@
 
 use super::about::{about, other_name, related, rule_notes};
 use super::cache::Stored;
+use super::event_text::event_text;
 use super::kinds::{clock_kind, priority, severity, status};
 use api::ApiResult;
 use api::problem::Problem;
@@ -265,7 +266,7 @@ pub(super) fn timeline(timeline: line::Timeline) -> Timeline {
     let moment = |line::Moment { time_ms, what }| match what {
         What::Event { event, alerts } => Moment::Event {
             time_ms,
-            text: event.text.clone(),
+            text: event_text(&event),
             entities: event.entities.iter().map(entity::text).collect(),
             alerts: alerts.iter().map(ToString::to_string).collect(),
         },
