@@ -46,7 +46,7 @@ pub(super) fn are_kept(target: &Target) -> bool {
     target.details.as_ref().is_some_and(|details| details.history_days > 0)
 }
 
-/// Returns whether an unfinished erasure hides a version: it began before the request at `until`, or has an older value.
+/// Returns whether an unfinished erasure hides a version: it began before `until`, or has an older value.
 pub(super) fn is_erased(target: &Target, until: Option<Hlc>, (began, record): &Version) -> bool {
     let has_older = |until: Hlc| masked(target, record).visible().any(|(_, state)| state.stamp().hlc <= until);
     until.is_some_and(|until| *began <= until || has_older(until))
