@@ -1,9 +1,9 @@
 //! Secondary indexes: their fields, the order of their entries, and conditions on values.
 //!
 //! The entries of an index are sorted by the encoded values of its fields. The bytes of two encoded values sort like the
-//! values: null, then false and true, numbers, and text by its characters.
+//! values: null, then false and true, numbers, and text by its characters. A descending column has all bits inverted.
 
-use crate::{FieldId, Record, Value};
+use crate::{Column, FieldId, Record, Value};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 
@@ -13,15 +13,39 @@ pub const TEXT_BYTES_MAX: usize = 256;
 pub const INDEXES_MAX: usize = 16;
 /// Maximum number of fields of an index.
 pub const INDEX_FIELDS_MAX: usize = 8;
+/// The byte in a multi-valued column of the one entry of a record that has too many values for an entry each. It is the
+/// tag of no type. Every search in the column reads these entries too.
+pub const OVERFLOW_TAG: u8 = 0x7f;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Index {
     /// The id, never reused in the table.
     pub id: u16,
-    /// The fields by which entries are sorted, the most significant first.
-    pub fields: Vec<FieldId>,
+    /// The columns by which entries are sorted, the most significant first. At most one is multi-valued.
+    pub fields: Vec<Column>,
     /// Whether no two records may have the same values, unless one of these is null.
     pub unique: bool,
+}
+
+impl Index {
+    pub fn has_field(&self, field: FieldId) -> bool {
+        self.fields.iter().any(|column| column.field == field)
+    }
+
+    /// Returns whether earlier releases know all of its columns.
+    pub fn is_plain(&self) -> bool {
+        self.fields.iter().all(|column| column.is_plain())
+    }
+
+    /// Returns whether a record has any number of entries, instead of one.
+    pub fn is_multi_valued(&self) -> bool {
+        self.fields.iter().any(|column| column.form.is_multi_valued())
+    }
+
+    /// Returns the full values of a record, as readers see it, in an index that is not multi-valued.
+    pub fn values(&self, record: &Record) -> Vec<Value> {
+        self.fields.iter().map(|column| column.form.value(value_of(record, column.field))).collect()
+    }
 }
 
 /// A comparison with a value. New variants go last.
@@ -47,21 +71,26 @@ pub struct Condition {
 }
 
 impl Condition {
-    /// Returns whether a record fulfils the condition. Null equals only null, and is neither less nor greater.
+    /// Returns whether a record fulfils the condition.
     pub fn holds(&self, record: &Record) -> bool {
-        let found = value_of(record, self.field);
-        if self.compare == Compare::Prefix {
-            return matches!((&found, &self.value), (Value::Text(text), Value::Text(start)) if text.starts_with(start));
-        }
-        let order = order(&found, &self.value);
-        match self.compare {
-            Compare::Equal => order == Some(Ordering::Equal),
-            Compare::NotEqual => order != Some(Ordering::Equal),
-            Compare::Less => order == Some(Ordering::Less),
-            Compare::LessOrEqual => matches!(order, Some(Ordering::Less | Ordering::Equal)),
-            Compare::Greater => order == Some(Ordering::Greater),
-            Compare::GreaterOrEqual => matches!(order, Some(Ordering::Greater | Ordering::Equal)),
-            Compare::Prefix => false,
+        self.compare.holds(&value_of(record, self.field), &self.value)
+    }
+}
+
+impl Compare {
+    /// Compares the value `found` with `value`. Null equals only null, and is neither less nor greater.
+    pub fn holds(self, found: &Value, value: &Value) -> bool {
+        let order = || order(found, value);
+        match self {
+            Self::Equal => order() == Some(Ordering::Equal),
+            Self::NotEqual => order() != Some(Ordering::Equal),
+            Self::Less => order() == Some(Ordering::Less),
+            Self::LessOrEqual => matches!(order(), Some(Ordering::Less | Ordering::Equal)),
+            Self::Greater => order() == Some(Ordering::Greater),
+            Self::GreaterOrEqual => matches!(order(), Some(Ordering::Greater | Ordering::Equal)),
+            Self::Prefix => {
+                matches!((found, value), (Value::Text(text), Value::Text(start)) if text.starts_with(start))
+            }
         }
     }
 }
@@ -111,6 +140,20 @@ pub fn append(bytes: &mut Vec<u8>, value: &Value) {
     }
 }
 
+/// Appends a value of a column, which is in its form already.
+pub fn append_in(bytes: &mut Vec<u8>, column: Column, value: &Value) {
+    let at = bytes.len();
+    append(bytes, value);
+    if column.descending {
+        invert(&mut bytes[at..]);
+    }
+}
+
+/// Reverses the order of encoded values, none of which is a prefix of another.
+pub fn invert(bytes: &mut [u8]) {
+    bytes.iter_mut().for_each(|byte| *byte = !*byte);
+}
+
 /// Appends the type tag, which is the common prefix of all encoded values of this type.
 pub fn append_kind(bytes: &mut Vec<u8>, value: &Value) {
     bytes.push(type_tag(value));
@@ -133,18 +176,19 @@ pub fn after_all(mut bytes: Vec<u8>) -> Option<Vec<u8>> {
     None
 }
 
-/// Returns the size of the first `count` values that [`append`] has encoded in `bytes`, or `None` if there are fewer.
+/// Returns the size of the first `count` values that [`append_in`] has encoded in `bytes`; `None` if there are fewer.
 pub fn values_size(bytes: &[u8], count: usize) -> Option<usize> {
     (0..count).try_fold(0_usize, |at, _| {
         let (tag, rest) = bytes.get(at..)?.split_first()?;
+        let inverted = if *tag > OVERFLOW_TAG { u8::MAX } else { 0 };
         // The numbers are those of `type_tag`.
-        let size = match *tag {
-            0 => 0,
+        let size = match *tag ^ inverted {
+            0 | OVERFLOW_TAG => 0,
             1 => 1,
             2 | 3 => 8,
             6 => 4,
             7 => 16,
-            _ => rest.windows(2).position(|pair| pair == [0_u8, 0])? + 2,
+            _ => rest.windows(2).position(|pair| pair == [inverted, inverted])? + 2,
         };
         (size <= rest.len()).then_some(at + 1 + size)
     })
@@ -239,6 +283,14 @@ mod tests {
                 // Another value follows each, which must not change their order.
                 let follow = |value: &Value| [encoded(value), encoded(&Value::Int(numbers[0]))].concat();
                 prop_assert_eq!(follow(&one).cmp(&follow(&other)), order(&one, &other).unwrap(), "{:?} {:?}", one, other);
+                let descending = |value: &Value| {
+                    let mut bytes = Vec::new();
+                    append_in(&mut bytes, Column { descending: true, ..FieldId::new(1).into() }, value);
+                    bytes
+                };
+                let (first, second) = (descending(&one), descending(&other));
+                prop_assert_eq!(second.cmp(&first), order(&one, &other).unwrap());
+                prop_assert_eq!(values_size(&[first.clone(), second].concat(), 1), Some(first.len()));
             }
             let mut start = Vec::new();
             append_prefix(&mut start, &texts[0]);

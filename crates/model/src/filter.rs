@@ -1,0 +1,66 @@
+//! Filters: conditions on the values of a record, joined by and, or and not.
+
+use crate::column::{Column, Form};
+use crate::index::{Compare, value_of};
+use crate::{FieldId, Record, Value};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A filter. It holds or does not: there is no third value for null. New variants go last.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Filter {
+    Test(Test),
+    /// All of these hold, which is so if there are none.
+    All(Vec<Filter>),
+    Any(Vec<Filter>),
+    Not(Box<Filter>),
+}
+
+/// A comparison that holds if any value of a field in this form fulfils it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Test {
+    pub field: FieldId,
+    pub form: Form,
+    pub compare: Compare,
+    /// The value to compare with, which is in the form already.
+    pub value: Value,
+}
+
+impl Test {
+    /// Returns the ascending column that has the values which are compared.
+    pub const fn column(&self) -> Column {
+        Column { field: self.field, form: self.form, descending: false }
+    }
+}
+
+impl Filter {
+    /// The filter that every record fulfils.
+    pub const EVERYTHING: Self = Self::All(Vec::new());
+
+    /// Returns whether a record, as readers see it, fulfils the filter.
+    pub fn holds(&self, record: &Record) -> bool {
+        self.evaluate(record, &mut BTreeMap::new())
+    }
+
+    /// Returns the fields that the filter reads.
+    pub fn fields(&self) -> BTreeSet<FieldId> {
+        match self {
+            Self::Test(test) => [test.field].into(),
+            Self::All(parts) | Self::Any(parts) => parts.iter().flat_map(Self::fields).collect(),
+            Self::Not(part) => part.fields(),
+        }
+    }
+
+    /// `known` keeps converted values, so that a long `IN` folds a text only once.
+    fn evaluate(&self, record: &Record, known: &mut BTreeMap<(FieldId, Form), Vec<Value>>) -> bool {
+        match self {
+            Self::Test(Test { field, form, compare, value }) => {
+                let values = known.entry((*field, *form)).or_insert_with(|| form.values(value_of(record, *field)));
+                values.iter().any(|found| compare.holds(found, value))
+            }
+            Self::All(parts) => parts.iter().all(|part| part.evaluate(record, known)),
+            Self::Any(parts) => parts.iter().any(|part| part.evaluate(record, known)),
+            Self::Not(part) => !part.evaluate(record, known),
+        }
+    }
+}
