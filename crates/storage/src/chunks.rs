@@ -8,7 +8,7 @@
 //! seek to any of its rows lands on it.
 
 use crate::batch::{Batch, Keyspace, Update, Write};
-use crate::engine::{Checkpoint, Install, StateStore};
+use crate::engine::{Checkpoint, Install, StateStore, Visitor, visit_scanned};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
@@ -219,6 +219,13 @@ impl StateStore for Chunked {
             }
         }
         Ok(found.rows)
+    }
+
+    fn visit(&self, keyspace: Keyspace, from: &[u8], to: &[u8], each: &mut Visitor<'_>) -> io::Result<()> {
+        match key_bytes(self.logs, keyspace) {
+            Some(_) => visit_scanned(self, keyspace, (from, to), each),
+            None => self.inner.visit(keyspace, from, to, each),
+        }
     }
 
     fn write(&self, batch: Batch) -> io::Result<()> {

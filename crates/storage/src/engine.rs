@@ -11,7 +11,7 @@ use crate::many;
 use model::GroupId;
 use serde::{Deserialize, Serialize};
 use std::io;
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
 /// The storage of one node.
@@ -85,6 +85,9 @@ pub struct LogCounters {
     pub bytes: u64,
 }
 
+/// Takes the key and the value of a row.
+pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
+
 /// The state store of one group.
 pub trait StateStore: Send + Sync + 'static {
     fn get(&self, keyspace: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
@@ -117,6 +120,12 @@ pub trait StateStore: Send + Sync + 'static {
         bytes_max: usize,
     ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>>;
 
+    /// Calls `each` with the rows from `from` on that are before `to`, in key order, until it breaks. For scans of whole
+    /// tables: an engine need not copy the rows, and keeps them out of its caches.
+    fn visit(&self, keyspace: Keyspace, from: &[u8], to: &[u8], each: &mut Visitor<'_>) -> io::Result<()> {
+        visit_scanned(self, keyspace, (from, to), each)
+    }
+
     /// Applies a batch atomically. It is visible at once and durable after [`StateStore::flush`].
     fn write(&self, batch: Batch) -> io::Result<()>;
 
@@ -147,9 +156,27 @@ pub trait StateStore: Send + Sync + 'static {
     }
 }
 
-/// The size of the values that are read at once to measure a range, in bytes.
+/// The size of the values that are read at once to measure or visit a range, in bytes.
 const MEASURED_BYTES: usize = 256 << 10;
 const MEASURED_ROWS: usize = 4_096;
+
+/// Visits a range by scanning it piece by piece.
+pub(crate) fn visit_scanned<S: StateStore + ?Sized>(
+    space: &S,
+    keyspace: Keyspace,
+    (from, to): (&[u8], &[u8]),
+    each: &mut Visitor<'_>,
+) -> io::Result<()> {
+    let mut last = None::<Vec<u8>>;
+    loop {
+        let start = last.as_deref().map_or(Bound::Included(from), Bound::Excluded);
+        let mut rows = space.scan_within(keyspace, start, Bound::Excluded(to), false, MEASURED_ROWS, MEASURED_BYTES)?;
+        if rows.is_empty() || rows.iter().any(|(key, value)| each(key, value).is_break()) {
+            return Ok(());
+        }
+        last = rows.pop().map(|(key, _)| key);
+    }
+}
 
 /// Measures a range by reading it, and stops once it has counted `bytes_max`.
 pub(crate) fn scanned_bytes<S: StateStore + ?Sized>(

@@ -6,7 +6,7 @@ use super::core::{Core, Scan, read_only};
 use super::error::io_error;
 use super::generation::Generation;
 use crate::batch::{Batch, Keyspace};
-use crate::engine::{Checkpoint, Install, StateStore};
+use crate::engine::{Checkpoint, Install, StateStore, Visitor};
 use rocksdb::{ReadOptions, Snapshot};
 use std::io;
 use std::ops::Bound;
@@ -86,6 +86,22 @@ impl StateStore for RocksSnapshot {
     ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let (generation, name, options) = self.read_context(keyspace)?;
         Scan { from, to, reverse, limit, bytes_max }.run(generation, name, options)
+    }
+
+    fn visit(&self, keyspace: Keyspace, from: &[u8], to: &[u8], each: &mut Visitor<'_>) -> io::Result<()> {
+        if from >= to {
+            return Ok(());
+        }
+        let (generation, name, mut options) = self.read_context(keyspace)?;
+        options.set_iterate_lower_bound(from);
+        options.set_iterate_upper_bound(to);
+        options.fill_cache(false);
+        let mut rows = generation.db.raw_iterator_cf_opt(&generation.family(name), options);
+        rows.seek_to_first();
+        while rows.item().is_some_and(|(key, value)| each(key, value).is_continue()) {
+            rows.next();
+        }
+        rows.status().map_err(io_error)
     }
 
     fn write(&self, _: Batch) -> io::Result<()> {
