@@ -6,6 +6,8 @@
 //!
 //! A search sees one table, `events`, which consists only of files of the requested tenants. No query can reach
 //! another tenant's files, because they are not in the catalogue.
+//!
+//! [`tables`] runs the queries over a tenant's records.
 
 mod ask;
 mod filter;
@@ -14,6 +16,7 @@ mod hints;
 mod scan;
 mod session;
 mod sql;
+pub mod tables;
 
 use archive::layout::HOUR_MS;
 use archive::question::{ANSWER_BYTES_MAX, Answer, Ask, Limits, Progress, QUESTION_BYTES_MAX, Question, ROWS_MAX};

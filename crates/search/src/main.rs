@@ -1,21 +1,30 @@
 //! `holdfast-search` runs one query of a node and exits. The node starts it; see `archive::searcher`.
 //! It reads the query from standard input, answers `Ready` if it is valid, then reads the files to search (`Work`) and
 //! the events not yet in files. It writes progress and one result to standard output, each message as a line.
+//!
+//! With the argument `tables`, it runs a query over a tenant's tables instead; see `model::sql`.
 
 use archive::ArchiveError;
 use archive::question::{Ask, Limits, Progress};
 use archive::searcher::{Counts, Message, PROGRESS_INTERVAL, Work, read_line, write_line};
+use model::sql::{self, Batch, Query, Request, Scan, Schema};
 use parking_lot::Mutex;
-use rustix::process::{Resource, Rlimit, setrlimit};
+use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior, setrlimit};
+use search::tables::Node;
 use std::io::{self, StdinLock, Stdout};
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Address space on top of the memory that the engine accounts for: the program itself, files being read, and answers.
 const OVERHEAD_BYTES: u64 = 2 << 30;
+/// The writable memory of a query over tables, on top of twice the memory that the engine accounts for.
+const DATA_OVERHEAD_BYTES: u64 = 256 << 20;
 
 fn main() -> ExitCode {
-    match serve() {
+    let is_for_tables = std::env::args_os().nth(1).is_some_and(|argument| argument == sql::ARGUMENT);
+    let served = if is_for_tables { serve_tables() } else { serve() };
+    match served {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("holdfast-search: {error}; this program is started by a node, which tells it what to search");
@@ -56,6 +65,44 @@ fn run(work: &Work, input: StdinLock<'_>, progress: &Arc<Progress>) -> Result<ar
         |error| ArchiveError::Disk { path: "the events of the last minute".into(), error: io::Error::other(error) };
     let snapshot = work.snapshot(input).map_err(lost)?;
     search::run(snapshot, &work.question, work.limits, progress)
+}
+
+fn serve_tables() -> io::Result<()> {
+    let query: Query = sql::receive(&mut io::stdin())?;
+    limit_memory(Limits { memory_bytes: query.memory_bytes, time: query.time });
+    // Joins and functions build values that the engine does not account for.
+    let limit = Some(DATA_OVERHEAD_BYTES + 2 * query.memory_bytes as u64);
+    let _ = setrlimit(Resource::Data, Rlimit { current: limit, maximum: limit });
+    // A failed allocation aborts, and a core dump would put records on the disk.
+    set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
+    exit_after(query.time);
+    let node: Arc<dyn Node> = Arc::new(Pipes);
+    sql::send(&mut io::stdout(), &Request::Done(search::tables::run(&query, &node)))
+}
+
+/// The node at the other end of standard input and output.
+#[derive(Debug)]
+struct Pipes;
+
+impl Node for Pipes {
+    fn tables(&self, names: Vec<String>) -> io::Result<Vec<Schema>> {
+        sql::send(&mut io::stdout(), &Request::Tables(names))?;
+        sql::receive(&mut io::stdin())
+    }
+
+    fn rows(&self, scan: &Scan) -> io::Result<(Batch, Vec<u8>)> {
+        sql::send(&mut io::stdout(), &Request::Rows(scan.clone()))?;
+        Ok((sql::receive(&mut io::stdin())?, sql::read_frame(&mut io::stdin())?))
+    }
+}
+
+/// Ends the program in time, also in the middle of a join, and if the node is gone.
+#[expect(clippy::disallowed_methods, reason = "a program of its own, whose one other thread this is")]
+fn exit_after(time: Duration) {
+    std::thread::spawn(move || {
+        std::thread::sleep(time);
+        std::process::exit(sql::TIMEOUT_STATUS);
+    });
 }
 
 /// Reports the progress regularly from a second thread, also while the engine is busy.

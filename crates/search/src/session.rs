@@ -1,7 +1,7 @@
 //! The engine's session: bounded memory, one thread and no spilling to disk.
 //!
-//! Only functions whose results are no larger than their arguments are allowed, because the engine does not account for
-//! the memory of results.
+//! Searches have only functions whose results are no larger than their arguments, because the engine does not account
+//! for the memory of results.
 
 use super::{ArchiveError, Limits, functions};
 use datafusion::error::DataFusionError;
@@ -49,7 +49,7 @@ const SCALAR: [&str; 30] = [
 const AGGREGATE: [&str; 10] =
     ["count", "sum", "min", "max", "avg", "median", "approx_distinct", "stddev", "bool_and", "bool_or"];
 
-fn config() -> SessionConfig {
+pub(super) fn config() -> SessionConfig {
     let mut config = SessionConfig::new().with_target_partitions(1).with_information_schema(false);
     let options = config.options_mut();
     options.execution.enable_recursive_ctes = false;
@@ -64,21 +64,28 @@ fn runtime(limits: Limits) -> Result<Arc<RuntimeEnv>, ArchiveError> {
         .map_err(|error| map_error(error, limits))
 }
 
-/// Creates a session without any table.
-pub(super) fn context(limits: Limits) -> Result<SessionContext, ArchiveError> {
+/// Begins a session without any table, with the allowed functions and these further ones.
+pub(super) fn builder(
+    limits: Limits,
+    more_scalar: &[&str],
+    more_aggregate: &[&str],
+) -> Result<SessionStateBuilder, ArchiveError> {
     let mut scalar = SessionStateDefaults::default_scalar_functions();
-    scalar.retain(|function| SCALAR.contains(&function.name()));
+    scalar.retain(|function| SCALAR.iter().chain(more_scalar).any(|name| *name == function.name()));
     scalar.extend(functions::all());
     let mut aggregate = SessionStateDefaults::default_aggregate_functions();
-    aggregate.retain(|function| AGGREGATE.contains(&function.name()));
-    let state = SessionStateBuilder::new()
+    aggregate.retain(|function| AGGREGATE.iter().chain(more_aggregate).any(|name| *name == function.name()));
+    Ok(SessionStateBuilder::new()
         .with_config(config())
         .with_runtime_env(runtime(limits)?)
         .with_expr_planners(SessionStateDefaults::default_expr_planners())
         .with_scalar_functions(scalar)
-        .with_aggregate_functions(aggregate)
-        .build();
-    Ok(SessionContext::new_with_state(state))
+        .with_aggregate_functions(aggregate))
+}
+
+/// Creates the session of a search.
+pub(super) fn context(limits: Limits) -> Result<SessionContext, ArchiveError> {
+    Ok(SessionContext::new_with_state(builder(limits, &[], &[])?.build()))
 }
 
 /// Creates the context of one plan, with its own memory pool.

@@ -22,17 +22,20 @@ fn invalid(why: impl Into<String>) -> ArchiveError {
     ArchiveError::Question(why.into())
 }
 
-/// Plans a query over a table.
-pub(super) async fn plan(context: &SessionContext, table: EventsTable, text: &str) -> Result<DataFrame, ArchiveError> {
-    let convert = |error| map_error(error, Limits::default());
-    let mut statements = DFParser::parse_sql(text).map_err(convert)?;
+/// Parses exactly one `SELECT`.
+pub(super) fn parse(text: &str) -> Result<Statement, ArchiveError> {
+    let mut statements = DFParser::parse_sql(text).map_err(|error| map_error(error, Limits::default()))?;
     let (Some(statement), None) = (statements.pop_front(), statements.pop_front()) else {
         return Err(invalid("exactly one statement, please"));
     };
-    match &statement {
-        Statement::Statement(sql) if matches!(sql.as_ref(), Sql::Query(_)) => {}
-        _ => return Err(invalid("only SELECT is supported")),
-    }
+    let is_query = matches!(&statement, Statement::Statement(sql) if matches!(sql.as_ref(), Sql::Query(_)));
+    if is_query { Ok(statement) } else { Err(invalid("only SELECT is supported")) }
+}
+
+/// Plans a query over a table.
+pub(super) async fn plan(context: &SessionContext, table: EventsTable, text: &str) -> Result<DataFrame, ArchiveError> {
+    let convert = |error| map_error(error, Limits::default());
+    let statement = parse(text)?;
     context.register_table(TABLE, Arc::new(table)).map_err(convert)?;
     let plan = context.state().statement_to_plan(statement).await.map_err(convert)?;
     let only_reads = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);

@@ -1,0 +1,193 @@
+//! Some columns of many records: their encoded values, row after row.
+//!
+//! Reports read millions of records, so [`Rows::push_stored`] copies values out of a stored record without building it.
+
+use crate::codec::VERSION;
+use crate::{Decimal, FieldId, FieldState, Record, Stamp, Value};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+/// The numbers of `FieldState::Register`, `Value::Null` and `Value::Text` in the encoding.
+const REGISTER: u8 = 0;
+const NULL: u8 = 0;
+const TEXT: u8 = 4;
+
+/// A [`Value`] that borrows from its encoding. Texts are not checked for UTF-8, because most are only skipped.
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+pub enum Cell<'a> {
+    Null,
+    Bool(bool),
+    Int(i64),
+    /// Infinite for [`Value::ABSENT`].
+    Float(f64),
+    Text(&'a [u8]),
+    Bytes(&'a [u8]),
+    Time(i64),
+    Date(i32),
+    Decimal(Decimal),
+    List(&'a [u8]),
+    Map(&'a [u8]),
+}
+
+impl<'a> Cell<'a> {
+    /// Takes the first cell off `cells`. Returns `None` if there is none, or if it is damaged.
+    pub fn take(cells: &mut &'a [u8]) -> Option<Self> {
+        take(cells)
+    }
+}
+
+/// A value of the record at hand.
+#[derive(Clone)]
+enum Found {
+    Nothing,
+    /// Its place in the stored record.
+    Stored(Range<usize>),
+    Merged(Value),
+}
+
+/// Collects rows.
+pub struct Rows {
+    /// The field of each column, each at most once; `None` for the key.
+    columns: Vec<Option<FieldId>>,
+    /// The fields of which a stored record must have one to exist for the reader; `None` for any.
+    visible: Option<BTreeSet<FieldId>>,
+    found: Vec<Found>,
+    pub cells: Vec<u8>,
+    pub count: usize,
+}
+
+impl Rows {
+    pub fn new(columns: Vec<Option<FieldId>>, visible: Option<BTreeSet<FieldId>>) -> Self {
+        Self { found: vec![Found::Nothing; columns.len()], columns, visible, cells: Vec::new(), count: 0 }
+    }
+
+    /// Adds a record as its reader sees it, if it exists.
+    pub fn push(&mut self, key: &str, record: &Record) {
+        if !record.exists() {
+            return;
+        }
+        self.found.fill(Found::Nothing);
+        for (id, state) in record.visible() {
+            self.note(id, || Found::Merged(state.value()));
+        }
+        self.append(key, &[]);
+    }
+
+    /// Adds a stored record without changed fields, if it exists for the reader. Returns `None` and adds nothing if it
+    /// was ever deleted or is damaged: the caller then decodes it.
+    pub fn push_stored(&mut self, key: &str, stored: &[u8]) -> Option<()> {
+        let mut rest = stored.strip_prefix(&[VERSION])?;
+        let mut exists = false;
+        self.found.fill(Found::Nothing);
+        for _ in 0..take::<usize>(&mut rest)? {
+            let id: FieldId = take(&mut rest)?;
+            exists = exists || self.visible.as_ref().is_none_or(|visible| visible.contains(&id));
+            if let Some(value) = rest.strip_prefix(&[REGISTER]) {
+                rest = value;
+                Cell::take(&mut rest)?;
+                let place = stored.len() - value.len()..stored.len() - rest.len();
+                take::<Stamp>(&mut rest)?;
+                self.note(id, || Found::Stored(place));
+            } else {
+                let state: FieldState = take(&mut rest)?;
+                self.note(id, || Found::Merged(state.value()));
+            }
+        }
+        if take::<Option<Stamp>>(&mut rest)?.is_some() || !rest.is_empty() {
+            return None;
+        }
+        if exists {
+            self.append(key, stored);
+        }
+        Some(())
+    }
+
+    fn note(&mut self, id: FieldId, found: impl FnOnce() -> Found) {
+        if let Some(column) = self.columns.iter().position(|column| *column == Some(id)) {
+            self.found[column] = found();
+        }
+    }
+
+    fn append(&mut self, key: &str, stored: &[u8]) {
+        for (column, found) in self.columns.iter().zip(&self.found) {
+            match (column, found) {
+                (None, _) => put(&mut self.cells, &(TEXT, key)),
+                (_, Found::Nothing) => self.cells.push(NULL),
+                (_, Found::Stored(place)) => self.cells.extend_from_slice(&stored[place.clone()]),
+                (_, Found::Merged(value)) => put(&mut self.cells, value),
+            }
+        }
+        self.count += 1;
+    }
+}
+
+fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Option<T> {
+    let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
+    *bytes = rest;
+    Some(value)
+}
+
+fn put(cells: &mut Vec<u8>, value: &impl Serialize) {
+    *cells = postcard::to_extend(value, std::mem::take(cells)).expect("writing to memory cannot fail");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::encode;
+    use proptest::prelude::*;
+
+    fn id(number: u16) -> FieldId {
+        FieldId::new(number)
+    }
+
+    #[test]
+    fn a_stored_record_gives_the_cells_of_the_decoded_one() {
+        let (stamp, price) = (Stamp { sequence: 300, ..Stamp::default() }, Decimal::from(-12));
+        let pairs = [
+            (Value::Null, Cell::Null),
+            (Value::Bool(true), Cell::Bool(true)),
+            (Value::Int(-7), Cell::Int(-7)),
+            (Value::Float(0.1), Cell::Float(0.1)),
+            (Value::Text("Bern".into()), Cell::Text(b"Bern")),
+            (Value::Bytes(vec![255, 0]), Cell::Bytes(&[255, 0])),
+            (Value::Time(9), Cell::Time(9)),
+            (Value::Date(8), Cell::Date(8)),
+            (Value::Decimal(price), Cell::Decimal(price)),
+            (Value::List("[]".into()), Cell::List(b"[]")),
+            (Value::Map("{}".into()), Cell::Map(b"{}")),
+        ];
+        let states = pairs.iter().map(|(value, _)| FieldState::Register { value: value.clone(), stamp });
+        let states = states.chain([FieldState::Extreme { candidates: [(stamp, Value::Int(5))].into() }]);
+        let record = Record { fields: (0..).map(id).zip(states).collect(), tombstone: None };
+        let columns: Vec<_> = (0..13).map(|number| Some(id(number))).chain([None]).collect();
+        let (mut stored, mut decoded) = (Rows::new(columns.clone(), None), Rows::new(columns, None));
+        stored.push_stored("k", &encode(&record)).unwrap();
+        decoded.push("k", &record);
+        assert_eq!((stored.count, &stored.cells), (1, &decoded.cells));
+        let mut cells = stored.cells.as_slice();
+        let expected = pairs.iter().map(|(_, cell)| *cell).chain([Cell::Int(5), Cell::Null, Cell::Text(b"k")]);
+        assert!(std::iter::from_fn(|| Cell::take(&mut cells)).eq(expected));
+    }
+
+    #[test]
+    fn hidden_records_are_left_out_and_deleted_ones_left_to_the_caller() {
+        let state = FieldState::Register { value: Value::Int(1), stamp: Stamp::default() };
+        let record = Record { fields: [(id(2), state)].into(), tombstone: None };
+        let mut rows = Rows::new(vec![None], Some([id(1)].into()));
+        assert_eq!(rows.push_stored("k", &encode(&record)), Some(()));
+        let deleted = Record { tombstone: Some(Stamp::default()), ..record };
+        assert_eq!(rows.push_stored("k", &encode(&deleted)), None);
+        rows.push("k", &deleted);
+        assert_eq!((rows.count, rows.cells.len()), (0, 0));
+    }
+
+    proptest! {
+        #[test]
+        fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(0..12_u8, 0..40)) {
+            let stored = [&[VERSION][..], &bytes].concat();
+            let _ = Rows::new(vec![Some(id(1)), None], None).push_stored("k", &stored);
+        }
+    }
+}

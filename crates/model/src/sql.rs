@@ -1,0 +1,124 @@
+//! The messages between a node and `holdfast-search` during a query in SQL over a tenant's tables.
+//!
+//! The node sends the [`Query`], and from then on only responds to the program's [`Request`]s. The program has no
+//! other way to records, so it gets no more than the caller may see. Both are of one version: nothing here is stored.
+
+use crate::codec::{decode, encode};
+use crate::index::Compare;
+use crate::{FieldKind, Value};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::io::{self, Read, Write};
+use std::time::Duration;
+
+/// The argument with which the program is started for such a query.
+pub const ARGUMENT: &str = "tables";
+/// The exit status of a program whose time is over.
+pub const TIMEOUT_STATUS: i32 = 124;
+/// The size limit of a message, in bytes.
+const FRAME_BYTES_MAX: usize = 64 << 20;
+
+/// A query with its limits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Query {
+    pub sql: String,
+    pub time_zone: String,
+    pub time: Duration,
+    /// Memory for sorting, grouping and joining.
+    pub memory_bytes: usize,
+    /// The result ends after this many rows, or before the row with which its values exceed `result_bytes_max`.
+    pub rows_max: usize,
+    pub result_bytes_max: usize,
+}
+
+/// A message of the program.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub enum Request {
+    /// Names the tables of the query. The node responds with a [`Schema`] for each.
+    Tables(Vec<String>),
+    /// The node responds with a [`Batch`], and then with a frame of its [cells](crate::cells).
+    Rows(Scan),
+    /// The last message.
+    Done(Result<Answer, Failure>),
+}
+
+/// A table as the caller sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schema {
+    /// The key, and then the fields.
+    pub columns: Vec<(String, FieldKind)>,
+    /// A guess of the number of records, by which joins keep the smaller table in memory.
+    pub size_rows: usize,
+}
+
+/// A request for the next rows of a table. Tables and columns are named by their positions.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Scan {
+    pub table: usize,
+    pub columns: Vec<usize>,
+    /// Conditions that all rows of interest fulfil. The node may return others too.
+    pub conditions: Vec<Condition>,
+    /// The [`Batch::more`] of the previous rows.
+    pub after: Option<Vec<u8>>,
+    pub rows_max: usize,
+}
+
+/// A comparison of a column with a value. [`Compare::Equal`] may have several, of which one must match.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Condition {
+    pub column: usize,
+    pub compare: Compare,
+    pub values: Vec<Value>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Batch {
+    pub rows: usize,
+    /// The position at which to continue, if there may be more rows.
+    pub more: Option<Vec<u8>>,
+}
+
+/// The result of a query. Decimals are texts in it, because sums can have more digits than fields.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Answer {
+    pub columns: Vec<(String, FieldKind)>,
+    pub rows: Vec<Vec<Value>>,
+    pub is_truncated: bool,
+}
+
+/// The reason why a query has no result.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Failure {
+    /// The query is invalid, or fails on a value.
+    Sql(String),
+    TimeZone,
+    Memory,
+}
+
+pub fn send(output: &mut impl Write, message: &impl Serialize) -> io::Result<()> {
+    write_frame(output, &encode(message))
+}
+
+pub fn receive<T: DeserializeOwned>(input: &mut impl Read) -> io::Result<T> {
+    decode(&read_frame(input)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+}
+
+/// Writes bytes after their number.
+pub fn write_frame(output: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
+    let size_bytes = u32::try_from(bytes.len()).map_err(io::Error::other)?;
+    output.write_all(&size_bytes.to_le_bytes())?;
+    output.write_all(bytes)?;
+    output.flush()
+}
+
+pub fn read_frame(input: &mut impl Read) -> io::Result<Vec<u8>> {
+    let mut size = [0; 4];
+    input.read_exact(&mut size)?;
+    let size_bytes = u32::from_le_bytes(size) as usize;
+    if size_bytes > FRAME_BYTES_MAX {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the message is too large"));
+    }
+    let mut bytes = vec![0; size_bytes];
+    input.read_exact(&mut bytes)?;
+    Ok(bytes)
+}

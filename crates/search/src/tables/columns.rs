@@ -1,0 +1,109 @@
+//! The types of fields in the engine, and the conversion of the node's cells to its arrays.
+
+use datafusion::arrow::array::{
+    ArrayRef, BinaryBuilder, BooleanBuilder, Date32Builder, Decimal256Builder, Float64Builder, Int64Builder,
+    RecordBatch, RecordBatchOptions, StringBuilder, TimestampMillisecondBuilder,
+};
+use datafusion::arrow::datatypes::{DataType, SchemaRef, TimeUnit, i256};
+use datafusion::common::{DataFusionError, Result};
+use model::cells::Cell;
+use model::{FieldKind, decimal};
+use std::sync::Arc;
+
+pub(super) fn data_type(kind: FieldKind, zone: &str) -> DataType {
+    match kind {
+        FieldKind::Bool => DataType::Boolean,
+        FieldKind::Int => DataType::Int64,
+        FieldKind::Float => DataType::Float64,
+        FieldKind::Text | FieldKind::List | FieldKind::Map => DataType::Utf8,
+        FieldKind::Bytes => DataType::Binary,
+        FieldKind::Time => DataType::Timestamp(TimeUnit::Millisecond, Some(zone.into())),
+        FieldKind::Date => DataType::Date32,
+        // A value fits into 128 bits, but the engine would let a sum of them wrap around.
+        FieldKind::Decimal => {
+            DataType::Decimal256(decimal::WHOLE_DIGITS_MAX as u8 + decimal::SCALE_MAX, decimal::SCALE_MAX as i8)
+        }
+    }
+}
+
+/// Converts rows of cells with the columns of `schema`.
+pub(super) fn batch(schema: &SchemaRef, rows: usize, mut cells: &[u8]) -> Result<RecordBatch> {
+    let mut columns: Vec<Column> = schema.fields().iter().map(|field| Column::new(field.data_type(), rows)).collect();
+    for _ in 0..rows {
+        for column in &mut columns {
+            let cell = Cell::take(&mut cells).ok_or_else(|| DataFusionError::Internal("a cell is damaged".into()))?;
+            column.push(cell);
+        }
+    }
+    let arrays = columns.iter_mut().map(Column::finish).collect();
+    // A count needs no column.
+    let options = RecordBatchOptions::new().with_row_count(Some(rows));
+    Ok(RecordBatch::try_new_with_options(Arc::clone(schema), arrays, &options)?)
+}
+
+enum Column {
+    Bool(BooleanBuilder),
+    Int(Int64Builder),
+    Float(Float64Builder),
+    Text(StringBuilder),
+    Bytes(BinaryBuilder),
+    Time(TimestampMillisecondBuilder),
+    Date(Date32Builder),
+    Decimal(Decimal256Builder),
+}
+
+impl Column {
+    fn new(kind: &DataType, rows: usize) -> Self {
+        match kind {
+            DataType::Boolean => Self::Bool(BooleanBuilder::with_capacity(rows)),
+            DataType::Int64 => Self::Int(Int64Builder::with_capacity(rows)),
+            DataType::Float64 => Self::Float(Float64Builder::with_capacity(rows)),
+            DataType::Binary => Self::Bytes(BinaryBuilder::with_capacity(rows, rows)),
+            DataType::Timestamp(..) => {
+                Self::Time(TimestampMillisecondBuilder::with_capacity(rows).with_data_type(kind.clone()))
+            }
+            DataType::Date32 => Self::Date(Date32Builder::with_capacity(rows)),
+            DataType::Decimal256(..) => {
+                Self::Decimal(Decimal256Builder::with_capacity(rows).with_data_type(kind.clone()))
+            }
+            _ => Self::Text(StringBuilder::with_capacity(rows, rows)),
+        }
+    }
+
+    /// Appends a cell. An absent value is an infinite float in a field of any type, and becomes null.
+    fn push(&mut self, cell: Cell<'_>) {
+        match (self, cell) {
+            (Self::Bool(column), Cell::Bool(value)) => column.append_value(value),
+            (Self::Int(column), Cell::Int(value)) => column.append_value(value),
+            (Self::Float(column), Cell::Float(value)) if value.is_finite() => column.append_value(value),
+            (Self::Text(column), Cell::Text(text) | Cell::List(text) | Cell::Map(text)) => {
+                column.append_option(std::str::from_utf8(text).ok());
+            }
+            (Self::Bytes(column), Cell::Bytes(bytes)) => column.append_value(bytes),
+            (Self::Time(column), Cell::Time(value) | Cell::Int(value)) => column.append_value(value),
+            (Self::Date(column), Cell::Date(value)) => column.append_value(value),
+            (Self::Decimal(column), Cell::Decimal(value)) => column.append_value(i256::from_i128(value.sortable())),
+            (Self::Bool(column), _) => column.append_null(),
+            (Self::Int(column), _) => column.append_null(),
+            (Self::Float(column), _) => column.append_null(),
+            (Self::Text(column), _) => column.append_null(),
+            (Self::Bytes(column), _) => column.append_null(),
+            (Self::Time(column), _) => column.append_null(),
+            (Self::Date(column), _) => column.append_null(),
+            (Self::Decimal(column), _) => column.append_null(),
+        }
+    }
+
+    fn finish(&mut self) -> ArrayRef {
+        match self {
+            Self::Bool(column) => Arc::new(column.finish()),
+            Self::Int(column) => Arc::new(column.finish()),
+            Self::Float(column) => Arc::new(column.finish()),
+            Self::Text(column) => Arc::new(column.finish()),
+            Self::Bytes(column) => Arc::new(column.finish()),
+            Self::Time(column) => Arc::new(column.finish()),
+            Self::Date(column) => Arc::new(column.finish()),
+            Self::Decimal(column) => Arc::new(column.finish()),
+        }
+    }
+}

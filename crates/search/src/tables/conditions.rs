@@ -1,0 +1,96 @@
+//! Derives conditions for the node's indexes from the filters of a query.
+//!
+//! A condition may let more rows pass than its filter, never fewer: the engine applies every filter again.
+
+use datafusion::arrow::datatypes::{DataType, Schema};
+use datafusion::common::ScalarValue;
+use datafusion::logical_expr::{Expr, Operator};
+use model::Value;
+use model::index::Compare;
+use model::sql::Condition;
+
+const DAY_MS: i64 = 86_400_000;
+const MILLISECOND_NS: i64 = 1_000_000;
+
+/// Returns conditions that each row which passes `filter` fulfils.
+pub(super) fn of(filter: &Expr, schema: &Schema) -> Vec<Condition> {
+    match filter {
+        Expr::BinaryExpr(both) if both.op == Operator::And => {
+            [of(&both.left, schema), of(&both.right, schema)].concat()
+        }
+        Expr::BinaryExpr(either) if either.op == Operator::Or => {
+            any_of([of(&either.left, schema), of(&either.right, schema)]).into_iter().collect()
+        }
+        Expr::BinaryExpr(binary) => {
+            let swapped = || comparison(&binary.right, binary.op.swap()?, &binary.left, schema);
+            comparison(&binary.left, binary.op, &binary.right, schema).or_else(swapped).unwrap_or_default()
+        }
+        Expr::InList(list) if !list.negated => {
+            let equal = |item: &Expr| comparison(&list.expr, Operator::Eq, item, schema).unwrap_or_default();
+            any_of(list.list.iter().map(equal)).into_iter().collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Joins alternatives, if each is one equality of the same column.
+fn any_of(alternatives: impl IntoIterator<Item = Vec<Condition>>) -> Option<Condition> {
+    let mut joined: Option<Condition> = None;
+    for alternative in alternatives {
+        let [one] = <[Condition; 1]>::try_from(alternative).ok()?;
+        let all = joined.get_or_insert_with(|| Condition { values: Vec::new(), ..one });
+        if one.compare != Compare::Equal || one.column != all.column {
+            return None;
+        }
+        all.values.extend(one.values);
+    }
+    joined
+}
+
+fn comparison(left: &Expr, op: Operator, right: &Expr, schema: &Schema) -> Option<Vec<Condition>> {
+    let Expr::Literal(literal, _) = right else { return None };
+    let (operand, is_cast) = match left {
+        Expr::Cast(cast) => (cast.expr.as_ref(), true),
+        other => (other, false),
+    };
+    let Expr::Column(column) = operand else { return None };
+    let column = schema.index_of(column.name()).ok()?;
+    let (low, high) = match schema.field(column).data_type() {
+        DataType::Timestamp(..) => times(literal).map(|(low, high)| (Value::Time(low), Value::Time(high)))?,
+        _ if is_cast => return None,
+        _ => exact(literal).map(|value| (value.clone(), value))?,
+    };
+    let condition = |compare, value| Condition { column, compare, values: vec![value] };
+    Some(match op {
+        Operator::Eq if low == high => vec![condition(Compare::Equal, low)],
+        Operator::Eq => vec![condition(Compare::GreaterOrEqual, low), condition(Compare::LessOrEqual, high)],
+        Operator::Gt | Operator::GtEq => vec![condition(Compare::GreaterOrEqual, low)],
+        Operator::Lt | Operator::LtEq => vec![condition(Compare::LessOrEqual, high)],
+        _ => return None,
+    })
+}
+
+/// Returns the first and last time, in milliseconds, that can be equal to a literal after a cast to its type.
+fn times(literal: &ScalarValue) -> Option<(i64, i64)> {
+    match literal {
+        ScalarValue::TimestampMillisecond(Some(time_ms), _) => Some((*time_ms, *time_ms)),
+        ScalarValue::TimestampNanosecond(Some(time_ns), _) => {
+            let time_ms = time_ns.div_euclid(MILLISECOND_NS);
+            Some((time_ms, time_ms + 1))
+        }
+        // No zone is a whole day away from UTC.
+        ScalarValue::Date32(Some(days)) => Some(((i64::from(*days) - 1) * DAY_MS, (i64::from(*days) + 2) * DAY_MS)),
+        _ => None,
+    }
+}
+
+/// Converts a literal of a type that the engine and the indexes sort alike.
+fn exact(literal: &ScalarValue) -> Option<Value> {
+    match literal {
+        ScalarValue::Boolean(value) => value.map(Value::Bool),
+        ScalarValue::Int64(value) => value.map(Value::Int),
+        ScalarValue::Date32(days) => days.map(Value::Date),
+        ScalarValue::Utf8(text) => text.clone().map(Value::Text),
+        _ => None,
+    }
+}

@@ -1,0 +1,133 @@
+//! A table whose rows the node sends on demand.
+
+use super::{columns, conditions};
+use async_trait::async_trait;
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::{Field, Schema as ArrowSchema, SchemaRef};
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::common::stats::Precision;
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::common::{Result, Statistics};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
+use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
+use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::{
+    DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, StatisticsArgs,
+};
+use model::sql::{Batch, Scan, Schema};
+use std::sync::Arc;
+use std::{fmt, io};
+
+/// The number of rows in the first batch, and the cap up to which it doubles. All rows that the node sends count as
+/// read, so a query that ends early should have asked for few.
+const BATCH_ROWS: (usize, usize) = (128, 8_192);
+
+/// The node that has started the query.
+pub trait Node: fmt::Debug + Send + Sync {
+    /// Returns the schema of each table.
+    fn tables(&self, names: Vec<String>) -> io::Result<Vec<Schema>>;
+    /// Returns the next rows with their cells.
+    fn rows(&self, scan: &Scan) -> io::Result<(Batch, Vec<u8>)>;
+}
+
+#[derive(Debug)]
+pub(super) struct Table {
+    number: usize,
+    schema: SchemaRef,
+    size_rows: usize,
+    node: Arc<dyn Node>,
+}
+
+impl Table {
+    pub(super) fn new(number: usize, schema: &Schema, zone: &str, node: Arc<dyn Node>) -> Self {
+        let fields = schema.columns.iter().map(|(name, kind)| Field::new(name, columns::data_type(*kind, zone), true));
+        let fields: Vec<Field> = fields.collect();
+        Self { number, schema: Arc::new(ArrowSchema::new(fields)), size_rows: schema.size_rows, node }
+    }
+}
+
+#[async_trait]
+impl TableProvider for Table {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+    fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
+        Ok(vec![TableProviderFilterPushDown::Inexact; filters.len()])
+    }
+    async fn scan(
+        &self,
+        _: &dyn Session,
+        projection: Option<&Vec<usize>>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let columns = projection.cloned().unwrap_or_else(|| (0..self.schema.fields().len()).collect());
+        let properties = Arc::new(PlanProperties::new(
+            EquivalenceProperties::new(Arc::new(self.schema.project(&columns)?)),
+            Partitioning::UnknownPartitioning(1),
+            EmissionType::Incremental,
+            Boundedness::Bounded,
+        ));
+        let conditions = filters.iter().flat_map(|filter| conditions::of(filter, &self.schema)).collect();
+        let rows_max = limit.unwrap_or(usize::MAX).clamp(1, BATCH_ROWS.0);
+        let first = Scan { table: self.number, columns, conditions, after: None, rows_max };
+        Ok(Arc::new(ScanExec { first, size_rows: self.size_rows, node: Arc::clone(&self.node), properties }))
+    }
+}
+
+/// The plan node that reads the table.
+#[derive(Debug)]
+struct ScanExec {
+    first: Scan,
+    size_rows: usize,
+    node: Arc<dyn Node>,
+    properties: Arc<PlanProperties>,
+}
+
+impl DisplayAs for ScanExec {
+    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ScanExec: table {}", self.first.table)
+    }
+}
+
+impl ExecutionPlan for ScanExec {
+    fn name(&self) -> &'static str {
+        "ScanExec"
+    }
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
+        Vec::new()
+    }
+    fn apply_expressions(
+        &self,
+        _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        Ok(TreeNodeRecursion::Continue)
+    }
+    fn with_new_children(self: Arc<Self>, _: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
+        Ok(self)
+    }
+    fn statistics_from_inputs(&self, _: &[Arc<Statistics>], _: &StatisticsArgs) -> Result<Arc<Statistics>> {
+        Ok(Arc::new(Statistics::new_unknown(&self.schema()).with_num_rows(Precision::Inexact(self.size_rows))))
+    }
+    fn execute(&self, _: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        let (node, schema, mut next) = (Arc::clone(&self.node), self.schema(), Some(self.first.clone()));
+        let batches = std::iter::from_fn(move || next.take().map(|scan| step(&*node, &schema, scan, &mut next)));
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), futures::stream::iter(batches))))
+    }
+}
+
+/// Reads a batch, and stores the request for the next one.
+fn step(node: &dyn Node, schema: &SchemaRef, scan: Scan, next: &mut Option<Scan>) -> Result<RecordBatch> {
+    let (Batch { rows, more }, cells) = node.rows(&scan)?;
+    let rows_max = (scan.rows_max * 2).min(BATCH_ROWS.1);
+    *next = more.map(|after| Scan { after: Some(after), rows_max, ..scan });
+    columns::batch(schema, rows, &cells)
+}

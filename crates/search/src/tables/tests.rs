@@ -1,0 +1,128 @@
+//! Queries over a table in memory.
+
+use super::*;
+use model::cells::Rows;
+use model::index::Compare;
+use model::sql::{Batch, Condition, Scan, Schema};
+use model::{FieldId, FieldKind, FieldState, Record, Stamp, Value};
+use parking_lot::Mutex;
+use serde_json::json;
+use std::io;
+use std::time::Duration;
+
+/// Midnight of 2026-12-18 in Berlin.
+const MIDNIGHT_MS: i64 = 1_797_548_400_000;
+const LARGEST: &str = "99999999999999999999.99";
+
+/// A node with the table `calls`, which notes the scans.
+#[derive(Debug, Default)]
+struct Calls(Mutex<Vec<Scan>>);
+
+impl Node for Calls {
+    fn tables(&self, names: Vec<String>) -> io::Result<Vec<Schema>> {
+        let kinds = [FieldKind::Text, FieldKind::Time, FieldKind::Decimal, FieldKind::Int];
+        let columns = ["key", "at", "price", "secs"].map(str::to_owned).into_iter().zip(kinds).collect();
+        let schema = Schema { columns, size_rows: 3 };
+        let known = |name: &String| (name == "calls").then(|| schema.clone()).ok_or(io::ErrorKind::NotFound.into());
+        names.iter().map(known).collect()
+    }
+
+    fn rows(&self, scan: &Scan) -> io::Result<(Batch, Vec<u8>)> {
+        self.0.lock().push(scan.clone());
+        let field = |column: &usize| (*column > 0).then(|| FieldId::new(*column as u16));
+        let mut rows = Rows::new(scan.columns.iter().map(field).collect(), None);
+        let all =
+            [("a", -1, "1234.56", Value::Int(5)), ("b", 0, LARGEST, Value::ABSENT), ("c", 1, LARGEST, Value::Null)];
+        for (key, late_ms, price, secs) in all {
+            let values = [Value::Time(MIDNIGHT_MS + late_ms), Value::Decimal(price.parse().unwrap()), secs];
+            let states = values.map(|value| FieldState::Register { value, stamp: Stamp::default() });
+            rows.push(key, &Record { fields: (1..).map(FieldId::new).zip(states).collect(), tombstone: None });
+        }
+        Ok((Batch { rows: rows.count, more: None }, rows.cells))
+    }
+}
+
+fn query(sql: &str) -> Query {
+    let (sql, time_zone, time) = (sql.into(), "Europe/Berlin".into(), Duration::from_secs(1));
+    Query { sql, time_zone, time, memory_bytes: 64 << 20, rows_max: 10, result_bytes_max: 1_000 }
+}
+
+fn ask(query: &Query) -> (Result<Answer, Failure>, Vec<Scan>) {
+    let calls = Arc::new(Calls::default());
+    let answer = run(query, &(Arc::clone(&calls) as Arc<dyn Node>));
+    let scans = calls.0.lock().clone();
+    (answer, scans)
+}
+
+fn rows(sql: &str) -> serde_json::Value {
+    let answer = ask(&query(sql)).0.unwrap();
+    answer.rows.iter().map(|row| row.iter().map(Value::to_json).collect::<serde_json::Value>()).collect()
+}
+
+#[test]
+fn every_listed_function_is_there() {
+    let state = context(&query(""), Limits::default()).unwrap().state();
+    let missing: Vec<_> = SCALAR.iter().filter(|name| !state.scalar_functions().contains_key(**name)).collect();
+    assert!(missing.is_empty(), "{missing:?}");
+    let missing: Vec<_> = AGGREGATE.iter().filter(|name| !state.aggregate_functions().contains_key(**name)).collect();
+    assert!(missing.is_empty(), "{missing:?}");
+    assert!(state.table_functions().is_empty());
+}
+
+#[test]
+fn decimals_are_exact_and_absent_values_are_null() {
+    let sums = rows("SELECT sum(price), count(secs), count(*), max(at) - min(at) FROM calls");
+    assert_eq!(sums, json!([["200000000000000001234.54", 1, 3, 2]]));
+    assert_eq!(rows("SELECT key, price * secs FROM calls WHERE price = 1234.56"), json!([["a", "6172.8"]]));
+}
+
+#[test]
+fn days_begin_in_the_zone_of_the_query() {
+    for day in ["at >= DATE '2026-12-19' - 1", "at >= '2026-12-18'", "CAST(at AS DATE) = '2026-12-18'"] {
+        assert_eq!(rows(&format!("SELECT key FROM calls WHERE {day} ORDER BY key")), json!([["b"], ["c"]]), "{day}");
+    }
+    let first = rows("SELECT date_trunc('day', at), extract(hour FROM at) FROM calls WHERE key = 'c'");
+    assert_eq!(first, json!([[MIDNIGHT_MS, 0]]));
+    let elsewhere = Query { time_zone: "Europe/Atlantis".into(), ..query("SELECT 1") };
+    assert_eq!(ask(&elsewhere).0, Err(Failure::TimeZone));
+}
+
+#[test]
+fn the_node_gets_the_needed_columns_and_the_simple_conditions() {
+    let sql =
+        "SELECT count(*) FROM calls WHERE at >= DATE '2026-12-18' AND secs IN (4, 5) AND (secs > 1 OR at IS NULL)";
+    let scan = ask(&query(sql)).1.remove(0);
+    assert_eq!(scan.columns, [1, 3]);
+    let since = Condition { column: 1, compare: Compare::GreaterOrEqual, values: vec![Value::Time(MIDNIGHT_MS)] };
+    let either = Condition { column: 3, compare: Compare::Equal, values: vec![Value::Int(4), Value::Int(5)] };
+    let found = scan.conditions;
+    assert!(found.len() == 2 && found.contains(&since) && found.contains(&either), "{found:?}");
+}
+
+#[test]
+fn only_one_select_over_the_tables_of_the_node_runs() {
+    let others = [
+        "DELETE FROM calls",
+        "SELECT 1; SELECT 2",
+        "SELECT * INTO other FROM calls",
+        "EXPLAIN SELECT * FROM calls",
+        "COPY calls TO 'calls.csv'",
+        "CREATE EXTERNAL TABLE t STORED AS CSV LOCATION 'Cargo.toml'",
+        "SELECT * FROM 'Cargo.toml'",
+        "SELECT * FROM information_schema.tables",
+    ];
+    for sql in others {
+        let (answer, scans) = ask(&query(sql));
+        assert!(matches!(answer, Err(Failure::Sql(_))) && scans.is_empty(), "{sql}: {answer:?}");
+    }
+}
+
+#[test]
+fn results_and_memory_are_limited() {
+    let pairs = "SELECT a.key, b.key FROM calls a, calls b ORDER BY 1, 2";
+    let size = |query: Query| ask(&query).0.map(|answer| (answer.rows.len(), answer.is_truncated));
+    assert_eq!(size(Query { rows_max: 9, ..query(pairs) }), Ok((9, false)));
+    assert_eq!(size(Query { rows_max: 8, ..query(pairs) }), Ok((8, true)));
+    assert_eq!(size(Query { result_bytes_max: 9, ..query(pairs) }), Ok((2, true)));
+    assert_eq!(size(Query { memory_bytes: 1, ..query(pairs) }), Err(Failure::Memory));
+}
