@@ -163,9 +163,10 @@ pub fn first_entry(space: &dyn StateStore) -> io::Result<u64> {
     Ok(space.get(keys::META, keys::META_FIRST)?.as_deref().map(stored).transpose()?.unwrap_or(0))
 }
 
-/// Returns the number of records that the reader saw.
+/// Returns the number of records that the reader saw. A query in SQL has the number in place of their list.
 fn records_read(detail: &Detail) -> Option<u64> {
-    detail.new.as_ref()?.as_array().map(|records| records.len() as u64)
+    let seen = detail.new.as_ref()?;
+    seen.as_array().map(|records| records.len() as u64).or_else(|| seen.as_u64())
 }
 
 #[cfg(test)]

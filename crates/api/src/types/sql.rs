@@ -1,8 +1,13 @@
-//! Queries in SQL over the tables of a tenant.
+//! Queries in SQL over the tables of a tenant, and exports.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
+
+/// The size limit of a query, in bytes.
+pub const SQL_BYTES_MAX: usize = 16 * 1024;
+/// The end of the message with which a page is refused because the snapshot of its export is gone.
+pub const EXPORT_ENDED: &str = "begin the export again";
 
 /// A query in SQL.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -16,6 +21,10 @@ pub struct SqlQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(min_length = 1, max_length = 64, example = "Europe/Berlin")]
     pub time_zone: Option<String>,
+    /// The time after which the query is refused, in milliseconds: up to 25,000, default 20,000.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::number::optional_integer")]
+    #[schema(minimum = 1, maximum = 25000)]
+    pub timeout_ms: Option<u64>,
 }
 
 /// A column of the result of a query.

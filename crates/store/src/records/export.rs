@@ -1,0 +1,255 @@
+//! Exports: the records that match a filter, page by page, all from one snapshot.
+//!
+//! The first page pins the snapshot on its node. Each page checks rights and restrictions anew, and an erasure in the
+//! table ends the export. Storage keeps replaced rows for a snapshot, and a rotation of keys waits for it, so pins are
+//! limited in number and time.
+
+use super::cursor::invalid_token;
+use super::report::{Standing, copy_target};
+use super::{Records, filter, find, read};
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{Read, ReadOptions, RecordPage, RecordView, Who};
+use machine::draft::AuditDraft;
+use machine::reader::Reader;
+use model::filter::Filter;
+use model::{Record, TenantId};
+use parking_lot::Mutex;
+use replica::auth::authorize::Target;
+use replica::release::reading::Reading;
+use replica::release::rights_changed;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+const TENANT_EXPORTS_MAX: usize = 4;
+const NODE_EXPORTS_MAX: usize = 32;
+/// An export ends this long after its latest page, and this long after its first.
+const IDLE_TIME: Duration = Duration::from_secs(60);
+const LIFETIME: Duration = Duration::from_secs(15 * 60);
+/// The time after which a client that was refused for other exports tries again.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// The number of steps without a match after which a page is sent empty.
+const STEPS_MAX: usize = 20;
+
+/// A page of an export.
+pub(super) struct Wanted<'a> {
+    pub(super) filter: Option<&'a str>,
+    /// The `more` of the previous page: the number of the pin, a space, and the position in hexadecimal.
+    pub(super) after: Option<&'a str>,
+    pub(super) limit: usize,
+}
+
+/// The state that all pages of an export read.
+struct Snapshot {
+    reader: Reader,
+    target: Target,
+    filter: Option<Filter>,
+    standing: Standing,
+}
+
+struct Pin<T> {
+    tenant: TenantId,
+    value: Arc<T>,
+    began: Instant,
+    used: Instant,
+}
+
+/// Values that are kept for a limited time.
+struct Pins<T> {
+    pins: Arc<Mutex<BTreeMap<u64, Pin<T>>>>,
+    timers: Mutex<JoinSet<()>>,
+}
+
+/// The unfinished exports of a node.
+pub(super) struct Exports(Pins<Snapshot>);
+
+impl Default for Exports {
+    fn default() -> Self {
+        Self(Pins::new())
+    }
+}
+
+impl<T: Send + Sync + 'static> Pins<T> {
+    fn new() -> Self {
+        Self { pins: Arc::default(), timers: Mutex::new(JoinSet::new()) }
+    }
+
+    fn insert(&self, id: u64, tenant: TenantId, value: Arc<T>) -> ApiResult<()> {
+        let mut pins = self.pins.lock();
+        if pins.len() >= NODE_EXPORTS_MAX
+            || pins.values().filter(|pin| pin.tenant == tenant).count() >= TENANT_EXPORTS_MAX
+        {
+            let detail = format!(
+                "other exports are unfinished: a node keeps {TENANT_EXPORTS_MAX} of a tenant and {NODE_EXPORTS_MAX} of \
+                 all, each until its last page or for {} s without a request",
+                IDLE_TIME.as_secs()
+            );
+            return Err(Problem::OverQuota { detail, retry_after: RETRY_AFTER });
+        }
+        let now = Instant::now();
+        pins.insert(id, Pin { tenant, value, began: now, used: now });
+        let (pins, mut timers) = (Arc::clone(&self.pins), self.timers.lock());
+        while timers.try_join_next().is_some() {}
+        timers.spawn(async move {
+            loop {
+                let end = pins.lock().get(&id).map(|pin| (pin.used + IDLE_TIME).min(pin.began + LIFETIME));
+                let Some(end) = end.filter(|end| *end > Instant::now()) else { break };
+                tokio::time::sleep_until(end).await;
+            }
+            pins.lock().remove(&id);
+        });
+        Ok(())
+    }
+
+    fn get(&self, id: u64) -> Option<Arc<T>> {
+        let mut pins = self.pins.lock();
+        let pin = pins.get_mut(&id)?;
+        pin.used = Instant::now();
+        Some(Arc::clone(&pin.value))
+    }
+
+    fn remove(&self, id: u64) {
+        self.pins.lock().remove(&id);
+    }
+}
+
+impl Snapshot {
+    /// Returns the next records, and the position after them if there may be more.
+    fn page(&self, mut after: Option<Vec<u8>>, limit: usize) -> ApiResult<(Vec<(String, Record)>, Option<Vec<u8>>)> {
+        for _ in 0..STEPS_MAX {
+            let (records, more) =
+                find::scan(&self.reader, &self.target, self.filter.as_ref(), after.as_deref(), limit)?;
+            if !records.is_empty() || more.is_none() {
+                return Ok((records, more));
+            }
+            after = more;
+        }
+        Ok((Vec::new(), after))
+    }
+}
+
+impl Records {
+    /// Returns a page of an export. The token is a position in the table's change feed.
+    pub(super) async fn export_page(
+        &self,
+        who: &Who,
+        (tenant, table): (&str, &str),
+        wanted: &Wanted<'_>,
+        options: &ReadOptions,
+    ) -> ApiResult<Read<RecordPage>> {
+        let mut reading = Reading::begin(&self.node, who, tenant, table).await?;
+        let fields = read::requested_fields(&reading.target, options)?.into_owned();
+        let (pinned, after) = wanted.after.map(parse_position).transpose()?.unzip();
+        let snapshot = match pinned {
+            Some(id) => self.exports.0.get(id).ok_or_else(|| ended(GONE))?,
+            None => Arc::new(self.begin_export(&reading, wanted.filter, options).await?),
+        };
+        self.check_export(pinned, &snapshot, &reading.target)?;
+        let (shared, limit) = (Arc::clone(&snapshot), wanted.limit);
+        let (mut found, more) = self.in_background(move || shared.page(after, limit)).await??;
+        let target = &snapshot.target;
+        if pinned.is_some() || more.is_some() {
+            self.node.require_recipient(who, &target.tenant).await?;
+        }
+        found.retain(|(key, _)| !self.is_restricted(target, key));
+        let seen: Vec<String> = found.iter().map(|(key, record)| format!("{key}@{}", record.version().hlc)).collect();
+        let draft = self.read_draft(who, audit::Action::RecordQuery, target.resource("*"), &fields);
+        self.audit_report(target, AuditDraft { values: Some((None, serde_json::to_string(&seen).ok())), ..draft })
+            .await?;
+        let view = |(key, record): &(String, Record)| read::view(target, &fields, options.values, key, record);
+        let mut records: Vec<RecordView> = found.iter().filter_map(view).collect();
+        self.node.export_table(who, target, &fields, &mut records).await?;
+        // The check below compares with the target that this has updated.
+        reading.is_current().await?;
+        self.check_export(pinned, &snapshot, &reading.target)?;
+        let position = super::cursor::Position { seen: snapshot.reader.vector(), partial: None };
+        let token = self.sign_position(target, position)?;
+        let more = self.keep_export(pinned, &snapshot, more)?;
+        Ok(Read { value: RecordPage { records, more }, token })
+    }
+
+    async fn begin_export(
+        &self,
+        reading: &Reading<'_>,
+        text: Option<&str>,
+        options: &ReadOptions,
+    ) -> ApiResult<Snapshot> {
+        let target = copy_target(&reading.target);
+        let filter = text.map(|text| filter::resolve(&target, text, "filter")).transpose()?;
+        let standing = Standing::of(&self.node, target.tenant.id, &[target.table.id]);
+        let token = options.token.as_deref();
+        let reader = self.report_snapshot(&reading.who, &target.tenant, token, target.resource("*")).await?;
+        Ok(Snapshot { reader, target, filter, standing })
+    }
+
+    /// Ends an export unless the session sees the table as at its beginning, and nothing was erased or moved since.
+    fn check_export(&self, pinned: Option<u64>, snapshot: &Snapshot, now: &Target) -> ApiResult<()> {
+        let before = &snapshot.target;
+        let is_same = before.table == now.table && before.mask == now.mask && before.details == now.details;
+        if is_same && Standing::of(&self.node, now.tenant.id, &[now.table.id]) == snapshot.standing {
+            return Ok(());
+        }
+        let Some(id) = pinned else { return Err(rights_changed()) };
+        self.exports.0.remove(id);
+        Err(ended("the table or the session's fields have changed, or records were erased or moved"))
+    }
+
+    /// Pins a snapshot after its first page, and releases it after the last one. Returns the next position.
+    fn keep_export(
+        &self,
+        pinned: Option<u64>,
+        snapshot: &Arc<Snapshot>,
+        more: Option<Vec<u8>>,
+    ) -> ApiResult<Option<String>> {
+        let Some(more) = more else {
+            if let Some(id) = pinned {
+                self.exports.0.remove(id);
+            }
+            return Ok(None);
+        };
+        // Random, so that no other node or later process has a pin of this number.
+        let id = pinned.unwrap_or_else(|| self.node.world.entropy.number());
+        if pinned.is_none() {
+            self.exports.0.insert(id, snapshot.target.tenant.id, Arc::clone(snapshot))?;
+        }
+        Ok(Some(format!("{id} {}", hex::encode(more))))
+    }
+}
+
+const GONE: &str = "this node does not have the snapshot: it has expired, or the first page came from another node";
+
+fn ended(why: &str) -> Problem {
+    Problem::invalid("page_token", format!("{why}: {}", api::types::EXPORT_ENDED))
+}
+
+fn parse_position(position: &str) -> ApiResult<(u64, Vec<u8>)> {
+    let (id, after) = position.split_once(' ').ok_or_else(invalid_token)?;
+    id.parse().ok().zip(hex::decode(after).ok()).ok_or_else(invalid_token)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn pins_are_limited_in_number_and_time() {
+        let (pins, value, began) = (Pins::new(), Arc::new(()), Instant::now());
+        let insert = |id, tenant| pins.insert(id, TenantId::new(tenant), Arc::clone(&value)).is_ok();
+        assert_eq!([1, 2, 3, 4, 5].map(|id| insert(id, 1)), [true, true, true, true, false]);
+        assert!(insert(6, 2));
+        let pause = IDLE_TIME - Duration::from_secs(1);
+        for _ in 0..2 {
+            tokio::time::sleep(pause).await;
+            assert!(pins.get(1).is_some());
+        }
+        assert_eq!(Arc::strong_count(&value), 2, "only the pin in use is left");
+        while pins.get(1).is_some() {
+            assert!(began.elapsed() < LIFETIME);
+            tokio::time::sleep(pause).await;
+        }
+        assert!(began.elapsed() >= LIFETIME && Arc::strong_count(&value) == 1);
+    }
+}

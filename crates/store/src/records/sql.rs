@@ -1,0 +1,189 @@
+//! Queries in SQL over a tenant's tables, all at one snapshot. The program `holdfast-search` runs them.
+//!
+//! The program names the tables of a query, and gets only the fields and records that the session may see. The audit
+//! log gets the tables, fields and numbers of records, but never the text: no erasure could find a person in it.
+
+mod program;
+mod rows;
+mod slots;
+
+use super::Records;
+use super::report::{Standing, copy_target};
+use api::ApiResult;
+use api::problem::{Problem, Unavailable};
+use api::types::{Read, ReadOptions, SQL_BYTES_MAX, SqlColumn, SqlQuery, SqlResult, ValueForm, Who};
+use machine::compat::since;
+use machine::draft::AuditDraft;
+use model::limit::{NAME_BYTES_MAX, PAGE_RECORDS_MAX};
+use model::sensitive::Inspection;
+use model::sql::{Answer, Query};
+use model::{TableId, Tenant};
+use program::Program;
+use replica::problems::RETRY_AFTER;
+use replica::release::export::Exported;
+use replica::release::reading::Reading;
+use replica::release::rights_changed;
+use rows::{Source, restricted};
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+/// The time of a query that names none, and the longest one, which leaves a margin to the limit of all requests.
+const TIME_MS: (u64, u64) = (20_000, 25_000);
+const MEMORY_BYTES: usize = 256 << 20;
+/// The rows of a result, and the size of their values. Further rows are left out.
+const ROWS_MAX: usize = 10_000;
+const RESULT_BYTES_MAX: usize = 2 << 20;
+const TABLES_MAX: usize = 16;
+
+/// The queries of a node.
+#[derive(Default)]
+pub(super) struct Queries {
+    /// Finds the program, which may be installed while the node runs.
+    locate: OnceLock<fn() -> Option<PathBuf>>,
+    slots: slots::Slots,
+}
+
+/// A row of a result.
+#[derive(Serialize)]
+struct Row(Vec<serde_json::Value>);
+
+impl Exported for Row {
+    fn mask(&mut self, inspection: &mut Inspection) -> bool {
+        self.0.iter_mut().map(|value| inspection.json(value)).filter(|is_masked| *is_masked).count() > 0
+    }
+}
+
+impl Records {
+    /// Sets the function that finds the program for queries in SQL.
+    pub fn locate_engine_with(&self, locate: fn() -> Option<PathBuf>) {
+        self.queries.locate.get_or_init(|| locate);
+    }
+
+    /// Runs a query. Its reads are audited also if it fails, because an error can quote a value.
+    pub async fn sql(
+        &self,
+        who: &Who,
+        tenant: &str,
+        query: &SqlQuery,
+        options: &ReadOptions,
+    ) -> ApiResult<Read<SqlResult>> {
+        let tenant = self.node.own_tenant(who, tenant).await?;
+        self.node.resident(&tenant)?;
+        let mut program = self.start_program(&tenant, with_limits(query)?).await?;
+        let _stop = program.stop_on_drop();
+        let (names, mut program) = self.in_background(move || (program.tables(), program)).await?;
+        let mut readings = self.open_tables(who, &tenant.name, &names?).await?;
+        let tables: Vec<TableId> = readings.iter().map(|reading| reading.target.table.id).collect();
+        let standing = Standing::of(&self.node, tenant.id, &tables);
+        let resource = format!("tenants/{}/sql", tenant.name);
+        let reader = self.report_snapshot(who, &tenant, options.token.as_deref(), resource).await?;
+        let token = self.sign(tenant.id, reader.vector())?;
+        let source = |reading: &Reading<'_>| Source::new(&self.node, copy_target(&reading.target));
+        let mut sources: Vec<Source> = readings.iter().map(source).collect();
+        // The snapshot and the program end with this work.
+        let (answer, sources) = self.in_background(move || (program.serve(&reader, &mut sources), sources)).await?;
+        for source in &sources {
+            self.audit_report(&source.target, self.sql_draft(who, source)).await?;
+        }
+        for (reading, source) in readings.iter_mut().zip(&sources) {
+            if !reading.is_current().await? || restricted(&self.node, &source.target) != source.restricted {
+                return Err(rights_changed());
+            }
+        }
+        if Standing::of(&self.node, tenant.id, &tables) != standing {
+            let detail = "records were erased or moved while the query ran: retry";
+            return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
+        }
+        Ok(Read { value: self.release_answer(who, &tenant, &sources, answer?, options.values).await?, token })
+    }
+
+    async fn start_program(&self, tenant: &Tenant, query: Query) -> ApiResult<Program> {
+        if self.node.control().edition < since::REPORTS {
+            return Err(Problem::conflict("queries in SQL need this release on all nodes: finish the upgrade first"));
+        }
+        let Some(path) = self.queries.locate.get().and_then(|locate| locate()) else {
+            let detail = "the program holdfast-search is not installed beside this node's holdfast";
+            return Err(Problem::unavailable(Unavailable::Starting, detail, RETRY_AFTER));
+        };
+        let slot = self.queries.slots.take(tenant.id).await?;
+        self.in_background(move || Program::start(&path, query, slot)).await?
+    }
+
+    /// Checks that the session may read the tables.
+    async fn open_tables<'a>(&'a self, who: &'a Who, tenant: &str, names: &[String]) -> ApiResult<Vec<Reading<'a>>> {
+        if names.len() > TABLES_MAX {
+            return Err(Problem::invalid("sql", format!("a query may name {TABLES_MAX} tables")));
+        }
+        let mut readings = Vec::with_capacity(names.len());
+        for name in names {
+            match Reading::begin(&self.node, who, tenant, name).await {
+                Ok(reading) => readings.push(reading),
+                Err(Problem::NotFound { what: "table" }) => {
+                    let name: String = name.chars().take(NAME_BYTES_MAX).collect();
+                    return Err(Problem::invalid("sql", format!("there is no table '{name}'")));
+                }
+                Err(problem) => return Err(problem),
+            }
+        }
+        Ok(readings)
+    }
+
+    fn sql_draft(&self, who: &Who, source: &Source) -> AuditDraft {
+        let Source { target, fields, count, .. } = source;
+        AuditDraft {
+            resource: Some(format!("tenants/{}/tables/{}/sql", target.tenant.name, target.table.name)),
+            fields: fields.iter().cloned().collect(),
+            values: Some((None, Some(count.to_string()))),
+            ..self.node.draft(who, audit::Action::RecordQuery)
+        }
+    }
+
+    /// Converts a result, and treats it as an export if it names a recipient or is longer than a page.
+    async fn release_answer(
+        &self,
+        who: &Who,
+        tenant: &Tenant,
+        sources: &[Source],
+        answer: Answer,
+        form: ValueForm,
+    ) -> ApiResult<SqlResult> {
+        if answer.rows.len() > PAGE_RECORDS_MAX {
+            self.node.require_recipient(who, tenant).await?;
+        }
+        let row = |row: &Vec<model::Value>| Row(row.iter().map(|value| form.write(value)).collect());
+        let mut rows: Vec<Row> = answer.rows.iter().map(row).collect();
+        let mut fields = BTreeSet::new();
+        for source in sources {
+            fields.extend(source.fields.iter().map(|field| (source.target.table.name.clone(), field.clone())));
+        }
+        self.node.export(who, tenant, fields, &mut rows).await?;
+        let columns = answer.columns.into_iter().map(|(name, kind)| SqlColumn { name, kind: kind.name().into() });
+        let rows = rows.into_iter().map(|row| row.0).collect();
+        Ok(SqlResult { columns: columns.collect(), rows, truncated: answer.is_truncated })
+    }
+}
+
+fn with_limits(query: &SqlQuery) -> ApiResult<Query> {
+    if query.sql.is_empty() || query.sql.len() > SQL_BYTES_MAX {
+        return Err(Problem::invalid("sql", format!("1 to {SQL_BYTES_MAX} bytes")));
+    }
+    let time_zone = query.time_zone.clone().unwrap_or_else(|| "UTC".into());
+    if time_zone.len() > NAME_BYTES_MAX {
+        return Err(program::unknown_zone());
+    }
+    let time_ms = query.timeout_ms.unwrap_or(TIME_MS.0);
+    if !(1..=TIME_MS.1).contains(&time_ms) {
+        return Err(Problem::invalid("timeout_ms", format!("1 to {}, not {time_ms}", TIME_MS.1)));
+    }
+    Ok(Query {
+        sql: query.sql.clone(),
+        time_zone,
+        time: Duration::from_millis(time_ms),
+        memory_bytes: MEMORY_BYTES,
+        rows_max: ROWS_MAX,
+        result_bytes_max: RESULT_BYTES_MAX,
+    })
+}

@@ -1,0 +1,130 @@
+//! The node's side of a running `holdfast-search`; see [`model::sql`]. All methods block the thread.
+
+use super::rows::{self, Source};
+use super::slots::Slot;
+use api::ApiResult;
+use api::problem::Problem;
+use machine::reader::Reader;
+use model::sql::{self, Answer, Failure, Query, Request};
+use parking_lot::Mutex;
+use replica::problems::internal;
+use std::io;
+use std::path::Path;
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::sync::Arc;
+
+/// Dropping this kills the program.
+pub(super) struct Program {
+    child: Arc<Mutex<Child>>,
+    input: ChildStdin,
+    output: ChildStdout,
+    query: Query,
+    _slot: Slot,
+}
+
+/// Kills the program when a request is dropped, so that the thread which serves it ends too.
+pub(super) struct Stop(Arc<Mutex<Child>>);
+
+impl Drop for Stop {
+    fn drop(&mut self) {
+        // The lock is held only to end the program.
+        if let Some(mut child) = self.0.try_lock() {
+            let _ = child.kill();
+        }
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        let _ = self.end();
+    }
+}
+
+impl Program {
+    pub(super) fn start(path: &Path, query: Query, slot: Slot) -> ApiResult<Self> {
+        let mut command = Command::new(path);
+        // The message of a panic could quote a value, which must not be in the node's log.
+        command.arg(sql::ARGUMENT).env_clear().stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let mut child = command.spawn().map_err(|error| internal("holdfast-search cannot be started", &error))?;
+        let (input, output) = child.stdin.take().zip(child.stdout.take()).expect("both pipes were asked for");
+        Ok(Self { child: Arc::new(Mutex::new(child)), input, output, query, _slot: slot })
+    }
+
+    pub(super) fn stop_on_drop(&self) -> Stop {
+        Stop(Arc::clone(&self.child))
+    }
+
+    /// Sends the query, and returns the names of its tables.
+    pub(super) fn tables(&mut self) -> ApiResult<Vec<String>> {
+        sql::send(&mut self.input, &self.query).map_err(|error| self.lost(&error))?;
+        match self.receive()? {
+            Request::Tables(names) => Ok(names),
+            Request::Done(Err(failure)) => Err(self.problem(failure)),
+            Request::Rows(_) | Request::Done(Ok(_)) => Err(unexpected()),
+        }
+    }
+
+    /// Sends the schemas of these tables, and then rows until the program has the result.
+    pub(super) fn serve(&mut self, reader: &Reader, sources: &mut [Source]) -> ApiResult<Answer> {
+        let schemas = rows::schemas(reader, sources)?;
+        sql::send(&mut self.input, &schemas).map_err(|error| self.lost(&error))?;
+        loop {
+            let scan = match self.receive()? {
+                Request::Rows(scan) => scan,
+                Request::Done(result) => return result.map_err(|failure| self.problem(failure)),
+                Request::Tables(_) => return Err(unexpected()),
+            };
+            let (batch, cells) = sources.get_mut(scan.table).ok_or_else(unexpected)?.read(reader, &scan)?;
+            let sent = sql::send(&mut self.input, &batch).and_then(|()| sql::write_frame(&mut self.input, &cells));
+            sent.map_err(|error| self.lost(&error))?;
+        }
+    }
+
+    fn receive(&mut self) -> ApiResult<Request> {
+        sql::receive(&mut self.output).map_err(|error| self.lost(&error))
+    }
+
+    /// Kills the program unless it has ended. Returns its exit status, or `None` if a signal has ended it.
+    fn end(&self) -> io::Result<Option<i32>> {
+        let mut child = self.child.lock();
+        let _ = child.kill();
+        child.wait().map(|status| status.code())
+    }
+
+    /// Explains the failure of a pipe.
+    fn lost(&self, error: &io::Error) -> Problem {
+        if error.kind() == io::ErrorKind::InvalidData {
+            return unexpected();
+        }
+        match self.end() {
+            Ok(Some(sql::TIMEOUT_STATUS)) => {
+                let time_ms = self.query.time.as_millis();
+                Problem::invalid("sql", format!("the query takes longer than its {time_ms} ms: {ADVICE}"))
+            }
+            // The program aborts when an allocation fails, and is the first one that the system kills.
+            Ok(None) => self.problem(Failure::Memory),
+            other => internal("holdfast-search ended without a result", &format!("{other:?}")),
+        }
+    }
+
+    fn problem(&self, failure: Failure) -> Problem {
+        match failure {
+            Failure::Sql(why) => Problem::invalid("sql", why),
+            Failure::TimeZone => unknown_zone(),
+            Failure::Memory => {
+                let size = self.query.memory_bytes >> 20;
+                Problem::invalid("sql", format!("the query needs more than its {size} MiB of memory: {ADVICE}"))
+            }
+        }
+    }
+}
+
+const ADVICE: &str = "narrow it with conditions on fields that have an index, and join and group fewer rows";
+
+pub(super) fn unknown_zone() -> Problem {
+    Problem::invalid("time_zone", "not a time zone such as Europe/Berlin or +01:00")
+}
+
+fn unexpected() -> Problem {
+    internal("holdfast-search does not speak as this node does", &"install both of one version")
+}

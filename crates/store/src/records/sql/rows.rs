@@ -1,0 +1,219 @@
+//! Reads the rows that a query asks for: only fields and records that its session may see.
+//!
+//! If an index helps with the conditions, its records are read. Otherwise the values are copied out of the stored
+//! records, and the program alone applies the conditions.
+
+use crate::records::{filter, find};
+use api::ApiResult;
+use machine::control::register::restriction_id;
+use machine::index::{IndexState, Phase};
+use machine::reader::Reader;
+use model::cells::Rows;
+use model::codec::decode;
+use model::column::Form;
+use model::filter::Filter;
+use model::index::Compare;
+use model::register::kind;
+use model::sql::{Batch, Condition, Scan, Schema};
+use model::{Field, FieldKind, Record, Value};
+use replica::Node;
+use replica::auth::authorize::Target;
+use replica::problems::internal;
+use replica::release::mask::{masked, visible_ids};
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+/// A batch ends at this size of its cells, or after this many stored records or steps through an index. The node
+/// notices between batches that the program has ended.
+const BATCH_BYTES: usize = 1 << 20;
+const BATCH_RECORDS_MAX: usize = 65_536;
+const BATCH_STEPS_MAX: usize = 16;
+/// The number of records up to which a table is counted for a join, and the size that is assumed of larger ones.
+const SIZE_ROWS: (usize, usize) = (10_000, 100_000_000);
+
+/// A table of a query, and its reads so far.
+pub(super) struct Source {
+    pub(super) target: Target,
+    /// The keys of the records that data subjects have had restricted.
+    pub(super) restricted: BTreeSet<String>,
+    pub(super) fields: BTreeSet<String>,
+    pub(super) count: u64,
+}
+
+/// Returns the keys of a table's restricted records.
+pub(super) fn restricted(node: &Node, target: &Target) -> BTreeSet<String> {
+    let (control, mut keys) = (node.control(), BTreeSet::new());
+    for table in control.relatives(target.tenant.id, target.table.id) {
+        let (start, open) = (restriction_id(table, ""), control.register(target.tenant.id).open(kind::RESTRICTION));
+        keys.extend(open.filter_map(|entry| entry.content.id.strip_prefix(&start)).map(str::to_owned));
+    }
+    keys
+}
+
+pub(super) fn schemas(reader: &Reader, sources: &[Source]) -> ApiResult<Vec<Schema>> {
+    let schema = |source: &Source| -> ApiResult<Schema> {
+        let table = &source.target.table;
+        let key = if table.field("key").is_some() { "_key" } else { "key" };
+        let fields = table.fields.iter().map(|field| (field.name.clone(), field.kind));
+        let columns = std::iter::once((key.to_owned(), FieldKind::Text)).chain(fields).collect();
+        // The stored size is known, but hidden data must not decide the plan, and with it the order of rows.
+        let size_rows = if sources.len() > 1 { source.size_rows(reader)? } else { SIZE_ROWS.1 };
+        Ok(Schema { columns, size_rows })
+    };
+    sources.iter().map(schema).collect()
+}
+
+impl Source {
+    pub(super) fn new(node: &Node, target: Target) -> Self {
+        Self { restricted: restricted(node, &target), target, fields: BTreeSet::new(), count: 0 }
+    }
+
+    /// Returns the next rows of a scan with their cells.
+    pub(super) fn read(&mut self, reader: &Reader, scan: &Scan) -> ApiResult<(Batch, Vec<u8>)> {
+        let columns = scan.columns.iter().map(|column| self.field(*column).map(|field| field.id)).collect();
+        let names: Vec<String> =
+            scan.columns.iter().filter_map(|column| Some(self.field(*column)?.name.clone())).collect();
+        self.fields.extend(names);
+        let mut rows = Rows::new(columns, visible_ids(&self.target));
+        let more = match self.indexed_filter(reader, &scan.conditions)? {
+            Some(filter) => self.by_index(reader, &filter, scan, &mut rows)?,
+            None => self.by_key(reader, scan, &mut rows)?,
+        };
+        self.count += rows.count as u64;
+        Ok((Batch { rows: rows.count, more }, rows.cells))
+    }
+
+    /// Returns the field of a column, or `None` for the key.
+    fn field(&self, column: usize) -> Option<&Field> {
+        self.target.table.fields.get(column.checked_sub(1)?)
+    }
+
+    fn size_rows(&self, reader: &Reader) -> ApiResult<usize> {
+        let mut rows = Rows::new(Vec::new(), visible_ids(&self.target));
+        let more = self.by_key(reader, &Scan { rows_max: SIZE_ROWS.0, ..Scan::default() }, &mut rows)?;
+        Ok(if more.is_some() { SIZE_ROWS.1 } else { rows.count })
+    }
+
+    /// Reads in the order of keys. A position is the last key.
+    fn by_key(&self, reader: &Reader, scan: &Scan, rows: &mut Rows) -> ApiResult<Option<Vec<u8>>> {
+        let (target, (first, end)) = (&self.target, key_range(&scan.conditions));
+        let from = scan.after.as_deref().map_or(first, |last| successor(&String::from_utf8_lossy(last)));
+        let (is_plain, mut looked, mut more) = (target.evolved().is_empty(), 0, Ok(None));
+        let visited =
+            reader.visit((target.tenant.id, target.table.id), (from.as_str(), end.as_deref()), |key, stored| {
+                let is_done = self.restricted.contains(key) || (is_plain && rows.push_stored(key, stored).is_some());
+                if !is_done {
+                    match decode::<Record>(stored) {
+                        Ok(record) => rows.push(key, &masked(target, &record)),
+                        Err(error) => {
+                            more = Err(error);
+                            return ControlFlow::Break(());
+                        }
+                    }
+                }
+                looked += 1;
+                if is_full(rows, scan) || looked == BATCH_RECORDS_MAX {
+                    more = Ok(Some(key.as_bytes().to_vec()));
+                    return ControlFlow::Break(());
+                }
+                ControlFlow::Continue(())
+            });
+        visited.map_err(|error| internal("records cannot be read", &error))?;
+        more.map_err(|error| internal("a record is damaged", &error))
+    }
+
+    fn by_index(&self, reader: &Reader, filter: &Filter, scan: &Scan, rows: &mut Rows) -> ApiResult<Option<Vec<u8>>> {
+        let mut after = scan.after.clone();
+        for _ in 0..BATCH_STEPS_MAX {
+            let limit = scan.rows_max.saturating_sub(rows.count).max(1);
+            let (records, more) = find::scan(reader, &self.target, Some(filter), after.as_deref(), limit)?;
+            for (key, record) in records.iter().filter(|(key, _)| !self.restricted.contains(key)) {
+                rows.push(key, record);
+            }
+            after = more;
+            if after.is_none() || is_full(rows, scan) {
+                break;
+            }
+        }
+        Ok(after)
+    }
+
+    /// Returns the conditions as a filter, if one is on the first field of an index, and none on the key.
+    fn indexed_filter(&self, reader: &Reader, conditions: &[Condition]) -> ApiResult<Option<Filter>> {
+        if conditions.is_empty() || conditions.iter().any(|condition| condition.column == 0) {
+            return Ok(None);
+        }
+        let spelled = conditions.iter().filter_map(|condition| {
+            let field = self.field(condition.column)?;
+            Some((field.id, spell(field, condition)?))
+        });
+        let (fields, texts): (Vec<_>, Vec<String>) = spelled.unzip();
+        let indexes = reader.indexes(self.target.tenant.id, self.target.table.id);
+        let indexes = indexes.map_err(|error| internal("the indexes cannot be read", &error))?;
+        let helps = |state: &IndexState| {
+            let first = state.index.fields.first().filter(|first| first.form == Form::Plain);
+            state.phase == Phase::Ready && first.is_some_and(|first| fields.contains(&first.field))
+        };
+        // A filter that is refused, as for its length, only costs the index.
+        let resolve = || filter::resolve(&self.target, &texts.join(" AND "), "sql").ok();
+        Ok(indexes.iter().any(helps).then(resolve).flatten())
+    }
+}
+
+fn is_full(rows: &Rows, scan: &Scan) -> bool {
+    rows.count >= scan.rows_max || rows.cells.len() >= BATCH_BYTES
+}
+
+/// Returns the least key after this one.
+fn successor(key: &str) -> String {
+    format!("{key}\0")
+}
+
+/// Returns the first key that can fulfil the conditions, and one after all that can.
+fn key_range(conditions: &[Condition]) -> (String, Option<String>) {
+    let (mut first, mut ends) = (String::new(), Vec::new());
+    for condition in conditions.iter().filter(|condition| condition.column == 0) {
+        let keys =
+            condition.values.iter().filter_map(|value| if let Value::Text(key) = value { Some(key) } else { None });
+        if matches!(condition.compare, Compare::Equal | Compare::GreaterOrEqual) {
+            first = first.max(keys.clone().min().cloned().unwrap_or_default());
+        }
+        if matches!(condition.compare, Compare::Equal | Compare::LessOrEqual) {
+            ends.extend(keys.max().map(|last| successor(last)));
+        }
+    }
+    (first, ends.into_iter().min())
+}
+
+/// Writes a condition in the language of filters, unless it would mean something else there.
+fn spell(field: &Field, condition: &Condition) -> Option<String> {
+    let has_star = |value: &Value| matches!(value, Value::Text(text) if text.contains('*'));
+    if field.kind.is_nested() || condition.values.iter().any(has_star) {
+        return None;
+    }
+    let values: Vec<String> = condition.values.iter().map(|value| value.to_text_json().to_string()).collect();
+    match (condition.compare, values.as_slice()) {
+        (Compare::Equal, [value]) => Some(format!("{} = {value}", field.name)),
+        (Compare::Equal, _) => Some(format!("{} IN ({})", field.name, values.join(", "))),
+        (Compare::GreaterOrEqual, [value]) => Some(format!("{} >= {value}", field.name)),
+        (Compare::LessOrEqual, [value]) => Some(format!("{} <= {value}", field.name)),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conditions_on_the_key_narrow_the_range() {
+        let on = |column, compare, keys: &[&str]| Condition {
+            column,
+            compare,
+            values: keys.iter().map(|key| Value::Text((*key).into())).collect(),
+        };
+        assert_eq!(key_range(&[on(1, Compare::Equal, &["b"])]), (String::new(), None));
+        let both = [on(0, Compare::Equal, &["d", "b"]), on(0, Compare::LessOrEqual, &["c"])];
+        assert_eq!(key_range(&both), ("b".to_owned(), Some("c\0".to_owned())));
+    }
+}

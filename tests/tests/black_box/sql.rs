@@ -1,0 +1,132 @@
+//! Reports: SQL answers as SQLite does, shows only what the caller may see, and is limited; exports are of one moment.
+
+use crate::bed::{Bed, holdfast, said, until};
+use crate::client::{Answer, Client};
+use crate::people::{self, Tenant, record};
+use reqwest::Method;
+use serde_json::{Value, json};
+
+const SQL: &str = "/v1/tenants/acme/sql";
+const CALLS: &str = "/v1/tenants/acme/tables/calls";
+
+async fn ask(client: &Client, sql: &str) -> Answer {
+    client.post(SQL, json!({ "sql": sql })).await
+}
+
+async fn rows(client: &Client, sql: &str) -> Value {
+    let answer = ask(client, sql).await;
+    assert_eq!(answer.status, 200, "{sql}: {}", answer.text);
+    answer.json()["rows"].clone()
+}
+
+fn refusal(answer: Answer) -> String {
+    answer.problem(422, "invalid").json()["violations"][0]["message"].as_str().unwrap().to_owned()
+}
+
+/// Returns rows in a form that does not depend on their order, nor on the last bits of averages.
+fn comparable(rows: &Value) -> Vec<Vec<String>> {
+    let cell = |cell: &Value| cell.as_f64().map_or_else(|| cell.to_string(), |number| format!("{number:.6}"));
+    let mut rows: Vec<Vec<String>> =
+        rows.as_array().unwrap().iter().map(|row| row.as_array().unwrap().iter().map(cell).collect()).collect();
+    rows.sort();
+    rows
+}
+
+async fn load(acme: &Tenant, tables: &Value) {
+    let calls = [("queue", "text"), ("agent", "text"), ("secs", "int"), ("at", "time")];
+    for (name, fields) in [("calls", &calls[..]), ("agents", &[("team", "text"), ("level", "int")][..])] {
+        let fields: Vec<Value> = fields.iter().map(|(name, kind)| json!({"name": name, "kind": kind})).collect();
+        acme.admin.post("/v1/tenants/acme/tables", json!({"name": name, "fields": fields})).await.is(201);
+        let put = |(key, fields): (&String, &Value)| json!({"op": "put", "table": name, "key": key, "fields": fields});
+        let operations: Vec<Value> = tables[name].as_object().unwrap().iter().map(put).collect();
+        for some in operations.chunks(100) {
+            acme.agent.post("/v1/tenants/acme/transactions", json!({ "operations": some })).await.is(200);
+        }
+    }
+    let indexes = json!({"add_indexes": [["queue"], ["at"]]});
+    acme.admin.ask(Method::PATCH, CALLS).json(&indexes).send().await.is(200);
+    for field in ["queue", "at"] {
+        let list = format!("{CALLS}/records?order={field}&limit=1");
+        until("the index is ready", async || (acme.agent.get(&list).await.status == 200).then_some(())).await;
+    }
+}
+
+#[tokio::test]
+async fn queries_answer_as_sqlite_does_with_what_the_caller_may_see_and_within_limits() {
+    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let made = std::process::Command::new("python3").arg("tests/black_box/sql_queries.py").output().unwrap();
+    assert!(made.status.success(), "{}", said(&made));
+    let made: Value = serde_json::from_slice(&made.stdout).unwrap();
+    let admin = people::first(&bed, &bed.client("eu-1")).await;
+    let (acme, globex) = tokio::join!(Tenant::create(&admin, "acme"), Tenant::create(&admin, "globex"));
+    load(&acme, &made["tables"]).await;
+    for pair in made["queries"].as_array().unwrap().chunks(2) {
+        let compare = async |query: &Value| {
+            let sql = query[0].as_str().unwrap();
+            assert_eq!(comparable(&rows(&acme.agent, sql).await), comparable(&query[1]), "{sql}");
+        };
+        tokio::join!(compare(&pair[0]), compare(&pair[1]));
+    }
+    hidden_data_stays_hidden(&admin, &acme, &globex).await;
+    limits_refuse_clearly(&acme.agent).await;
+    an_export_is_of_one_moment(&acme.agent).await;
+
+    let (ca, token) = (bed.path("ca.pem"), acme.agent.token.as_deref().unwrap());
+    let remote = ["--api", acme.agent.base(), "--ca", &ca, "--token", token];
+    let counted = holdfast(&[&["sql", "acme", "SELECT count(*) * 7 FROM agents"][..], &remote].concat());
+    assert!(counted.status.success() && said(&counted).contains("84"), "{}", said(&counted));
+    let exported = holdfast(&[&["records", "export", "acme/calls", "--filter", "secs = 777"][..], &remote].concat());
+    assert_eq!(said(&exported), "key,queue,agent,secs,at\nc99,,,777,\n");
+    bed.assert_no_panic();
+}
+
+async fn hidden_data_stays_hidden(admin: &Client, acme: &Tenant, globex: &Tenant) {
+    acme.agent.put(&format!("{CALLS}/records/only-hidden"), json!({"fields": {"secs": 1}})).await.is(201);
+    let grants = json!([{"role": "reader", "tables": {"calls": ["queue"]}}]);
+    let (rita, auditor) = tokio::join!(
+        people::person(&acme.admin, "rita", "acme", grants),
+        people::person(admin, "olga", "platform", json!([{"role": "auditor"}])),
+    );
+    assert_eq!(rows(&rita, "SELECT count(*) FROM calls").await, json!([[300]]));
+    let all = ask(&rita, "SELECT * FROM calls WHERE queue = 'sales'").await.is(200).json();
+    assert_eq!(all["columns"], json!([{"name": "key", "kind": "text"}, {"name": "queue", "kind": "text"}]));
+    // The count in the audit log also shows that the index was used.
+    let entry = until("the query is audited", async || {
+        let entries = auditor.get("/v1/audit/entries?tenant=acme&actor=rita&action=record.query").await.is(200).json();
+        entries["entries"].get(1).map(|_| entries["entries"][0]["event"].clone())
+    });
+    let (entry, count) = (entry.await, all["rows"].as_array().unwrap().len());
+    let audited = json!([entry["resource"], entry["fields"], entry["count"]]);
+    assert_eq!(audited, json!(["tenants/acme/tables/calls/sql", ["queue"], count]));
+    let hidden = refusal(ask(&rita, "SELECT secs FROM calls").await);
+    assert!(hidden.contains("queue") && !hidden.contains("agent"), "{hidden}");
+    assert_eq!(refusal(ask(&rita, "SELECT 1 FROM agents").await), "there is no table 'agents'");
+    ask(&globex.agent, "SELECT * FROM calls").await.problem(404, "not-found");
+    let theirs = globex.agent.post("/v1/tenants/globex/sql", json!({"sql": "SELECT * FROM calls"})).await;
+    assert_eq!(refusal(theirs), "there is no table 'calls'");
+}
+
+async fn limits_refuse_clearly(agent: &Client) {
+    let endless = "SELECT sum(a.secs * b.secs * c.secs * d.secs) FROM calls a, calls b, calls c, calls d";
+    let slow = refusal(agent.post(SQL, json!({"sql": endless, "timeout_ms": 200})).await);
+    assert!(slow.contains("longer than its 200 ms"), "{slow}");
+    agent.put(&record("acme", "k"), json!({"fields": {"name": "x".repeat(60_000)}})).await.is(201);
+    let large = "SELECT a.key, b.key, n.name FROM contacts n, calls a, calls b ORDER BY a.key, b.key";
+    let large = refusal(ask(agent, large).await);
+    assert!(large.contains("256 MiB of memory"), "{large}");
+    let long = ask(agent, "SELECT a.secs FROM calls a, calls b").await.is(200).json();
+    assert_eq!((long["rows"].as_array().unwrap().len(), &long["truncated"]), (10_000, &json!(true)));
+}
+
+async fn an_export_is_of_one_moment(agent: &Client) {
+    let (export, last) = (format!("{CALLS}/export?limit=200&fields=secs"), format!("{CALLS}/records/c99"));
+    let before = agent.get(&format!("{last}?fields=secs")).await.is(200).json();
+    let first = agent.get(&export).await.is(200).json();
+    agent.ask(Method::PUT, &last).header("if-match", "*").json(&json!({"fields": {"secs": 777}})).send().await.is(200);
+    let next = format!("{export}&page_token={}", first["next_page_token"].as_str().unwrap());
+    let second = agent.get(&next).await.is(200).json();
+    let records = second["records"].as_array().unwrap();
+    assert_eq!((records.len(), &second["next_page_token"]), (101, &Value::Null));
+    assert!(records.contains(&before), "{before}");
+    assert!(refusal(agent.get(&next).await).ends_with("begin the export again"));
+}
