@@ -1,14 +1,15 @@
-//! `holdfast records export`: writes all records of a table to a file, or prints them.
+//! `holdfast records export`: writes the records of a table to a file, or prints them.
 
 use super::convert::{KEY, OTHER_KEY, cell, is_total, read};
-use crate::connection::Client;
+use crate::connection::{Client, kind, query};
 use crate::data::name::TableName;
 use anyhow::{Context as _, Result, ensure};
 use api::headers::NO_RECIPIENT;
-use api::types::{FieldSpec as Field, TableView};
+use api::types::{EXPORT_ENDED, FieldSpec as Field, RecordList, TableView};
 use archive::table;
 use clap::{Args, ValueEnum};
-use holdfast_client::Find;
+use holdfast_client::{Kind, Method, Request};
+use model::limit::PAGE_RECORDS_MAX;
 use model::sensitive::MASKED;
 use model::{FieldKind, Value};
 use pipeline::sheet::is_normal;
@@ -16,18 +17,31 @@ use serde_json::{Map, Value as Json};
 use std::io::{BufWriter, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
 
+/// The routes below a table: for the records of one moment, and for those of the moment of each page.
+const SNAPSHOT: &str = "export";
+const LIST: &str = "records";
+/// The number of times that an export to a file begins if its snapshot is lost.
+const ATTEMPTS_MAX: usize = 3;
+
 #[derive(Args)]
 #[command(
     after_help = "In CSV, a text that a spreadsheet would take for a formula gets an apostrophe in front, which an \
     import removes.\n\nExamples:\n  \
     holdfast records export acme/contacts > contacts.csv\n  \
     holdfast records export acme/contacts --output contacts.parquet\n  \
+    holdfast records export acme/contacts --filter 'city = \"Basel\"' > basel.csv\n  \
     holdfast records export acme/contacts --recipient printer --fields name,city > labels.csv"
 )]
 pub struct Export {
     /// The table.
     #[arg(value_name = "TENANT/TABLE")]
     table: TableName,
+    /// Only records that match a filter such as 'city = "Basel"'.
+    #[arg(long)]
+    filter: Option<String>,
+    /// Read each page as it is then, for an export that takes more than 15 minutes. A filter then needs an index.
+    #[arg(long)]
+    no_snapshot: bool,
     /// The format. Default: that of the file's name, or CSV.
     #[arg(long, value_enum)]
     format: Option<Format>,
@@ -79,10 +93,35 @@ impl Export {
         // Written under a temporary name and renamed at the end, so that nobody mistakes a partial export for the
         // table.
         let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let mut file = tempfile::Builder::new().permissions(permissions()).tempfile_in(folder).with_context(named)?;
-        write(client, self, format, BufWriter::new(file.as_file_mut())).await?;
-        file.persist(path).with_context(named)?;
-        Ok(())
+        let mut attempts = 1;
+        loop {
+            let mut file =
+                tempfile::Builder::new().permissions(permissions()).tempfile_in(folder).with_context(named)?;
+            let written = write(client, self, format, BufWriter::new(file.as_file_mut())).await;
+            if attempts == ATTEMPTS_MAX || !written.as_ref().is_err_and(has_ended) {
+                written?;
+                file.persist(path).with_context(named)?;
+                return Ok(());
+            }
+            eprintln!("holdfast: the snapshot of the export was lost: it begins again");
+            attempts += 1;
+        }
+    }
+
+    async fn page(&self, client: &Client, route: &str, token: Option<String>) -> Result<RecordList> {
+        let parameters = [
+            ("values", Some("text".to_owned())),
+            ("limit", Some(PAGE_RECORDS_MAX.to_string())),
+            ("filter", self.filter.clone()),
+            ("fields", (!self.fields.is_empty()).then(|| self.fields.join(","))),
+            ("page_token", token),
+        ];
+        let path = query(&format!("{}/{route}", self.table.path()), parameters);
+        let recipient = self.recipient.as_deref().unwrap_or(NO_RECIPIENT);
+        client
+            .send(Method::GET, &path, |request: Request| request.header("holdfast-recipient", recipient))
+            .await?
+            .read()
     }
 }
 
@@ -91,24 +130,35 @@ fn permissions() -> std::fs::Permissions {
     std::os::unix::fs::PermissionsExt::from_mode(0o666)
 }
 
+/// Returns whether the node has lost the snapshot of an export.
+fn has_ended(error: &anyhow::Error) -> bool {
+    kind(error) == Some(Kind::Invalid) && format!("{error:#}").contains(EXPORT_ENDED)
+}
+
 async fn write(client: &Client, export: &Export, format: Format, out: impl Write + Send) -> Result<()> {
-    let table = &export.table;
-    let mut fields = client.read::<TableView>(&table.path()).await?.fields;
-    let mut find =
-        Find::all().parameter("values", "text").recipient(export.recipient.as_deref().unwrap_or(NO_RECIPIENT));
+    let mut fields = client.read::<TableView>(&export.table.path()).await?.fields;
     if !export.fields.is_empty() {
         fields.retain(|field| export.fields.contains(&field.name));
-        find = find.parameter("fields", &export.fields.join(","));
     }
-    let mut records = client.retrying().cluster().table(&table.tenant, &table.table).find(find);
+    let client = client.retrying();
+    let mut route = if export.no_snapshot { LIST } else { SNAPSHOT };
+    let mut first = export.page(&client, route, None).await;
+    // The table exists, so the route is missing.
+    if route == SNAPSHOT && first.as_ref().is_err_and(|error| kind(error) == Some(Kind::NotFound)) {
+        eprintln!("holdfast: the node runs an earlier release: the export is not of one moment");
+        route = LIST;
+        first = export.page(&client, route, None).await;
+    }
     // A refused export prints nothing, not even the header.
-    let mut next = records.next().await?;
+    let mut page = first?;
     let mut writer = Writer::new(format, out, &fields, !export.no_formula_guard)?;
-    while let Some(record) = next {
-        writer.push(&fields, record.key, record.fields)?;
-        next = records.next().await?;
+    loop {
+        for record in page.records {
+            writer.push(&fields, record.key, record.fields.into_iter().collect())?;
+        }
+        let Some(token) = page.next_page_token else { return writer.finish() };
+        page = export.page(&client, route, Some(token)).await?;
     }
-    writer.finish()
 }
 
 impl<W: Write + Send> Writer<W> {

@@ -1,0 +1,48 @@
+//! `holdfast sql`: runs a query over the tables of a tenant.
+
+use crate::connection::Remote;
+use crate::terminal::show::{frame, plain, text};
+use anyhow::{Context as _, Result};
+use api::types::{SqlQuery, SqlResult};
+use clap::Args;
+use holdfast_client::{Method, Request, encode};
+
+#[derive(Args)]
+#[command(after_help = "Examples:\n  \
+    holdfast sql acme 'SELECT city, count(*) FROM contacts GROUP BY city'\n  \
+    holdfast sql acme --zone Europe/Berlin - < yesterday.sql")]
+pub struct Sql {
+    /// The tenant.
+    tenant: String,
+    /// One SELECT. - is standard input.
+    query: String,
+    /// The time zone in which days begin, such as Europe/Berlin. Default: UTC.
+    #[arg(long, value_name = "ZONE")]
+    zone: Option<String>,
+    /// The registered recipient, if the result leaves for one.
+    #[arg(long, value_name = "ID")]
+    recipient: Option<String>,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+pub async fn run(Sql { tenant, query, zone, recipient, remote }: Sql) -> Result<()> {
+    let sql = if query == "-" { std::io::read_to_string(std::io::stdin()).context("standard input")? } else { query };
+    let body = SqlQuery { sql, time_zone: zone, timeout_ms: None };
+    let path = format!("/v1/tenants/{}/sql?values={}", encode(&tenant), if remote.json { "number" } else { "text" });
+    let prepare = |request: Request| {
+        recipient.iter().fold(request.json(&body), |request, id| request.header("holdfast-recipient", id))
+    };
+    let response = remote.connect().await?.send(Method::POST, &path, prepare).await?;
+    remote.print(&response, |result: SqlResult| {
+        let names: Vec<String> = result.columns.iter().map(|column| plain(&column.name)).collect();
+        let mut table = frame(names.iter().map(String::as_str));
+        for row in &result.rows {
+            table.add_row(row.iter().map(|value| plain(&text(value))));
+        }
+        if result.truncated {
+            eprintln!("holdfast: only the first {} rows are shown: narrow the query", result.rows.len());
+        }
+        table.to_string()
+    })
+}
