@@ -6,14 +6,16 @@ mod guarded;
 mod outcome;
 pub(crate) mod remove;
 mod report;
+mod search;
 pub(crate) mod write;
 
 pub use guarded::{Guard, Guarded};
 pub use outcome::{Found, IDEMPOTENCY_KEPT_MS, IdempotencyRow, Outcome, Refusal, Refused, Written};
 pub use report::{Report, Row};
+pub use search::{Plan, Search, Span};
 pub use write::{
-    Condition, Deferral, EvolvedTables, Exact, Idempotency, KnownTable, KnownTables, OperationChange, RecordOperation,
-    Transact, Write, record,
+    Condition, Deferral, EvolvedTables, Exact, Idempotency, KnownTable, KnownTables, OnValues, OperationChange,
+    RecordOperation, Transact, Write, record,
 };
 
 use crate::draft::AuditDraft;
@@ -235,6 +237,10 @@ pub enum Select {
     Index(IndexRange),
     /// A selection for a caller with a [field mask](crate::mask). Since edition 3.
     Masked(Box<Select>, BTreeSet<FieldId>),
+    /// Records that fulfil a filter. Since edition 3.
+    Search(Box<Search>),
+    /// Several records, in this order. Since edition 3.
+    Keys(Vec<String>),
 }
 
 /// A range of an index, and conditions that its records have to fulfil. Keys are those of index entries, without the

@@ -13,8 +13,8 @@ use crate::data::Step;
 use crate::derived::{Fences, WHOLE_TENANT};
 use crate::keys;
 use crate::view::stored;
-use model::codec::encode;
-use model::{Hlc, TableId, TenantId, VersionVector};
+use model::codec::{decode, encode};
+use model::{FieldId, Hlc, TableId, TenantId, VersionVector};
 use std::io;
 
 impl Step<'_> {
@@ -24,11 +24,28 @@ impl Step<'_> {
             Fence::Expiry(table, before) => (table, 0, before),
             Fence::Tenant => (WHOLE_TENANT, u32::MAX, Hlc::ZERO),
             Fence::Records(records) => return self.erase_once(tenant, &records).map(Outcome::Reached),
+            Fence::Due { table, version, field, before } => {
+                self.fence_due(tenant, table, version, (field, before))?;
+                (table, version, Hlc::ZERO)
+            }
         };
         let old = self.fences(tenant, table)?;
         let new = Fences { constraints: old.constraints.max(constraints), expiry: old.expiry.max(expiry), ..old };
         self.put_fences(tenant, table, new);
         Ok(Outcome::Reached(self.own_changes(tenant)))
+    }
+
+    /// Raises the time before which records are due. Another field replaces it, unless that is of an older table.
+    fn fence_due(&mut self, tenant: TenantId, table: TableId, version: u32, due: (FieldId, Hlc)) -> io::Result<()> {
+        let old = self.fences(tenant, table)?;
+        let is_newer = match old.due {
+            Some((field, before)) if field == due.0 => before < due.1,
+            _ => version >= old.constraints,
+        };
+        if is_newer {
+            self.put_fences(tenant, table, Fences { due: Some(due), ..old });
+        }
+        Ok(())
     }
 
     /// Erases records once per erasure: on a repetition, a record with the same key is a new one, and must stay.
@@ -64,14 +81,23 @@ impl Step<'_> {
             return Ok(*known);
         }
         let row = self.view.get(keys::DUTY, &keys::fences(tenant, table))?;
-        let mut found: Fences = row.as_deref().map(stored).transpose()?.unwrap_or_default();
+        let mut found = row.as_deref().map(decode_fences).transpose()?.unwrap_or_default();
         found.has_presence = table == WHOLE_TENANT && self.view.get(keys::DUTY, &keys::presence(tenant))?.is_some();
         self.state.fences.insert((tenant, table), found);
         Ok(found)
     }
 
     pub(super) fn put_fences(&mut self, tenant: TenantId, table: TableId, fences: Fences) {
-        self.view.put(keys::DUTY, keys::fences(tenant, table), encode(&fences));
+        let row = fences.due.map_or_else(|| encode(&fences), |due| encode(&(fences, due)));
+        self.view.put(keys::DUTY, keys::fences(tenant, table), row);
         self.state.fences.insert((tenant, table), fences);
+    }
+}
+
+/// Decodes a row of fences, which has `due` only if it is set.
+fn decode_fences(row: &[u8]) -> io::Result<Fences> {
+    match decode::<(Fences, (FieldId, Hlc))>(row) {
+        Ok((fences, due)) => Ok(Fences { due: Some(due), ..fences }),
+        Err(_) => stored(row),
     }
 }

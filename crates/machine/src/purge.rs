@@ -3,11 +3,13 @@
 //! They use [`OpKind::Purge`], which deletes only the values up to a stamp and spares later writes. So a region that
 //! knows of the deletion may use the key again at once.
 
-use crate::command::remove::{ErasedRecords, Expired};
+use crate::command::remove::{Due, ErasedRecords, Expired};
+use crate::conditions::is_due;
 use crate::data::Step;
 use crate::draft::AuditDraft;
 use model::counter::Tallies;
 use model::{FieldId, FieldState, Hlc, Record, RegionId, Stamp, TenantId, limit};
+use replication::evolve::seen;
 use replication::stamp::{self, SKEW_MS_MAX};
 use replication::{Body, Change, Op, OpKind};
 use std::collections::BTreeMap;
@@ -21,6 +23,21 @@ impl Step<'_> {
         for key in keys {
             let old = self.load(tenant, table, &key)?.filter(|old| old.exists() && old.version().hlc < before);
             ops.extend(old.map(|old| Op { table, key, kind: purge_up_to(&old, old.version(), None) }));
+        }
+        self.purge(tenant, schema_version, &ops, &draft)
+    }
+
+    /// Deletes the listed records whose time in a field is still before `before`.
+    pub(super) fn purge_due(&mut self, expired: Expired, due: &Due) -> io::Result<()> {
+        let Expired { tenant, table, schema_version, keys, before, draft } = expired;
+        let is_fenced = |state: &FieldState| state.stamp().sequence <= due.known.get(state.stamp().origin);
+        let mut ops = Vec::new();
+        for key in keys {
+            let Some(old) = self.load(tenant, table, &key)? else { continue };
+            let record = seen(&old, &due.evolved);
+            if is_due(&record, due.field, before) && record.fields.get(&due.field).is_some_and(is_fenced) {
+                ops.push(Op { table, key, kind: purge_up_to(&old, old.version(), None) });
+            }
         }
         self.purge(tenant, schema_version, &ops, &draft)
     }

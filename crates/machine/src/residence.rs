@@ -119,6 +119,7 @@ impl Step<'_> {
         let tenant = match command {
             Command::Copy(copy) => copy.tenant,
             Command::Purge(PurgeCommand::Records(expired) | PurgeCommand::Expire(expired)) => expired.tenant,
+            Command::Purge(PurgeCommand::Due(expired, _)) => expired.tenant,
             Command::Fence(tenant, Fence::Records(_)) => *tenant,
             _ => return Ok(None),
         };

@@ -19,7 +19,8 @@ fn row_of(transact: &Transact, part: &str) -> Option<Vec<u8>> {
 impl Step<'_> {
     /// Executes a transaction of feature version 3.
     pub(super) fn execute_write(&mut self, write: Write) -> io::Result<Outcome> {
-        let Write { transact, tables, home, has_asked, view, residence } = write;
+        let Write { mut transact, tables, home, has_asked, mut view, residence } = write;
+        self.generate_keys(&mut transact, view.as_mut())?;
         self.returning(transact, &Rules { tables, home: Some(home), has_asked, residence }, view)
     }
 

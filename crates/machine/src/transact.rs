@@ -10,10 +10,11 @@
 use crate::command::write::Want;
 use crate::command::write::{PLAIN, Rules};
 use crate::command::{
-    Condition, Deferral, IDEMPOTENCY_KEPT_MS, Idempotency, IdempotencyRow, KnownTable, OperationChange, Outcome,
-    RecordOperation, Refusal, Transact, Written,
+    Deferral, IDEMPOTENCY_KEPT_MS, Idempotency, IdempotencyRow, KnownTable, OperationChange, Outcome, RecordOperation,
+    Refusal, Transact, Written,
 };
 use crate::compat::since;
+use crate::conditions::check_precondition;
 use crate::counter::{Counters, Limit};
 use crate::data::Step;
 use crate::draft::AuditDraft;
@@ -75,10 +76,12 @@ impl Step<'_> {
             Ok(plan) => plan,
             Err(Stop::Deferred(deferral)) => return Ok(Outcome::Deferred(deferral)),
             Err(Stop::Refused(refusal, draft)) => {
+                self.audit_filters(&transact);
                 self.audit(&AuditDraft { refused: Some(refusal.reason().into()), ..draft });
                 return Ok(Outcome::Refused(refusal));
             }
         };
+        self.audit_filters(&transact);
         let written = self.write(&transact, plan, rules)?;
         if let Some(Idempotency { key, digest }) = &transact.idempotency {
             let row = IdempotencyRow { digest: Some(*digest), written: written.clone(), hlc: written.stamp.hlc };
@@ -88,7 +91,7 @@ impl Step<'_> {
     }
 
     /// Returns the outcome of a retry; `None` if the key is new or has expired. Rows of other regions have no digest.
-    fn replay(&self, tenant: TenantId, request: &Idempotency) -> io::Result<Option<Outcome>> {
+    pub(super) fn replay(&self, tenant: TenantId, request: &Idempotency) -> io::Result<Option<Outcome>> {
         let Some(bytes) = self.view.get(keys::IDEMPOTENCY, &keys::idempotency(tenant, &request.key))? else {
             return Ok(None);
         };
@@ -125,8 +128,12 @@ impl Step<'_> {
             }
             // The record as readers see it: a field whose type or rule was changed (`evolved`) has several slots.
             let known = old.as_ref().map(|old| seen(old, &table.evolved)).filter(|old| self.is_known(operation, old));
+            if self.is_expiring(transact.tenant, operation, known.as_deref())? {
+                return Ok(Err(Stop::Deferred(Deferral::Expiring)));
+            }
             let refused = |refusal| Ok(Err(Stop::Refused(refusal, draft_of(&transact.draft, operation, &[]))));
-            if let Some(refusal) = check_precondition(index, operation, table, known.as_deref()) {
+            let existing = known.as_deref().filter(|old| old.exists()).map(|old| (old, seen_version(operation, old)));
+            if let Some(refusal) = check_precondition(index, operation, table, existing) {
                 return refused(refusal);
             }
             let op = match to_op(operation, table, &self.counters(known.as_deref(), table, rules)) {
@@ -141,8 +148,7 @@ impl Step<'_> {
                 Err(Limit::Floor(field) | Limit::Stock(field, ..)) => return refused(Refusal::BelowZero(index, field)),
             };
             let Some(mut op) = op else {
-                let version = known.filter(|record| record.exists()).map(|record| seen_version(operation, &record));
-                plan.olds.push(Old::Checked(version));
+                plan.olds.push(Old::Checked(existing.map(|(_, version)| version)));
                 continue;
             };
             match self.claims(transact.tenant, index, known.as_deref(), &op, rules)? {
@@ -283,6 +289,8 @@ impl Refusal {
             Self::NotUnique(..) => "not unique",
             Self::BelowZero(..) => "below zero",
             Self::Incomplete(_) => "a hidden field needs a value",
+            Self::Unmatched(_) => "condition not met",
+            Self::Required(..) => "a field needs a value",
         }
     }
 }
@@ -296,36 +304,6 @@ fn seen_version(operation: &RecordOperation, record: &Record) -> Stamp {
     version_seen(operation.seen.as_ref(), record)
 }
 
-fn check_precondition(
-    index: u32,
-    operation: &RecordOperation,
-    table: &KnownTable,
-    old: Option<&Record>,
-) -> Option<Refusal> {
-    let existing = old.filter(|record| record.exists());
-    let version = existing.map(|record| seen_version(operation, record));
-    let is_at = |stamps: &[Stamp]| version.is_some_and(|version| stamps.contains(&version));
-    let creates =
-        matches!(operation.change, OperationChange::Put(_) | OperationChange::Upsert { .. } | OperationChange::Check);
-    if existing.is_none() && !creates {
-        return Some(Refusal::NotFound(index));
-    }
-    let holds = match &operation.condition {
-        Condition::Nothing => true,
-        Condition::BeAbsentOrStated if existing.is_some() => return Some(Refusal::PreconditionRequired(index)),
-        Condition::BeAbsentOrStated => true,
-        Condition::Exist => existing.is_some(),
-        Condition::BeAbsent => existing.is_none(),
-        Condition::BeAt(stamps) => is_at(stamps),
-        Condition::NotBeAt(stamps) => !is_at(stamps),
-    };
-    if !holds {
-        return Some(Refusal::PreconditionFailed(index));
-    }
-    let is_new = existing.is_none() && matches!(operation.change, OperationChange::Put(_));
-    (is_new && table.requires_hidden).then_some(Refusal::Incomplete(index))
-}
-
 /// Converts a client's operation to its replicated form; `None` if it only checks a precondition.
 fn to_op(operation: &RecordOperation, table: &KnownTable, counters: &Counters<'_>) -> Result<Option<Op>, Limit> {
     let assign = |(id, merge, value): &(FieldId, Merge, Value)| {
@@ -336,6 +314,8 @@ fn to_op(operation: &RecordOperation, table: &KnownTable, counters: &Counters<'_
         };
         write.map(|write| (*id, write))
     };
+    let add = |(id, by): &(FieldId, i64)| counters.increment(*id, *by).map(|write| (*id, write));
+    let is_new = || !counters.old.is_some_and(Record::exists);
     let fields = match &operation.change {
         OperationChange::Check => return Ok(None),
         OperationChange::Delete => {
@@ -343,8 +323,7 @@ fn to_op(operation: &RecordOperation, table: &KnownTable, counters: &Counters<'_
         }
         OperationChange::Put(fields) => {
             let nothing = if counters.edition >= since::ABSENT_FIELDS { Value::ABSENT } else { Value::Null };
-            let is_new = !counters.old.is_some_and(Record::exists);
-            let values = fields.iter().chain(table.hidden_defaults.iter().filter(|_| is_new));
+            let values = fields.iter().chain(table.hidden_defaults.iter().filter(|_| is_new()));
             let mut writes: BTreeMap<FieldId, FieldWrite> = values.map(assign).collect::<Result<_, _>>()?;
             // A put replaces the record: visible fields that it omits are removed.
             for (id, state) in counters.old.into_iter().flat_map(Record::visible) {
@@ -356,8 +335,11 @@ fn to_op(operation: &RecordOperation, table: &KnownTable, counters: &Counters<'_
             writes.into_iter().collect()
         }
         OperationChange::Patch { set, increment } | OperationChange::Upsert { set, increment } => {
-            let increments = increment.iter().map(|(id, by)| counters.increment(*id, *by).map(|write| (*id, write)));
-            set.iter().map(assign).chain(increments).collect::<Result<_, _>>()?
+            set.iter().map(assign).chain(increment.iter().map(add)).collect::<Result<_, _>>()?
+        }
+        OperationChange::CreateOrPatch { set, increment, defaults, .. } => {
+            let defaults = defaults.iter().chain(&table.hidden_defaults).filter(|_| is_new());
+            set.iter().chain(defaults).map(assign).chain(increment.iter().map(add)).collect::<Result<_, _>>()?
         }
     };
     Ok(Some(Op::upsert(operation.table, &operation.key, fields)))
@@ -382,6 +364,7 @@ fn draft_of(base: &AuditDraft, operation: &RecordOperation, touched: &[FieldChan
     let action = match operation.change {
         OperationChange::Put(_) => audit::Action::RecordPut,
         OperationChange::Patch { .. } | OperationChange::Upsert { .. } => audit::Action::RecordPatch,
+        OperationChange::CreateOrPatch { .. } => audit::Action::RecordPatch,
         OperationChange::Delete => audit::Action::RecordDelete,
         OperationChange::Check => audit::Action::RecordView,
     };

@@ -39,10 +39,11 @@ impl Evolved {
 
     /// Converts a value to `kind` through each type in between. A value of `kind` or a later type is returned as it is.
     pub fn convert(&self, value: Value, kind: FieldKind) -> Value {
-        let index_of = |kind| self.kinds.iter().position(|known| *known == kind);
-        match value.kind().and_then(index_of).zip(index_of(kind)) {
-            Some((from, to)) if from < to => self.kinds[from + 1..=to].iter().fold(value, Value::converted),
-            _ => value,
+        // A field can return to a type that it had, so the last occurrence of each counts.
+        let Some(to) = self.kinds.iter().rposition(|known| *known == kind) else { return value };
+        match self.kinds[..=to].iter().rposition(|known| Some(*known) == value.kind()) {
+            Some(from) => self.kinds[from + 1..=to].iter().fold(value, Value::converted),
+            None => value,
         }
     }
 
@@ -74,6 +75,11 @@ impl FieldKind {
             _ => false,
         }
     }
+
+    /// Returns whether values of this type can be parsed as another one. Those that cannot become null.
+    pub const fn parses_as(self, other: Self) -> bool {
+        matches!((self, other), (Self::Text, Self::Int | Self::Decimal | Self::Time | Self::Date))
+    }
 }
 
 const DAY_MS: i64 = crate::duration::DAY_MS.cast_signed();
@@ -97,9 +103,14 @@ impl Value {
         })
     }
 
-    /// Converts the value to a type that [`FieldKind::can_become`] allows; otherwise returns it unchanged.
+    /// Converts the value to a type that [`FieldKind::can_become`] or [`FieldKind::parses_as`] allows; otherwise
+    /// returns it unchanged.
     fn converted(self, kind: &FieldKind) -> Self {
         match (self, kind) {
+            (Self::Null, _) => Self::Null,
+            (Self::Text(text), kind) if FieldKind::Text.parses_as(*kind) => {
+                Self::from_json(*kind, &serde_json::Value::String(text)).unwrap_or(Self::Null)
+            }
             (Self::Int(number), FieldKind::Decimal) => Self::Decimal(number.into()),
             (Self::Date(days), FieldKind::Time) => Self::Time(i64::from(days) * DAY_MS),
             (Self::List(json) | Self::Map(json), FieldKind::Text) => Self::Text(json),
@@ -147,5 +158,16 @@ mod tests {
         assert_eq!(convert(Value::Date(1)), Value::Text("1970-01-02T00:00:00.000Z".into()));
         assert_eq!(convert(Value::Null), Value::Null);
         assert!(convert(Value::ABSENT).is_absent());
+    }
+
+    #[test]
+    fn a_text_that_is_no_number_reads_as_null_until_the_field_is_a_text_again() {
+        let text = |text: &str| Value::Text(text.into());
+        let mut evolved = Evolved { kinds: vec![FieldKind::Text, FieldKind::Int], slots: Vec::new() };
+        let found = ["12", "007", "x"].map(|one| evolved.convert(text(one), FieldKind::Int));
+        assert_eq!(found, [Value::Int(12), Value::Null, Value::Null]);
+        evolved.kinds.push(FieldKind::Text);
+        assert_eq!([text("x"), Value::Int(3)].map(|one| evolved.convert(one, FieldKind::Text)), [text("x"), text("3")]);
+        assert_eq!(evolved.convert(text("12"), FieldKind::Int), Value::Int(12), "a counter in between begins with it");
     }
 }

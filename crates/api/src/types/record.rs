@@ -88,6 +88,14 @@ impl Precondition {
             None => self,
         }
     }
+
+    /// Returns the precondition without its filter, and the filter.
+    pub fn split(&self) -> (&Self, Option<&str>) {
+        match self {
+            Self::If(base, filter) => (base, Some(filter)),
+            other => (other, None),
+        }
+    }
 }
 
 /// A change of a record.

@@ -11,12 +11,13 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use api::types::{Fields, PutBody, RecordList, RecordView, TableView};
 use clap::{Args, Subcommand};
 use holdfast_client::{Kind, Method, Request, encode};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 #[derive(Subcommand)]
 #[command(after_help = "Examples:\n  \
     holdfast records put acme/contacts c-9 name=Barbara city=Boston\n  \
+    holdfast records change acme/contacts c-9 --increment visits=1 --if 'city = \"Boston\"'\n  \
     holdfast records get acme/contacts c-9\n  \
     holdfast records find acme/contacts 'city = \"Boston\"'")]
 pub enum Command {
@@ -35,7 +36,21 @@ pub enum Command {
         /// Replace the record only if it has this ETag.
         #[arg(long, conflicts_with = "overwrite")]
         etag: Option<String>,
+        /// Replace the record only if it matches this filter, such as 'state = "open"'.
+        #[arg(long = "if", value_name = "FILTER", conflicts_with = "overwrite")]
+        condition: Option<String>,
     },
+    /// Create a record, and print the key that it was given.
+    Insert {
+        /// The table.
+        #[arg(value_name = "TENANT/TABLE")]
+        table: TableName,
+        /// The fields. Lists and maps are written in JSON.
+        #[arg(required = true, value_name = "FIELD=VALUE", value_parser = pair)]
+        fields: Vec<(String, String)>,
+    },
+    /// Set some fields of a record, or add to its counters.
+    Change(Change),
     /// Delete a record.
     Delete {
         #[command(flatten)]
@@ -43,6 +58,9 @@ pub enum Command {
         /// Delete it only if it has this ETag.
         #[arg(long)]
         etag: Option<String>,
+        /// Delete it only if it matches this filter, such as 'state = "open"'.
+        #[arg(long = "if", value_name = "FILTER")]
+        condition: Option<String>,
         #[command(flatten)]
         confirmation: Confirmation,
     },
@@ -75,6 +93,27 @@ pub struct Record {
     key: String,
 }
 
+#[derive(Args)]
+pub struct Change {
+    #[command(flatten)]
+    record: Record,
+    /// The fields to set. Lists and maps are written in JSON.
+    #[arg(required_unless_present = "increment", value_name = "FIELD=VALUE", value_parser = pair)]
+    set: Vec<(String, String)>,
+    /// Add to a counter. Can be repeated.
+    #[arg(long, value_name = "FIELD=AMOUNT", value_parser = pair)]
+    increment: Vec<(String, String)>,
+    /// Create the record if it does not exist.
+    #[arg(long)]
+    create: bool,
+    /// Change the record only if it has this ETag.
+    #[arg(long, conflicts_with = "create")]
+    etag: Option<String>,
+    /// Change the record only if it matches this filter, such as 'state = "open"'.
+    #[arg(long = "if", value_name = "FILTER")]
+    condition: Option<String>,
+}
+
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = remote.connect().await?;
     match command {
@@ -82,9 +121,9 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             let fields = show::table(["field", "value"], found.fields.iter().map(|(name, value)| cells![name, value]));
             format!("{}, ETag {}, updated {}\n{fields}", plain(&found.key), text(&found.etag), time(found.updated_ms))
         }),
-        Command::Put { record, fields, overwrite, etag } => {
-            let body = PutBody { fields: values(&client.read(&record.table.path()).await?, fields)? };
-            let put = async |condition| record.write(&client, Method::PUT, Some(&body), condition).await;
+        Command::Put { record, fields, overwrite, etag, condition } => {
+            let body = json!(PutBody { fields: values(&client.read(&record.table.path()).await?, fields)? });
+            let put = async |etag| record.write(&client, Method::PUT, Some(&body), etag, condition.clone()).await;
             let mut written = put(etag.as_ref().map(|etag| quoted(etag))).await;
             // `If-Match: *` fails if the record does not exist, so it is sent only after the attempt to create it.
             if overwrite && written.as_ref().is_err_and(|error| kind(error) == Some(Kind::PreconditionRequired)) {
@@ -92,12 +131,18 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             }
             remote.print(&written.map_err(explain)?, |_: Value| format!("{} is written.", plain(&record.key)))
         }
-        Command::Delete { record, etag, confirmation } => {
+        Command::Insert { table, fields } => {
+            let body = PutBody { fields: values(&client.read(&table.path()).await?, fields)? };
+            let written = client.post(&format!("{}/records", table.path()), &body).await?;
+            remote.print(&written, |written: Value| text(&written["key"]))
+        }
+        Command::Change(change) => change.run(remote, &client).await,
+        Command::Delete { record, etag, condition, confirmation } => {
             confirmation.ask(&format!("Delete the record {} of {}", record.key, record.table))?;
             // Reports a missing record as such, not as a failed precondition.
             client.get(&record.path()?).await?;
-            let deleted =
-                record.write(&client, Method::DELETE, None, Some(etag.map_or("*".into(), |etag| quoted(&etag)))).await;
+            let etag = Some(etag.map_or("*".into(), |etag| quoted(&etag)));
+            let deleted = record.write(&client, Method::DELETE, None, etag, condition).await;
             remote.print(&deleted.map_err(explain)?, |_: Value| format!("{} is deleted.", plain(&record.key)))
         }
         Command::Find { table, filter, prefix, limit } => {
@@ -106,6 +151,22 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         }
         Command::Import(import) => import.run(&client.retrying()).await,
         Command::Export(export) => export.run(&client).await,
+    }
+}
+
+impl Change {
+    async fn run(self, remote: &Remote, client: &Client) -> Result<()> {
+        let Self { record, set, increment, create, etag, condition } = self;
+        let table: TableView = client.read(&record.table.path()).await?;
+        let mut body = json!({"set": values(&table, set)?, "increment": values(&table, increment)?});
+        // Nodes of earlier releases refuse these members.
+        if create || condition.is_some() {
+            body["create"] = create.into();
+            body["if"] = json!(condition);
+        }
+        let etag = (!create).then(|| etag.map_or("*".into(), |etag| quoted(&etag)));
+        let written = record.write(client, Method::PATCH, Some(&body), etag, None).await;
+        remote.print(&written.map_err(explain)?, |_: Value| format!("{} is written.", plain(&record.key)))
     }
 }
 
@@ -120,14 +181,15 @@ impl Record {
         &self,
         client: &Client,
         method: Method,
-        body: Option<&PutBody>,
+        body: Option<&Value>,
         if_match: Option<String>,
+        condition: Option<String>,
     ) -> Result<Response> {
         let prepare = |request: Request| {
             let request = body.iter().fold(request, |request, body| request.json(body));
             if_match.iter().fold(request, |request, etag| request.header("if-match", etag))
         };
-        client.send(method, &self.path()?, prepare).await
+        client.send(method, &query(&self.path()?, [("if", condition)]), prepare).await
     }
 }
 
@@ -139,7 +201,9 @@ fn quoted(etag: &str) -> String {
 fn explain(error: anyhow::Error) -> anyhow::Error {
     match kind(&error) {
         Some(Kind::PreconditionRequired) => anyhow!("the record exists: replace it with --overwrite, or with --etag"),
-        Some(Kind::PreconditionFailed) => anyhow!("the ETag does not match: the record has changed; read it again"),
+        Some(Kind::PreconditionFailed) if format!("{error:#}").contains("ETag") => {
+            anyhow!("the ETag does not match: the record has changed; read it again")
+        }
         _ => error,
     }
 }

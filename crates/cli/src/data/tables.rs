@@ -4,8 +4,10 @@ use super::name::TableName;
 use crate::connection::{Client, Remote, Response, query};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, list, pair, text, time, when, word};
-use anyhow::{Context as _, Result, ensure};
-use api::types::{Duplicate, DuplicateList, FieldSpec, NewCopy, NewTable, TableChanges, TableList, TableView};
+use anyhow::{Context as _, Result, bail, ensure};
+use api::types::{
+    Duplicate, DuplicateList, FieldSpec, NewCopy, NewTable, TableChanges, TableCheck, TableList, TableView,
+};
 use clap::{Args, Subcommand};
 use holdfast_client::encode;
 use serde_json::json;
@@ -33,7 +35,8 @@ pub enum Command {
     Show(One),
     /// Create a table.
     Create(Create),
-    /// Change the fields, indexes and settings of a table. Either all changes are made, or none.
+    /// Change the fields, indexes and settings of a table. Either all changes are made, or none. Records that are in
+    /// the way of new constraints are listed, and prevent the change.
     Change(Change),
     /// Drop a table. It can be restored until the retention of dropped tables ends.
     Delete(One),
@@ -95,6 +98,9 @@ pub struct Create {
     /// Let a session's reads by key share entries of the audit log.
     #[arg(long)]
     combine_reads: bool,
+    /// Delete each record at the time in this field.
+    #[arg(long, value_name = "NAME")]
+    expires_at: Option<String>,
 }
 
 #[derive(Args)]
@@ -131,6 +137,15 @@ pub struct Change {
     /// Let a session's reads by key share entries of the audit log.
     #[arg(long)]
     combine_reads: Option<bool>,
+    /// Delete each record at the time in this field; '' ends that.
+    #[arg(long, value_name = "NAME")]
+    expires_at: Option<String>,
+    /// Change nothing, and list the records that are in the way.
+    #[arg(long)]
+    dry_run: bool,
+    /// Make the change although records may be in its way.
+    #[arg(long, conflicts_with = "dry_run")]
+    no_check: bool,
     #[command(flatten)]
     confirmation: Confirmation,
 }
@@ -181,6 +196,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             strong,
             history_days,
             combine_reads,
+            expires_at,
         }) => {
             let (name, fields, indexes, unique_indexes) = (table.table, field, indexes(&index), indexes(&unique_index));
             let new = NewTable {
@@ -191,9 +207,14 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
                 strong,
                 history_days,
                 combine_reads,
+                expires_at,
                 restored_from: None,
             };
             client.post(&format!("/v1/tenants/{}/tables", table.tenant), &new).await?
+        }
+        Command::Change(change) if change.dry_run => {
+            let found = change.send(&client).await?;
+            return remote.print(&found, |table: TableView| dry_run(&table.check.unwrap_or_default()));
         }
         Command::Change(change) => change.send(&client).await?,
         Command::Delete(One { table }) => {
@@ -226,7 +247,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
 impl Change {
     async fn send(self, client: &Client) -> Result<Response> {
         let table = &self.one.table;
-        if !self.delete_field.is_empty() {
+        if !self.delete_field.is_empty() && !self.dry_run {
             self.confirmation.ask(&format!("Delete {} of {table} with all values", list(&self.delete_field)))?;
         }
         let changes = TableChanges {
@@ -240,10 +261,42 @@ impl Change {
             strong: self.strong,
             history_days: self.history_days,
             combine_reads: self.combine_reads,
+            expires_at: self.expires_at,
             swap_with: None,
         };
         ensure!(changes != TableChanges::default(), "no change is given: see `holdfast tables change --help`");
-        client.patch(&table.path(), &changes).await
+        let mode = if self.dry_run { "dry_run=true".to_owned() } else { format!("check={}", !self.no_check) };
+        let result = client.patch(&format!("{}?{mode}", table.path()), &changes).await;
+        match result.as_ref().err().map(|error| format!("{error:#}")) {
+            // A node of an earlier release cannot check, and has done nothing.
+            Some(error) if error.contains("takes no query parameters") => {
+                ensure!(!self.dry_run, "a dry run needs a node of this version");
+                client.patch(&table.path(), &changes).await
+            }
+            Some(error) if error.contains("check=false") => {
+                bail!("{}", show::lines(error.replace("check=false", "--no-check").split("; ")))
+            }
+            _ => result,
+        }
+    }
+}
+
+fn dry_run(check: &TableCheck) -> String {
+    let rows = check.obstacles.iter().map(|one| cells![one.key, one.fields.join(", "), one.reason, one.same_as]);
+    format!(
+        "Nothing was changed. {} of {} checked records are in the way.{}{}{}",
+        check.count,
+        check.checked,
+        when(!check.complete, " The table is too large to check the others."),
+        unchecked(check),
+        show::section("In the way", ["record", "fields", "reason", "same as"], rows),
+    )
+}
+
+fn unchecked(check: &TableCheck) -> String {
+    match check.unchecked.is_empty() {
+        true => String::new(),
+        false => format!("\nNot checked, because you cannot read their values here: {}.", list(&check.unchecked)),
     }
 }
 
@@ -291,12 +344,14 @@ fn describe(table: TableView) -> String {
         .iter()
         .map(|one| cells![one.fields.join(","), one.unique, if one.ready { "ready" } else { "building" }]);
     format!(
-        "{name}, version {version}{}{}, history of {history_days} days\n{}{}{}",
+        "{name}, version {version}{}{}, history of {history_days} days{}\n{}{}{}{}",
         when(*strong, ", strong"),
         when(*combine_reads, ", reads combined"),
+        table.expires_at.as_ref().map(|field| format!(", records expire at {field}")).unwrap_or_default(),
         show::table(["field", "kind", "merge", "constraints"], fields),
         show::section("Indexes", ["fields", "unique", "state"], indexes),
         show::section("Not confirmed yet", ["region"], table.pending_regions.iter().map(|region| cells![region])),
+        table.check.as_ref().map(unchecked).unwrap_or_default(),
     )
 }
 

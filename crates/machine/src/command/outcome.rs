@@ -99,6 +99,10 @@ pub enum Refusal {
     BelowZero(u32, FieldId),
     /// The record is new, and needs a value in a field that the caller may not write. Since edition 3.
     Incomplete(u32),
+    /// The record does not match the operation's filter. Since edition 3.
+    Unmatched(u32),
+    /// The record is new, and needs a value in this field. Since edition 3.
+    Required(u32, FieldId),
 }
 
 /// The time for which results are kept for idempotency keys.

@@ -1,7 +1,7 @@
 //! The commands that stop writes to data (fences, see [`crate::fence`]) and purge it (see [`crate::forget`]).
 
 use crate::draft::AuditDraft;
-use model::{Hlc, NodeId, Origin, PartitionId, TableId, TenantId, VersionVector};
+use model::{EvolvedFields, FieldId, Hlc, NodeId, Origin, PartitionId, TableId, TenantId, VersionVector};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +16,9 @@ pub enum Fence {
     Tenant,
     /// Erases these records, including everything that this region has written to them so far.
     Records(ErasedRecords),
+    /// Writes of records whose time in `field` is before `before` are deferred until the home region has deleted them.
+    /// It includes `Constraints` for `version`, because a write from an older table may not know the field.
+    Due { table: TableId, version: u32, field: FieldId, before: Hlc },
 }
 
 /// The records of an erasure.
@@ -65,6 +68,19 @@ pub enum PurgeCommand {
     Entries(u64, AuditDraft),
     /// Deletes expired records in all regions, and spares concurrent writes. Since feature version 3.
     Expire(Expired),
+    /// Like `Expire`, but compares the time in a field with [`Expired::before`]. Since feature version 3.
+    Due(Expired, Due),
+}
+
+/// The field by which records expire.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Due {
+    pub field: FieldId,
+    /// The fields whose type or merge rule was changed.
+    pub evolved: EvolvedFields,
+    /// The changes that every region had before it raised its fence. The fence may not have protected a record whose
+    /// time was written later, so that one stays.
+    pub known: VersionVector,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -1,6 +1,7 @@
 //! Transactions, and what their caller knows about their tables. A data group never reads the control plane.
 
 use crate::draft::AuditDraft;
+use model::filter::Filter;
 use model::{EvolvedFields, FieldId, Hlc, Merge, RegionId, Stamp, TableId, TenantId, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -188,10 +189,20 @@ pub enum OperationChange {
     Delete,
     /// Changes nothing; only the precondition is checked.
     Check,
+    /// Changes some fields, and creates the record by the rules of its table if it does not exist. Since edition 3.
+    CreateOrPatch {
+        set: Vec<(FieldId, Merge, Value)>,
+        /// The amounts to add to counters.
+        increment: Vec<(FieldId, i64)>,
+        /// The values that only a new record gets.
+        defaults: Vec<(FieldId, Merge, Value)>,
+        /// A required field in which a new record would have no value.
+        missing: Option<FieldId>,
+    },
 }
 
 /// The precondition of an operation. New variants go last.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Condition {
     Nothing,
     /// For a put without a precondition: it may create the record, but not overwrite it.
@@ -204,6 +215,21 @@ pub enum Condition {
     BeAt(Vec<Stamp>),
     /// The record does not exist, or has none of these versions.
     NotBeAt(Vec<Stamp>),
+    /// The record is new, and the state machine [generates its key](crate::generated). Since edition 3.
+    NewKey,
+    /// Another condition, with conditions on the record's values. Since edition 3.
+    OnValues(Box<OnValues>),
+}
+
+/// The conditions on the values of a record. They apply only if it exists.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct OnValues {
+    /// The condition on its existence and version.
+    pub base: Condition,
+    /// The client's filter, with the names of its fields for the audit log.
+    pub filter: Option<(Filter, Vec<String>)>,
+    /// The field at whose time the record is deleted; `None` under a legal hold.
+    pub expires_at: Option<FieldId>,
 }
 
 /// An idempotency key with the digest of its request.

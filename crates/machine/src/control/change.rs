@@ -252,6 +252,8 @@ fn table_change(change: &TableChange) -> String {
         TableChange::SetStrong(is_strong) => format!("set strong to {is_strong}"),
         TableChange::SetHistory(days) => format!("keep versions for {days} days"),
         TableChange::SetCombineReads(combines) => format!("set combined reads to {combines}"),
+        TableChange::SetExpiry(Some(name)) => format!("delete each record at the time in {name}"),
+        TableChange::SetExpiry(None) => "delete no record at a time of its own".to_owned(),
         TableChange::SetBucket(settings) => {
             let retention = settings.default_retention.map(|one| format!("{} days ({:?})", one.days, one.mode));
             let text = format!(

@@ -2,7 +2,7 @@
 
 use super::state::TableDetails;
 use super::table::names;
-use model::{Evolved, FieldId, FieldKind, Merge, Table};
+use model::{Column, Evolved, FieldId, FieldKind, Merge, Table};
 
 /// The highest number of slots of a field: ids under which records store its values (see [`model::evolve`]).
 const SLOTS_MAX: usize = 16;
@@ -15,9 +15,10 @@ impl TableDetails {
         if (field.kind, field.merge) == (kind, merge) {
             return Ok(());
         }
-        if field.kind != kind && !field.kind.can_become(kind) {
-            let possible: Vec<&str> =
-                FieldKind::ALL.into_iter().filter(|other| field.kind.can_become(*other)).map(FieldKind::name).collect();
+        let from = field.kind;
+        let is_possible = |to: &FieldKind| *to != from && (from.can_become(*to) || from.parses_as(*to));
+        if from != kind && !is_possible(&kind) {
+            let possible: Vec<&str> = FieldKind::ALL.into_iter().filter(is_possible).map(FieldKind::name).collect();
             let possible = if possible.is_empty() { "no other type".into() } else { possible.join(" or ") };
             return Err(format!(
                 "'{}' is {} and can become {possible}, not {}: add another field and copy the values",
@@ -36,12 +37,16 @@ impl TableDetails {
         let id = field.id;
         // The rules applied to the previous type. The request sets new ones.
         self.rules.remove(&id);
-        if let Some(index) = self.indexes.iter().find(|index| index.unique && index.fields.contains(&id)) {
+        if let Some(index) = self.indexes.iter().find(|index| index.unique && index.has_field(id)) {
             let fields = names(table, index);
             return Err(format!("the unique index on {fields} is in the way: drop it, and add it again afterwards"));
         }
+        let is_unsuited = |column: &Column| column.field == id && column.form.suits(kind).is_err();
+        if let Some(index) = self.indexes.iter().find(|index| index.fields.iter().any(is_unsuited)) {
+            return Err(format!("the index on {} does not suit the new type: drop it first", names(table, index)));
+        }
         // Values of another type sort differently. A new index id makes each region rebuild the index.
-        for index in self.indexes.iter_mut().filter(|index| index.fields.contains(&id)) {
+        for index in self.indexes.iter_mut().filter(|index| index.has_field(id)) {
             index.id = self.next_index;
             self.next_index = self.next_index.checked_add(1).ok_or("the table has had too many indexes")?;
         }

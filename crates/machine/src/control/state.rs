@@ -357,6 +357,9 @@ pub struct TableDetails {
     /// The settings of a table that is a bucket. Stored last, and only for a bucket.
     #[serde(skip)]
     pub bucket: Option<model::bucket::BucketSettings>,
+    /// The field at whose time a record is deleted. Stored last, and only if it is set.
+    #[serde(skip)]
+    pub expires_at: Option<FieldId>,
 }
 
 /// The restores that have led to the present state.

@@ -194,6 +194,7 @@ fn estimated_size(operation: &RecordOperation) -> usize {
         OperationChange::Put(set) | OperationChange::Patch { set, .. } | OperationChange::Upsert { set, .. } => {
             set.as_slice()
         }
+        OperationChange::CreateOrPatch { set, .. } => set.as_slice(),
         OperationChange::Delete | OperationChange::Check => &[],
     };
     let size = |value: &model::Value| if let model::Value::Text(text) = value { text.len() } else { 16 };

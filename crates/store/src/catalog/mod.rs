@@ -1,8 +1,10 @@
 //! Tenants, tables and their schemas, and the tasks that build indexes and copy tables. Start at [`routes`].
 
+mod check;
 mod copies;
 pub mod copy_task;
 pub mod index_task;
+mod obstacles;
 pub(crate) mod purge;
 pub mod routes;
 mod swap;
@@ -10,18 +12,23 @@ pub mod table_view;
 mod tables;
 pub(crate) mod tenants;
 
+pub use check::Check;
+
 use crate::patterns::Patterns;
 use replica::Node;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 
 /// The handlers of requests for tenants and tables.
 pub struct Catalog {
     node: Arc<Node>,
     patterns: Patterns,
+    /// The permits to check the records of a table against a change.
+    checks: Arc<Semaphore>,
 }
 
 impl Catalog {
     pub fn new(node: Arc<Node>) -> Self {
-        Self { node, patterns: Default::default() }
+        Self { node, patterns: Default::default(), checks: Arc::new(Semaphore::new(check::CHECKS_AT_ONCE)) }
     }
 }

@@ -1,8 +1,8 @@
 //! The routes for tenants and tables.
 
-use super::Catalog;
+use super::{Catalog, Check};
 use api::ApiResult;
-use api::extract::{InTable, InTenant, Json, NoQuery, State};
+use api::extract::{InTable, InTenant, Json, NoQuery, Query, State};
 use api::openapi::parameters::{TableDoc, TenantDoc};
 use api::problem::Problem;
 use api::response::{empty, json};
@@ -12,7 +12,9 @@ use api::types::{
 };
 use axum::response::Response;
 use http::StatusCode;
+use serde::Deserialize;
 use std::sync::Arc;
+use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -89,25 +91,43 @@ async fn table(topic: State<Catalog>, who: Who, at: InTable, _: NoQuery) -> ApiR
     json(StatusCode::OK, &topic.table(&who, &at.tenant, &at.table).await?)
 }
 
+/// The parameters of a change of a table.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct ChangeTableQuery {
+    /// Whether to change nothing, and only report the records in the way under `check`.
+    dry_run: Option<bool>,
+    /// Whether to refuse the change with `422` if records are in its way. Without the parameter, that is done only for
+    /// a text field that gets another type.
+    check: Option<bool>,
+}
+
 /// Change a table
 ///
 /// Clients continue reading and writing meanwhile. A new index is built in the background in each region; until it is
 /// `ready`, lists of records do not use it. After `200`, a new constraint holds in every region.
 #[utoipa::path(patch, path = "/v1/tenants/{tenant}/tables/{table}", tag = "tables", request_body = TableChanges,
-    params(TenantDoc, TableDoc), responses((status = 200, body = TableView),
+    params(TenantDoc, TableDoc, ChangeTableQuery), responses((status = 200, body = TableView),
     (status = 202, body = TableView, description = "The table is changed, but `pending_regions` may still accept writes \
         that break its new constraints. Repeat the request to learn when they do not.")))]
 async fn change_table(
     topic: State<Catalog>,
     who: Who,
     at: InTable,
-    _: NoQuery,
+    Query(query): Query<ChangeTableQuery>,
     request: Json<TableChanges>,
 ) -> ApiResult<Response> {
     if request.value == TableChanges::default() {
         return Err(Problem::invalid("body", "nothing to change"));
     }
-    let changed = topic.change_table(&who, &at.tenant, &at.table, request.value).await?;
+    let check = match (query.dry_run, query.check) {
+        (Some(true), _) => Check::DryRun,
+        (_, Some(true)) => Check::All,
+        (_, Some(false)) => Check::Nothing,
+        (_, None) => Check::Conversions,
+    };
+    let changed = topic.change_table(&who, &at.tenant, &at.table, request.value, check).await?;
     json(if changed.pending_regions.is_empty() { StatusCode::OK } else { StatusCode::ACCEPTED }, &changed)
 }
 

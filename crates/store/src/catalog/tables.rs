@@ -2,6 +2,7 @@
 //! All writes of a `strong` table are made in the tenant's home region, so its constraints hold across regions.
 
 use super::Catalog;
+use super::check::Check;
 use crate::replication::fence;
 use api::ApiResult;
 use api::problem::{Problem, Violation};
@@ -20,6 +21,7 @@ use model::index::INDEXES_MAX;
 use model::limit::FIELDS_MAX;
 use model::{Field, FieldId, FieldRule, Index, Table, TableId, Tenant, TenantId, Value};
 use replica::audit_log::record::described;
+use replica::control::OLD_NODES;
 use replica::problems::internal;
 
 /// The highest number of days for which earlier versions of records are kept.
@@ -43,8 +45,17 @@ impl Catalog {
             spec.kind.is_of_first_release() && *spec == plain
         };
         let has_plain_fields = request.fields.iter().all(is_plain);
-        let NewTable { name, fields, indexes, unique_indexes, strong, history_days, combine_reads, restored_from } =
-            request;
+        let NewTable {
+            name,
+            fields,
+            indexes,
+            unique_indexes,
+            strong,
+            history_days,
+            combine_reads,
+            expires_at,
+            restored_from,
+        } = request;
         let changes = TableChanges {
             add_fields: fields,
             add_indexes: indexes,
@@ -52,6 +63,7 @@ impl Catalog {
             strong: strong.then_some(true),
             history_days: Some(history_days).filter(|days| *days > 0),
             combine_reads: combine_reads.then_some(true),
+            expires_at,
             ..TableChanges::default()
         };
         let fields_only = changes == TableChanges { add_fields: changes.add_fields.clone(), ..TableChanges::default() };
@@ -83,6 +95,7 @@ impl Catalog {
         who: &Who,
         (tenant, table): (&str, &str),
         changes: TableChanges,
+        check: Check,
     ) -> ApiResult<TableView> {
         let owner = self.node.own_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
@@ -99,6 +112,9 @@ impl Catalog {
         let Some(existing) = owner.table(table) else { return Err(Problem::not_found("table")) };
         let draft = change_draft(self.node.draft(who, audit::Action::TableUpdate), resource, &changes);
         if let Some(other) = &changes.swap_with {
+            if check == Check::DryRun {
+                return Err(Problem::invalid("dry_run", "a swap has no dry run"));
+            }
             return self.swap_tables(&capability, &owner, existing, other, &changes, draft).await;
         }
         // Other regions may accept writes that break a new constraint until they have a fence for it.
@@ -112,14 +128,19 @@ impl Catalog {
         // Planted bug: responds without raising the fence.
         let has_constraints = has_constraints && !self.node.home().machine.has(Defect::UniqueEarly);
         let (id, version, changes) = (existing.id, existing.version, self.table_changes(&owner, changes)?);
+        let checked = self.check_change(who, &owner, existing, &changes, check).await?;
+        if check == Check::DryRun {
+            self.node.viewed(who, &format!("tenants/{tenant}/tables/{table}")).await?;
+            return Ok(TableView { check: checked, ..self.table_view(owner.id, existing)? });
+        }
         let command = ControlCommand::ChangeTable { tenant: owner.id, table: id, version, changes, draft };
         match self.node.submit(&command).await? {
             ControlOutcome::Table(table) if has_constraints => {
                 let pending = fence::raise(&self.node, &owner, Fence::Constraints(table.id, table.version)).await;
                 let pending_regions = pending.into_iter().map(|region| self.node.region_name(region)).collect();
-                Ok(TableView { pending_regions, ..self.table_view(owner.id, &table)? })
+                Ok(TableView { pending_regions, check: checked, ..self.table_view(owner.id, &table)? })
             }
-            ControlOutcome::Table(table) => self.table_view(owner.id, &table),
+            ControlOutcome::Table(table) => Ok(TableView { check: checked, ..self.table_view(owner.id, &table)? }),
             ControlOutcome::Exists => Err(Problem::conflict("the table was changed concurrently: retry")),
             ControlOutcome::Missing => Err(Problem::not_found("table")),
             ControlOutcome::Invalid(reason) => Err(Problem::invalid("body", reason)),
@@ -163,6 +184,9 @@ impl Catalog {
         if changes.history_days.is_some_and(|days| days > HISTORY_DAYS_MAX) {
             return Err(Problem::invalid("history_days", format!("at most {HISTORY_DAYS_MAX}")));
         }
+        if changes.expires_at.is_some() && self.node.control().edition < since::RECORD_EXPIRY {
+            return Err(Problem::conflict(OLD_NODES));
+        }
         let mut violations = Vec::new();
         let mut rules = |specs: &[FieldSpec], member: &str, keeps_empty: bool| {
             let mut found = Vec::new();
@@ -197,6 +221,7 @@ impl Catalog {
         let unique = changes.add_unique_indexes.into_iter().map(TableChange::AddUniqueIndex);
         let history = changes.history_days.map(TableChange::SetHistory);
         let last = history.into_iter().chain(changes.combine_reads.map(TableChange::SetCombineReads));
+        let last = last.chain(changes.expires_at.into_iter().flat_map(expiry_changes));
         let first = dropped.chain(strong).chain(retired).chain([renamed]).chain(added).chain(changed);
         Ok(first.chain(rule_changes.into_iter().flatten()).chain(indexed).chain(unique).chain(last).collect())
     }
@@ -249,8 +274,9 @@ impl Catalog {
         tenant: &str,
         table: &str,
         changes: TableChanges,
+        check: Check,
     ) -> ApiResult<TableView> {
-        self.alter_table(who, (tenant, table), changes).await
+        self.alter_table(who, (tenant, table), changes, check).await
     }
 
     /// Lists the tables of a tenant, by name, with only the fields that the session may see. Buckets are listed only
@@ -301,6 +327,14 @@ impl Catalog {
             source.take_if(|source| is_hidden(TableId::new(source.table)));
         }
         Ok(view)
+    }
+}
+
+/// Returns the changes that make records expire by a field, which needs an index; or by none, if the name is empty.
+fn expiry_changes(field: String) -> Vec<TableChange> {
+    match field.is_empty() {
+        true => vec![TableChange::SetExpiry(None)],
+        false => vec![TableChange::AddIndex(vec![field.clone()]), TableChange::SetExpiry(Some(field))],
     }
 }
 

@@ -1,18 +1,24 @@
 //! Converts a requested change to an operation: names become ids, JSON becomes values, and field rules are checked.
 
-use super::{Records, etag};
+use super::{Records, etag, filter};
 use crate::patterns::Patterns;
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use api::types::{Change, Fields, Patch, Precondition};
+use api::types::{Change, Fields, Patch, Precondition, Who};
 use identity::{Action, Capability, FieldMask, Session};
-use machine::command::{Condition, KnownTable, OperationChange, RecordOperation};
+use machine::command::{Condition, KnownTable, OnValues, OperationChange, RecordOperation};
+use machine::compat::since;
+use model::filter::Filter;
 use model::{Field, FieldId, FieldRule, Hlc, Merge, TableId, Value};
 use replica::auth::authorize::Target;
+use replica::control::OLD_NODES;
 use replica::release::mask::visible_ids;
 use replication::stamp::SKEW_MS_MAX;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// The size limit of the filter in `if`, in bytes.
+const FILTER_BYTES_MAX: usize = 4096;
 
 /// A record that must exist because a field names it.
 pub(super) struct Reference {
@@ -46,7 +52,68 @@ type Assignments = Vec<(FieldId, Merge, Value)>;
 
 impl Records {
     /// Converts a requested change; `None` only checks the precondition. The error lists all violations.
-    pub(super) fn convert(
+    pub(super) async fn convert(
+        &self,
+        who: &Who,
+        target: &Target,
+        key: &str,
+        change: Option<&Change>,
+        precondition: &Precondition,
+        at: &str,
+    ) -> ApiResult<Converted> {
+        let patch = if let Some(Change::Patch(patch)) = change { Some(patch) } else { None };
+        let (is_insert, creates) = (matches!(change, Some(Change::Insert(_))), patch.is_some_and(|patch| patch.create));
+        let (base, text) = precondition.split();
+        let text = text.or(patch.and_then(|patch| patch.condition.as_deref()));
+        if (is_insert || creates || text.is_some()) && self.node.control().edition < since::CONDITIONAL_WRITES {
+            return Err(Problem::conflict(OLD_NODES));
+        }
+        if is_insert {
+            let mut converted = self.convert_change(&who.session, target, "", change, base, at)?;
+            converted.operation.condition = Condition::NewKey;
+            return Ok(converted);
+        }
+        let needs_record = text.is_some() && !creates && *base == Precondition::Unstated;
+        let base = if needs_record { &Precondition::Exists } else { base };
+        let mut converted = self.convert_change(&who.session, target, key, change, base, at)?;
+        let filter = match text {
+            Some(text) => Some(Box::pin(self.convert_filter(who, target, text, at)).await?),
+            None => None,
+        };
+        let expires_at = target.details.as_ref().and_then(|details| details.expires_at).filter(|_| change.is_some());
+        let expires_at = expires_at.filter(|_| !self.node.control().retention.holds.contains_key(&target.tenant.id));
+        if filter.is_some() || expires_at.is_some() {
+            let base = std::mem::replace(&mut converted.operation.condition, Condition::Nothing);
+            converted.operation.condition = Condition::OnValues(Box::new(OnValues { base, filter, expires_at }));
+        }
+        Ok(converted)
+    }
+
+    /// Returns the filter of `if` with the names of its fields. The response reveals them, so they must be readable.
+    async fn convert_filter(
+        &self,
+        who: &Who,
+        target: &Target,
+        text: &str,
+        at: &str,
+    ) -> ApiResult<(Filter, Vec<String>)> {
+        let at = if at.is_empty() { "if".to_owned() } else { format!("{at}.if") };
+        if text.trim().is_empty() || text.len() > FILTER_BYTES_MAX {
+            return Err(Problem::invalid(at, format!("a filter has 1 to {FILTER_BYTES_MAX} bytes")));
+        }
+        let readable = self.node.target(who, Action::RecordRead, &target.tenant.name, &target.table.name).await?;
+        if (readable.table.id, readable.table.version) != (target.table.id, target.table.version) {
+            return Err(Problem::conflict("the table was changed concurrently: retry"));
+        }
+        let filter = filter::resolve(&readable, text, &at)?;
+        let ids = filter.fields();
+        let named = readable.table.fields.iter().filter(|field| ids.contains(&field.id));
+        let names = named.map(|field| field.name.clone()).collect();
+        Ok((filter, names))
+    }
+
+    /// Converts a change with a precondition that has no filter.
+    fn convert_change(
         &self,
         session: &Session,
         target: &Target,
@@ -62,7 +129,7 @@ impl Records {
         let change = match change {
             None => OperationChange::Check,
             Some(Change::Delete) => OperationChange::Delete,
-            Some(Change::Put(fields)) => OperationChange::Put(parser.parse_put(fields)),
+            Some(Change::Put(fields) | Change::Insert(fields)) => OperationChange::Put(parser.parse_put(fields)),
             Some(Change::Patch(patch)) => parser.parse_patch(patch),
         };
         let Parser { mut violations, mut references, .. } = parser;
@@ -81,15 +148,7 @@ impl Records {
         if !violations.is_empty() {
             return Err(Problem::Invalid { violations });
         }
-        let stamps = |tags: &[api::types::Etag]| tags.iter().filter_map(etag::parse).collect();
-        let condition = match precondition {
-            Precondition::Unstated if is_put => Condition::BeAbsentOrStated,
-            Precondition::Unstated => Condition::Nothing,
-            Precondition::Exists => Condition::Exist,
-            Precondition::Absent => Condition::BeAbsent,
-            Precondition::Matches(tags) => Condition::BeAt(stamps(tags)),
-            Precondition::Differs(tags) | Precondition::ExistsOtherwise(tags) => Condition::NotBeAt(stamps(tags)),
-        };
+        let condition = condition_of(precondition, is_put);
         let resource = target.resource(key);
         let (seen, mut names, table) = (target.seen(), target.names(), target.table.id);
         let mut known = self.known_table(target);
@@ -132,6 +191,20 @@ impl Records {
             expires_before: kept_ms.map(before).unwrap_or_default(),
             ..KnownTable::default()
         }
+    }
+}
+
+/// Converts the part of a precondition that is about the record's existence and version.
+fn condition_of(precondition: &Precondition, is_put: bool) -> Condition {
+    let stamps = |tags: &[api::types::Etag]| tags.iter().filter_map(etag::parse).collect();
+    match precondition {
+        Precondition::Unstated if is_put => Condition::BeAbsentOrStated,
+        Precondition::Unstated => Condition::Nothing,
+        Precondition::Exists => Condition::Exist,
+        Precondition::Absent => Condition::BeAbsent,
+        Precondition::Matches(tags) => Condition::BeAt(stamps(tags)),
+        Precondition::Differs(tags) | Precondition::ExistsOtherwise(tags) => Condition::NotBeAt(stamps(tags)),
+        Precondition::If(base, _) => condition_of(base, is_put),
     }
 }
 
@@ -227,6 +300,17 @@ impl Parser<'_> {
             let message = "nothing to change: give 'set' or 'increment'".into();
             self.violations.push(Violation { at: self.at.trim_end_matches('.').to_owned(), message });
         }
-        OperationChange::Patch { set, increment }
+        if !patch.create {
+            return OperationChange::Patch { set, increment };
+        }
+        let (mut defaults, mut missing) = (Vec::new(), None);
+        for field in self.target.table.fields.iter().filter(|field| !patch.set.contains_key(&field.name)) {
+            match self.target.rule(field.id) {
+                Some(FieldRule { default: Some(value), .. }) => defaults.push((field.id, field.merge, value.clone())),
+                Some(FieldRule { required: true, .. }) => missing = missing.or(Some(field.id)),
+                _ => {}
+            }
+        }
+        OperationChange::CreateOrPatch { set, increment, defaults, missing }
     }
 }

@@ -24,6 +24,7 @@ use machine::command::{
 };
 use machine::control::table::names;
 use machine::draft::AuditDraft;
+use machine::generated;
 use model::{FieldId, Record, RegionId, Tenant, limit};
 use replica::problems::{RETRY_AFTER, failed, internal};
 use replica::release::Gate;
@@ -59,13 +60,13 @@ impl Records {
                 self.refuse_restricted(who, &target, &at.key).await?;
                 let mut operations = Vec::with_capacity(1);
                 // "Exists, with none of these tags" takes two operations: a check of existence, then the change.
-                if matches!(precondition, Precondition::ExistsOtherwise(_)) {
-                    let mut exists = self.convert(&who.session, &target, &at.key, None, &Precondition::Exists, "")?;
+                if matches!(precondition.split().0, Precondition::ExistsOtherwise(_)) {
+                    let mut exists = self.convert(who, &target, &at.key, None, &Precondition::Exists, "").await?;
                     // As in every write, a record exists whichever fields it has.
                     exists.operation.seen = None;
                     operations.push(exists);
                 }
-                match self.convert(&who.session, &target, &at.key, Some(&change), &precondition, "") {
+                match self.convert(who, &target, &at.key, Some(&change), &precondition, "").await {
                     Ok(operation) => operations.push(operation),
                     Err(problem) => {
                         let (by, count) = (who, operations.len() + 1);
@@ -87,9 +88,16 @@ impl Records {
                 }
             };
             let (existed, version) = done.operations.last().copied().unwrap_or((false, None));
+            let key = matches!(change, Change::Insert(_)).then(|| generated::key(done.stamp, 0));
             let record =
                 records.last().and_then(Option::as_ref).zip(readable.as_ref()).and_then(|(record, readable)| {
-                    view_of(readable, &readable.table.fields, ValueForm::Number, &at.key, record)
+                    view_of(
+                        readable,
+                        &readable.table.fields,
+                        ValueForm::Number,
+                        key.as_ref().unwrap_or(&at.key),
+                        record,
+                    )
                 });
             let record = self.node.export_written(who, readable.as_ref(), record).await;
             let durable = self.wait_durable(&target.tenant, done.stamp, write.durability).await;
@@ -100,6 +108,7 @@ impl Records {
             };
             Ok(Written {
                 durable,
+                key,
                 created: !existed && version.is_some(),
                 etag: version.map(etag::of),
                 token: self.sign(target.tenant.id, done.vector)?,
@@ -130,11 +139,11 @@ impl Records {
                     let target = self.node.target(who, action, tenant, &request.table).await?;
                     self.refuse_restricted(who, &target, &request.key).await?;
                     let at = format!("operations[{index}]");
-                    if !touched.insert((target.table.id, &request.key)) {
+                    if !is_insert(request) && !touched.insert((target.table.id, &request.key)) {
                         return Err(Problem::invalid(at, "this record already has an operation in the transaction"));
                     }
                     let (change, precondition) = (request.change.as_ref(), &request.precondition);
-                    match self.convert(&who.session, &target, &request.key, change, precondition, &at) {
+                    match self.convert(who, &target, &request.key, change, precondition, &at).await {
                         Ok(operation) => operations.push(operation),
                         Err(problem) => {
                             let (by, count) = (who, requested.len());
@@ -149,8 +158,7 @@ impl Records {
                 }
             };
             let is_check = requested.iter().all(|request| request.change.is_none());
-            let results =
-                done.operations.iter().map(|(_, version)| OperationResult { etag: version.map(etag::of) }).collect();
+            let results = results(&requested, &done);
             // A transaction of checks writes nothing, so that there is no durability to wait for.
             let durable = match is_check {
                 true => Durable::AsAsked,
@@ -317,6 +325,24 @@ impl Records {
     }
 }
 
+const fn is_insert(operation: &Operation) -> bool {
+    matches!(operation.change, Some(Change::Insert(_)))
+}
+
+fn results(requested: &[Operation], done: &Done) -> Vec<OperationResult> {
+    let mut etags = done.operations.iter().map(|(_, version)| version.map(etag::of));
+    if !requested.iter().any(is_insert) {
+        return etags.map(|etag| OperationResult { etag, key: None }).collect();
+    }
+    // A result that another region has stored lacks the checks, and each key must be at the index of its operation.
+    let lacks_checks = done.operations.len() < requested.len();
+    let result = |(index, operation): (usize, &Operation)| OperationResult {
+        etag: if lacks_checks && operation.change.is_none() { None } else { etags.next().flatten() },
+        key: is_insert(operation).then(|| generated::key(done.stamp, index)),
+    };
+    requested.iter().enumerate().map(result).collect()
+}
+
 fn stock_unreachable(region: &str) -> Problem {
     let detail = format!(
         "a counter's share in this region is too small to stay above zero, and region {region}, which may have more, \
@@ -347,6 +373,7 @@ fn with_references(tenant: &Tenant, changes: Vec<Converted>) -> (Vec<RecordOpera
         operations
             .iter()
             .find(is_target)
+            .filter(|one| one.condition != Condition::NewKey)
             .is_some_and(|one| !matches!(one.change, OperationChange::Delete | OperationChange::Check))
     };
     references.retain(|reference| !is_written(reference));
@@ -367,22 +394,29 @@ fn with_references(tenant: &Tenant, changes: Vec<Converted>) -> (Vec<RecordOpera
 
 /// Returns whether operations concern several records, so that an error has to name one of them.
 fn is_several(operations: &[RecordOperation]) -> bool {
-    operations.iter().any(|one| (one.table, &one.key) != (operations[0].table, &operations[0].key))
+    let is_other = |one: &RecordOperation| {
+        one.condition == Condition::NewKey || (one.table, &one.key) != (operations[0].table, &operations[0].key)
+    };
+    operations.iter().skip(1).any(is_other)
 }
 
 fn refused(refusal: Refusal, operations: &[RecordOperation]) -> Problem {
     let several = is_several(operations);
     let of = |index: u32| several.then_some(index as usize);
+    let path = |index: u32, field: FieldId| {
+        let at = operations.get(index as usize).map(|operation| path_of(operation, field)).unwrap_or_default();
+        if several { format!("operations[{index}].{at}") } else { at }
+    };
     match refusal {
         Refusal::NotFound(index) => Problem::not_found("record").of_operation(of(index)),
         Refusal::PreconditionRequired(index) => Problem::PreconditionRequired.of_operation(of(index)),
         Refusal::PreconditionFailed(index) => Problem::PreconditionFailed { operation: of(index) },
+        Refusal::Unmatched(index) => Problem::Unmatched.of_operation(of(index)),
+        Refusal::Required(index, field) => Problem::invalid(path(index, field), "the record is new, and needs a value"),
         Refusal::IdempotencyReuse => Problem::IdempotencyReuse,
         Refusal::TooLarge => Problem::TooLarge { max_bytes: limit::TRANSACTION_BYTES_MAX as u64 },
         Refusal::OutOfRange(index, field) => {
-            let at = operations.get(index as usize).map(|operation| path_of(operation, field)).unwrap_or_default();
-            let at = if several { format!("operations[{index}].{at}") } else { at };
-            let (least, most) = (i64::MIN, i64::MAX);
+            let (at, least, most) = (path(index, field), i64::MIN, i64::MAX);
             Problem::invalid(at, format!("the counter would leave its range, {least} to {most}; nothing was changed"))
         }
         Refusal::BelowZero(index, field) => {
@@ -407,7 +441,11 @@ fn refused(refusal: Refusal, operations: &[RecordOperation]) -> Problem {
 fn path_of(operation: &RecordOperation, field: FieldId) -> String {
     let member = match &operation.change {
         OperationChange::Put(_) => "fields",
-        OperationChange::Patch { increment, .. } if increment.iter().any(|(id, _)| *id == field) => "increment",
+        OperationChange::Patch { increment, .. } | OperationChange::CreateOrPatch { increment, .. }
+            if increment.iter().any(|(id, _)| *id == field) =>
+        {
+            "increment"
+        }
         _ => "set",
     };
     format!("{member}.{}", operation.names.get(&field).map_or("", String::as_str))
@@ -415,7 +453,7 @@ fn path_of(operation: &RecordOperation, field: FieldId) -> String {
 
 const fn action_of(change: &Change) -> Action {
     match change {
-        Change::Put(_) | Change::Patch(_) => Action::RecordWrite,
+        Change::Put(_) | Change::Patch(_) | Change::Insert(_) => Action::RecordWrite,
         Change::Delete => Action::RecordDelete,
     }
 }

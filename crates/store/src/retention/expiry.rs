@@ -56,9 +56,9 @@ impl<'a> Expiry<'a> {
             let Some(before) = self.cutoff(tenant, table) else { break };
             // A destroyed table takes no writes, so it needs no fence. A hold or a new period may arrive during one.
             let command = if before == END_OF_TIME || is_early {
-                PurgeCommand::Records(self.expired(tenant, table, before, keys))
+                PurgeCommand::Records(expired(self.node, tenant, table, before, keys))
             } else if self.fence(tenant, table, before).await && self.cutoff(tenant, table) == Some(before) {
-                PurgeCommand::Expire(self.expired(tenant, table, before, keys))
+                PurgeCommand::Expire(expired(self.node, tenant, table, before, keys))
             } else {
                 break;
             };
@@ -81,20 +81,21 @@ impl<'a> Expiry<'a> {
         self.fenced.insert((tenant, table), before);
         true
     }
+}
 
-    fn expired(&self, tenant: TenantId, table: TableId, before: Hlc, keys: &[String]) -> Expired {
-        let control = self.node.control();
-        let owner = control.tenants.get(&tenant);
-        let known = control.all_tables(tenant).find(|known| known.id == table);
-        let name = owner.map_or_else(|| tenant.to_string(), |owner| owner.name.clone());
-        let table_name = known.map_or_else(|| table.to_string(), |table| table.name.clone());
-        let draft = AuditDraft {
-            tenant: Some(name.clone()),
-            resource: Some(format!("tenants/{name}/tables/{table_name}")),
-            node: self.node.local.id,
-            ..AuditDraft::new(audit::Action::RecordExpire)
-        };
-        let schema_version = known.map_or(1, |table| table.version);
-        Expired { tenant, table, schema_version, keys: keys.to_vec(), before, draft }
-    }
+/// Returns the records to delete, with the audit draft of their expiry.
+pub(super) fn expired(node: &Node, tenant: TenantId, table: TableId, before: Hlc, keys: &[String]) -> Expired {
+    let control = node.control();
+    let owner = control.tenants.get(&tenant);
+    let known = control.all_tables(tenant).find(|known| known.id == table);
+    let name = owner.map_or_else(|| tenant.to_string(), |owner| owner.name.clone());
+    let table_name = known.map_or_else(|| table.to_string(), |table| table.name.clone());
+    let draft = AuditDraft {
+        tenant: Some(name.clone()),
+        resource: Some(format!("tenants/{name}/tables/{table_name}")),
+        node: node.local.id,
+        ..AuditDraft::new(audit::Action::RecordExpire)
+    };
+    let schema_version = known.map_or(1, |table| table.version);
+    Expired { tenant, table, schema_version, keys: keys.to_vec(), before, draft }
 }

@@ -3,6 +3,7 @@
 mod buckets;
 mod changes;
 mod decide;
+mod due;
 mod entries;
 pub mod erasure;
 mod events;

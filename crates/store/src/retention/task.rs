@@ -9,7 +9,7 @@
 
 use super::records::{self, Sweep};
 use super::round::RetentionError;
-use super::{Consumers, Retention, changes, decide, entries, events, rows, versions};
+use super::{Consumers, Retention, changes, decide, due, entries, events, rows, versions};
 use machine::Defect;
 use machine::compat::since;
 use machine::control::Control;
@@ -20,6 +20,7 @@ use replica::{DataGroup, Node};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 /// The longest pause between two rounds.
@@ -31,6 +32,22 @@ const ROUNDS: u32 = 8;
 
 /// Runs until the node stops.
 pub async fn run(topic: Arc<Retention>) {
+    // The rounds watch the control plane anyway, so nothing else wakes up in a cluster without `expires_at`.
+    let is_needed = Notify::new();
+    let deletions = async {
+        loop {
+            is_needed.notified().await;
+            due::run(&topic.node).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = run_rounds(&topic, &is_needed) => {}
+        () = deletions => {}
+    }
+}
+
+async fn run_rounds(topic: &Retention, is_due_needed: &Notify) {
     let (node, consumers) = (&*topic.node, &*topic.consumers);
     let mut sweeps: BTreeMap<GroupId, Sweep> = BTreeMap::new();
     let mut postponed = decide::Postponed::new();
@@ -38,7 +55,12 @@ pub async fn run(topic: Arc<Retention>) {
     loop {
         let ended = Instant::now();
         // An administrator may shorten a period meanwhile, and with it the pause.
-        while let Ok(Ok(())) = timeout_at(ended + pause(&node.control()), changes.changed()).await {}
+        loop {
+            if due::is_needed(&node.control()) {
+                is_due_needed.notify_one();
+            }
+            let Ok(Ok(())) = timeout_at(ended + pause(&node.control()), changes.changed()).await else { break };
+        }
         // A node of the first release knows neither purge commands, nor how to catch up without the purged changes.
         if node.control.machine.edition().unwrap_or_default() < since::MANAGEMENT {
             continue;
@@ -49,7 +71,7 @@ pub async fn run(topic: Arc<Retention>) {
         let leads = node.control.group.is_leader() || node.data.values().any(|data| data.group.is_leader());
         let now_ms = if leads { confirmed_now(node).await } else { None };
         if let Some(now_ms) = now_ms.filter(|_| node.control.group.is_leader())
-            && let Err(error) = round_of_control(&topic, &mut postponed, now_ms).await
+            && let Err(error) = round_of_control(topic, &mut postponed, now_ms).await
         {
             tracing::warn!(%error, "expired data of the control plane could not be purged; retrying");
         }

@@ -101,6 +101,8 @@ impl Incidents {
             Precondition::Matches(tags) => current > 0 && is_current(tags),
             Precondition::Differs(tags) => !is_current(tags),
             Precondition::ExistsOtherwise(tags) => current > 0 && !is_current(tags),
+            // No header gives a filter.
+            Precondition::If(..) => false,
         };
         if !holds {
             return Err(Problem::PreconditionFailed { operation: None });

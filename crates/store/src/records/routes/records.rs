@@ -5,7 +5,7 @@ use api::ApiResult;
 use api::extract::{At, InTable, Json, NoQuery, Query, State, check_key, check_new_key, page_limit, parameters};
 use api::headers::{
     KnownHeaderDoc, PREFERENCE_APPLIED, PreconditionDoc, REPLAYED, ReadHead, ReadHeaderDoc, SESSION, WriteHead,
-    WriteHeaderDoc,
+    WriteHeaderDoc, WriteHeaders,
 };
 use api::openapi::parameters::{RecordDoc, TableDoc, TenantDoc};
 use api::page::Seal;
@@ -30,6 +30,7 @@ use utoipa_axum::routes;
 
 pub(super) fn router() -> OpenApiRouter<Arc<Records>> {
     OpenApiRouter::new()
+        .routes(routes!(insert_record))
         .routes(routes!(get_record, put_record, patch_record, delete_record))
         .routes(routes!(query_records))
 }
@@ -114,9 +115,23 @@ impl<S: Send + Sync> FromRequestParts<S> for Range {
     }
 }
 
+/// The parameters of a write of one record.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct WriteQuery {
+    /// A filter, as for lists, that the record must match. It needs no index, and stands in for `If-Match`.
+    #[serde(rename = "if")]
+    #[param(min_length = 1, max_length = 4096, example = "city = \"Basel\"")]
+    condition: Option<String>,
+}
+
 /// The result of a write.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct WriteView {
+    /// The key, if it was generated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
     /// The record's new entity tag; `null` after a deletion.
     etag: Option<Etag>,
     /// The durability reached: `as_asked`, or `locally` if other regions did not confirm in time. In that case do not
@@ -178,29 +193,52 @@ async fn get_record(
     Ok(response)
 }
 
+/// Create a record with a generated key
+///
+/// Keys sort by the time of their creation. A retry with the same `Idempotency-Key` gets the same key.
+#[utoipa::path(post, path = "/v1/tenants/{tenant}/tables/{table}/records", tag = "records", request_body = PutBody,
+    params(TenantDoc, TableDoc, WriteHeaderDoc),
+    responses((status = 201, body = WriteView),
+        (status = 202, description = "Durable in this region only, so far", body = WriteView)))]
+async fn insert_record(
+    topic: State<Records>,
+    who: Who,
+    at: InTable,
+    _: NoQuery,
+    headers: WriteHeaders,
+    body: Json<PutBody>,
+) -> ApiResult<Response> {
+    let at = RecordAt { tenant: at.tenant, table: at.table, key: String::new() };
+    let head = WriteHead { precondition: Precondition::Unstated, headers };
+    write(&topic, &who, &at, "POST", Change::Insert(body.value.fields), head, &body.bytes).await
+}
+
 /// Create or replace a record
 ///
-/// Without a precondition, the request only creates: replacing an existing record needs `If-Match`.
+/// Without a precondition, the request only creates: replacing an existing record needs `If-Match` or `if`.
 #[utoipa::path(put, path = "/v1/tenants/{tenant}/tables/{table}/records/{key}", tag = "records", request_body = PutBody,
-    params(TenantDoc, TableDoc, RecordDoc, PreconditionDoc, WriteHeaderDoc),
+    params(TenantDoc, TableDoc, RecordDoc, WriteQuery, PreconditionDoc, WriteHeaderDoc),
     responses((status = 200, body = WriteView), (status = 201, body = WriteView),
         (status = 202, description = "Durable in this region only, so far", body = WriteView)))]
 async fn put_record(
     topic: State<Records>,
     who: Who,
     At(at): At,
-    _: NoQuery,
+    Query(query): Query<WriteQuery>,
     head: WriteHead,
     body: Json<PutBody>,
 ) -> ApiResult<Response> {
     check_new_key("key", &at.key, &head.precondition)?;
+    let head = WriteHead { precondition: head.precondition.and(query.condition), ..head };
     write(&topic, &who, &at, "PUT", Change::Put(body.value.fields), head, &body.bytes).await
 }
 
 /// Change fields of a record, or increment its counters
+///
+/// It needs `If-Match`, unless the body has `create` or `if`.
 #[utoipa::path(patch, path = "/v1/tenants/{tenant}/tables/{table}/records/{key}", tag = "records", request_body = Patch,
     params(TenantDoc, TableDoc, RecordDoc, PreconditionDoc, WriteHeaderDoc),
-    responses((status = 200, body = WriteView),
+    responses((status = 200, body = WriteView), (status = 201, body = WriteView),
         (status = 202, description = "Durable in this region only, so far", body = WriteView)))]
 async fn patch_record(
     topic: State<Records>,
@@ -210,22 +248,27 @@ async fn patch_record(
     head: WriteHead,
     body: Json<Patch>,
 ) -> ApiResult<Response> {
-    require_precondition(&head)?;
+    if body.value.create {
+        check_new_key("key", &at.key, &head.precondition)?;
+    } else if body.value.condition.is_none() {
+        require_precondition(&head)?;
+    }
     check_patch("body", &body.value)?;
     write(&topic, &who, &at, "PATCH", Change::Patch(body.value), head, &body.bytes).await
 }
 
 /// Delete a record
 #[utoipa::path(delete, path = "/v1/tenants/{tenant}/tables/{table}/records/{key}", tag = "records",
-    params(TenantDoc, TableDoc, RecordDoc, PreconditionDoc, WriteHeaderDoc),
+    params(TenantDoc, TableDoc, RecordDoc, WriteQuery, PreconditionDoc, WriteHeaderDoc),
     responses((status = 204), (status = 202, description = "Durable in this region only, so far", body = WriteView)))]
 async fn delete_record(
     topic: State<Records>,
     who: Who,
     At(at): At,
-    _: NoQuery,
+    Query(query): Query<WriteQuery>,
     head: WriteHead,
 ) -> ApiResult<Response> {
+    let head = WriteHead { precondition: head.precondition.and(query.condition), ..head };
     require_precondition(&head)?;
     write(&topic, &who, &at, "DELETE", Change::Delete, head, &[]).await
 }
@@ -275,8 +318,11 @@ fn written_response(tenant: &str, written: Written, deleted: bool) -> ApiResult<
     let mut response = match status {
         StatusCode::NO_CONTENT => empty(status),
         _ => {
-            let Written { etag, durable, record, .. } = &written;
-            json(status, &WriteView { etag: etag.clone(), durable: *durable, record: record.clone() })?
+            let Written { key, etag, durable, record, .. } = &written;
+            json(
+                status,
+                &WriteView { key: key.clone(), etag: etag.clone(), durable: *durable, record: record.clone() },
+            )?
         }
     };
     if has_record {

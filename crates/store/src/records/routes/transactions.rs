@@ -44,17 +44,18 @@ pub(crate) struct Transaction {
 /// An operation on one record.
 ///
 /// `if_match` is `*` (the record exists) or an entity tag without quotes; `if_none_match` is `*` (the record does not
-/// exist).
+/// exist). An operation with `if` needs the record to exist, unless it has `overwrite` or `create`.
 #[derive(Deserialize, ToSchema)]
 #[serde(tag = "op", rename_all = "snake_case", deny_unknown_fields)]
 pub(crate) enum OperationBody {
-    /// Replaces all fields of the record. Without `if_match` or `overwrite`, it only creates the record.
+    /// Replaces all fields of the record. Without `if_match`, `if` or `overwrite`, it only creates the record.
     #[schema(title = "PutOperation")]
     Put {
         #[schema(pattern = "^[a-z][a-z0-9_-]{0,63}$")]
         table: String,
+        /// Without it, a new record gets a generated key, which the result has.
         #[schema(min_length = 1, max_length = 512)]
-        key: String,
+        key: Option<String>,
         #[schema(schema_with = api::openapi::schemas::fields)]
         fields: Fields,
         #[schema(pattern = r#"^(\*|[!#-~]{1,128})$"#)]
@@ -64,6 +65,10 @@ pub(crate) enum OperationBody {
         /// Whether to create or replace the record, whichever is needed.
         #[serde(default)]
         overwrite: bool,
+        /// A filter, as for lists, that the record must match if it exists.
+        #[serde(rename = "if")]
+        #[schema(min_length = 1, max_length = 4096)]
+        condition: Option<String>,
     },
     /// Sets fields or increments counters.
     #[schema(title = "PatchOperation")]
@@ -79,6 +84,13 @@ pub(crate) enum OperationBody {
         increment: BTreeMap<String, i64>,
         #[schema(pattern = r#"^(\*|[!#-~]{1,128})$"#)]
         if_match: Option<String>,
+        /// Whether to create the record if it does not exist.
+        #[serde(default)]
+        create: bool,
+        /// A filter, as for lists, that the record must match if it exists.
+        #[serde(rename = "if")]
+        #[schema(min_length = 1, max_length = 4096)]
+        condition: Option<String>,
     },
     /// Deletes the record.
     #[schema(title = "DeleteOperation")]
@@ -89,6 +101,10 @@ pub(crate) enum OperationBody {
         key: String,
         #[schema(pattern = r#"^(\*|[!#-~]{1,128})$"#)]
         if_match: Option<String>,
+        /// A filter, as for lists, that the record must match if it exists.
+        #[serde(rename = "if")]
+        #[schema(min_length = 1, max_length = 4096)]
+        condition: Option<String>,
     },
     /// Checks the precondition and changes nothing.
     #[schema(title = "CheckOperation")]
@@ -101,6 +117,10 @@ pub(crate) enum OperationBody {
         if_match: Option<String>,
         #[schema(pattern = r"^\*$")]
         if_none_match: Option<String>,
+        /// A filter, as for lists, that the record must match if it exists.
+        #[serde(rename = "if")]
+        #[schema(min_length = 1, max_length = 4096)]
+        condition: Option<String>,
     },
 }
 
@@ -132,7 +152,22 @@ impl OperationBody {
     fn read(self, index: usize) -> Result<Operation, Problem> {
         let at = format!("operations[{index}]");
         let (table, key, precondition, change) = match self {
-            Self::Put { table, key, fields, if_match, if_none_match, overwrite } => {
+            Self::Put {
+                table,
+                key: None,
+                fields,
+                if_match: None,
+                if_none_match: None,
+                overwrite: false,
+                condition: None,
+            } => (table, String::new(), Precondition::Unstated, Some(Change::Insert(fields))),
+            Self::Put { key: None, .. } => {
+                return Err(Problem::invalid(
+                    format!("{at}.key"),
+                    "a put with a precondition or overwrite needs a key",
+                ));
+            }
+            Self::Put { table, key: Some(key), fields, if_match, if_none_match, overwrite, condition } => {
                 let precondition = match (precondition(&at, if_match, if_none_match)?, overwrite) {
                     // Differing from no tags is always true, also for a record that does not exist.
                     (Precondition::Unstated, true) => Precondition::Differs(Vec::new()),
@@ -140,26 +175,32 @@ impl OperationBody {
                     (precondition, false) => precondition,
                 };
                 check_new_key(&format!("{at}.key"), &key, &precondition)?;
-                (table, key, precondition, Some(Change::Put(fields)))
+                (table, key, precondition.and(condition), Some(Change::Put(fields)))
             }
-            Self::Patch { table, key, set, increment, if_match } => {
-                let patch = Patch { set, increment };
+            Self::Patch { table, key, set, increment, if_match, create, condition } => {
+                let patch = Patch { set, increment, create, condition };
                 check_patch(&at, &patch)?;
-                (table, key, precondition(&at, if_match, None)?, Some(Change::Patch(patch)))
+                let precondition = precondition(&at, if_match, None)?;
+                if create {
+                    check_new_key(&format!("{at}.key"), &key, &precondition)?;
+                }
+                (table, key, precondition, Some(Change::Patch(patch)))
             }
-            Self::Delete { table, key, if_match } => {
-                (table, key, precondition(&at, if_match, None)?, Some(Change::Delete))
+            Self::Delete { table, key, if_match, condition } => {
+                (table, key, precondition(&at, if_match, None)?.and(condition), Some(Change::Delete))
             }
-            Self::Check { table, key, if_match, if_none_match } => {
-                let precondition = precondition(&at, if_match, if_none_match)?;
+            Self::Check { table, key, if_match, if_none_match, condition } => {
+                let precondition = precondition(&at, if_match, if_none_match)?.and(condition);
                 if precondition == Precondition::Unstated {
-                    return Err(Problem::invalid(at, "a check needs if_match or if_none_match"));
+                    return Err(Problem::invalid(at, "a check needs if_match or if_none_match, or a filter in if"));
                 }
                 (table, key, precondition, None)
             }
         };
         model::schema::check_name(&table).map_err(|_| Problem::not_found("table"))?;
-        check_key(&format!("{at}.key"), &key)?;
+        if !matches!(change, Some(Change::Insert(_))) {
+            check_key(&format!("{at}.key"), &key)?;
+        }
         Ok(Operation { table, key, precondition, change })
     }
 }

@@ -1,0 +1,233 @@
+//! Checks the records of a table against a change before it is made, in one snapshot of this region.
+//!
+//! The check is a read by the caller. Fields and records that the caller may not read never influence its result, not
+//! even a count: a rule could otherwise be used to search them.
+
+use super::Catalog;
+use super::obstacles::{Schema, Survey, Test};
+use api::ApiResult;
+use api::problem::{Problem, Violation};
+use api::types::{Obstacle, TableCheck, Who};
+use identity::Action;
+use machine::command::Select;
+use machine::compat::since;
+use machine::control::Control;
+use machine::control::table::{TableChange, TableDetails};
+use machine::draft::AuditDraft;
+use machine::reader::Reader;
+use model::{Field, FieldId, Table, TableId, Tenant, limit};
+use replica::auth::authorize::Target;
+use replica::control::OLD_NODES;
+use replica::problems::{failed, internal};
+use replica::raft::batch::ProposeFailed;
+use replica::release::mask::masked;
+use replica::release::{Gate, Shown};
+use replica::wait::{aside, reach};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The number of checks that run on a node. Further ones wait.
+pub(super) const CHECKS_AT_ONCE: usize = 2;
+/// The time after which a check ends without being complete.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(8);
+
+/// The checks of stored records that precede a change of their table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Check {
+    Nothing,
+    /// Refuses the change if a text cannot be read as its field's new type.
+    Conversions,
+    /// Refuses the change if any record is in its way.
+    All,
+    /// Reports the records in the way, and changes nothing.
+    DryRun,
+}
+
+/// The tables that a check reads, as the session sees them.
+type Targets = BTreeMap<TableId, Target>;
+
+impl Catalog {
+    /// Returns the result of the check, if one was made, or the refusal of the change.
+    pub(super) async fn check_change(
+        &self,
+        who: &Who,
+        owner: &Tenant,
+        table: &Table,
+        changes: &[TableChange],
+        check: Check,
+    ) -> ApiResult<Option<TableCheck>> {
+        let is_asked = matches!(check, Check::All | Check::DryRun);
+        if !is_asked && !changes.iter().any(|change| matches!(change, TableChange::ChangeField(..))) {
+            return Ok(None);
+        }
+        let control = self.node.control();
+        if !control.all_tables(owner.id).any(|now| now == table) {
+            return Err(changed());
+        }
+        let details = TableDetails::clone(&control.details(owner.id, table.id).unwrap_or_default());
+        let before = Schema { table: table.clone(), details };
+        let mut after = before.clone();
+        if let Err(reason) = after.details.change_all(&mut after.table, changes.to_vec()) {
+            // The control plane refuses it too, and audits that.
+            return if check == Check::DryRun { Err(Problem::invalid("body", reason)) } else { Ok(None) };
+        }
+        let mut tests = Test::all(&before, &after, self.node.world.clock.wall_ms());
+        let parsed = tests.iter().filter(|test| matches!(test, Test::Parses(_)));
+        let parsed: Vec<String> = parsed.flat_map(|test| test.names(&after.table)).collect();
+        if !parsed.is_empty() && control.edition < since::PARSED_TEXTS {
+            return Err(Problem::conflict(OLD_NODES));
+        }
+        if !is_asked && (check == Check::Nothing || parsed.is_empty()) {
+            return Ok(None);
+        }
+        // A recording need not exist.
+        let is_of_bucket = |test: &Test| matches!(test, Test::Refers(_, to) if control.is_bucket(owner.id, *to));
+        tests.retain(|test| (is_asked || matches!(test, Test::Parses(_))) && !is_of_bucket(test));
+        let found = Box::pin(self.apply_tests(who, owner, before, after, tests)).await?;
+        if check != Check::DryRun {
+            refuse(&found, &parsed)?;
+        }
+        Ok(Some(found))
+    }
+
+    /// Applies the tests whose fields the session may read.
+    async fn apply_tests(
+        &self,
+        who: &Who,
+        owner: &Tenant,
+        before: Schema,
+        after: Schema,
+        tests: Vec<Test>,
+    ) -> ApiResult<TableCheck> {
+        let (gate, id) = (Gate::open(&self.node, who), before.table.id);
+        let targets = self.readable(who, owner, id, &tests).await?;
+        let is_permitted = |test: &Test| {
+            let Some(target) = targets.get(&id) else { return false };
+            let is_hidden = |id: &FieldId| before.table.field_by_id(*id).is_some() && !target.mask.allows(*id);
+            !test.fields().iter().any(is_hidden) && !matches!(test, Test::Refers(_, to) if !targets.contains_key(to))
+        };
+        let (tests, others): (Vec<Test>, Vec<Test>) = tests.into_iter().partition(is_permitted);
+        let unchecked: BTreeSet<String> = others.iter().flat_map(|test| test.names(&after.table)).collect();
+        let unchecked = Vec::from_iter(unchecked);
+        let Some(target) = targets.get(&id).filter(|_| !tests.is_empty()) else {
+            return Ok(TableCheck { complete: true, unchecked, ..TableCheck::default() });
+        };
+        let ids: BTreeSet<FieldId> = tests.iter().flat_map(Test::fields).collect();
+        let fields: Vec<Field> = target.table.fields.iter().filter(|field| ids.contains(&field.id)).cloned().collect();
+        let names: Vec<String> = fields.iter().map(|field| field.name.clone()).collect();
+        let draft = self.node.draft(who, audit::Action::RecordQuery);
+        let draft = AuditDraft { resource: Some(target.resource("*")), fields: names.clone(), ..draft };
+        self.node.record(owner.id, draft).await?;
+        let mut found = self.survey(owner, id, Arc::clone(&targets), Survey::new(before, after, tests)).await?;
+        let mut shown = Shown::default();
+        for Obstacle { key, same_as, .. } in &found.obstacles {
+            for key in std::iter::once(key).chain(same_as) {
+                shown.add((owner.name.as_str(), target.table.name.as_str(), key.as_str()), "check", &names);
+            }
+        }
+        shown.release(&gate, "check").await?;
+        self.node.export_table(who, target, &fields, &mut found.obstacles).await?;
+        Ok(TableCheck { unchecked, ..found })
+    }
+
+    /// Returns the table and those that the tests refer to, as far as the session may read them in this region.
+    async fn readable(&self, who: &Who, owner: &Tenant, table: TableId, tests: &[Test]) -> ApiResult<Arc<Targets>> {
+        let (mut targets, capability) = (Targets::new(), self.node.capability(&who.session));
+        let is_here = !tests.is_empty() && self.node.serves(owner.id) && self.node.resident(owner).is_ok();
+        for known in &owner.tables {
+            let is_read =
+                known.id == table || tests.iter().any(|test| matches!(test, Test::Refers(_, to) if *to == known.id));
+            if is_here && is_read && capability.allows(Action::RecordRead, known.id).is_ok() {
+                let target = self.node.target(who, Action::RecordRead, &owner.name, &known.name).await?;
+                if (target.table.id, target.table.version) != (known.id, known.version) {
+                    return Err(changed());
+                }
+                targets.insert(known.id, target);
+            }
+        }
+        Ok(Arc::new(targets))
+    }
+
+    /// Runs a survey on a snapshot that has every write which this region has acknowledged.
+    async fn survey(
+        &self,
+        owner: &Tenant,
+        table: TableId,
+        targets: Arc<Targets>,
+        survey: Survey,
+    ) -> ApiResult<TableCheck> {
+        let permit = Arc::clone(&self.checks).acquire_owned().await.expect("the semaphore is never closed");
+        let data = self.node.data_of(owner.id);
+        reach(data, data.group.read_index().await.ok_or_else(|| failed(ProposeFailed::NoLeader))?).await?;
+        let problem = |error: io::Error| match error.kind() {
+            machine::tenure::MOVED => failed(ProposeFailed::Moved),
+            _ => internal("the records cannot be checked", &error),
+        };
+        let reader = data.machine.reader(self.node.partition_of(owner.id)).map_err(problem)?;
+        // The region may have handed the tenant over while the check waited.
+        self.node.resident(owner)?;
+        let (control, clock) = (self.node.control(), Arc::clone(&self.node.world.clock));
+        let until = clock.monotonic() + CHECK_TIME_MAX;
+        let found = aside(move || {
+            let _permit = permit;
+            scan(&reader, &control, (table, targets.as_ref()), survey, || clock.monotonic() < until)
+        });
+        found.await?.map_err(problem)
+    }
+}
+
+/// Adds the records that the session may read to a survey, until the table ends or a limit is reached.
+fn scan(
+    reader: &Reader,
+    control: &Control,
+    (table, targets): (TableId, &Targets),
+    mut survey: Survey,
+    may_continue: impl Fn() -> bool,
+) -> io::Result<TableCheck> {
+    let (target, mut after) = (&targets[&table], None);
+    let tenant = target.tenant.id;
+    let exists = |table: TableId, key: &str| -> io::Result<bool> {
+        Ok(reader.record(tenant, table, key)?.is_some_and(|(record, _)| masked(&targets[&table], &record).exists()))
+    };
+    while may_continue() && !survey.is_full() {
+        let select = Select::Range { from: String::new(), to: None, after, limit: limit::PAGE_RECORDS_MAX as u32 };
+        let page = reader.read(tenant, table, &select)?;
+        for (key, record) in &page.records {
+            if masked(target, record).exists() && !control.is_restricted(tenant, table, key) {
+                survey.add(key, record, exists)?;
+            }
+        }
+        if page.more.is_none() {
+            return Ok(TableCheck { complete: true, ..survey.found });
+        }
+        after = page.more;
+    }
+    Ok(survey.found)
+}
+
+/// Refuses a change with records in its way, or whose check has gaps. Of the fields that were not checked, only those
+/// in `parsed` refuse it, because their values could be lost.
+fn refuse(found: &TableCheck, parsed: &[String]) -> ApiResult<()> {
+    let summary = if found.count > 0 {
+        format!("{} of {} checked records are in the way: change them first", found.count, found.checked)
+    } else if !found.complete {
+        format!("the table is too large to check; none of its first {} records is in the way", found.checked)
+    } else if let Some(name) = parsed.iter().find(|name| found.unchecked.contains(name)) {
+        format!("texts in '{name}' that do not fit the new type would read as null, and this session cannot check them")
+    } else {
+        return Ok(());
+    };
+    let message = format!("{summary}; check=false makes the change anyway");
+    let listed = found.obstacles.iter().map(|Obstacle { key, fields, reason, same_as }| {
+        let other = same_as.as_ref().map(|other| format!(": '{other}'")).unwrap_or_default();
+        Violation { at: format!("records/{key}"), message: format!("{}: {reason}{other}", fields.join(", ")) }
+    });
+    let violations = std::iter::once(Violation { at: "check".into(), message }).chain(listed).collect();
+    Err(Problem::Invalid { violations })
+}
+
+fn changed() -> Problem {
+    Problem::conflict("the table was changed concurrently: retry")
+}

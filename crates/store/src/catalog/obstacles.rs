@@ -1,0 +1,238 @@
+//! Finds the records in the way of a change of their table: derives tests from the two definitions, and applies them.
+//!
+//! It reads nothing itself, and knows no permissions: the caller gives it only tests and records that may be seen.
+
+use crate::patterns::Patterns;
+use api::types::{Obstacle, TableCheck};
+use machine::control::table::TableDetails;
+use model::index::{append, value_of};
+use model::{EvolvedFields, Field, FieldId, FieldRule, Index, Record, Table, TableId, Value};
+use replication::evolve::seen;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::io;
+
+/// The number of records that are listed. Further ones are only counted.
+const OBSTACLES_MAX: usize = 100;
+/// The memory for the values of new unique indexes, in bytes. At the limit the survey [`Survey::is_full`].
+const UNIQUE_BYTES_MAX: usize = 64 << 20;
+/// The memory of one such value beside its record's key, in bytes.
+const UNIQUE_ENTRY_BYTES: usize = 80;
+
+/// The definition of a table before or after a change.
+#[derive(Clone)]
+pub(super) struct Schema {
+    pub table: Table,
+    pub details: TableDetails,
+}
+
+/// Something that a record must fulfil after a change, and need not before it.
+pub(super) enum Test {
+    /// The text in this field can be read as the field's new type.
+    Parses(Field),
+    /// The value keeps these rules, of which `references` is ignored.
+    Keeps(FieldId, FieldRule),
+    /// The value is a key of this table.
+    Refers(FieldId, TableId),
+    /// No earlier record has the same values.
+    Unique(Index),
+    /// The time in this field is not before this one, in Unix milliseconds.
+    Lasts(FieldId, i64),
+}
+
+impl Test {
+    /// Returns the tests of a change.
+    pub fn all(before: &Schema, after: &Schema, now_ms: u64) -> Vec<Self> {
+        let (mut tests, no_rule) = (Vec::new(), FieldRule::default());
+        for field in &after.table.fields {
+            let old = before.table.field_by_id(field.id);
+            if old.is_some_and(|old| old.kind.parses_as(field.kind)) {
+                tests.push(Self::Parses(field.clone()));
+            }
+            let Some(rule) = after.details.rules.get(&field.id) else { continue };
+            let had = before.details.rules.get(&field.id).filter(|_| old.is_some_and(|old| old.kind == field.kind));
+            let mut added = tighter(had.unwrap_or(&no_rule), rule);
+            // No record has a value in a new field.
+            if old.is_none() {
+                added = FieldRule { required: added.required, ..FieldRule::default() };
+            }
+            tests.extend(added.references.take().map(|table| Self::Refers(field.id, table)));
+            if added != no_rule {
+                tests.push(Self::Keeps(field.id, added));
+            }
+        }
+        let is_old = |id: &FieldId| before.table.field_by_id(*id).is_some();
+        let was_unique = |index: &Index| before.details.indexes.iter().any(|old| old.id == index.id && old.unique);
+        let unique = after.details.indexes.iter().filter(|index| index.unique && !was_unique(index));
+        tests.extend(unique.cloned().map(Self::Unique).filter(|test| test.fields().iter().all(is_old)));
+        let expires_at = after.details.expires_at.filter(|id| is_old(id) && before.details.expires_at != Some(*id));
+        tests.extend(expires_at.map(|id| Self::Lasts(id, now_ms.cast_signed())));
+        tests
+    }
+
+    pub fn fields(&self) -> Vec<FieldId> {
+        match self {
+            Self::Parses(Field { id, .. }) | Self::Keeps(id, _) | Self::Refers(id, _) | Self::Lasts(id, _) => vec![*id],
+            Self::Unique(index) => index.fields.iter().map(|column| column.field).collect(),
+        }
+    }
+
+    /// Returns the names that its fields have in a table.
+    pub fn names(&self, table: &Table) -> Vec<String> {
+        self.fields().into_iter().filter_map(|id| table.field_by_id(id)).map(|field| field.name.clone()).collect()
+    }
+}
+
+/// Returns the parts of `new` that refuse a value which the same part of `old` accepts.
+fn tighter(old: &FieldRule, new: &FieldRule) -> FieldRule {
+    let accepts = |rule: FieldRule, limit: &Option<Value>| limit.as_ref().is_some_and(|one| rule.check(one).is_ok());
+    let is_lower = accepts(FieldRule { minimum: new.minimum.clone(), ..FieldRule::default() }, &old.minimum);
+    let is_higher = accepts(FieldRule { maximum: new.maximum.clone(), ..FieldRule::default() }, &old.maximum);
+    let has_all = !old.allowed.is_empty() && old.allowed.iter().all(|value| new.allowed.contains(value));
+    FieldRule {
+        required: new.required && !old.required,
+        minimum: new.minimum.clone().filter(|_| !is_lower),
+        maximum: new.maximum.clone().filter(|_| !is_higher),
+        min_length: new.min_length.filter(|least| old.min_length.is_none_or(|old| *least > old)),
+        max_length: new.max_length.filter(|most| old.max_length.is_none_or(|old| *most < old)),
+        pattern: new.pattern.clone().filter(|_| new.pattern != old.pattern),
+        allowed: if has_all { Vec::new() } else { new.allowed.clone() },
+        default: None,
+        references: new.references.filter(|_| new.references != old.references),
+    }
+}
+
+/// The reason why a record fails a test, and the record that has the same values.
+type Fault = (String, Option<String>);
+
+/// Applies tests to records, which are added in the order of their keys.
+pub(super) struct Survey {
+    /// The changed fields before the change.
+    evolved: EvolvedFields,
+    after: Schema,
+    tests: Vec<Test>,
+    patterns: Patterns,
+    unique: UniqueValues,
+    pub found: TableCheck,
+}
+
+impl Survey {
+    pub fn new(before: Schema, after: Schema, tests: Vec<Test>) -> Self {
+        let (patterns, unique, found) = Default::default();
+        Self { evolved: before.details.evolved, after, tests, patterns, unique, found }
+    }
+
+    /// Returns whether its memory is used up, so that no further record may be added.
+    pub const fn is_full(&self) -> bool {
+        self.unique.size_bytes >= UNIQUE_BYTES_MAX
+    }
+
+    /// Tests a stored record. `exists` tells whether a table has a record with a key.
+    pub fn add(
+        &mut self,
+        key: &str,
+        stored: &Record,
+        exists: impl Fn(TableId, &str) -> io::Result<bool>,
+    ) -> io::Result<()> {
+        let (record, mut first) = (seen(stored, &self.after.details.evolved), None);
+        // All tests run, because later records are compared with the unique values of this one.
+        for test in &self.tests {
+            let fault: Option<Fault> = match test {
+                Test::Parses(field) => {
+                    let is_lost = value_of(&record, field.id) == Value::Null
+                        && value_of(&seen(stored, &self.evolved), field.id) != Value::Null;
+                    is_lost.then(|| (format!("the text cannot be read as {}", field.kind.name()), None))
+                }
+                Test::Keeps(id, rule) => {
+                    check_rule(&self.patterns, rule, &value_of(&record, *id)).err().map(|reason| (reason, None))
+                }
+                Test::Refers(id, table) => match value_of(&record, *id) {
+                    Value::Text(to) if !exists(*table, &to)? => Some(("it refers to no record".to_owned(), None)),
+                    _ => None,
+                },
+                Test::Unique(index) => {
+                    let other = self.unique.add(index, key, &record);
+                    other.map(|other| ("another record has the same values".to_owned(), Some(other)))
+                }
+                Test::Lasts(id, now_ms) => matches!(value_of(&record, *id), Value::Time(ms) if ms < *now_ms)
+                    .then(|| ("the time has passed, so the record would be deleted at once".to_owned(), None)),
+            };
+            first = first.or(fault.map(|fault| (test, fault)));
+        }
+        self.found.checked += 1;
+        let Some((test, (reason, same_as))) = first else { return Ok(()) };
+        self.found.count += 1;
+        if self.found.obstacles.len() < OBSTACLES_MAX {
+            let fields = test.names(&self.after.table);
+            self.found.obstacles.push(Obstacle { key: key.to_owned(), fields, reason, same_as });
+        }
+        Ok(())
+    }
+}
+
+fn check_rule(patterns: &Patterns, rule: &FieldRule, value: &Value) -> Result<(), String> {
+    rule.check(value)?;
+    match (&rule.pattern, value) {
+        (Some(pattern), Value::Text(text)) if !patterns.matches(pattern, text)? => {
+            Err(format!("it does not match {pattern}"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The first key for each hash of the values of a unique index.
+#[derive(Default)]
+struct UniqueValues {
+    firsts: BTreeMap<[u8; 16], String>,
+    size_bytes: usize,
+}
+
+impl UniqueValues {
+    /// Returns the key of an earlier record with the same values. Null is never a duplicate.
+    fn add(&mut self, index: &Index, key: &str, record: &Record) -> Option<String> {
+        let mut bytes = index.id.to_be_bytes().to_vec();
+        for value in index.values(record) {
+            // The encoding of an index has only the beginning of a long text.
+            let whole: &[u8] = match &value {
+                Value::Null => return None,
+                Value::Text(text) => text.as_bytes(),
+                Value::Bytes(whole) => whole,
+                _ => &[],
+            };
+            append(&mut bytes, &value);
+            bytes.extend((whole.len() as u64).to_be_bytes());
+            bytes.extend_from_slice(whole);
+        }
+        let mut hash = [0; 16];
+        hash.copy_from_slice(&blake3::hash(&bytes).as_bytes()[..16]);
+        match self.firsts.entry(hash) {
+            Entry::Occupied(first) => Some(first.get().clone()),
+            Entry::Vacant(vacant) => {
+                self.size_bytes += UNIQUE_ENTRY_BYTES + key.len();
+                vacant.insert(key.to_owned());
+                None
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_parts_of_a_rule_that_become_tighter_are_tested() {
+        let rule = |minimum: i64, maximum: i64, allowed: &[i64]| FieldRule {
+            required: true,
+            minimum: Some(Value::Int(minimum)),
+            maximum: Some(Value::Int(maximum)),
+            allowed: allowed.iter().copied().map(Value::Int).collect(),
+            ..FieldRule::default()
+        };
+        let old = rule(1, 9, &[1, 2]);
+        assert_eq!(tighter(&old, &old), FieldRule::default());
+        assert_eq!(tighter(&old, &rule(0, 10, &[1, 2, 3])), FieldRule::default());
+        assert_eq!(tighter(&old, &rule(2, 8, &[2])), FieldRule { required: false, ..rule(2, 8, &[2]) });
+        assert_eq!(tighter(&FieldRule::default(), &old), old);
+    }
+}

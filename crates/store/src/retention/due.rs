@@ -1,0 +1,154 @@
+//! Deletes records at the time in their table's field `expires_at`. The leader in the tenant's home region finds them
+//! by the index on that field.
+//!
+//! Another region may have extended a record without this one knowing. So a fence first stops all regions from writing
+//! to records that are due, and waits for their earlier writes; the state machine then looks at each record again.
+
+use super::expiry::expired;
+use super::round::{RetentionError, purge};
+use super::scan::TIME_BUDGET;
+use super::settled::Settled;
+use crate::replication::{fence, home};
+use futures::future::join_all;
+use machine::command::{IndexRange, Select};
+use machine::control::Control;
+use machine::fence::Fence;
+use machine::forget::{Due, PurgeCommand};
+use model::index::{append, append_kind};
+use model::{EvolvedFields, FieldId, Hlc, TableId, Tenant, TenantId, Value, VersionVector, limit};
+use replica::Node;
+use replica::raft::batch::ProposeFailed;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The pause between two rounds. It is shorter than the time for which a write of a record that is due waits.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The number of tables that are worked on together, so that one whose region is away delays few others.
+const TABLES_AT_ONCE: usize = 64;
+
+/// Returns whether any table has records that expire at a time of their own.
+pub(super) fn is_needed(control: &Control) -> bool {
+    control.table_details.values().any(|details| details.expires_at.is_some() && details.dropped.is_none())
+}
+
+/// Runs for as long as it [`is_needed`].
+pub(super) async fn run(node: &Node) {
+    while is_needed(&node.control()) {
+        for tables in Expiring::all(node).chunks(TABLES_AT_ONCE) {
+            let mut rounds = Vec::with_capacity(tables.len());
+            for table in tables {
+                rounds.push(table.delete_due(node));
+            }
+            for result in join_all(rounds).await {
+                match result {
+                    // The partition's next group deletes them, or this one once its index is ready.
+                    Ok(()) | Err(RetentionError::Refused(ProposeFailed::Moved)) => {}
+                    Err(RetentionError::Disk(error))
+                        if [machine::tenure::MOVED, io::ErrorKind::NotFound].contains(&error.kind()) => {}
+                    Err(error) => tracing::warn!(%error, "records that are due could not be deleted; retrying"),
+                }
+            }
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// A table whose records this node deletes. A fence is valid only while all of this stays the same.
+#[derive(PartialEq)]
+struct Expiring {
+    owner: Arc<Tenant>,
+    table: TableId,
+    version: u32,
+    field: FieldId,
+    index: u16,
+    evolved: EvolvedFields,
+}
+
+impl Expiring {
+    fn all(node: &Node) -> Vec<Self> {
+        let control = node.control();
+        let tables = control.table_details.iter().filter(|(_, details)| details.expires_at.is_some());
+        tables.filter_map(|((tenant, table), _)| Self::of(node, *tenant, *table)).collect()
+    }
+
+    fn of(node: &Node, tenant: TenantId, id: TableId) -> Option<Self> {
+        let (control, data) = (node.control(), node.data_of(tenant));
+        let owner = control.tenants.get(&tenant).filter(|owner| home::of(node, owner) == node.region.id)?;
+        let is_kept = control.retention.holds.contains_key(&tenant) || control.is_deleted(tenant);
+        if is_kept || !data.group.is_leader() || !Settled::of(node, data).has_tenant(tenant) {
+            return None;
+        }
+        let (table, details) = (owner.tables.iter().find(|table| table.id == id)?, control.details(tenant, id)?);
+        Some(Self {
+            owner: Arc::clone(owner),
+            table: id,
+            version: table.version,
+            field: details.expires_at?,
+            index: details.expiry_index()?.id,
+            evolved: details.evolved.clone(),
+        })
+    }
+
+    /// Deletes the records that are due now, for at most [`TIME_BUDGET`].
+    async fn delete_due(&self, node: &Node) -> Result<(), RetentionError> {
+        let (tenant, before) = (self.owner.id, Hlc::new(node.world.clock.wall_ms(), 0));
+        let (until, mut fenced, mut after) = (Instant::now() + TIME_BUDGET, None, None);
+        loop {
+            let (keys, more) = self.page(node, before, after)?;
+            if !keys.is_empty() {
+                if fenced.is_none() {
+                    fenced = self.fence(node, before).await;
+                }
+                let is_same = Self::of(node, tenant, self.table).as_ref() == Some(self);
+                let Some(known) = fenced.clone().filter(|_| is_same) else { return Ok(()) };
+                // A restriction may have arrived while the fence was raised.
+                let keys = self.unrestricted(node, keys);
+                let due = Due { field: self.field, evolved: self.evolved.clone(), known };
+                let command = PurgeCommand::Due(expired(node, tenant, self.table, before, &keys), due);
+                purge(node, node.data_of(tenant), command).await?;
+            }
+            if more.is_none() || Instant::now() >= until {
+                return Ok(());
+            }
+            after = more;
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Returns the keys of records that are due, and the place in the index after which more may follow.
+    fn page(&self, node: &Node, before: Hlc, after: Option<Vec<u8>>) -> io::Result<(Vec<String>, Option<Vec<u8>>)> {
+        let (time, mut from, mut to) = (Value::Time(before.wall_ms().cast_signed()), Vec::new(), Vec::new());
+        append_kind(&mut from, &time);
+        append(&mut to, &time);
+        let limit = limit::TRANSACTION_OPERATIONS_MAX as u32;
+        let range = IndexRange { index: self.index, from, to: Some(to), after, limit, ..IndexRange::default() };
+        let found = node.data_of(self.owner.id).machine.read_local(self.owner.id, self.table, &Select::Index(range))?;
+        let keys = found.records.into_iter().map(|(key, _)| key).collect();
+        Ok((self.unrestricted(node, keys), found.more.and_then(|more| hex::decode(more).ok())))
+    }
+
+    /// Leaves out the records that a data subject has had restricted, which must be kept.
+    fn unrestricted(&self, node: &Node, mut keys: Vec<String>) -> Vec<String> {
+        let control = node.control();
+        keys.retain(|key| !control.is_restricted(self.owner.id, self.table, key));
+        keys
+    }
+
+    /// Raises the fence in all regions. Returns the changes that each had before it did, or `None` if one is away.
+    async fn fence(&self, node: &Node, before: Hlc) -> Option<VersionVector> {
+        // The clock may have been corrected since `before` was read.
+        node.confirmed_now().await.filter(|now_ms| *now_ms >= before.wall_ms())?;
+        let known = node.data_of(self.owner.id).machine.vector(node.partition_of(self.owner.id));
+        // The first fence stops no write. It brings `known` to every region, and keeps records writable if one is away.
+        let due = Fence::Due { table: self.table, version: self.version, field: self.field, before };
+        for step in [Fence::Expiry(self.table, Hlc::ZERO), due] {
+            if !fence::raise(node, &self.owner, step).await.is_empty() {
+                return None;
+            }
+        }
+        // Afterwards this node knows every legal hold and change of the table that came before the fence.
+        node.confirmed_now().await.map(|_| known)
+    }
+}
