@@ -159,7 +159,9 @@ impl Records {
         let draft = self.read_draft(who, audit::Action::RecordQuery, target.resource("*"), &fields);
         self.audit_report(target, AuditDraft { values: Some((None, serde_json::to_string(&seen).ok())), ..draft })
             .await?;
-        let view = |(key, record): &(String, Record)| read::view(target, &fields, options.values, key, record);
+        // The scan has converted the values of changed fields, which must not happen twice.
+        let converted = Target { details: None, ..copy_target(target) };
+        let view = |(key, record): &(String, Record)| read::view(&converted, &fields, options.values, key, record);
         let mut records: Vec<RecordView> = found.iter().filter_map(view).collect();
         self.node.export_table(who, target, &fields, &mut records).await?;
         // The check below compares with the target that this has updated.

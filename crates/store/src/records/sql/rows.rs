@@ -152,7 +152,8 @@ impl Source {
         let indexes = indexes.map_err(|error| internal("the indexes cannot be read", &error))?;
         let helps = |state: &IndexState| {
             let first = state.index.fields.first().filter(|first| first.form == Form::Plain);
-            state.phase == Phase::Ready && first.is_some_and(|first| fields.contains(&first.field))
+            let is_visible = state.index.fields.iter().all(|one| self.target.table.field_by_id(one.field).is_some());
+            state.phase == Phase::Ready && is_visible && first.is_some_and(|first| fields.contains(&first.field))
         };
         // A filter that is refused, as for its length, only costs the index.
         let resolve = || filter::resolve(&self.target, &texts.join(" AND "), "sql").ok();
