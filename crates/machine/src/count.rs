@@ -1,10 +1,12 @@
 //! Counting records. With an index range and no further conditions, only the index is read.
 
-use crate::command::{IndexRange, PAGE_BYTES};
+use crate::command::{IndexRange, PAGE_BYTES, Search};
 use crate::index::record_of;
+use crate::merge::Merge;
 use crate::reader::Reader;
 use crate::view::stored;
 use crate::{keys, mask};
+use model::filter::Filter;
 use model::index::after_all;
 use model::{FieldId, Record, TableId, TenantId};
 use replication::evolve::seen;
@@ -22,6 +24,13 @@ impl IndexRange {
     pub(super) fn holds(&self, record: &Record) -> bool {
         let record = seen(record, &self.evolved);
         self.conditions.iter().all(|condition| condition.holds(&record))
+    }
+}
+
+impl Search {
+    /// Returns whether a stored record fulfils the filter.
+    pub(super) fn holds(&self, record: &Record) -> bool {
+        self.filter == Filter::EVERYTHING || self.filter.holds(&seen(record, &self.evolved))
     }
 }
 
@@ -71,6 +80,32 @@ impl Reader {
                     return Ok(None);
                 }
                 (rows, size_bytes) = (0, 0);
+            }
+        }
+        Ok(Some(count))
+    }
+
+    /// Counts the matching records in the spans of a search, like [`Reader::count`].
+    pub fn count_found(
+        &self,
+        tenant: TenantId,
+        table: TableId,
+        search: &Search,
+        fields: Option<&BTreeSet<FieldId>>,
+        may_continue: impl Fn() -> bool,
+    ) -> io::Result<Option<u64>> {
+        let view = self.view();
+        // The order does not matter, so hidden columns need no sorting.
+        let merge = Merge::open(&view, (tenant, table), search.plan.spans(), None, false)?;
+        let mut count = 0;
+        for entry in merge.entries(&view, ROWS_AT_ONCE) {
+            let entry = entry?;
+            let found = self.record(tenant, table, record_of(&entry.0, &entry.1).unwrap_or_default())?;
+            count += u64::from(found.is_some_and(|(record, _)| {
+                search.holds(&record) && mask::passes(fields, &record) && merge.is_first(&entry, &record)
+            }));
+            if !may_continue() {
+                return Ok(None);
             }
         }
         Ok(Some(count))

@@ -25,7 +25,7 @@ const ENTRIES_AT_ONCE: usize = 10_000;
 /// Records with the same values.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Same {
-    /// The values of the index's fields.
+    /// The values that the first record has in the index's fields, as they were written.
     pub values: Vec<Value>,
     /// The keys of the records, at most [`KEYS_MAX`].
     pub keys: Vec<String>,
@@ -117,12 +117,14 @@ fn group_by_values(
         let Some(row) = view.get(keys::DATA, &keys::record(tenant, table, &key))? else { continue };
         let record: Record = stored(&row)?;
         let record = seen(&record, evolved);
-        let values: Vec<Value> = index.fields.iter().map(|field| value_of(&record, *field)).collect();
+        let values = index.values(&record);
         if values.contains(&Value::Null) {
             continue;
         }
         let texts = values.iter().flat_map(|value| [&(raw(value).len() as u64).to_be_bytes()[..], raw(value)].concat());
-        groups.entry(texts.collect()).or_insert_with(|| (values.clone(), Vec::new())).1.push(key);
+        // The inspection of exports would not recognise folded values.
+        let written = || index.fields.iter().map(|column| value_of(&record, column.field)).collect();
+        groups.entry(texts.collect()).or_insert_with(|| (written(), Vec::new())).1.push(key);
     }
     Ok(groups.into_values().filter(|(_, keys)| keys.len() > 1).collect())
 }

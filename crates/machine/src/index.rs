@@ -15,30 +15,57 @@ use crate::derived::{Fences, derived};
 use crate::keys;
 use crate::view::{View, stored};
 use model::codec::encode;
-use model::index::{after_all, append, value_of};
-use model::{Defect, EvolvedFields, Index, Record, TableId, TenantId};
+use model::index::{OVERFLOW_TAG, after_all, append, append_in, value_of};
+use model::{Column, Defect, EvolvedFields, Index, Record, TableId, TenantId, Value};
 use replication::evolve::seen;
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
 
 /// The number of records that one command indexes, and of entries of a dropped index that it removes.
 const BUILT_AT_ONCE: usize = 500;
+/// The size of all entries of a record in a multi-valued index, in bytes. A record that would need more has one entry,
+/// with [`OVERFLOW_TAG`]: it cannot be refused, because it may come from another region.
+const RECORD_ENTRIES_BYTES_MAX: usize = 16 * 1024;
 
 /// An index entry. Its key is the index's prefix, the field values and the record's key; its value is the offset at
 /// which the record's key begins.
 type Row = (Vec<u8>, [u8; 2]);
 
-/// Returns the entry of a record as readers see it; none if the record does not exist.
-pub fn entry(tenant: TenantId, table: TableId, index: &Index, key: &str, record: &Record) -> Option<Row> {
+/// Returns the entries of a record as readers see it, in order; none if the record does not exist.
+pub fn entries(tenant: TenantId, table: TableId, index: &Index, key: &str, record: &Record) -> Vec<Row> {
     if !record.exists() {
-        return None;
+        return Vec::new();
     }
-    let mut row = keys::index_entries(tenant, table, index.id);
-    index.fields.iter().for_each(|field| append(&mut row, &value_of(record, *field)));
-    let offset = u16::try_from(row.len()).expect("the limits on indexes bound their entries").to_be_bytes();
-    row.extend_from_slice(key.as_bytes());
-    Some((row, offset))
+    let with_values = |mut bytes: Vec<u8>, columns: &[Column]| {
+        for column in columns {
+            append_in(&mut bytes, *column, &column.form.value(value_of(record, column.field)));
+        }
+        bytes
+    };
+    let with_key = |mut row: Vec<u8>| {
+        let offset = u16::try_from(row.len()).expect("the limits on indexes bound their entries").to_be_bytes();
+        row.extend_from_slice(key.as_bytes());
+        (row, offset)
+    };
+    let prefix = keys::index_entries(tenant, table, index.id);
+    let Some(at) = index.fields.iter().position(|column| column.form.is_multi_valued()) else {
+        return vec![with_key(with_values(prefix, &index.fields))];
+    };
+    let (before, after) = (with_values(prefix, &index.fields[..at]), with_values(Vec::new(), &index.fields[at + 1..]));
+    let encoded = |value: &Value| {
+        let mut bytes = Vec::new();
+        append(&mut bytes, value);
+        bytes
+    };
+    let Column { field, form, .. } = index.fields[at];
+    let mut values: BTreeSet<Vec<u8>> = form.values(value_of(record, field)).iter().map(encoded).collect();
+    let size_bytes: usize = values.iter().map(|value| before.len() + value.len() + after.len() + key.len()).sum();
+    if size_bytes > RECORD_ENTRIES_BYTES_MAX {
+        values = [vec![OVERFLOW_TAG]].into();
+    }
+    values.iter().map(|value| with_key([before.as_slice(), value.as_slice(), after.as_slice()].concat())).collect()
 }
 
 /// Returns the record's key from an index entry.
@@ -100,15 +127,15 @@ impl Step<'_> {
         }
         let (old, new) = (old.map(|old| seen(old, &derived.evolved)), seen(new, &derived.evolved));
         for state in derived.indexes.iter().filter(|state| state.phase != Phase::Dropped) {
-            let of = |record| entry(tenant, table, &state.index, key, record);
-            let (before, after) = (old.as_deref().and_then(of), of(&new));
-            if before == after {
-                continue;
-            }
-            if let Some((row, _)) = before.filter(|_| !self.machine.has(Defect::IndexStale)) {
+            let of = |record| entries(tenant, table, &state.index, key, record);
+            let (mut before, mut after) = (old.as_deref().map(of).unwrap_or_default(), of(&new));
+            // Entries that stay are not written again.
+            let kept: Vec<Row> = before.extract_if(.., |entry| after.binary_search(entry).is_ok()).collect();
+            after.retain(|entry| kept.binary_search(entry).is_err());
+            for (row, _) in before.into_iter().filter(|_| !self.machine.has(Defect::IndexStale)) {
                 self.view.delete(keys::DUTY, row);
             }
-            if let Some((row, offset)) = after {
+            for (row, offset) in after {
                 self.view.put(keys::DUTY, row, offset);
             }
         }
@@ -187,7 +214,10 @@ impl Step<'_> {
         for (row, count) in self.view.rows(keys::DATA, bounds.0, bounds.1, BUILT_AT_ONCE).zip(1..) {
             let (key, row) = row?;
             let key = keys::record_key(&key);
-            rows.extend(entry(tenant, table, index, key, &seen(&stored(&row)?, evolved)));
+            let new = entries(tenant, table, index, key, &seen(&stored(&row)?, evolved));
+            // The entries of a multi-valued index may be far larger than their records.
+            size_bytes += new.iter().skip(1).map(|(row, _)| row.len()).sum::<usize>();
+            rows.extend(new);
             size_bytes += row.len();
             if count >= BUILT_AT_ONCE || size_bytes >= PAGE_BYTES {
                 last = Some(key.to_owned());

@@ -13,5 +13,5 @@ pub(crate) fn passes(mask: Option<&BTreeSet<FieldId>>, record: &Record) -> bool 
 /// Returns the position of the first hidden field of an index. It serves the caller as one on the fields before it.
 pub fn first_hidden(mask: Option<&BTreeSet<FieldId>>, index: &Index) -> Option<usize> {
     let mask = mask?;
-    index.fields.iter().position(|id| !mask.contains(id))
+    index.fields.iter().position(|column| !mask.contains(&column.field))
 }

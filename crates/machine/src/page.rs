@@ -5,14 +5,15 @@
 
 pub use crate::command::PAGE_BYTES;
 
-use crate::command::{Found, IndexRange, Outcome, Read, Refusal, Select};
+use crate::command::{Found, IndexRange, Outcome, Plan, Read, Refusal, Search, Select};
 use crate::compat::{Edition, since};
 use crate::data::{DataMachine, Step};
 use crate::derived::Phase;
+use crate::merge::{self, Merge, NO_INDEX, TIES_AT_ONCE};
 use crate::reader::Reader;
 use crate::ties::{self, Entry, Ties};
 use crate::view::{View, stored};
-use crate::{index, keys, mask};
+use crate::{index, keys, mask, sort};
 use model::index::after_all;
 use model::{FieldId, FieldState, Record, Stamp, TableId, TenantId, VersionVector};
 use std::collections::BTreeSet;
@@ -24,11 +25,12 @@ pub const ENTRY_BYTES: usize = 8 * PAGE_BYTES;
 
 /// The number of entries of an index, or of records behind a field mask, that one page looks at.
 const ENTRIES_MAX: usize = 5_000;
-/// The number of entries of an index that are read at once if they have to be sorted again.
-const TIES_AT_ONCE: usize = 500;
-/// The error if the table has no such index, or not yet.
-const NO_INDEX: &str = "there is no such index";
-/// The kind of error if the order of an index has hidden fields, and too many records are equal in the others.
+/// The smallest number of records that a search through a table reads at once.
+const ROWS_AT_ONCE_MIN: usize = 64;
+/// The stored size of the records of a lookup, in bytes, from which on it fails with [`UNSORTABLE`].
+pub const LOOKUP_BYTES_MAX: usize = 4 * PAGE_BYTES;
+/// The kind of error if a read cannot be divided into pages and is too large: a lookup, a sort, or the records that are
+/// equal in the visible fields of an index.
 pub const UNSORTABLE: io::ErrorKind = ties::TOO_MANY;
 
 /// A page of existing records, by key.
@@ -85,6 +87,8 @@ impl Query<'_> {
             }
             Select::Range { from, to, after, limit } => (from, to, after, *limit as usize),
             Select::Index(range) => return self.by_index(view, range),
+            Select::Search(search) => return self.search(view, search),
+            Select::Keys(names) => return self.look_up(view, names),
             Select::Masked(select, fields) => return Query { select, fields: Some(fields), ..*self }.run(view),
         };
         let limit = limit.min(model::limit::PAGE_RECORDS_MAX);
@@ -115,10 +119,8 @@ impl Query<'_> {
         Ok(page)
     }
 
-    /// Returns records in the order of an index. Looks at a limited number of entries, so that a page may have fewer
-    /// records than it could, or none, and still not be the last one.
+    /// Returns records in the order of an index.
     fn by_index(&self, view: &View, range: &IndexRange) -> io::Result<Page> {
-        let mut page = Page::default();
         let states = crate::derived::derived(view, self.tenant, self.table)?.indexes;
         let state = states.iter().find(|state| state.index.id == range.index && state.phase == Phase::Ready);
         let state = state.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, NO_INDEX))?;
@@ -141,13 +143,106 @@ impl Query<'_> {
             Bound::Unbounded => Vec::new(),
         };
         if key_of(from) >= key_of(to) {
-            return Ok(page);
+            return Ok(Page::default());
         }
         let limit = (range.limit as usize).clamp(1, model::limit::PAGE_RECORDS_MAX);
-        let mut entries: Box<dyn Iterator<Item = io::Result<Entry>> + '_> = match ties {
+        let entries: Box<dyn Iterator<Item = io::Result<Entry>> + '_> = match ties {
             Some(ties) => Box::new(ties.sort(view.rows_in(keys::DUTY, from, to, descending, TIES_AT_ONCE), after)),
             None => Box::new(view.rows_in(keys::DUTY, from, to, descending, limit)),
         };
+        self.fill(view, entries, limit, |_, record| range.holds(record), |(row, _)| hex::encode(&row[prefix_bytes..]))
+    }
+
+    fn search(&self, view: &View, search: &Search) -> io::Result<Page> {
+        let (table, limit) =
+            ((self.tenant, self.table), (search.limit as usize).clamp(1, model::limit::PAGE_RECORDS_MAX));
+        let after = search.after.as_deref().map(merge::entry_at);
+        match &search.plan {
+            Plan::Table { from, to, backwards } => {
+                self.by_keys(view, search, (from.as_str(), to.as_deref()), *backwards, limit)
+            }
+            Plan::Merge { spans, backwards } => {
+                let mut merged = Merge::open(view, table, spans, self.fields, *backwards)?;
+                if let Some(after) = after {
+                    merged.skip_to(after);
+                }
+                let holds = |entry: &Entry, record: &Record| search.holds(record) && merged.is_first(entry, record);
+                self.fill(view, merged.entries(view, limit), limit, holds, merge::position)
+            }
+            Plan::Sort { spans, order, backwards } => {
+                let merged = Merge::open(view, table, spans, None, false)?;
+                let (entries, size_bytes) = sort::sorted(view, table, &merged, search, order)?;
+                let mut entries = Vec::from_iter(entries);
+                if let Some(after) = &after {
+                    entries.retain(|entry| if *backwards { entry < after } else { entry > after });
+                }
+                if *backwards {
+                    entries.reverse();
+                }
+                let page = self.fill(view, entries.into_iter().map(Ok), limit, |_, _| true, merge::position)?;
+                Ok(Page { size_bytes, ..page })
+            }
+        }
+    }
+
+    /// Returns the matching records of a range of keys. A position is a record's key.
+    fn by_keys(
+        &self,
+        view: &View,
+        search: &Search,
+        (from, to): (&str, Option<&str>),
+        backwards: bool,
+        limit: usize,
+    ) -> io::Result<Page> {
+        let (mut page, key) = (Page::default(), |key: &str| keys::record(self.tenant, self.table, key));
+        let (mut first, mut end) = (key(from), to.map_or_else(|| keys::table_end(self.tenant, self.table), key));
+        match (&search.after, backwards) {
+            (Some(after), true) => end = [key("").as_slice(), after.as_slice()].concat(),
+            (Some(after), false) => first = [key("").as_slice(), after.as_slice(), &[0]].concat(),
+            (None, _) => {}
+        }
+        if first >= end {
+            return Ok(page);
+        }
+        let (first, end) = (Bound::Included(first.as_slice()), Bound::Excluded(end.as_slice()));
+        let mut found = 0;
+        for (row, count) in view.rows_in(keys::DATA, first, end, backwards, limit.max(ROWS_AT_ONCE_MIN)).zip(1..) {
+            let (key, row) = row?;
+            let key = keys::record_key(&key);
+            found += usize::from(self.add(&mut page, key, &row, |record| record.exists() && search.holds(record))?);
+            if found == limit || count == ENTRIES_MAX || page.size_bytes >= PAGE_BYTES {
+                page.more = Some(hex::encode(key));
+                break;
+            }
+        }
+        Ok(page)
+    }
+
+    fn look_up(&self, view: &View, names: &[String]) -> io::Result<Page> {
+        let mut page = Page::default();
+        let rows: Vec<_> = names.iter().map(|name| keys::record(self.tenant, self.table, name)).collect();
+        for (name, row) in names.iter().zip(view.get_many(keys::DATA, &rows, LOOKUP_BYTES_MAX)?) {
+            if let Some(row) = row {
+                self.add(&mut page, name, &row, |_| true)?;
+            }
+        }
+        match page.size_bytes < LOOKUP_BYTES_MAX {
+            true => Ok(page),
+            false => Err(io::Error::new(UNSORTABLE, "the records are too large together")),
+        }
+    }
+
+    /// Returns the records of entries that satisfy `holds`. Looks at a limited number of entries, so that a page may
+    /// have fewer records than it could, or none, and still not be the last one.
+    fn fill(
+        &self,
+        view: &View,
+        mut entries: impl Iterator<Item = io::Result<Entry>>,
+        limit: usize,
+        holds: impl Fn(&Entry, &Record) -> bool,
+        position: impl Fn(&Entry) -> String,
+    ) -> io::Result<Page> {
+        let mut page = Page::default();
         // `found` counts the records that meet the conditions, and `count` all entries looked at.
         let (mut found, mut count) = (0, 0);
         loop {
@@ -161,13 +256,13 @@ impl Query<'_> {
                 next.iter().map(|(row, offset)| index::record_of(row, offset).unwrap_or_default()).collect();
             let keys: Vec<_> = names.iter().map(|name| keys::record(self.tenant, self.table, name)).collect();
             let records = view.get_many(keys::DATA, &keys, PAGE_BYTES - page.size_bytes)?;
-            for (((row, _), name), record) in next.iter().zip(names).zip(records) {
+            for ((entry, name), record) in next.iter().zip(names).zip(records) {
                 if let Some(record) = record {
-                    found += usize::from(self.add(&mut page, name, &record, |record| range.holds(record))?);
+                    found += usize::from(self.add(&mut page, name, &record, |record| holds(entry, record))?);
                 }
                 count += 1;
                 if found == limit || count == ENTRIES_MAX || page.size_bytes >= PAGE_BYTES {
-                    page.more = Some(hex::encode(&row[start.len()..]));
+                    page.more = Some(position(entry));
                     return Ok(page);
                 }
             }

@@ -11,8 +11,8 @@ use crate::derived::{Derived, IndexState, Phase};
 use crate::index::record_of;
 use crate::keys;
 use crate::view::stored;
-use model::index::{after_all, append, value_of};
-use model::{Defect, FieldId, Index, Record, TableId, TenantId, Value};
+use model::index::{after_all, append, append_in, value_of};
+use model::{Column, Defect, FieldId, Index, Record, TableId, TenantId, Value};
 use replication::evolve::seen;
 use replication::{FieldWrite, Op, OpKind};
 use std::collections::BTreeSet;
@@ -38,7 +38,7 @@ pub(super) struct Claim {
 
 impl Claim {
     fn is_same(&self, table: TableId, index: u16, values: &[Value]) -> bool {
-        let is_equal = |(one, other): (&Value, &Value)| encoded([one]) == encoded([other]) && raw(one) == raw(other);
+        let is_equal = |(one, other): (&Value, &Value)| encoded(one) == encoded(other) && raw(one) == raw(other);
         self.table == table && self.index.id == index && self.values.iter().zip(values).all(is_equal)
     }
 }
@@ -66,7 +66,10 @@ impl Step<'_> {
             return Ok(None);
         }
         for state in unique() {
-            let values = |writes| state.index.fields.iter().map(|field| value_after(old, writes, *field)).collect();
+            let values = |writes| {
+                let value = |column: &Column| column.form.value(value_after(old, writes, column.field));
+                state.index.fields.iter().map(value).collect()
+            };
             let (before, values): (Vec<Value>, Vec<Value>) = (values(&[]), values(fields));
             if values.contains(&Value::Null) {
                 continue;
@@ -103,7 +106,9 @@ impl Step<'_> {
     /// Returns whether a stored record that the transaction does not change has the claimed values.
     fn is_taken(&self, tenant: TenantId, claim: &Claim, changed: &BTreeSet<(TableId, &str)>) -> io::Result<bool> {
         let mut from = keys::index_entries(tenant, claim.table, claim.index.id);
-        from.extend(encoded(&claim.values));
+        for (column, value) in claim.index.fields.iter().zip(&claim.values) {
+            append_in(&mut from, *column, value);
+        }
         let to = after_all(from.clone()).unwrap_or_default();
         let (from, to) = (Bound::Included(from.as_slice()), Bound::Excluded(to.as_slice()));
         for row in self.view.rows(keys::DUTY, from, to, ENTRIES_AT_ONCE) {
@@ -116,7 +121,7 @@ impl Step<'_> {
             let Some(bytes) = self.view.get(keys::DATA, &keys::record(tenant, claim.table, key))? else { continue };
             let record: Record = stored(&bytes)?;
             let record = seen(&record, &claim.derived.evolved);
-            let values: Vec<Value> = claim.index.fields.iter().map(|field| value_of(&record, *field)).collect();
+            let values = claim.index.values(&record);
             if claim.is_same(claim.table, claim.index.id, &values) {
                 return Ok(true);
             }
@@ -125,9 +130,9 @@ impl Step<'_> {
     }
 }
 
-fn encoded<'a>(values: impl IntoIterator<Item = &'a Value>) -> Vec<u8> {
+fn encoded(value: &Value) -> Vec<u8> {
     let mut bytes = Vec::new();
-    values.into_iter().for_each(|value| append(&mut bytes, value));
+    append(&mut bytes, value);
     bytes
 }
 

@@ -69,8 +69,11 @@ pub enum Command {
         /// The table.
         #[arg(value_name = "TENANT/TABLE")]
         table: TableName,
-        /// A filter such as 'city = "Basel" AND name = "An*"'. Its fields need an index.
+        /// A filter such as 'city IN (Basel, Bern) AND fold(name) = "an*"'. Its fields need an index.
         filter: Option<String>,
+        /// The fields by which to sort, such as 'city,fold(name) desc', or 'key desc'.
+        #[arg(long, value_name = "NAME,…")]
+        order: Option<String>,
         /// Only records whose keys begin with this text.
         #[arg(long)]
         prefix: Option<String>,
@@ -145,8 +148,9 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             let deleted = record.write(&client, Method::DELETE, None, etag, condition).await;
             remote.print(&deleted.map_err(explain)?, |_: Value| format!("{} is deleted.", plain(&record.key)))
         }
-        Command::Find { table, filter, prefix, limit } => {
-            let path = query(&format!("{}/records", table.path()), [("filter", filter), ("prefix", prefix)]);
+        Command::Find { table, filter, order, prefix, limit } => {
+            let parameters = [("filter", filter), ("order", order), ("prefix", prefix)];
+            let path = query(&format!("{}/records", table.path()), parameters);
             remote.print(&client.pages(&path, limit, |page: RecordList| page.next_page_token).await?, records)
         }
         Command::Import(import) => import.run(&client.retrying()).await,

@@ -10,6 +10,7 @@ use api::types::{
 };
 use clap::{Args, Subcommand};
 use holdfast_client::encode;
+use model::column::ColumnName;
 use serde_json::json;
 use std::time::Duration;
 
@@ -20,9 +21,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[command(
     after_help = "A FIELD is NAME:KIND, followed by :required or by a merge rule (:counter, :max, :min) if needed.\n\
     The kinds are text, int, float, decimal, bool, time, date, bytes, list and map.\n\
-    For other constraints, give the field as a JSON object of the API.\n\nExamples:\n  \
+    For other constraints, give the field as a JSON object of the API.\n\
+    In an index, fold(NAME) ignores case and accents, each(NAME) has the members of a list, words(NAME) the words of\n\
+    a text, and 'NAME desc' the largest values first.\n\nExamples:\n  \
     holdfast tables create acme/contacts --field name:text:required --field visits:int:counter --index name\n  \
     holdfast tables change acme/contacts --add-field '{\"name\":\"age\",\"kind\":\"int\",\"minimum\":0}'\n  \
+    holdfast tables change acme/contacts --add-index 'fold(name),visits desc' --add-index 'words(name)'\n  \
     holdfast tables copy acme/contacts contacts-before"
 )]
 pub enum Command {
@@ -63,7 +67,7 @@ pub enum Command {
     Duplicates {
         #[command(flatten)]
         one: One,
-        /// The fields to compare.
+        /// The fields to compare; fold(NAME) ignores case and accents.
         #[arg(required = true)]
         fields: Vec<String>,
     },
@@ -357,7 +361,7 @@ fn describe(table: TableView) -> String {
 
 fn duplicates(found: &DuplicateList, fields: &[String]) -> String {
     let row = |one: &Duplicate| {
-        let values = list(fields.iter().map(|field| one.fields.get(field)));
+        let values = list(fields.iter().map(|field| one.fields.get(ColumnName::parse(field).field)));
         [values, one.keys.join(", ") + when(one.more, ", and more")]
     };
     let header = [&fields.join(", "), "records"];

@@ -9,8 +9,9 @@ use crate::keys;
 use crate::view::{View, stored};
 use model::bucket::{self, BucketSettings};
 use model::codec::{decode, encode};
+use model::column::ColumnName;
 use model::index::{INDEX_FIELDS_MAX, INDEXES_MAX};
-use model::{Field, FieldId, FieldKind, FieldRule, Index, Merge, Table, TableId, Tenant, TenantId};
+use model::{Column, Field, FieldId, FieldKind, FieldRule, Index, Merge, Table, TableId, Tenant, TenantId};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
@@ -281,7 +282,7 @@ impl TableDetails {
             TableChange::RetireField(name) => {
                 let at = position(table, &name)?;
                 let id = table.fields[at].id;
-                if let Some(index) = self.indexes.iter().find(|index| index.fields.contains(&id)) {
+                if let Some(index) = self.indexes.iter().find(|index| index.has_field(id)) {
                     return Err(format!("'{name}' is in the index on {}: drop that first", names(table, index)));
                 }
                 self.rules.remove(&id);
@@ -296,10 +297,7 @@ impl TableDetails {
             }
             TableChange::AddUniqueIndex(names) => {
                 let fields = self.index_fields(table, &names)?;
-                let is_lww = |field: &FieldId| table.field_by_id(*field).is_some_and(|field| field.merge == Merge::Lww);
-                if !fields.iter().all(is_lww) {
-                    return Err("only fields with merge 'lww' can be unique".into());
-                }
+                check_unique(table, &fields)?;
                 self.is_strong = true;
                 match self.indexes.iter_mut().find(|index| index.fields == fields) {
                     Some(index) => index.unique = true,
@@ -331,7 +329,7 @@ impl TableDetails {
         Ok(())
     }
 
-    fn add_index(&mut self, fields: Vec<FieldId>, unique: bool) -> Result<(), String> {
+    fn add_index(&mut self, fields: Vec<Column>, unique: bool) -> Result<(), String> {
         if self.indexes.len() >= INDEXES_MAX {
             return Err(format!("a table has at most {INDEXES_MAX} indexes"));
         }
@@ -340,25 +338,42 @@ impl TableDetails {
         Ok(())
     }
 
-    fn index_fields(&self, table: &Table, names: &[String]) -> Result<Vec<FieldId>, String> {
-        let field = |name: &String| {
-            table.field(name).map(|field| field.id).ok_or_else(|| format!("an index: there is no field '{name}'"))
+    fn index_fields(&self, table: &Table, names: &[String]) -> Result<Vec<Column>, String> {
+        let column = |name: &String| {
+            let name = ColumnName::parse(name);
+            let field = table.field(name.field).ok_or_else(|| format!("there is no field '{}'", name.field))?;
+            name.column(field.id, field.kind)
         };
-        let fields: Vec<FieldId> = names.iter().map(field).collect::<Result<_, _>>()?;
-        let is_repeated = fields.iter().enumerate().any(|(at, field)| fields[..at].contains(field));
-        if fields.is_empty() || fields.len() > INDEX_FIELDS_MAX || is_repeated {
+        let columns: Result<Vec<Column>, String> = names.iter().map(column).collect();
+        let columns = columns.map_err(|why| format!("an index: {why}"))?;
+        let is_repeated =
+            columns.iter().enumerate().any(|(at, one)| columns[..at].iter().any(|other| one.is_like(*other)));
+        if columns.is_empty() || columns.len() > INDEX_FIELDS_MAX || is_repeated {
             return Err(format!("an index has 1 to {INDEX_FIELDS_MAX} different fields"));
         }
-        let is_nested = |id: &FieldId| table.field_by_id(*id).is_some_and(|field| field.kind.is_nested());
-        if fields.iter().any(is_nested) {
-            return Err("an index cannot have lists or maps".into());
+        if columns.iter().filter(|column| column.form.is_multi_valued()).count() > 1 {
+            return Err("an index has at most one each() or words()".into());
         }
-        Ok(fields)
+        Ok(columns)
     }
 }
 
-/// Returns the names of an index's fields, for messages.
+fn check_unique(table: &Table, columns: &[Column]) -> Result<(), String> {
+    let is_lww = |column: &Column| table.field_by_id(column.field).is_some_and(|field| field.merge == Merge::Lww);
+    if !columns.iter().all(is_lww) {
+        return Err("only fields with merge 'lww' can be unique".into());
+    }
+    if columns.iter().any(|column| column.form.is_multi_valued()) {
+        return Err("an index with each() or words() cannot be unique".into());
+    }
+    Ok(())
+}
+
+/// Returns the names of an index's columns, for messages.
 pub fn names(table: &Table, index: &Index) -> String {
-    let name = |id: &FieldId| table.field_by_id(*id).map_or_else(|| id.to_string(), |field| field.name.clone());
+    let name = |column: &Column| match table.field_by_id(column.field) {
+        Some(field) => column.named(&field.name).to_string(),
+        None => column.field.to_string(),
+    };
     index.fields.iter().map(name).collect::<Vec<_>>().join(", ")
 }

@@ -2,10 +2,10 @@
 
 use api::types::{FieldSpec, IndexView, TableSource, TableView};
 use machine::control::Control;
-use model::{Field, FieldId, Index, Table, TenantId, Value};
+use model::{Column, Field, Index, Table, TenantId, Value};
 
 /// Returns the view of a table. An index on a field that `table` lacks (hidden by a field mask) appears as one on the
-/// fields before that one, which is how it serves lists.
+/// fields before that one, which is how it serves lists, unless it is multi-valued.
 pub fn describe_table(
     control: &Control,
     tenant: TenantId,
@@ -55,13 +55,13 @@ pub fn describe_table(
 }
 
 fn index_views(table: &Table, indexes: &[Index], is_ready: impl Fn(&Index) -> bool) -> Vec<IndexView> {
-    let name = |id: &FieldId| table.field_by_id(*id).map(|field| field.name.clone());
+    let name = |column: &Column| table.field_by_id(column.field).map(|field| column.named(&field.name).to_string());
     let (mut views, mut partial) = (Vec::new(), Vec::new());
     for index in indexes {
         let (fields, ready): (Vec<String>, bool) = (index.fields.iter().map_while(name).collect(), is_ready(index));
         if fields.len() == index.fields.len() {
             views.push(IndexView { fields, ready, unique: index.unique });
-        } else if !fields.is_empty() {
+        } else if !fields.is_empty() && !index.is_multi_valued() {
             partial.push(IndexView { fields, ready, unique: false });
         }
     }

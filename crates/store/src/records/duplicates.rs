@@ -7,7 +7,8 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::{Duplicate, DuplicateList, Page};
 use machine::index::{IndexState, Phase};
-use model::{FieldId, Index, Value};
+use model::column::ColumnName;
+use model::{Column, Index, Value};
 use replica::auth::authorize::Target;
 use replica::problems::internal;
 use replica::release::reading::Reading;
@@ -30,14 +31,15 @@ impl Records {
         let Reading { who, target, .. } = reading;
         let gate = Gate::open(&self.node, who);
         let (tenant, table) = (target.tenant.id, target.table.id);
-        let bases = [Basis::table(target), fields_basis(target, names.iter())];
+        let fields: Vec<&str> = names.iter().map(|name| ColumnName::parse(name).field).collect();
+        let bases = [Basis::table(target), fields_basis(target, &fields)];
+        let fields: Vec<String> = fields.into_iter().map(str::to_owned).collect();
         let after = page.after.as_deref().map(|bound| unbind(&bases, bound).and_then(parse_index_position));
         let (pinned, after) = after.transpose()?.unzip();
         let index = index_on(target, names, pinned)?;
         // Checked before auditing, so that a refused search leaves no entry, and again below on the snapshot.
         check_ready(self.node.data_of(tenant).machine.indexes(tenant, table), index)?;
-        let is_named = |id: &FieldId| index.fields.contains(id);
-        let wanted: Vec<_> = target.table.fields.iter().filter(|field| is_named(&field.id)).cloned().collect();
+        let wanted: Vec<_> = target.table.fields.iter().filter(|field| index.has_field(field.id)).cloned().collect();
         let resource = format!("{}*", target.resource(""));
         let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &wanted);
         self.audit_and_sync(tenant, draft).await?;
@@ -52,11 +54,13 @@ impl Records {
         let mut shown = Shown::default();
         for same in &found {
             for key in &same.keys {
-                shown.add((target.tenant.name.as_str(), target.table.name.as_str(), key.as_str()), "index", names);
+                shown.add((target.tenant.name.as_str(), target.table.name.as_str(), key.as_str()), "index", &fields);
             }
         }
         shown.release(&gate, "duplicates").await?;
-        let name = |id: &FieldId| target.table.field_by_id(*id).map(|field| field.name.clone()).unwrap_or_default();
+        let name = |column: &Column| {
+            target.table.field_by_id(column.field).map(|field| field.name.clone()).unwrap_or_default()
+        };
         let duplicates = found.into_iter().map(|same| Duplicate {
             fields: index.fields.iter().map(name).zip(same.values.iter().map(Value::to_json)).collect(),
             keys: same.keys,
@@ -71,16 +75,21 @@ impl Records {
 
 /// Returns an index on these fields, in any order. After the first page it must be the same one, `pinned`.
 fn index_on<'a>(target: &'a Target, names: &[String], pinned: Option<u16>) -> ApiResult<&'a Index> {
-    let id = |name: &String| {
-        let field = target.table.field(name).map(|field| field.id);
-        field.ok_or_else(|| Problem::invalid("fields", format!("there is no field '{name}'")))
+    let column = |name: &String| {
+        let name = ColumnName::parse(name);
+        let field = target.table.field(name.field).ok_or_else(|| format!("there is no field '{}'", name.field))?;
+        match name.form.is_multi_valued() {
+            true => Err(format!("'{name}' cannot be unique")),
+            false => name.column(field.id, field.kind),
+        }
     };
-    let fields: Vec<FieldId> = names.iter().map(id).collect::<ApiResult<_>>()?;
+    let columns: Result<Vec<Column>, String> = names.iter().map(column).collect();
+    let columns = columns.map_err(|message| Problem::invalid("fields", message))?;
     pinned.map_or(Ok(()), |pinned| check_pinned(target, pinned))?;
     let is_match = |index: &&Index| {
         pinned.is_none_or(|pinned| index.id == pinned)
-            && index.fields.len() == fields.len()
-            && index.fields.iter().all(|field| fields.contains(field))
+            && index.fields.len() == columns.len()
+            && index.fields.iter().all(|one| columns.iter().any(|other| one.is_like(*other)))
     };
     target.details.as_ref().and_then(|details| details.indexes.iter().find(is_match)).ok_or_else(|| {
         let index = serde_json::json!({"add_indexes": [names]});

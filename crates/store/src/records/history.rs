@@ -3,18 +3,19 @@
 //! Each commits its audit entry first. Once this node has applied that entry, its own state is recent enough to read.
 
 use super::cursor::{Basis, bind, invalid_token, unbind};
-use super::find::{by_index, drop_covered};
+use super::find::{Asked, Finder, Query};
 use super::read::{requested_fields, view};
 use super::{Records, versions};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::{KeyRange, Page, Read, ReadOptions, RecordCount, RecordView, VersionPage, VersionView};
-use machine::command::{Command, IndexRange};
+use machine::command::{Command, IndexRange, Search};
 use machine::draft::AuditDraft;
 use machine::history::Version;
 use machine::index::{IndexState, Phase};
 use machine::reader::Reader;
 use model::codec::encode;
+use model::filter::Filter;
 use model::{FieldId, Hlc, Record, TenantId};
 use replica::auth::authorize::Target;
 use replica::problems::{RETRY_AFTER, failed, internal};
@@ -54,16 +55,23 @@ impl Records {
     ) -> ApiResult<Read<RecordCount>> {
         let Reading { who, target, .. } = reading;
         let (id, table) = (target.tenant.id, target.table.id);
+        let query = Asked::parse(range)?.resolve(target)?;
         self.catch_up(id, options.token.as_deref()).await?;
         // Checked before auditing, so that a refused count leaves no entry.
-        range_of(target, self.node.data_of(id).machine.indexes(id, table), range)?;
+        range_of(target, self.node.data_of(id).machine.indexes(id, table), &query)?;
         let resource = format!("{}*", target.resource(""));
         let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &[]);
         self.audit_and_sync(id, draft).await?;
         let (reader, clock) = (self.reader(id)?, Arc::clone(&self.node.world.clock));
-        let ((found, fields), vector) = (range_of(target, reader.indexes(id, table), range)?, reader.vector());
+        let ((found, fields), vector) = (range_of(target, reader.indexes(id, table), &query)?, reader.vector());
         let until = clock.monotonic() + COUNT_WAIT;
-        let count = move || reader.count(id, table, found.as_ref(), fields.as_ref(), || clock.monotonic() < until);
+        let count = move || {
+            let may_continue = || clock.monotonic() < until;
+            match found {
+                Counted::Range(range) => reader.count(id, table, range.as_ref(), fields.as_ref(), may_continue),
+                Counted::Search(search) => reader.count_found(id, table, &search, fields.as_ref(), may_continue),
+            }
+        };
         match aside(count).await?.map_err(|error| internal("records cannot be counted", &error))? {
             Some(count) => Ok(Read { value: RecordCount { count }, token: self.sign(id, vector)? }),
             None => {
@@ -143,19 +151,33 @@ impl Records {
     }
 }
 
-/// The index range to count, or `None` for the records themselves, and the field mask that the records must pass.
-type Counted = (Option<IndexRange>, Option<BTreeSet<FieldId>>);
+enum Counted {
+    /// A range of an index, or `None` for the records themselves.
+    Range(Option<IndexRange>),
+    Search(Search),
+}
 
-fn range_of(target: &Target, indexes: io::Result<Vec<IndexState>>, range: &KeyRange) -> ApiResult<Counted> {
-    let indexes = indexes.map_err(|error| internal("the indexes cannot be read", &error))?;
+/// Returns the records to count, and the field mask that they must pass.
+fn range_of(
+    target: &Target,
+    states: io::Result<Vec<IndexState>>,
+    query: &Query,
+) -> ApiResult<(Counted, Option<BTreeSet<FieldId>>)> {
+    let states = states.map_err(|error| internal("the indexes cannot be read", &error))?;
     let fields = visible_ids(target);
-    if range.filter.is_empty() {
-        // Any index has each record once, in fewer bytes than the record, but does not say which fields it has.
-        let any = indexes.iter().find(|state| state.phase == Phase::Ready && fields.is_none());
-        return Ok((any.map(|state| IndexRange { index: state.index.id, ..IndexRange::default() }), fields));
+    if query.filter == Filter::EVERYTHING {
+        // Such an index has each record once, in fewer bytes than the record, but does not say which fields it has.
+        let is_complete = |state: &&IndexState| state.phase == Phase::Ready && !state.index.is_multi_valued();
+        let any = states.iter().find(is_complete).filter(|_| fields.is_none());
+        let range = any.map(|state| IndexRange { index: state.index.id, ..IndexRange::default() });
+        return Ok((Counted::Range(range), fields));
     }
-    let found = by_index(target, &indexes, range, None)?;
-    // A condition that needs a value excludes hidden records by itself, and the count may then read only the index.
-    let matches_empty = found.conditions.iter().all(|condition| condition.holds(&Record::default()));
-    Ok((Some(drop_covered(&indexes, found)), fields.filter(|_| matches_empty)))
+    // A filter that needs a value excludes hidden records by itself, and the count may then read only the index.
+    let fields = fields.filter(|_| query.filter.holds(&Record::default()));
+    let finder = Finder { target, states: &states, query };
+    if let Some(range) = finder.counted_range()? {
+        return Ok((Counted::Range(Some(range)), fields));
+    }
+    let plan = finder.plans().into_iter().next().ok_or_else(|| finder.refusal(true))?;
+    Ok((Counted::Search(finder.search(plan, None, 0)), fields))
 }

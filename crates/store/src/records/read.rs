@@ -1,34 +1,29 @@
-//! Reads: records, ranges of keys, and the durability of writes.
+//! Reads of records at each consistency level, and of the durability of writes.
 //!
-//! A read is repeated if its [`Reading`] became outdated meanwhile. `Defect` branches are bugs that tests plant.
+//! A read is repeated if its [`Reading`] became outdated meanwhile.
 
-use super::cursor::{Basis, Position, bind, outdated, parse_index_position, unbind};
-use super::find::{by_index, fields_basis};
 use super::{Records, etag};
 use crate::replication::home::{self, remote_problem};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{
     ChangeList, DuplicateList, DurabilityView, Follow, KeyRange, Level, Page, Read, ReadOptions, RecordAt, RecordCount,
-    RecordPage, RecordView, ValueForm, VersionPage, Who,
+    RecordView, ValueForm, VersionPage, Who,
 };
-use machine::Defect;
-use machine::command::{Command, Found, IndexRange, Outcome, Read as ReadCommand, Refusal, Select};
+use machine::command::{Command, Found, Outcome, Read as ReadCommand, Refusal, Select};
 use machine::compat::since;
 use machine::draft::AuditDraft;
-use machine::mask::first_hidden;
 use machine::page::UNSORTABLE;
 use model::codec::{CodecError, decode, encode};
 use model::{Field, FieldId, Record, RegionId, VersionVector};
 use replica::auth::authorize::Target;
 use replica::problems::{RETRY_AFTER, failed, internal};
 use replica::raft::batch::ProposeFailed;
-use replica::release::mask::{masked, visible_ids};
+use replica::release::mask::masked;
 use replica::release::reading::Reading;
 use replica::telemetry::trace;
 use replica::wait::reach;
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 use tracing::Instrument as _;
 
 impl Records {
@@ -45,28 +40,6 @@ impl Records {
                     Some(at_ms) => Box::pin(self.record_at(&reading, &at.key, at_ms, options)).await,
                     None => self.read_one(&reading, &at.key, options).await,
                 };
-                if reading.is_current().await? {
-                    return response;
-                }
-            }
-        };
-        work.instrument(span).await
-    }
-
-    /// Reads a page of records by key or by index. `range.limit` is validated; `range.after` is from the page token.
-    pub async fn query(
-        &self,
-        who: &Who,
-        tenant: &str,
-        table: &str,
-        range: &KeyRange,
-        options: &ReadOptions,
-    ) -> ApiResult<Read<RecordPage>> {
-        let span = trace::continued(tracing::debug_span!("query", node = %self.node.local.name), who.caller.trace);
-        let work = async {
-            let mut reading = Reading::begin(&self.node, who, tenant, table).await?;
-            loop {
-                let response = self.read_page(&reading, range, options).await;
                 if reading.is_current().await? {
                     return response;
                 }
@@ -194,72 +167,8 @@ impl Records {
         Ok(Read { value, token: self.sign(target.tenant.id, found.vector)? })
     }
 
-    async fn read_page(
-        &self,
-        reading: &Reading<'_>,
-        range: &KeyRange,
-        options: &ReadOptions,
-    ) -> ApiResult<Read<RecordPage>> {
-        let Reading { who, target, .. } = reading;
-        let bases =
-            [Basis::table(target), fields_basis(target, range.filter.iter().map(|one| &one.field).chain(&range.order))];
-        let after = range.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
-        if after.is_some() && range.filter.is_empty() && range.prefix.as_deref().is_none_or(str::is_empty) {
-            self.node.require_recipient(who, &target.tenant).await?;
-        }
-        let wanted = requested_fields(target, options)?;
-        let resource = format!("{}*", target.resource(range.prefix.as_deref().unwrap_or("")));
-        let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &wanted);
-        let fields = visible_ids(target).filter(|_| self.node.control().edition >= since::STRICT_MODE);
-        let (select, index) = match range.filter.is_empty() && range.order.is_none() {
-            true => (select_keys(range, after), String::new()),
-            false => self.select_index(target, range, after, fields.as_ref())?,
-        };
-        let select = match fields {
-            Some(fields) => Select::Masked(Box::new(select), fields),
-            None => select,
-        };
-        let found = self.read_at_level(target, select, options, draft).await?;
-        if found.records.iter().any(|(_, record)| reading.has_unknown_field(record)) {
-            Box::pin(reading.wait_for_schema()).await;
-        }
-        let view = |(key, record): &(String, Record)| view(target, &wanted, options.values, key, record);
-        let records =
-            found.records.iter().filter(|(key, _)| !self.is_restricted(target, key)).filter_map(view).collect();
-        let mut value = RecordPage { records, more: found.more.map(|last| bind(&bases, &(index + &last))) };
-        self.node.export_table(who, target, &wanted, &mut value.records).await?;
-        Ok(Read { value, token: self.sign_position(target, Position { seen: found.vector, partial: None })? })
-    }
-
-    /// Returns the range of an index in which a list continues after the position `after`, and the beginning of
-    /// positions in it: `INDEX `, or `COUNT/INDEX ` if the mask `fields` leaves only so many leading fields.
-    fn select_index(
-        &self,
-        target: &Target,
-        range: &KeyRange,
-        after: Option<&str>,
-        fields: Option<&BTreeSet<FieldId>>,
-    ) -> ApiResult<(Select, String)> {
-        let machine = &self.node.data_of(target.tenant.id).machine;
-        let indexes = machine.indexes(target.tenant.id, target.table.id);
-        let indexes = indexes.map_err(|error| internal("the indexes cannot be read", &error))?;
-        let (count_before, after) =
-            after.map(|after| after.split_at(after.find('/').map_or(0, |slash| slash + 1))).unzip();
-        let (pinned, after) = after.map(parse_index_position).transpose()?.unzip();
-        let pinned = pinned.filter(|_| !machine.has(Defect::IndexRechosen));
-        let found = by_index(target, &indexes, range, pinned)?;
-        let state = indexes.iter().find(|state| state.index.id == found.index);
-        let count = state.and_then(|state| first_hidden(fields, &state.index));
-        let count = count.map(|count| format!("{count}/")).unwrap_or_default();
-        if count_before.is_some_and(|before| before != count) {
-            return Err(outdated("the order of this list has changed with the fields that the session may see"));
-        }
-        let index = format!("{count}{} ", found.index);
-        Ok((Select::Index(IndexRange { after, ..found }), index))
-    }
-
     /// Reads at the requested consistency level, and audits the read. Rare paths are boxed to keep the future small.
-    async fn read_at_level(
+    pub(super) async fn read_at_level(
         &self,
         target: &Target,
         select: Select,
@@ -341,7 +250,8 @@ impl Records {
     }
 }
 
-fn unsortable() -> Problem {
+/// Returns the error for [`UNSORTABLE`]. Sorts and lookups replace it with their own.
+pub(super) fn unsortable() -> Problem {
     let message = "the index for this list has fields that the session may not see, and too many records are equal in \
                    the others to sort them: add an index on just the fields of the filter and the order";
     Problem::invalid("filter", message)
@@ -393,44 +303,4 @@ pub(super) fn view(
         .collect();
     let version = known.version();
     Some(RecordView { key: key.to_owned(), etag: etag::of(version), updated_ms: version.hlc.wall_ms(), fields })
-}
-
-fn select_keys(range: &KeyRange, after: Option<&str>) -> Select {
-    let prefix = range.prefix.as_deref().unwrap_or("");
-    let from = range.from.as_deref().unwrap_or("").max(prefix).to_owned();
-    let end = after_prefix(prefix);
-    let to = match (range.to.clone(), end) {
-        (Some(to), Some(end)) => Some(to.min(end)),
-        (to, end) => to.or(end),
-    };
-    Select::Range { from, to, after: after.map(str::to_owned), limit: u32::try_from(range.limit).unwrap_or(u32::MAX) }
-}
-
-/// Returns the end of the range of keys that begin with `prefix`.
-fn after_prefix(prefix: &str) -> Option<String> {
-    let mut characters: Vec<char> = prefix.chars().collect();
-    while let Some(last) = characters.pop() {
-        // Skip the surrogates, which are not characters.
-        let next = if last as u32 == 0xD7FF { Some('\u{E000}') } else { char::from_u32(last as u32 + 1) };
-        if let Some(next) = next {
-            characters.push(next);
-            return Some(characters.into_iter().collect());
-        }
-    }
-    None
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    proptest! {
-        #[test]
-        fn a_prefix_holds_exactly_the_keys_that_begin_with_it(prefix in "\\PC{1,6}", key in "\\PC{0,8}") {
-            let end = after_prefix(&prefix);
-            let inside = key.as_str() >= prefix.as_str() && end.as_ref().is_none_or(|end| key < *end);
-            prop_assert_eq!(inside, key.starts_with(&prefix));
-        }
-    }
 }

@@ -1,12 +1,11 @@
 //! The route that counts records.
 
 use super::records::read_options;
-use crate::records::{Records, filter};
+use crate::records::Records;
 use api::ApiResult;
 use api::extract::{InTable, Query, State};
 use api::headers::{ReadHead, ReadHeaderDoc, SESSION};
 use api::openapi::parameters::{TableDoc, TenantDoc};
-use api::problem::Problem;
 use api::response::{header, json};
 use api::types::{KeyRange, RecordCount, Who};
 use axum::response::Response;
@@ -44,10 +43,8 @@ async fn count_records(
     Query(query): Query<CountQuery>,
     head: ReadHead,
 ) -> ApiResult<Response> {
-    let filter = query.filter.as_deref().map(filter::parse).transpose();
-    let filter = filter.map_err(|message| Problem::invalid("filter", message))?.unwrap_or_default();
     let options = read_options(None, None, None, head.token)?;
-    let range = KeyRange { filter, ..KeyRange::default() };
+    let range = KeyRange { filter: query.filter, ..KeyRange::default() };
     let read = topic.count(&who, &at.tenant, &at.table, &range, &options).await?;
     let mut response = json(StatusCode::OK, &read.value)?;
     response.headers_mut().insert(SESSION, header(&read.token)?);

@@ -25,8 +25,9 @@ pub(super) fn router() -> OpenApiRouter<Arc<Records>> {
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct DuplicatesQuery {
-    /// The names of the fields that records have in common, separated by commas. They need an index.
-    #[param(pattern = "^[a-z][a-z0-9_-]{0,63}(,[a-z][a-z0-9_-]{0,63}){0,255}$", example = "name,city")]
+    /// The names of the fields that records have in common, separated by commas; `fold(name)` ignores case and accents.
+    /// They need an index.
+    #[param(pattern = "^[a-z][a-z0-9_()-]{0,69}(,[a-z][a-z0-9_()-]{0,69}){0,255}$", example = "name,city")]
     fields: String,
     /// The highest number of values to return: 1 to 500, default 100.
     #[serde(default, deserialize_with = "api::number::optional_integer")]

@@ -2,9 +2,12 @@
 
 mod count;
 mod duplicates;
+mod export;
 mod feed;
 mod history;
+mod list;
 mod records;
+mod sql;
 mod transactions;
 
 use super::Records;
@@ -14,8 +17,11 @@ use utoipa_axum::router::OpenApiRouter;
 pub fn router() -> OpenApiRouter<Arc<Records>> {
     count::router()
         .merge(duplicates::router())
+        .merge(export::router())
         .merge(feed::router())
         .merge(history::router())
+        .merge(list::router())
         .merge(records::router())
+        .merge(sql::router())
         .merge(transactions::router())
 }

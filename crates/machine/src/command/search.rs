@@ -1,0 +1,53 @@
+//! Searches: reads that need several ranges of indexes, a sort, or a filter that is more than a list of conditions.
+
+use model::filter::Filter;
+use model::{Column, EvolvedFields};
+use serde::{Deserialize, Serialize};
+
+/// A page of the records that fulfil a filter.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Search {
+    pub plan: Plan,
+    pub filter: Filter,
+    /// The fields whose type or merge rule was changed, as the caller knows them.
+    pub evolved: EvolvedFields,
+    /// The position after which to continue: the `more` of the previous page of the same plan, decoded.
+    pub after: Option<Vec<u8>>,
+    /// The highest number of records.
+    pub limit: u32,
+}
+
+/// The records to look at, each once, and their order. New variants go last.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Plan {
+    /// Those with `from <= key < to`, by key.
+    Table { from: String, to: Option<String>, backwards: bool },
+    /// Those of the spans, in the order of their entries without the shared bytes.
+    Merge { spans: Vec<Span>, backwards: bool },
+    /// Those of the spans, sorted by columns and then by key. Each page reads all of them.
+    Sort { spans: Vec<Span>, order: Vec<Column>, backwards: bool },
+}
+
+impl Plan {
+    pub fn spans(&self) -> &[Span] {
+        match self {
+            Self::Table { .. } => &[],
+            Self::Merge { spans, .. } | Self::Sort { spans, .. } => spans,
+        }
+    }
+
+    pub const fn is_sort(&self) -> bool {
+        matches!(self, Self::Sort { .. })
+    }
+}
+
+/// A range of an index. Keys are those of its entries, without the prefix of the index.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Span {
+    pub index: u16,
+    /// The size of leading values that all entries of the span have, and that do not count for the order.
+    pub shared_bytes: u16,
+    pub from: Vec<u8>,
+    /// The end of the range, exclusive; none for the end of the index.
+    pub to: Option<Vec<u8>>,
+}

@@ -1,0 +1,325 @@
+//! The grammar of filters, after AIP-160 and SQL: `city IN (Basel, Bern) AND (fold(name) = "an*" OR NOT age < 18)`.
+//!
+//! No word is reserved: a field may be named `not`, `in` or `fold`.
+
+use model::column::{ColumnName, Form};
+use model::index::Compare;
+
+/// The operators, also as other languages write them. Each must precede its prefixes.
+const COMPARISONS: [(&str, Compare); 8] = [
+    ("==", Compare::Equal),
+    ("<>", Compare::NotEqual),
+    ("!=", Compare::NotEqual),
+    ("<=", Compare::LessOrEqual),
+    (">=", Compare::GreaterOrEqual),
+    ("=", Compare::Equal),
+    ("<", Compare::Less),
+    (">", Compare::Greater),
+];
+/// The number of values in a filter. A filter with more is refused.
+const VALUES_MAX: usize = 128;
+/// The number of parentheses and `NOT`s around a comparison. A filter with more is refused.
+const DEPTH_MAX: usize = 16;
+
+/// A filter with the names and texts that were written.
+#[derive(Clone, Debug, PartialEq)]
+pub(in crate::records) enum Expression<'a> {
+    Comparison(Comparison<'a>),
+    All(Vec<Self>),
+    Any(Vec<Self>),
+    Not(Box<Self>),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(in crate::records) struct Comparison<'a> {
+    pub field: &'a str,
+    pub form: Form,
+    pub compare: Compare,
+    /// `None` for null.
+    pub value: Option<String>,
+}
+
+impl<'a> Expression<'a> {
+    /// Returns the name of the field of each comparison.
+    pub fn names(&self) -> Vec<&'a str> {
+        match self {
+            Self::Comparison(comparison) => vec![comparison.field],
+            Self::All(parts) | Self::Any(parts) => parts.iter().flat_map(Self::names).collect(),
+            Self::Not(part) => part.names(),
+        }
+    }
+}
+
+pub(super) fn parse(text: &str) -> Result<Expression<'_>, String> {
+    let mut parser = Parser { rest: text.trim_start(), open: 0, values: 0 };
+    let expression = parser.any(0)?;
+    if parser.rest.is_empty() { Ok(expression) } else { Err(parser.expected("AND or OR")) }
+}
+
+#[derive(Clone, Copy)]
+struct Parser<'a> {
+    /// The text that is still to be read. It does not begin with a space.
+    rest: &'a str,
+    /// The number of open parentheses.
+    open: usize,
+    values: usize,
+}
+
+enum Operator {
+    Compare(Compare),
+    /// The `:` of AIP-160.
+    Has,
+    /// `IN (`.
+    In,
+    NotIn,
+}
+
+impl<'a> Parser<'a> {
+    fn any(&mut self, depth: usize) -> Result<Expression<'a>, String> {
+        let mut parts = vec![self.all(depth)?];
+        while self.keyword("or") {
+            parts.push(self.all(depth)?);
+        }
+        Ok(if parts.len() == 1 { parts.remove(0) } else { Expression::Any(parts) })
+    }
+
+    fn all(&mut self, depth: usize) -> Result<Expression<'a>, String> {
+        let mut parts = vec![self.term(depth)?];
+        while self.keyword("and") {
+            parts.push(self.term(depth)?);
+        }
+        Ok(if parts.len() == 1 { parts.remove(0) } else { Expression::All(parts) })
+    }
+
+    fn term(&mut self, depth: usize) -> Result<Expression<'a>, String> {
+        if depth > DEPTH_MAX {
+            return Err(format!("at most {DEPTH_MAX} levels of parentheses and NOT"));
+        }
+        if self.sign("(") {
+            self.open += 1;
+            let inner = self.any(depth + 1)?;
+            self.open -= 1;
+            return if self.sign(")") { Ok(inner) } else { Err(self.expected("AND, OR or ')'")) };
+        }
+        let mut ahead = *self;
+        if ahead.keyword("not") && ahead.operator().is_none() {
+            *self = ahead;
+            return Ok(Expression::Not(Box::new(self.term(depth + 1)?)));
+        }
+        let name = self.column()?;
+        let operator = self.operator();
+        let needs = || format!("'{}' needs one of =, !=, <, <=, >, >=, : or IN, and a value", excerpt(name.field));
+        match operator.ok_or_else(needs)? {
+            Operator::Has if name.form == Form::Fold => {
+                Err(format!("{} is compared with =, not :", excerpt(&name.to_string())))
+            }
+            Operator::Has if name.form == Form::Plain => {
+                self.comparison(ColumnName { form: Form::Each, ..name }, Compare::Equal, false)
+            }
+            Operator::Has => self.comparison(name, Compare::Equal, false),
+            _ if name.form == Form::Words => Err("words are found with a colon, as in words(name):\"ann\"".into()),
+            Operator::Compare(compare) => self.comparison(name, compare, false),
+            Operator::In => self.list(name),
+            Operator::NotIn => Ok(Expression::Not(Box::new(self.list(name)?))),
+        }
+    }
+
+    fn column(&mut self) -> Result<ColumnName<'a>, String> {
+        let (text, word) = (self.rest, self.word());
+        if word.is_empty() {
+            return Err(self.expected("the name of a field"));
+        }
+        let is_call = text[word.len()..].starts_with('(');
+        let size = text.find(')').filter(|_| is_call).map_or(word.len(), |end| end + 1);
+        let name = ColumnName::parse(&text[..size]);
+        if is_call && name.form == Form::Plain {
+            return Err(self.expected("a field, fold(FIELD), each(FIELD) or words(FIELD)"));
+        }
+        self.skip(size);
+        Ok(name)
+    }
+
+    /// Reads an operator, or nothing.
+    fn operator(&mut self) -> Option<Operator> {
+        if let Some((_, compare)) = COMPARISONS.iter().find(|(sign, _)| self.sign(sign)) {
+            return Some(Operator::Compare(*compare));
+        }
+        if self.sign(":") {
+            return Some(Operator::Has);
+        }
+        let mut ahead = *self;
+        let operator = if ahead.keyword("not") { Operator::NotIn } else { Operator::In };
+        (ahead.keyword("in") && ahead.sign("(")).then(|| {
+            *self = ahead;
+            operator
+        })
+    }
+
+    /// Reads the values of `IN` and the closing parenthesis.
+    fn list(&mut self, name: ColumnName<'a>) -> Result<Expression<'a>, String> {
+        let mut parts = vec![self.comparison(name, Compare::Equal, true)?];
+        while self.sign(",") {
+            parts.push(self.comparison(name, Compare::Equal, true)?);
+        }
+        if self.sign(")") { Ok(Expression::Any(parts)) } else { Err(self.expected("',' or ')'")) }
+    }
+
+    /// Reads the value of a comparison.
+    fn comparison(
+        &mut self,
+        name: ColumnName<'a>,
+        compare: Compare,
+        is_listed: bool,
+    ) -> Result<Expression<'a>, String> {
+        self.values += 1;
+        if self.values > VALUES_MAX {
+            return Err(format!("at most {VALUES_MAX} comparisons and values of IN"));
+        }
+        let (compare, value) = match self.value(is_listed)? {
+            Some(value) if compare == Compare::Equal && name.form != Form::Words => wildcard(value)?,
+            value => (compare, value),
+        };
+        Ok(Expression::Comparison(Comparison { field: name.field, form: name.form, compare, value }))
+    }
+
+    /// Reads a JSON string, `null`, or everything up to the next space, or to the end of a list or of parentheses.
+    fn value(&mut self, is_listed: bool) -> Result<Option<String>, String> {
+        let text = self.rest;
+        if text.starts_with('"') {
+            let mut strings = serde_json::Deserializer::from_str(text).into_iter::<String>();
+            let Some(Ok(value)) = strings.next() else {
+                return Err(format!("{} is not a valid JSON string", excerpt(text)));
+            };
+            self.skip(strings.byte_offset());
+            return Ok(Some(value));
+        }
+        let is_inside = is_listed || self.open > 0;
+        let is_end = |letter: char| letter.is_whitespace() || is_inside && letter == ')' || is_listed && letter == ',';
+        let value = &text[..text.find(is_end).unwrap_or(text.len())];
+        if value.is_empty() {
+            return Err("a value is missing".into());
+        }
+        if value.starts_with('\'') {
+            return Err(format!("{} needs double quotes", excerpt(text)));
+        }
+        self.skip(value.len());
+        Ok((value != "null").then(|| value.to_owned()))
+    }
+
+    /// Returns the name or keyword that comes next, which may be empty.
+    fn word(&self) -> &'a str {
+        let is_name = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-');
+        let rest = self.rest;
+        &rest[..rest.find(|letter| !is_name(letter)).unwrap_or(rest.len())]
+    }
+
+    /// Reads a keyword if it comes next.
+    fn keyword(&mut self, keyword: &str) -> bool {
+        let is_next = self.word().eq_ignore_ascii_case(keyword);
+        self.skip(if is_next { keyword.len() } else { 0 });
+        is_next
+    }
+
+    /// Reads a sign if it comes next.
+    fn sign(&mut self, sign: &str) -> bool {
+        let is_next = self.rest.starts_with(sign);
+        self.skip(if is_next { sign.len() } else { 0 });
+        is_next
+    }
+
+    fn skip(&mut self, size_bytes: usize) {
+        let rest = self.rest;
+        self.rest = rest[size_bytes..].trim_start();
+    }
+
+    fn expected(&self, what: &str) -> String {
+        format!("expected {what}, found '{}'", excerpt(self.rest))
+    }
+}
+
+/// Returns the comparison that `=` stands for: a trailing `*` makes a prefix match, unless a backslash escapes it.
+fn wildcard(value: String) -> Result<(Compare, Option<String>), String> {
+    let Some(start) = value.strip_suffix('*') else { return Ok((Compare::Equal, Some(value))) };
+    // Service codes such as `*21*` begin with a star too, but have no letters.
+    if value.starts_with('*') && value.contains(char::is_alphabetic) {
+        let advice =
+            "only the beginning of a text can be matched, as in \"An*\", or of its words with words(FIELD):\"an\"";
+        return Err(format!("'{}': {advice}", excerpt(&value)));
+    }
+    Ok(match start.strip_suffix('\\') {
+        Some(start) => (Compare::Equal, Some(format!("{start}*"))),
+        None => (Compare::Prefix, Some(start.to_owned())),
+    })
+}
+
+fn excerpt(text: &str) -> String {
+    text.chars().take(32).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn of<'a>(field: &'a str, compare: Compare, value: Option<&str>) -> Expression<'a> {
+        Expression::Comparison(Comparison { field, form: Form::Plain, compare, value: value.map(str::to_owned) })
+    }
+
+    #[test]
+    fn comparisons_are_read_as_people_write_them() {
+        let expected = Expression::All(vec![
+            of("city", Compare::Equal, Some("St. \"Gallen\"")),
+            of("age", Compare::GreaterOrEqual, Some("-3")),
+            of("name", Compare::Prefix, Some("An")),
+            of("left", Compare::NotEqual, None),
+        ]);
+        assert_eq!(parse(r#"city = "St. \"Gallen\"" AND age>=-3 and name="An*"   AND left != null "#), Ok(expected));
+        assert_eq!(parse(r#"a="5\\*""#), Ok(of("a", Compare::Equal, Some("5*"))));
+        assert_eq!(parse(r#"a="*21*""#), Ok(of("a", Compare::Prefix, Some("*21"))));
+        assert_eq!(parse(r#"b="null""#), Ok(of("b", Compare::Equal, Some("null"))));
+        assert_eq!(parse("not = (030)1,2"), Ok(of("not", Compare::Equal, Some("(030)1,2"))));
+        let same = [
+            (r#"a=="Zoe" AND b<>"Zoe""#, r#"a="Zoe" AND b!="Zoe""#),
+            ("a=1 OR b=2 AND NOT c=3", "(a=1) or (b=2 and (not(c=3)))"),
+            (r#"a IN (1,"x y" , null)"#, r#"a=1 OR a="x y" OR a=null"#),
+            ("not NOT IN (1, 2)", "NOT (not=1 OR not=2)"),
+            ("NOT in = 1", "NOT (in = 1)"),
+            ("phones:+49*", r#"each( phones ) = "+49*""#),
+        ];
+        for (one, other) in same {
+            assert_eq!(parse(one).unwrap(), parse(other).unwrap(), "{one}");
+        }
+    }
+
+    #[test]
+    fn what_cannot_be_read_is_named() {
+        let (long, deep) = (vec!["a=1"; VALUES_MAX + 1].join(" AND "), "NOT (".repeat(9_999));
+        let wrong = [
+            ("", "expected the name"),
+            ("city", "needs one of"),
+            ("city = ", "a value is missing"),
+            ("city IN ()", "a value is missing"),
+            ("city = \"x", "not a valid JSON string"),
+            ("city = x XOR age = 3", "expected AND or OR, found 'XOR"),
+            ("(city = x", "or ')'"),
+            ("city = x AND", "expected the name"),
+            ("name = \"*nn*\"", "only the beginning"),
+            ("city = 'Basel'", "needs double quotes"),
+            ("lower(city) = x", "fold(FIELD)"),
+            ("words(city) = x", "with a colon"),
+            (long.as_str(), "at most 128"),
+            (deep.as_str(), "levels"),
+        ];
+        for (text, why) in wrong {
+            let message = parse(text).unwrap_err();
+            assert!(message.contains(why), "{text}: {message}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn arbitrary_text_never_panics(text in "([ a(),:=\"*]|not|in|or|fold|\\PC){0,20}") {
+            let _ = parse(&text);
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! The range of an index that has all records which fulfil some tests.
+//!
+//! An index key is its columns' values in order. So equalities on the leading columns fix a prefix, and comparisons on
+//! the next column narrow the range. `after_all` returns the first key after all with a prefix.
+
+use model::filter::Test;
+use model::index::{Compare, OVERFLOW_TAG, after_all, append, append_in, append_kind, append_prefix, invert};
+use model::{Column, Value};
+
+/// The degree to which tests narrow an index. More is better.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Fit {
+    /// The number of leading columns with an equality.
+    pub equal_count: usize,
+    /// Whether the next column has a range.
+    pub has_range: bool,
+}
+
+impl Fit {
+    pub fn of(columns: &[Column], tests: &[&Test]) -> Self {
+        let equal_count = equal_prefix(columns, tests).len();
+        Self { equal_count, has_range: columns.get(equal_count).is_some_and(|next| !ranges(*next, tests).is_empty()) }
+    }
+
+    /// Returns the number of leading columns that narrow the range.
+    pub fn used_count(self) -> usize {
+        self.equal_count + usize::from(self.has_range)
+    }
+}
+
+/// Returns the equalities on the leading columns of an index, in index order.
+pub(super) fn equal_prefix<'a>(columns: &[Column], tests: &[&'a Test]) -> Vec<&'a Test> {
+    let equality = |column: &Column| {
+        tests.iter().copied().find(|test| test.compare == Compare::Equal && column.is_like(test.column()))
+    };
+    columns.iter().map_while(equality).collect()
+}
+
+pub(super) const fn is_range(compare: Compare) -> bool {
+    !matches!(compare, Compare::Equal | Compare::NotEqual)
+}
+
+/// Returns the tests that narrow the range of a column.
+fn ranges<'a>(column: Column, tests: &[&'a Test]) -> Vec<&'a Test> {
+    let all = tests.iter().copied().filter(|test| is_range(test.compare) && column.is_like(test.column()));
+    match column.form.is_multi_valued() {
+        // Each test may hold for another value, so only one counts: the longest prefix.
+        true => all.max_by_key(|test| test.value.size_bytes()).into_iter().collect(),
+        false => all.collect(),
+    }
+}
+
+/// Returns index keys `from..to` that include all matching records, and maybe others; `None` is unbounded. In a
+/// multi-valued index, `of_overflow` selects between the records that have [`OVERFLOW_TAG`] and all others.
+pub(super) fn bounds(columns: &[Column], tests: &[&Test], of_overflow: bool) -> (Vec<u8>, Option<Vec<u8>>) {
+    let (mut start, equal) = (Vec::new(), equal_prefix(columns, tests));
+    let overflows = |column: &Column| of_overflow && column.form.is_multi_valued();
+    for (column, test) in columns.iter().zip(&equal) {
+        match overflows(column) {
+            true => start.push(OVERFLOW_TAG),
+            false => append_in(&mut start, *column, &test.value),
+        }
+    }
+    let next = columns.get(equal.len());
+    start.extend(next.is_some_and(overflows).then_some(OVERFLOW_TAG));
+    let (mut from, mut to) = (start.clone(), after_all(start.clone()));
+    let Some(next) = next.filter(|next| !overflows(next)) else { return (from, to) };
+    for test in ranges(*next, tests) {
+        let [low, high] = ends(*next, test).map(|end| [start.as_slice(), end.as_slice()].concat());
+        from = from.max(low);
+        to = match (to, after_all(high)) {
+            (Some(to), Some(high)) => Some(to.min(high)),
+            (to, high) => to.or(high),
+        };
+    }
+    (from, to)
+}
+
+/// Returns the beginnings of the first and of the last value in a column that may fulfil a comparison.
+fn ends(column: Column, test: &Test) -> [Vec<u8>; 2] {
+    // `kind` is the prefix of all values of this type. It bounds the open side of a comparison.
+    let (mut kind, mut value) = (Vec::new(), Vec::new());
+    append_kind(&mut kind, &test.value);
+    match (test.compare, &test.value) {
+        (Compare::Prefix, Value::Text(text)) => append_prefix(&mut value, text),
+        (_, found) => append(&mut value, found),
+    }
+    let mut ends = match test.compare {
+        Compare::Less | Compare::LessOrEqual => [kind, value],
+        Compare::Greater | Compare::GreaterOrEqual => [value, kind],
+        _ => [value.clone(), value],
+    };
+    if column.descending {
+        ends.reverse();
+        for end in &mut ends {
+            invert(end);
+        }
+    }
+    ends
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::FieldId;
+    use model::column::Form;
+
+    #[test]
+    fn the_bounds_hold_all_values_that_fulfil_a_test_and_only_the_bound_besides() {
+        let numbers = [Value::Null, Value::Int(i64::MIN), Value::Int(-1), Value::Int(0), Value::Int(i64::MAX)];
+        let compares = [Compare::Less, Compare::LessOrEqual, Compare::Greater, Compare::GreaterOrEqual, Compare::Equal];
+        for (compare, descending) in compares.into_iter().flat_map(|compare| [(compare, false), (compare, true)]) {
+            let column = Column { field: FieldId::new(1), form: Form::Plain, descending };
+            for than in &numbers {
+                let test = Test { field: column.field, form: column.form, compare, value: than.clone() };
+                let (from, to) = bounds(&[column], &[&test], false);
+                for value in &numbers {
+                    let mut key = Vec::new();
+                    append_in(&mut key, column, value);
+                    let is_inside = key >= from && to.as_ref().is_none_or(|to| key < *to);
+                    assert_eq!(is_inside, compare.holds(value, than) || value == than, "{value:?} {test:?}");
+                }
+            }
+        }
+    }
+}

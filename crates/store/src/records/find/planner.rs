@@ -1,0 +1,220 @@
+//! Plans any query, and names the indexes that one lacks.
+//!
+//! A filter is expanded into branches: lists of tests of which every matching record fulfils at least one whole list.
+//! Each branch gets a span of the index that fits it best. Branches only narrow the search; the filter itself decides.
+
+use super::bounds::{Fit, bounds, is_range};
+use super::query::Order;
+use machine::command::{Plan, Span};
+use model::column::Form;
+use model::filter::{Filter, Test};
+use model::index::{Compare, INDEX_FIELDS_MAX, values_size};
+use model::{Column, Index, Table};
+
+/// The number of branches. A part of an `AND` that would multiply them beyond this does not narrow the search.
+const BRANCHES_MAX: usize = 256;
+
+type Branch<'a> = Vec<&'a Test>;
+
+pub(super) struct Planner<'a> {
+    /// The table, with its visible fields.
+    table: &'a Table,
+    branches: Vec<Branch<'a>>,
+    /// The order, without the columns that have one value in all matching records.
+    order: Order,
+}
+
+/// The properties that the spans of a plan need.
+#[derive(Default)]
+struct Need {
+    /// The columns that must follow the shared ones, in their stored directions.
+    columns: Vec<Column>,
+    /// Whether the key must follow them.
+    ends_with_key: bool,
+    /// Whether a whole index may be read for its order.
+    may_scan: bool,
+}
+
+impl<'a> Planner<'a> {
+    pub fn new(table: &'a Table, filter: &'a Filter, order: &Order) -> Self {
+        let branches = branches(table, filter);
+        let is_constant = |column: &Column| {
+            let mut values = branches.iter().map(|branch| {
+                let is_equality = |test: &&&Test| test.compare == Compare::Equal && column.is_like(test.column());
+                branch.iter().find(is_equality).map(|test| &test.value)
+            });
+            let first = values.next().flatten();
+            first.is_some() && values.all(|value| value == first)
+        };
+        let columns = order.columns.iter().copied().filter(|column| !is_constant(column)).collect();
+        Self { table, branches, order: Order { columns, key: order.key } }
+    }
+
+    /// Returns the plans that these indexes allow, the best one first. Fewer indexes give the same plan, as long as
+    /// they include its own, so that a list can continue.
+    pub fn plans(&self, indexes: &[&Index]) -> Vec<Plan> {
+        let (preferred, has_columns) = (self.is_backwards(), !self.order.columns.is_empty());
+        let directions = if has_columns && self.order.key.is_none() { 2 } else { 1 };
+        let merges = |may_scan: bool| -> Vec<Plan> {
+            let merge = |backwards: bool| {
+                Some(Plan::Merge { spans: self.spans(indexes, &self.need(backwards, may_scan))?, backwards })
+            };
+            [preferred, !preferred].into_iter().take(directions).filter_map(merge).collect()
+        };
+        let mut plans = merges(false);
+        if has_columns || self.order.key.is_some() {
+            let (order, backwards) = (self.need(preferred, false).columns, preferred);
+            plans.extend(self.spans(indexes, &Need::default()).map(|spans| Plan::Sort { spans, order, backwards }));
+        }
+        if has_columns {
+            plans.extend(merges(true));
+        } else if self.order.key.is_some() && self.branches.iter().any(|branch| equalities(branch, &[]).is_empty()) {
+            // Only equalities leave the entries of an index in the order of their keys.
+            plans.push(Plan::Table { from: String::new(), to: None, backwards: preferred });
+        }
+        plans
+    }
+
+    /// Returns the columns of the indexes to add, so that a plan without a sort exists. `None` if none would help.
+    pub fn missing(&self, indexes: &[&Index]) -> Option<Vec<Vec<Column>>> {
+        let need = self.need(self.is_backwards(), !self.order.columns.is_empty());
+        let mut missing = Vec::new();
+        for branch in self.branches.iter().filter(|branch| self.best(indexes, branch, &need).is_none()) {
+            let mut columns = equalities(branch, &need.columns);
+            columns.truncate(INDEX_FIELDS_MAX - need.columns.len());
+            columns.extend(&need.columns);
+            if need.columns.is_empty() && !need.ends_with_key && columns.len() < INDEX_FIELDS_MAX {
+                let mut ranges = branch.iter().filter(|test| is_range(test.compare)).map(|test| test.column());
+                let range = ranges.find(|column| may_follow(&columns, *column));
+                columns.extend(range);
+            }
+            if columns.is_empty() {
+                return None;
+            }
+            if !missing.contains(&columns) {
+                missing.push(columns);
+            }
+        }
+        Some(missing)
+    }
+
+    /// Returns the leading columns of an index that the session can use. The entries that a record has in a
+    /// multi-valued index depend on the size of all its columns, so such an index is of no use with a hidden one.
+    pub fn usable<'i>(&self, index: &'i Index) -> &'i [Column] {
+        match index.fields.iter().position(|column| self.table.field_by_id(column.field).is_none()) {
+            None => &index.fields,
+            Some(_) if index.is_multi_valued() => &[],
+            Some(count) => &index.fields[..count],
+        }
+    }
+
+    /// Returns the direction in which an index is read whose keys, or else whose first column, ascend.
+    fn is_backwards(&self) -> bool {
+        self.order.key.or(self.order.columns.first().map(|column| column.descending)).unwrap_or(false)
+    }
+
+    fn need(&self, backwards: bool, may_scan: bool) -> Need {
+        let stored = |column: &Column| Column { descending: column.descending != backwards, ..*column };
+        Need {
+            columns: self.order.columns.iter().map(stored).collect(),
+            ends_with_key: self.order.key.is_some(),
+            may_scan,
+        }
+    }
+
+    /// Returns the spans of all branches, or `None` if one has no index.
+    fn spans(&self, indexes: &[&Index], need: &Need) -> Option<Vec<Span>> {
+        let mut spans = Vec::new();
+        for branch in &self.branches {
+            let (index, shared_count) = self.best(indexes, branch, need)?;
+            for of_overflow in [false, true].into_iter().take(1 + usize::from(index.is_multi_valued())) {
+                let (from, to) = bounds(self.usable(index), branch, of_overflow);
+                let shared_bytes = u16::try_from(values_size(&from, shared_count)?).ok()?;
+                spans.push(Span { index: index.id, shared_bytes, from, to });
+            }
+        }
+        Some(coalesced(spans))
+    }
+
+    /// Returns the index that fits a branch best, with the number of its columns that the span shares.
+    fn best<'i>(&self, indexes: &[&'i Index], branch: &[&Test], need: &Need) -> Option<(&'i Index, usize)> {
+        let candidates = indexes.iter().filter_map(|index| {
+            let (index, columns) = (*index, self.usable(index));
+            let (fit, shared_count) = serve(columns, branch, need)?;
+            // Entries with hidden fields have to be sorted again.
+            Some(((fit, columns.len() == index.fields.len(), index.id), (index, shared_count)))
+        });
+        candidates.max_by_key(|(rank, _)| *rank).map(|(_, best)| best)
+    }
+}
+
+/// Returns how well an index fits a branch and the number of its shared columns, if it serves the branch.
+fn serve(columns: &[Column], branch: &[&Test], need: &Need) -> Option<(Fit, usize)> {
+    let fit = Fit::of(columns, branch);
+    // Without an equality, no index can serve an order better than one that begins with it.
+    let helps = fit.used_count() > 0 || need.may_scan && equalities(branch, &need.columns).is_empty();
+    // A record without any value in a multi-valued column has no entry.
+    if !helps || columns[fit.used_count()..].iter().any(|column| column.form.is_multi_valued()) {
+        return None;
+    }
+    let is_in_order =
+        |rest: &[Column]| rest.starts_with(&need.columns) && (!need.ends_with_key || rest.len() == need.columns.len());
+    Some((fit, (0..=fit.equal_count).rev().find(|count| is_in_order(&columns[*count..]))?))
+}
+
+/// Returns the columns with an equality that can lead one index, except for those of an order.
+fn equalities(branch: &[&Test], order: &[Column]) -> Vec<Column> {
+    let mut columns = Vec::new();
+    for column in branch.iter().filter(|test| test.compare == Compare::Equal).map(|test| test.column()) {
+        if may_follow(&columns, column) && !order.iter().any(|one| one.is_like(column)) {
+            columns.push(column);
+        }
+    }
+    columns
+}
+
+/// Returns whether an index with these columns can have another one.
+fn may_follow(columns: &[Column], next: Column) -> bool {
+    !columns.iter().any(|one| one.is_like(next) || one.form.is_multi_valued() && next.form.is_multi_valued())
+}
+
+fn branches<'a>(table: &Table, filter: &'a Filter) -> Vec<Branch<'a>> {
+    let is_indexable = |test: &Test| {
+        test.form != Form::Plain || table.field_by_id(test.field).is_some_and(|field| !field.kind.is_nested())
+    };
+    match filter {
+        Filter::Test(test) if test.compare != Compare::NotEqual && is_indexable(test) => vec![vec![test]],
+        Filter::Test(_) | Filter::Not(_) => vec![Vec::new()],
+        Filter::Any(parts) => {
+            let all: Vec<Branch<'a>> = parts.iter().flat_map(|part| branches(table, part)).collect();
+            if all.len() > BRANCHES_MAX || all.iter().any(Vec::is_empty) { vec![Vec::new()] } else { all }
+        }
+        Filter::All(parts) => {
+            let mut factors: Vec<Vec<Branch<'a>>> = parts.iter().map(|part| branches(table, part)).collect();
+            factors.sort_by_key(Vec::len);
+            let mut product: Vec<Branch<'a>> = vec![Vec::new()];
+            for factor in &factors {
+                if product.len() * factor.len() <= BRANCHES_MAX {
+                    let pairs = product.iter().flat_map(|one| factor.iter().map(move |other| (one, other)));
+                    product = pairs.map(|(one, other)| [one.as_slice(), other.as_slice()].concat()).collect();
+                }
+            }
+            product
+        }
+    }
+}
+
+/// Joins spans that overlap, so that no entry is read again for each branch.
+fn coalesced(mut spans: Vec<Span>) -> Vec<Span> {
+    spans.sort();
+    spans.dedup_by(|next, last| {
+        // Spans that only touch may have other shared values.
+        let overlaps = (next.index, next.shared_bytes) == (last.index, last.shared_bytes)
+            && last.to.as_ref().is_none_or(|to| next.from < *to);
+        if overlaps {
+            last.to = last.to.take().zip(next.to.take()).map(|(one, other)| one.max(other));
+        }
+        overlaps
+    });
+    spans
+}

@@ -1,0 +1,98 @@
+//! The filter and the order of a list: first as they are written, and then with the ids of visible fields.
+
+use crate::records::filter::{self, Expression};
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::KeyRange;
+use model::column::{ColumnName, Form};
+use model::filter::{Filter, Test};
+use model::limit::NAME_BYTES_MAX;
+use model::{Column, Table};
+use replica::auth::authorize::Target;
+
+/// The number of columns of an order. An index has twice as many, so that equalities fit in front of them.
+const ORDER_COLUMNS_MAX: usize = 4;
+
+pub(in crate::records) struct Asked<'a> {
+    filter: Option<Expression<'a>>,
+    order: Vec<ColumnName<'a>>,
+}
+
+pub(in crate::records) struct Query {
+    pub filter: Filter,
+    pub order: Order,
+}
+
+#[derive(Default)]
+pub(in crate::records) struct Order {
+    pub columns: Vec<Column>,
+    /// If the key follows the columns: whether it is descending.
+    pub key: Option<bool>,
+}
+
+impl<'a> Asked<'a> {
+    pub fn parse(range: &'a KeyRange) -> ApiResult<Self> {
+        let filter = range.filter.as_deref().map(|text| filter::parse(text, "filter")).transpose()?;
+        Ok(Self { filter, order: range.order.iter().flat_map(|text| text.split(',')).map(ColumnName::parse).collect() })
+    }
+
+    /// Returns the names of the fields, each as often as it is written.
+    pub fn names(&self) -> Vec<&'a str> {
+        self.filter.iter().flat_map(Expression::names).chain(self.order.iter().map(|name| name.field)).collect()
+    }
+
+    pub fn resolve(&self, target: &Target) -> ApiResult<Query> {
+        let filter = self.filter.as_ref().map(|written| filter::convert(target, written, "filter")).transpose()?;
+        let order = order(&target.table, &self.order).map_err(|message| Problem::invalid("order", message))?;
+        Ok(Query { filter: filter.unwrap_or(Filter::EVERYTHING), order })
+    }
+}
+
+impl Query {
+    /// Returns the tests of a query that has only plain ones joined by `AND`, and at most one plain field as its order.
+    pub fn simple_tests(&self) -> Option<Vec<&Test>> {
+        let Order { columns, key } = &self.order;
+        if key.is_some() || columns.len() > 1 || columns.iter().any(|column| column.form != Form::Plain) {
+            return None;
+        }
+        let parts = match &self.filter {
+            Filter::All(parts) => parts.as_slice(),
+            other => std::slice::from_ref(other),
+        };
+        let tests = parts.iter().map(|part| match part {
+            Filter::Test(test) if test.form == Form::Plain => Some(test),
+            _ => None,
+        });
+        tests.collect()
+    }
+}
+
+fn order(table: &Table, names: &[ColumnName<'_>]) -> Result<Order, String> {
+    let mut order = Order::default();
+    for name in names {
+        if order.key.is_some() {
+            return Err("no two records have the same key, so it comes last".into());
+        }
+        let column = match table.field(name.field) {
+            Some(field) => name.column(field.id, field.kind)?,
+            None if name.form == Form::Plain && matches!(name.field, "key" | "_key") => {
+                order.key = Some(name.descending);
+                continue;
+            }
+            None => {
+                return Err(format!(
+                    "there is no field '{}'",
+                    name.field.chars().take(NAME_BYTES_MAX).collect::<String>()
+                ));
+            }
+        };
+        if column.form.is_multi_valued() {
+            return Err(format!("'{name}' has several values in one record, and so no order"));
+        }
+        if order.columns.len() == ORDER_COLUMNS_MAX || order.columns.iter().any(|known| known.is_like(column)) {
+            return Err(format!("at most {ORDER_COLUMNS_MAX} different fields, and then the key"));
+        }
+        order.columns.push(column);
+    }
+    Ok(order)
+}

@@ -1,0 +1,209 @@
+//! Lists of records: by a range of keys, or by a filter and an order.
+//!
+//! `Defect` branches are bugs that tests plant.
+
+use super::Records;
+use super::cursor::{Basis, Position, bind, outdated, parse_index_position, unbind};
+use super::find::{Asked, Finder, PLAN_MARK, fields_basis, with_mask};
+use super::read::{requested_fields, unsortable, view};
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{KeyRange, Read, ReadOptions, RecordPage, Who};
+use machine::Defect;
+use machine::command::{Found, IndexRange, Plan, Select};
+use machine::compat::since;
+use machine::draft::AuditDraft;
+use machine::mask::first_hidden;
+use model::{FieldId, Record};
+use replica::auth::authorize::Target;
+use replica::control::OLD_NODES;
+use replica::problems::internal;
+use replica::release::mask::visible_ids;
+use replica::release::reading::Reading;
+use replica::telemetry::trace;
+use std::collections::BTreeSet;
+use tracing::Instrument as _;
+
+/// The request for a page.
+struct Request<'a> {
+    target: &'a Target,
+    range: &'a KeyRange,
+    /// The position after which the list continues, without its bases.
+    after: Option<&'a str>,
+    options: &'a ReadOptions,
+    /// The field mask of the session.
+    fields: Option<BTreeSet<FieldId>>,
+}
+
+impl Records {
+    /// Reads a page of records by key or by index. `range.limit` is validated; `range.after` is from the page token.
+    pub async fn query(
+        &self,
+        who: &Who,
+        tenant: &str,
+        table: &str,
+        range: &KeyRange,
+        options: &ReadOptions,
+    ) -> ApiResult<Read<RecordPage>> {
+        let span = trace::continued(tracing::debug_span!("query", node = %self.node.local.name), who.caller.trace);
+        let work = async {
+            let mut reading = Reading::begin(&self.node, who, tenant, table).await?;
+            loop {
+                let response = self.read_page(&reading, range, options).await;
+                if reading.is_current().await? {
+                    return response;
+                }
+            }
+        };
+        work.instrument(span).await
+    }
+
+    async fn read_page(
+        &self,
+        reading: &Reading<'_>,
+        range: &KeyRange,
+        options: &ReadOptions,
+    ) -> ApiResult<Read<RecordPage>> {
+        let Reading { who, target, .. } = reading;
+        let asked = Asked::parse(range)?;
+        let bases = [Basis::table(target), fields_basis(target, &asked.names())];
+        let after = range.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
+        if after.is_some() && range.filter.is_none() && range.prefix.as_deref().is_none_or(str::is_empty) {
+            self.node.require_recipient(who, &target.tenant).await?;
+        }
+        let wanted = requested_fields(target, options)?;
+        let resource = format!("{}*", target.resource(range.prefix.as_deref().unwrap_or("")));
+        let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &wanted);
+        let fields = visible_ids(target).filter(|_| self.node.control().edition >= since::STRICT_MODE);
+        let (found, start) = if range.filter.is_none() && range.order.is_none() {
+            let ((from, to), after) = (key_bounds(range), after.map(str::to_owned));
+            let select = with_mask(Select::Range { from, to, after, limit: limit_of(range) }, fields);
+            (self.read_at_level(target, select, options, draft).await?, String::new())
+        } else {
+            Box::pin(self.find(&Request { target, range, after, options, fields }, &asked, draft)).await?
+        };
+        if found.records.iter().any(|(_, record)| reading.has_unknown_field(record)) {
+            Box::pin(reading.wait_for_schema()).await;
+        }
+        let view = |(key, record): &(String, Record)| view(target, &wanted, options.values, key, record);
+        let records =
+            found.records.iter().filter(|(key, _)| !self.is_restricted(target, key)).filter_map(view).collect();
+        let mut value = RecordPage { records, more: found.more.map(|last| bind(&bases, &(start + &last))) };
+        self.node.export_table(who, target, &wanted, &mut value.records).await?;
+        Ok(Read { value, token: self.sign_position(target, Position { seen: found.vector, partial: None })? })
+    }
+
+    /// Reads a page by a filter or an order. Also returns the beginning of positions in the list.
+    async fn find(&self, request: &Request<'_>, asked: &Asked<'_>, draft: AuditDraft) -> ApiResult<(Found, String)> {
+        let Request { target, range, options, .. } = *request;
+        let query = asked.resolve(target)?;
+        let has_keys = range.from.is_some() || range.to.is_some() || range.prefix.is_some();
+        if has_keys && (range.filter.is_some() || !query.order.columns.is_empty()) {
+            return Err(Problem::invalid("filter", "records are listed by keys or by fields, not by both"));
+        }
+        let states = self.node.data_of(target.tenant.id).machine.indexes(target.tenant.id, target.table.id);
+        let states = states.map_err(|error| internal("the indexes cannot be read", &error))?;
+        let finder = Finder { target, states: &states, query: &query };
+        let Some((range, start)) = self.select_index(request, &finder)? else {
+            return Box::pin(self.search(request, &finder, draft)).await;
+        };
+        let select = with_mask(Select::Index(range), request.fields.clone());
+        Ok((self.read_at_level(target, select, options, draft).await?, start))
+    }
+
+    /// Returns the range of one index in which a list begins or continues, if it has one, and the beginning of
+    /// positions in it: `INDEX `, or `COUNT/INDEX ` if the mask leaves only so many leading fields.
+    fn select_index(&self, request: &Request<'_>, finder: &Finder<'_>) -> ApiResult<Option<(IndexRange, String)>> {
+        if request.after.is_some_and(|after| after.starts_with(PLAN_MARK)) {
+            return Ok(None);
+        }
+        let (count_before, after) =
+            request.after.map(|after| after.split_at(after.find('/').map_or(0, |slash| slash + 1))).unzip();
+        let (pinned, after) = after.map(parse_index_position).transpose()?.unzip();
+        let pinned = pinned.filter(|_| !self.node.data_of(request.target.tenant.id).machine.has(Defect::IndexRechosen));
+        let Some((found, index)) = finder.range(pinned)? else { return Ok(None) };
+        let count = first_hidden(request.fields.as_ref(), index).map(|count| format!("{count}/")).unwrap_or_default();
+        if count_before.is_some_and(|before| before != count) {
+            return Err(outdated("the order of this list has changed with the fields that the session may see"));
+        }
+        Ok(Some((IndexRange { after, limit: limit_of(request.range), ..found }, format!("{count}{} ", index.id))))
+    }
+
+    /// Reads a page by the plan of the earlier ones, or by the best plan that is no sort of too many records.
+    async fn search(
+        &self,
+        request: &Request<'_>,
+        finder: &Finder<'_>,
+        draft: AuditDraft,
+    ) -> ApiResult<(Found, String)> {
+        let (plans, after) = match request.after {
+            Some(position) => finder.resume(position).map(|(plan, after)| (vec![plan], Some(after)))?,
+            None => (finder.plans(), None),
+        };
+        if self.node.control().edition < since::QUERIES {
+            let lacks_index = finder.query.simple_tests().is_some() && plans.iter().all(Plan::is_sort);
+            return Err(if lacks_index { finder.refusal(false) } else { Problem::conflict(OLD_NODES) });
+        }
+        let may_sort = plans.is_empty();
+        for mut plan in plans {
+            let (start, is_sort) = (finder.start(&plan), plan.is_sort());
+            if let Plan::Table { from, to, .. } = &mut plan {
+                (*from, *to) = key_bounds(request.range);
+            }
+            let search = finder.search(plan, after.clone(), request.range.limit);
+            let select = with_mask(Select::Search(Box::new(search)), request.fields.clone());
+            let found = self.read_at_level(request.target, select, request.options, draft.clone()).await;
+            if !is_sort || found.as_ref().err() != Some(&unsortable()) {
+                return Ok((found?, start));
+            }
+        }
+        Err(if after.is_some() {
+            outdated("too many records match now to sort them")
+        } else {
+            finder.refusal(may_sort)
+        })
+    }
+}
+
+fn limit_of(range: &KeyRange) -> u32 {
+    u32::try_from(range.limit).unwrap_or(u32::MAX)
+}
+
+/// Returns the first key of a list, and the end of its keys.
+fn key_bounds(range: &KeyRange) -> (String, Option<String>) {
+    let prefix = range.prefix.as_deref().unwrap_or("");
+    let to = match (range.to.clone(), after_prefix(prefix)) {
+        (Some(to), Some(end)) => Some(to.min(end)),
+        (to, end) => to.or(end),
+    };
+    (range.from.as_deref().unwrap_or("").max(prefix).to_owned(), to)
+}
+
+/// Returns the end of the range of keys that begin with `prefix`.
+fn after_prefix(prefix: &str) -> Option<String> {
+    let mut characters: Vec<char> = prefix.chars().collect();
+    while let Some(last) = characters.pop() {
+        // Skip the surrogates, which are not characters.
+        let next = if last as u32 == 0xD7FF { Some('\u{E000}') } else { char::from_u32(last as u32 + 1) };
+        if let Some(next) = next {
+            characters.push(next);
+            return Some(characters.into_iter().collect());
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn a_prefix_holds_exactly_the_keys_that_begin_with_it(prefix in "\\PC{1,6}", key in "\\PC{0,8}") {
+            let end = after_prefix(&prefix);
+            let inside = key.as_str() >= prefix.as_str() && end.as_ref().is_none_or(|end| key < *end);
+            prop_assert_eq!(inside, key.starts_with(&prefix));
+        }
+    }
+}

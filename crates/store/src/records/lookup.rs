@@ -1,0 +1,74 @@
+//! Lookups: reads of several records by their keys, all at one moment.
+
+use super::Records;
+use super::find::with_mask;
+use super::read::{requested_fields, unsortable, view};
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::{LookupResult, Read, ReadOptions, RecordView, Who};
+use machine::command::Select;
+use machine::compat::since;
+use machine::page::LOOKUP_BYTES_MAX;
+use model::Record;
+use replica::control::OLD_NODES;
+use replica::release::mask::visible_ids;
+use replica::release::reading::Reading;
+use std::collections::BTreeSet;
+
+impl Records {
+    /// Reads records by their keys, which are validated. Restricted records are missing, as they are in lists.
+    pub async fn lookup(
+        &self,
+        who: &Who,
+        tenant: &str,
+        table: &str,
+        mut keys: Vec<String>,
+        options: &ReadOptions,
+    ) -> ApiResult<Read<LookupResult>> {
+        let mut reading = Reading::begin(&self.node, who, tenant, table).await?;
+        if self.node.control().edition < since::QUERIES {
+            return Err(Problem::conflict(OLD_NODES));
+        }
+        let mut known = BTreeSet::new();
+        keys.retain(|key| known.insert(key.clone()));
+        loop {
+            let response = self.read_keys(&reading, &keys, options).await;
+            if reading.is_current().await? {
+                return response;
+            }
+        }
+    }
+
+    async fn read_keys(
+        &self,
+        reading: &Reading<'_>,
+        keys: &[String],
+        options: &ReadOptions,
+    ) -> ApiResult<Read<LookupResult>> {
+        let Reading { who, target, .. } = reading;
+        let wanted = requested_fields(target, options)?;
+        let draft = self.read_draft(who, audit::Action::RecordQuery, target.resource("*"), &wanted);
+        let select = with_mask(Select::Keys(keys.to_vec()), visible_ids(target));
+        let found = self.read_at_level(target, select, options, draft).await;
+        let found = found.map_err(|problem| if problem == unsortable() { too_large() } else { problem })?;
+        if found.records.iter().any(|(_, record)| reading.has_unknown_field(record)) {
+            Box::pin(reading.wait_for_schema()).await;
+        }
+        let view = |(key, record): &(String, Record)| view(target, &wanted, options.values, key, record);
+        let mut records: Vec<RecordView> =
+            found.records.iter().filter(|(key, _)| !self.is_restricted(target, key)).filter_map(view).collect();
+        let missing = missing(keys, &records);
+        self.node.export_table(who, target, &wanted, &mut records).await?;
+        Ok(Read { value: LookupResult { records, missing }, token: self.sign(target.tenant.id, found.vector)? })
+    }
+}
+
+fn missing(keys: &[String], records: &[RecordView]) -> Vec<String> {
+    let found: BTreeSet<&String> = records.iter().map(|record| &record.key).collect();
+    keys.iter().filter(|key| !found.contains(key)).cloned().collect()
+}
+
+fn too_large() -> Problem {
+    let message = format!("the records have {} MiB or more together: ask for fewer", LOOKUP_BYTES_MAX >> 20);
+    Problem::invalid("keys", message)
+}
