@@ -50,14 +50,15 @@ struct RangeQuery {
     #[param(min_length = 1, max_length = 512)]
     prefix: Option<String>,
     /// Return only records that fulfil these conditions: comparisons (`=`, `!=`, `<`, `<=`, `>`, `>=`, `IN`) of fields
-    /// with values, joined by `AND`, `OR`, `NOT` and parentheses. Texts may be quoted as in JSON; one that ends with `*`
-    /// stands for all that begin with it. `fold(name)` ignores case and accents, `phones:"+4930123"` finds a member of a
-    /// list, and `words(name):"ann mul"` the beginnings of words. Needs an index, and cannot be combined with ranges of
-    /// keys.
+    /// with values, joined by `AND`, `OR`, `NOT` and parentheses. Texts may be quoted as in JSON; one that ends with
+    /// `*` stands for all that begin with it. `fold(name)` ignores case and accents, `phones:"+4930123"` finds a member
+    /// of a list, and `words(name):"ann mul"` the beginnings of words. Needs an index, and cannot be combined with
+    /// ranges of keys.
     #[param(min_length = 1, max_length = 4096, example = "city = \"Basel\" AND name = \"An*\"")]
     filter: Option<String>,
     /// Up to four fields by which to sort, separated by commas, each with ` desc` after it for the last ones first.
-    /// `fold(name)` ignores case and accents, and `key` may come last. Needs an index, or a filter that leaves few records.
+    /// `fold(name)` ignores case and accents, and `key` may come last. Needs an index, or a filter that leaves few
+    /// records.
     #[param(min_length = 1, max_length = 512, example = "name")]
     order: Option<String>,
     /// The highest number of records to return: 1 to 500, default 100.
