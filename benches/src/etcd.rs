@@ -4,14 +4,14 @@
 
 use crate::load::{Client, Product};
 use crate::process::{Server, free_ports, sample};
-use crate::wire::{Connection, Protocol, trust};
+use crate::wire::{Connection, Protocol, certificate, trust};
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use http::Request;
 use http_body_util::Full;
 use prost::Message;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -76,16 +76,6 @@ pub struct Etcd {
     members: Vec<Server>,
     addresses: Vec<SocketAddr>,
     trust: Option<Arc<rustls::ClientConfig>>,
-}
-
-/// Creates a self-signed certificate for loopback, which all members use. Returns the paths of the certificate and its
-/// key, and the certificate as PEM.
-fn certificate(directory: &Path) -> Result<(PathBuf, PathBuf, String)> {
-    let made = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()])?;
-    let (file, key, text) = (directory.join("tls.pem"), directory.join("tls.key"), made.cert.pem());
-    std::fs::write(&file, &text)?;
-    std::fs::write(&key, made.signing_key.serialize_pem())?;
-    Ok((file, key, text))
 }
 
 impl Etcd {
@@ -226,6 +216,14 @@ impl EtcdClient {
         Some(Self { connection: self.connection.share()?, address: self.address })
     }
 
+    async fn range(&mut self, from: &str, count: usize) -> Result<Vec<KeyValue>> {
+        let request =
+            RangeRequest { key: from.into(), range_end: vec![0], limit: i64::try_from(count)?, serializable: false };
+        let found: RangeResponse = self.call("Range", &request).await?;
+        ensure!(!found.kvs.is_empty(), "{from}: nothing from there on");
+        Ok(found.kvs)
+    }
+
     async fn call<A: Message + Default>(&mut self, method: &str, message: &impl Message) -> Result<A> {
         let length = message.encoded_len();
         let mut body = BytesMut::with_capacity(PREFIX_BYTES + length);
@@ -265,10 +263,11 @@ impl Client for EtcdClient {
     }
 
     async fn scan(&mut self, from: &str, count: usize) -> Result<()> {
-        let request =
-            RangeRequest { key: from.into(), range_end: vec![0], limit: i64::try_from(count)?, serializable: false };
-        let found: RangeResponse = self.call("Range", &request).await?;
-        ensure!(!found.kvs.is_empty(), "{from}: nothing from there on");
-        Ok(())
+        self.range(from, count).await.map(drop)
+    }
+
+    async fn list(&mut self, from: &str, count: usize) -> Result<Vec<(String, String)>> {
+        let found = self.range(from, count).await?;
+        found.into_iter().map(|one| Ok((String::from_utf8(one.key)?, String::from_utf8(one.value)?))).collect()
     }
 }

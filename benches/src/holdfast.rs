@@ -115,11 +115,21 @@ impl Holdfast {
         Ok(HoldfastClient { connection, target: self.target(address, tenancy)?, durability: None, level: "" })
     }
 
+    /// Sums a metric over the nodes.
+    async fn total(&self, name: &str, label: &str) -> Result<f64> {
+        let mut total = 0.0;
+        for node in self.lab.nodes() {
+            total += sample(&metrics(&node.metrics.to_string()).await?, name, label);
+        }
+        Ok(total)
+    }
+
     fn target(&self, address: SocketAddr, tenancy: usize) -> Result<Arc<Target>> {
         let tenancy = &self.tenancies[tenancy % self.tenancies.len()];
         Ok(Arc::new(Target {
             // HTTP/2 needs the authority in the URI.
             base: format!("https://{address}"),
+            tenant: format!("/v1/tenants/{}", tenancy.tenant),
             records: format!("/v1/tenants/{}/tables/{TABLE}/records", tenancy.tenant),
             is_empty: self.name == EMPTY,
             host: HeaderValue::from_str(&address.to_string())?,
@@ -167,11 +177,11 @@ impl Product for Holdfast {
     }
 
     async fn syncs(&self) -> Result<f64> {
-        let mut syncs = 0.0;
-        for node in self.lab.nodes() {
-            syncs += sample(&metrics(&node.metrics.to_string()).await?, "holdfast_log_writes", "what=\"syncs\"");
-        }
-        Ok(syncs)
+        self.total("holdfast_log_writes", "what=\"syncs\"").await
+    }
+
+    async fn paced_seconds(&self) -> Result<f64> {
+        self.total("holdfast_detection_backpressure_seconds_total", "").await
     }
 }
 
@@ -179,6 +189,7 @@ impl Product for Holdfast {
 #[derive(Clone)]
 struct Target {
     base: String,
+    tenant: String,
     records: String,
     /// See [`EMPTY`].
     is_empty: bool,
@@ -233,6 +244,17 @@ impl HoldfastClient {
             request = request.header("holdfast-durability", durability.clone());
         }
         self.connection.send(request.body(Full::new(body))?).await
+    }
+
+    /// Sends a request for a path below the tenant's, such as `/sql`.
+    pub async fn request(&mut self, method: Method, path: &str, body: Bytes) -> Result<Answer> {
+        let path = format!("{}{path}", self.target.tenant);
+        self.send(method, &path, body).await
+    }
+
+    async fn page(&mut self, from: &str, count: usize) -> Result<Bytes> {
+        let path = format!("{}?from={from}&limit={count}", self.target.records);
+        self.send(Method::GET, &path, Bytes::new()).await?.accepted()
     }
 
     /// Works with another table of the same tenant from now on.
@@ -313,11 +335,19 @@ impl Client for HoldfastClient {
     }
 
     async fn scan(&mut self, from: &str, count: usize) -> Result<()> {
-        let path = format!("{}?from={from}&limit={count}", self.target.records);
-        let answer = self.send(Method::GET, &path, Bytes::new()).await?;
-        if answer.status != StatusCode::OK {
-            bail!("GET {path}: {} {}", answer.status, String::from_utf8_lossy(&answer.body));
-        }
-        Ok(())
+        self.page(from, count).await.map(drop)
     }
+
+    async fn list(&mut self, from: &str, count: usize) -> Result<Vec<(String, String)>> {
+        let rows = rows_of(&self.page(from, count).await?, [FIELD])?;
+        Ok(rows.into_iter().map(|(key, [value])| (key, value)).collect())
+    }
+}
+
+/// Returns the keys in a page of records, each with the texts of these fields.
+pub fn rows_of<const N: usize>(page: &[u8], fields: [&str; N]) -> Result<Vec<(String, [String; N])>> {
+    let page: serde_json::Value = serde_json::from_slice(page)?;
+    let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
+    let records = page["records"].as_array().context("a page without records")?;
+    Ok(records.iter().map(|one| (text(&one["key"]), fields.map(|field| text(&one["fields"][field])))).collect())
 }

@@ -18,11 +18,11 @@ const RECORDS: usize = 1_000;
 /// every store has as many.
 const LOADERS: usize = 12;
 /// The longest latency that the histogram can record, in microseconds.
-const LATENCY_US_MAX: u64 = 60_000_000;
+pub const LATENCY_US_MAX: u64 = 60_000_000;
 /// The number of failures of a client in one measurement after which the measurement is aborted.
-const FAILURES_MAX: u64 = 100;
+pub const FAILURES_MAX: u64 = 100;
 /// The pause after a failure, so that a refusing server is not flooded.
-const FAILURE_PAUSE: Duration = Duration::from_millis(10);
+pub const FAILURE_PAUSE: Duration = Duration::from_millis(10);
 /// The number of requests after which a single client goes to the next server.
 const TURN: usize = 50;
 /// Servers rest if they use less than this many cores for [`REST_FOR`].
@@ -42,6 +42,8 @@ pub trait Client: Send + 'static {
     fn update(&mut self, key: &str, value: &str) -> impl Future<Output = Result<()>> + Send;
     /// Reads up to `count` keys with their values, in order, from this one on: linearizably.
     fn scan(&mut self, from: &str, count: usize) -> impl Future<Output = Result<()>> + Send;
+    /// Returns the keys and values of such a scan.
+    fn list(&mut self, from: &str, count: usize) -> impl Future<Output = Result<Vec<(String, String)>>> + Send;
 }
 
 /// A running product.
@@ -63,6 +65,10 @@ pub trait Product {
     fn processes(&self) -> Vec<u32>;
     /// Returns the number of log syncs so far, summed over the servers.
     fn syncs(&self) -> impl Future<Output = Result<f64>>;
+    /// Returns the seconds for which the servers have delayed requests on purpose so far.
+    fn paced_seconds(&self) -> impl Future<Output = Result<f64>> {
+        std::future::ready(Ok(0.0))
+    }
 }
 
 /// The operation that clients perform.
@@ -211,15 +217,20 @@ pub async fn run<P: Product>(
 
 /// Waits until servers have done the work that they put off, and returns the processor seconds that they have used.
 pub async fn rest(servers: &[u32]) -> Result<f64> {
+    rest_within(servers, REST_WITHIN).await
+}
+
+/// Like [`rest`], with another time limit.
+pub async fn rest_within(servers: &[u32], limit: Duration) -> Result<f64> {
     let (began, mut used) = (Instant::now(), cpu_seconds_of(servers)?);
-    while began.elapsed() < REST_WITHIN {
+    while began.elapsed() < limit {
         tokio::time::sleep(REST_FOR).await;
         let before = std::mem::replace(&mut used, cpu_seconds_of(servers)?);
         if used - before < REST_CORES * REST_FOR.as_secs_f64() {
             return Ok(before);
         }
     }
-    anyhow::bail!("the servers are still busy {REST_WITHIN:?} after their last request")
+    anyhow::bail!("the servers are still busy {limit:?} after their last request")
 }
 
 async fn drive<C: Client>(

@@ -81,21 +81,55 @@ pub fn signal(process: u32, signal: Signal) -> Result<()> {
     Ok(kill_process(Pid::from_raw(process.cast_signed()).context("a process without an id")?, signal)?)
 }
 
-/// Returns the processor seconds that a process has used so far, including its threads.
-pub fn cpu_seconds(process: &str) -> Result<f64> {
+/// Figures of `/proc/PID/stat`.
+struct Stat {
+    parent: u32,
+    /// The processor seconds of the process, including its threads.
+    own_s: f64,
+    /// Those of its children that have ended.
+    ended_s: f64,
+}
+
+fn stat(process: &str) -> Result<Stat> {
     let path = format!("/proc/{process}/stat");
     let text = std::fs::read_to_string(&path).with_context(|| path.clone())?;
     // The second field is the program's name. It may contain any character, but ends at the last parenthesis.
     let fields: Vec<&str> =
         text.rsplit_once(')').map(|(_, rest)| rest.split_ascii_whitespace().collect()).unwrap_or_default();
-    let ticks = |index: usize| fields.get(index).and_then(|ticks| ticks.parse::<f64>().ok());
-    let (user, system) = ticks(11).zip(ticks(12)).with_context(|| format!("{path}: not as expected"))?;
-    Ok((user + system) / TICKS_PER_SECOND)
+    let ticks = |index: usize| fields.get(index)?.parse::<f64>().ok();
+    let seconds = |user: usize| Some((ticks(user)? + ticks(user + 1)?) / TICKS_PER_SECOND);
+    let parsed = || Some(Stat { parent: fields.get(1)?.parse().ok()?, own_s: seconds(11)?, ended_s: seconds(13)? });
+    parsed().with_context(|| format!("{path}: not as expected"))
 }
 
-/// Returns the processor seconds that several processes have used so far.
+/// Returns the processor seconds that a process has used so far, including its threads.
+pub fn cpu_seconds(process: &str) -> Result<f64> {
+    Ok(stat(process)?.own_s)
+}
+
+/// Returns the processor seconds that several processes and their children have used so far. PostgreSQL has a child for
+/// each connection, and Holdfast one for each query in SQL.
 pub fn cpu_seconds_of(processes: &[u32]) -> Result<f64> {
-    processes.iter().map(|id| cpu_seconds(&id.to_string())).sum()
+    let parents = || processes.iter().map(|id| stat(&id.to_string())).collect::<Result<Vec<Stat>>>();
+    loop {
+        let before = parents()?;
+        let names = std::fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+        let all = names.filter(|name| name.parse::<u32>().is_ok()).filter_map(|name| stat(&name).ok());
+        let children: Vec<Stat> = all.filter(|one| processes.contains(&one.parent)).collect();
+        // A child that has ended meanwhile may be missing from both lists.
+        if parents()?.iter().zip(&before).all(|(now, then)| now.ended_s <= then.ended_s) {
+            return Ok(before.iter().chain(&children).map(|one| one.own_s + one.ended_s).sum());
+        }
+    }
+}
+
+/// Returns the processor seconds that all processes of this machine have used so far.
+pub fn busy_seconds() -> Result<f64> {
+    let text = std::fs::read_to_string("/proc/stat").context("/proc/stat")?;
+    // The columns are user, nice, system, idle, iowait, irq and softirq.
+    let ticks = |column: usize| text.split_ascii_whitespace().nth(column)?.parse::<f64>().ok();
+    let busy: Option<f64> = [1, 2, 3, 6, 7].into_iter().map(ticks).sum();
+    Ok(busy.context("/proc/stat: not as expected")? / TICKS_PER_SECOND)
 }
 
 /// Returns the processor seconds for which the host of this virtual machine has kept its cores waiting so far.

@@ -2,6 +2,7 @@
 
 mod tables;
 
+use crate::centre::{Lookups, Sums};
 use crate::detection::Detection;
 use crate::fairness::Fairness;
 use crate::holdfast;
@@ -10,7 +11,8 @@ use crate::indexed::{self, IndexCost};
 use crate::load::{self, Operation, Plan, Reading};
 use crate::remote::Remote;
 use crate::shares::{self, Share};
-use crate::ycsb;
+use crate::sync::SyncLatency;
+use crate::ycsb::Ycsb;
 use anyhow::{Context as _, Result};
 use serde::Serialize;
 use std::fmt::Write as _;
@@ -57,9 +59,11 @@ pub struct Report {
     /// The measurements of tables with and without an index.
     pub index: Vec<IndexCost>,
     /// The outcomes of the YCSB workloads.
-    pub ycsb: Vec<ycsb::Outcome>,
-    /// The number of their clients.
-    pub ycsb_clients: usize,
+    pub ycsb: Option<Ycsb>,
+    /// The measurements of finding callers.
+    pub lookups: Option<Lookups>,
+    /// The measurements of sums in SQL.
+    pub sums: Option<Sums>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -73,6 +77,8 @@ pub struct Machine {
     pub kernel: String,
     /// The load average of the minute before the run.
     pub load_before: f64,
+    /// The latency of the disk before the run.
+    pub sync: SyncLatency,
 }
 
 /// The results of one operation with one number of clients.
@@ -130,7 +136,7 @@ impl Row {
 
 impl Machine {
     /// Describes this machine.
-    pub fn here() -> Self {
+    pub fn here(sync: SyncLatency) -> Self {
         let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
         let after = |text: &str, name: &str| -> Option<String> {
             let line = text.lines().find(|line| line.starts_with(name))?;
@@ -145,6 +151,7 @@ impl Machine {
             memory_gib: kibibytes / 1024.0 / 1024.0,
             kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
             load_before: load.split(' ').next().and_then(|number| number.parse().ok()).unwrap_or(0.0),
+            sync,
         }
     }
 }
@@ -164,13 +171,20 @@ impl Report {
             "Measured {} on {} cores ({}), {:.0} GiB of memory, Linux {}; load average before the run {:.1}.",
             self.taken, machine.cores, machine.processor, machine.memory_gib, machine.kernel, machine.load_before
         )?;
+        writeln!(out, "A sync of the idle disk took {}.", machine.sync)?;
         writeln!(out, "Command: `{}`.", self.command)?;
         for operation in [Operation::Write, Operation::Read, Operation::LocalRead, Operation::CombinedRead] {
             self.write_load(out, operation)?;
         }
         self.write_remote(out)?;
-        if !self.ycsb.is_empty() {
-            ycsb::write(out, &self.ycsb, self.ycsb_clients)?;
+        if let Some(ycsb) = &self.ycsb {
+            ycsb.write_table(out)?;
+        }
+        if let Some(lookups) = &self.lookups {
+            lookups.write_tables(out)?;
+        }
+        if let Some(sums) = &self.sums {
+            sums.write_tables(out)?;
         }
         if !self.index.is_empty() {
             indexed::write(out, &self.index)?;
@@ -229,7 +243,7 @@ impl Report {
         let (spinners, rules) = (if self.spinners { "on" } else { "off" }, if self.rules { "on" } else { "off" });
         writeln!(
             out,
-            "Medians of {} rounds of {} s after {} s of warm-up, products in turn; {connections} for both; \
+            "Medians of {} rounds of {} s after {} s of warm-up, products in turn; {connections} for all; \
              SCHED_IDLE spinners {spinners}; Holdfast with {} tenants in {} Raft groups, its detection {rules}.\n",
             plan.rounds, plan.seconds, plan.warm_up_s, self.tenants, self.groups
         )?;

@@ -2,7 +2,7 @@
 //!
 //! There is no pool, no retry and no redirect: a request goes out on this connection or fails.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use http::{HeaderMap, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full};
@@ -11,6 +11,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -39,6 +40,14 @@ pub struct Answer {
     pub body: Bytes,
     /// Headers and trailers.
     pub headers: HeaderMap,
+}
+
+impl Answer {
+    /// Returns the body, or an error if the request has failed.
+    pub fn accepted(self) -> Result<Bytes> {
+        ensure!(self.status.is_success(), "{} {}", self.status, String::from_utf8_lossy(&self.body));
+        Ok(self.body)
+    }
 }
 
 impl Connection {
@@ -116,4 +125,14 @@ pub fn trust(authority_pem: &[u8], protocol: Protocol) -> Result<Arc<rustls::Cli
         Protocol::Http2 => b"h2".to_vec(),
     }];
     Ok(Arc::new(tls))
+}
+
+/// Creates a self-signed certificate for loopback, which all servers use. Returns the paths of the certificate and its
+/// key, and the certificate as PEM.
+pub fn certificate(directory: &Path) -> Result<(PathBuf, PathBuf, String)> {
+    let made = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()])?;
+    let (file, key, text) = (directory.join("tls.pem"), directory.join("tls.key"), made.cert.pem());
+    std::fs::write(&file, &text)?;
+    std::fs::write(&key, made.signing_key.serialize_pem())?;
+    Ok((file, key, text))
 }

@@ -3,75 +3,99 @@
 //! As in YCSB, some records are much more popular than others (Zipf's law with an exponent of 0.99), a record has 1,000
 //! bytes, and a scan reads 1 to 100 records. A record has a single value here, since etcd has no fields.
 
-use crate::load::{Client, Product};
-use anyhow::{Context as _, Result};
-use hdrhistogram::Histogram;
+use crate::etcd::{Etcd, Wire};
+use crate::lineup::Lineup;
+use crate::load::{Client, Plan, Product, rest};
+use crate::postgres::Postgres;
+use crate::random::Random;
+use crate::turn::{self, Turn, Worker};
+use anyhow::{Context as _, Result, ensure};
+use clap::{Args, ValueEnum};
 use serde::Serialize;
+use std::num::NonZeroUsize;
+use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use tempfile::TempDir;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
-/// The number of records before the first workload.
-const RECORDS: usize = 10_000;
 const VALUE_BYTES: usize = 1_000;
-/// The number of clients that write these records.
+/// The number of clients that write the records before the first workload.
 const LOADERS: usize = 24;
 /// The exponent of the popularity of records.
 const EXPONENT: f64 = 0.99;
 /// The longest scan.
 const SCANNED_MAX: usize = 100;
-/// Spreads popular records over all keys. It has no common divisor with their number.
-const SPREAD: usize = 7_919;
-const LATENCY_US_MAX: u64 = 60_000_000;
-/// The number of failures of a client after which a workload is aborted.
-const FAILURES_MAX: u64 = 100;
+/// Spreads popular records over all keys. It is prime, and larger than any number of records.
+const SPREAD: usize = 2_654_435_761;
 
-/// A workload: percentages of operations.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Workload {
-    pub name: &'static str,
-    /// The application that it is like.
-    pub like: &'static str,
-    updates: u64,
-    inserts: u64,
-    scans: u64,
-    /// Reads that are followed by a write of the same record.
-    changes: u64,
+#[derive(Args)]
+#[command(next_help_heading = "Options of --only ycsb")]
+pub struct YcsbOptions {
+    /// The workloads, in this order.
+    #[arg(long, value_enum, value_delimiter = ',', ignore_case = true, default_value = "a,b,c,d,e,f")]
+    workloads: Vec<Workload>,
+    /// Number of concurrent clients.
+    #[arg(long, default_value = "32")]
+    ycsb_clients: NonZeroUsize,
+    /// Number of records before the first workload. Default: 10000; 1000 with --quick.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..100_000_000))]
+    ycsb_records: Option<u32>,
+    /// Use one etcd for all workloads, to show how much earlier writes slow it down.
+    #[arg(long)]
+    keep_etcd: bool,
 }
 
-/// All workloads; what is missing to 100 are reads.
-pub const ALL: [Workload; 6] = [
-    Workload { name: "A", like: "half updates", updates: 50, inserts: 0, scans: 0, changes: 0 },
-    Workload { name: "B", like: "mostly reads", updates: 5, inserts: 0, scans: 0, changes: 0 },
-    Workload { name: "C", like: "reads only", updates: 0, inserts: 0, scans: 0, changes: 0 },
-    Workload { name: "D", like: "reads of the latest", updates: 0, inserts: 5, scans: 0, changes: 0 },
-    Workload { name: "E", like: "short scans", updates: 0, inserts: 5, scans: 95, changes: 0 },
-    Workload { name: "F", like: "half reads, half read and write", updates: 0, inserts: 0, scans: 0, changes: 50 },
-];
+#[derive(Clone, Copy, ValueEnum)]
+enum Workload {
+    A,
+    B,
+    C,
+    D,
+    E,
+    F,
+}
 
-/// The result of one workload on one product.
+/// The percentages of a workload's operations. The rest are reads.
+#[derive(Clone, Copy, Default)]
+struct Mix {
+    updates: usize,
+    inserts: usize,
+    scans: usize,
+    /// Reads that are followed by a write of the same record.
+    changes: usize,
+}
+
+impl Workload {
+    fn described(self) -> (&'static str, Mix) {
+        let reads = Mix::default();
+        match self {
+            Self::A => ("A: half updates", Mix { updates: 50, ..reads }),
+            Self::B => ("B: mostly reads", Mix { updates: 5, ..reads }),
+            Self::C => ("C: reads only", reads),
+            Self::D => ("D: reads of the latest", Mix { inserts: 5, ..reads }),
+            Self::E => ("E: short scans", Mix { inserts: 5, scans: 95, ..reads }),
+            Self::F => ("F: half reads, half read and write", Mix { changes: 50, ..reads }),
+        }
+    }
+}
+
+/// All measurements.
 #[derive(Clone, Debug, Serialize)]
-pub struct Outcome {
-    pub workload: &'static str,
-    pub product: &'static str,
-    /// Operations in a second.
-    pub per_second: f64,
-    /// The median latency.
-    pub p50_ms: f64,
-    /// The 99th percentile of the latency.
-    pub p99_ms: f64,
-    /// The number of failed operations.
-    pub failures: u64,
+pub struct Ycsb {
+    records: usize,
+    clients: usize,
+    plan: Plan,
+    postgres: Option<String>,
+    turns: Vec<Turn>,
 }
 
 /// Draws records by their popularity.
 struct Popularity(Vec<f64>);
 
 impl Popularity {
-    fn new() -> Self {
+    fn new(records: usize) -> Self {
         let mut sum = 0.0;
-        let cumulative = (1..=RECORDS).map(|rank| {
+        let cumulative = (1..=records).map(|rank| {
             sum += (rank as f64).powf(-EXPONENT);
             sum
         });
@@ -81,198 +105,154 @@ impl Popularity {
     /// Returns the rank of a record, from 0.
     fn draw(&self, random: &mut Random) -> usize {
         let at = random.share() * self.0.last().copied().unwrap_or_default();
-        self.0.partition_point(|sum| *sum < at).min(RECORDS - 1)
+        self.0.partition_point(|sum| *sum < at).min(self.0.len() - 1)
+    }
+
+    fn key_of(&self, rank: usize) -> String {
+        key(rank * SPREAD % self.0.len())
     }
 }
 
-/// SplitMix64.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-    fn below(&mut self, end: usize) -> usize {
-        (self.next() % end as u64) as usize
-    }
-    fn share(&mut self) -> f64 {
-        (self.next() >> 11) as f64 / (1_u64 << 53) as f64
-    }
-    fn value(&mut self) -> String {
-        (0..VALUE_BYTES).map(|_| char::from(b'a' + self.below(26) as u8)).collect()
-    }
+fn key(record: usize) -> String {
+    format!("user{record:08}")
 }
 
-fn key_of(rank: usize) -> String {
-    format!("user{:06}", rank * SPREAD % RECORDS)
+fn value(random: &mut Random) -> String {
+    (0..VALUE_BYTES).map(|_| char::from(b'a' + random.below(26) as u8)).collect()
 }
 
-/// Writes the records that all workloads use.
-pub async fn prepare<P: Product>(product: &P) -> Result<()> {
+/// Runs the workloads, with the products in turn.
+pub async fn run(lineup: &Lineup<'_>, options: &YcsbOptions, plan: &Plan, quick: bool, home: &Path) -> Result<Ycsb> {
+    let records = options.ycsb_records.unwrap_or(if quick { 1_000 } else { 10_000 }) as usize;
+    let plan = if quick { Plan { warm_up_s: 0.25, seconds: 1.0, ..plan.clone() } } else { plan.clone() };
+    let (ours, postgres) = lineup.start(home, 1).await?;
+    for ours in &ours {
+        prepare(ours, records).await?;
+    }
+    if let Some(postgres) = &postgres {
+        prepare(postgres, records).await?;
+    }
+    let (popularity, clients) = (Arc::new(Popularity::new(records)), options.ycsb_clients.get());
+    let (mut turns, mut etcd): (Vec<Turn>, Option<(Etcd, TempDir)>) = (Vec::new(), None);
+    for (number, &workload) in options.workloads.repeat(plan.rounds).iter().enumerate() {
+        // etcd 3.4 reads more slowly after a burst of writes, so each workload gets a new one.
+        etcd = etcd.filter(|_| options.keep_etcd);
+        if etcd.is_none() && lineup.wires.contains(&Wire::Tls) {
+            let folder = tempfile::tempdir_in(home)?;
+            let started = Etcd::start(lineup.etcd, folder.path(), Wire::Tls).await?;
+            prepare(&started, records).await?;
+            etcd = Some((started, folder));
+        }
+        let round = Round { number, workload, popularity: &popularity, clients, plan: &plan, home };
+        for ours in &ours {
+            turns.push(round.of(ours).await?);
+        }
+        if let Some(postgres) = &postgres {
+            turns.push(round.of(postgres).await?);
+        }
+        if let Some((etcd, _)) = &etcd {
+            turns.push(round.of(etcd).await?);
+        }
+    }
+    Ok(Ycsb { records, clients, plan, postgres: postgres.as_ref().map(Postgres::version), turns })
+}
+
+/// Writes the records that all workloads use, and checks that an update and a scan do the same as in other products.
+async fn prepare<P: Product>(product: &P, records: usize) -> Result<()> {
     let mut tasks = JoinSet::new();
     for (number, mut client) in product.clients(LOADERS, 1).await?.into_iter().enumerate() {
         tasks.spawn(async move {
-            let mut random = Random(number as u64);
-            for record in (number..RECORDS).step_by(LOADERS) {
-                client.write(&key_of(record), &random.value()).await?;
+            for record in (number..records).step_by(LOADERS) {
+                client.write(&key(record), &value(&mut Random::new(record))).await?;
             }
             anyhow::Ok(())
         });
     }
     while let Some(done) = tasks.join_next().await {
-        done??;
+        done?.with_context(|| product.name())?;
     }
-    Ok(())
+    let first = records / 2;
+    let scanned = (first..records).take(SCANNED_MAX);
+    let mut expected: Vec<_> = scanned.map(|record| (key(record), value(&mut Random::new(record)))).collect();
+    expected[0].1 = value(&mut Random::new(records));
+    let mut client = product.clients(1, 1).await?.remove(0);
+    client.update(&expected[0].0, &expected[0].1).await?;
+    ensure!(client.list(&key(first), SCANNED_MAX).await? == expected, "{}: a scan has wrong records", product.name());
+    rest(&product.processes()).await.map(drop)
 }
 
-/// Runs one workload. `label` makes the keys of new records unique.
-pub async fn run<P: Product>(
-    product: &P,
+/// One workload, with the same requests for each product.
+struct Round<'a> {
+    number: usize,
     workload: Workload,
+    popularity: &'a Arc<Popularity>,
     clients: usize,
-    seconds: f64,
-    label: &str,
-) -> Result<Outcome> {
-    let popularity = Arc::new(Popularity::new());
-    let opened = product.clients(clients, 1).await?;
-    let begin = Instant::now() + Duration::from_secs(1);
-    let end = begin + Duration::from_secs_f64(seconds);
-    let mut tasks = JoinSet::new();
-    for (number, client) in opened.into_iter().enumerate() {
-        let worker = Worker {
-            client,
-            workload,
-            popularity: Arc::clone(&popularity),
-            random: Random(number as u64 * 1_000 + 7),
-            label: format!("new-{label}-{number}"),
-            inserted: 0,
-        };
-        tasks.spawn(worker.run(begin, end));
-    }
-    let (mut latency_us, mut failures): (Histogram<u64>, u64) = (Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?, 0);
-    while let Some(done) = tasks.join_next().await {
-        let (latencies, failed) =
-            done?.with_context(|| format!("{} with workload {}", product.name(), workload.name))?;
-        latency_us.add(latencies)?;
-        failures += failed;
-    }
-    crate::load::rest(&product.processes()).await?;
-    let ms = |quantile| latency_us.value_at_quantile(quantile) as f64 / 1_000.0;
-    Ok(Outcome {
-        workload: workload.name,
-        product: product.name(),
-        per_second: latency_us.len() as f64 / seconds,
-        p50_ms: ms(0.5),
-        p99_ms: ms(0.99),
-        failures,
-    })
+    plan: &'a Plan,
+    home: &'a Path,
 }
 
-struct Worker<C> {
+impl Round<'_> {
+    async fn of<P: Product>(&self, product: &P) -> Result<Turn> {
+        let (name, mix) = self.workload.described();
+        let opened = product.clients(self.clients, 1).await?.into_iter().enumerate();
+        let users = opened.map(|(number, client)| User {
+            client,
+            mix,
+            popularity: Arc::clone(self.popularity),
+            random: Random::of_client(self.number, number),
+            label: format!("new-{}-{number}", self.number),
+            inserted: 0,
+        });
+        turn::run(product, name, users.collect(), self.plan, self.home).await
+    }
+}
+
+struct User<C> {
     client: C,
-    workload: Workload,
+    mix: Mix,
     popularity: Arc<Popularity>,
     random: Random,
+    /// The beginning of the keys that this user adds.
     label: String,
-    /// The number of records that this worker has added.
     inserted: usize,
 }
 
-impl<C: Client> Worker<C> {
-    async fn run(mut self, begin: Instant, end: Instant) -> Result<(Histogram<u64>, u64)> {
-        let (mut latency_us, mut failures) = (Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?, 0);
-        loop {
-            let sent = Instant::now();
-            if sent >= end {
-                return Ok((latency_us, failures));
-            }
-            let done = self.one().await;
-            let now = Instant::now();
-            match done {
-                Err(error) if failures >= FAILURES_MAX => return Err(error),
-                Err(_) => failures += 1,
-                Ok(()) if sent >= begin && now <= end => {
-                    let took = u64::try_from((now - sent).as_micros()).unwrap_or(u64::MAX);
-                    latency_us.saturating_record(took.max(1));
-                }
-                Ok(()) => {}
-            }
-        }
-    }
-
-    async fn one(&mut self) -> Result<()> {
-        let Workload { updates, inserts, scans, changes, .. } = self.workload;
-        let dice = self.random.next() % 100;
+impl<C: Client> Worker for User<C> {
+    async fn step(&mut self) -> Result<()> {
+        let Mix { updates, inserts, scans, changes } = self.mix;
+        let dice = self.random.below(100);
         let rank = self.popularity.draw(&mut self.random);
+        let key = self.popularity.key_of(rank);
         if dice < updates {
-            let value = self.random.value();
-            self.client.update(&key_of(rank), &value).await
+            self.client.update(&key, &value(&mut self.random)).await
         } else if dice < updates + inserts {
-            let value = self.random.value();
-            self.client.write(&format!("{}-{}", self.label, self.inserted), &value).await?;
+            let key = format!("{}-{}", self.label, self.inserted);
+            self.client.write(&key, &value(&mut self.random)).await?;
             self.inserted += 1;
             Ok(())
         } else if dice < updates + inserts + scans {
-            let count = 1 + self.random.below(SCANNED_MAX);
-            self.client.scan(&key_of(rank), count).await
+            self.client.scan(&key, 1 + self.random.below(SCANNED_MAX)).await
         } else {
             // With inserts, the latest records are the most popular. Each client knows its own.
-            let key = match self.inserted.checked_sub(rank + 1) {
-                Some(latest) if inserts > 0 => format!("{}-{latest}", self.label),
-                _ => key_of(rank),
-            };
+            let key = self.inserted.checked_sub(rank + 1).map_or(key, |latest| format!("{}-{latest}", self.label));
             self.client.read(&key, false).await?;
             if dice >= 100 - changes {
-                let value = self.random.value();
-                self.client.update(&key, &value).await?;
+                self.client.update(&key, &value(&mut self.random)).await?;
             }
             Ok(())
         }
     }
 }
 
-/// Writes the medians of several rounds as a table.
-pub fn write(out: &mut impl std::fmt::Write, outcomes: &[Outcome], clients: usize) -> std::fmt::Result {
-    writeln!(out, "\n### YCSB\n")?;
-    writeln!(
-        out,
-        "{RECORDS} records of {VALUE_BYTES} bytes, {clients} clients, one tenant; every read is linearizable. Medians of \
-         all rounds.\n"
-    )?;
-    writeln!(out, "| workload | product | per second | Holdfast ÷ this | p50 ms | p99 ms | failed |")?;
-    writeln!(out, "|---|---|--:|--:|--:|--:|--:|")?;
-    for workload in ALL {
-        let all: Vec<&Outcome> = outcomes.iter().filter(|one| one.workload == workload.name).collect();
-        let mut products: Vec<&str> = Vec::new();
-        all.iter().for_each(|one| {
-            if !products.contains(&one.product) {
-                products.push(one.product)
-            }
-        });
-        let middle = |product: &str, of: fn(&Outcome) -> f64| {
-            crate::load::middle(all.iter().filter(|one| one.product == product).map(|one| of(one)))
-        };
-        for product in &products {
-            let per_second = middle(product, |one| one.per_second);
-            let ratio = match *product == crate::holdfast::NAME || !products.contains(&crate::holdfast::NAME) {
-                true => String::new(),
-                false => format!("**{:.2}**", middle(crate::holdfast::NAME, |one| one.per_second) / per_second),
-            };
-            let failures: u64 = all.iter().filter(|one| one.product == *product).map(|one| one.failures).sum();
-            writeln!(
-                out,
-                "| {}: {} | {product} | {per_second:.0} | {ratio} | {:.2} | {:.2} | {failures} |",
-                workload.name,
-                workload.like,
-                middle(product, |one| one.p50_ms),
-                middle(product, |one| one.p99_ms)
-            )?;
-        }
+impl Ycsb {
+    pub fn write_table(&self, out: &mut impl std::fmt::Write) -> std::fmt::Result {
+        let Self { records, clients, plan: Plan { rounds, seconds, warm_up_s, .. }, postgres, turns } = self;
+        let postgres = postgres.as_ref().map(|version| format!("; {version}")).unwrap_or_default();
+        writeln!(out, "\n### YCSB\n")?;
+        writeln!(out, "{records} records of {VALUE_BYTES} bytes, {clients} clients, one tenant{postgres}.")?;
+        writeln!(out, "Medians of {rounds} rounds of {seconds} s after {warm_up_s} s of warm-up, products in turn.\n")?;
+        turn::write_table(out, turns)
     }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -282,10 +262,9 @@ mod tests {
 
     #[test]
     fn few_records_get_most_requests_and_every_rank_has_its_own_key() {
-        let (popularity, mut random) = (Popularity::new(), Random(1));
-        let ranks: Vec<usize> = (0..20_000).map(|_| popularity.draw(&mut random)).collect();
-        let popular = ranks.iter().filter(|rank| **rank < RECORDS / 100).count();
+        let (popularity, mut random) = (Popularity::new(10_000), Random::new(1));
+        let popular = (0..20_000).filter(|_| popularity.draw(&mut random) < 100).count();
         assert!((9_000..13_000).contains(&popular), "{popular} of 20000 for a hundredth of the records");
-        assert_eq!((0..RECORDS).map(key_of).collect::<BTreeSet<_>>().len(), RECORDS);
+        assert_eq!((0..10_000).map(|rank| popularity.key_of(rank)).collect::<BTreeSet<_>>().len(), 10_000);
     }
 }

@@ -1,0 +1,78 @@
+//! Measures writes and reads, with the products in turn.
+
+use crate::etcd::Etcd;
+use crate::holdfast::Holdfast;
+use crate::lineup::{Lineup, say};
+use crate::load::{self, Operation, Plan, Product, Reading};
+use crate::report::{Report, Row};
+use anyhow::{Context as _, Result};
+use std::path::Path;
+
+pub async fn run(lineup: &Lineup<'_>, home: &Path, operations: &[Operation], report: &mut Report) -> Result<()> {
+    let (ours, postgres) = lineup.start(home, report.tenants).await?;
+    report.groups = ours.first().map_or(0, Holdfast::groups_used);
+    if operations.iter().any(|operation| *operation != Operation::Write) {
+        say("writing the records that will be read");
+        for ours in &ours {
+            load::prepare(ours).await?;
+        }
+        if let Some(postgres) = &postgres {
+            load::prepare(postgres).await?;
+        }
+    }
+    for &operation in operations {
+        // etcd 3.4 reads more slowly after a burst of writes, so each workload gets a new one.
+        let folder = tempfile::tempdir_in(home)?;
+        let mut theirs = Vec::new();
+        for &wire in &lineup.wires {
+            say(&format!("starting three members of etcd, {wire:?}"));
+            let etcd = Etcd::start(lineup.etcd, &folder.path().join(format!("{wire:?}")), wire).await?;
+            if operation != Operation::Write {
+                load::prepare(&etcd).await?;
+            }
+            theirs.push(etcd);
+        }
+        for ours in &ours {
+            ours.set_up_for(operation).await?;
+        }
+        for &clients in &report.plan.clients {
+            let mut readings = Vec::new();
+            for round in 1..=report.plan.rounds {
+                let label = format!("w{clients}r{round}");
+                for ours in &ours {
+                    readings.push(measured(ours, operation, clients, &report.plan, &label).await?);
+                }
+                if let Some(postgres) = &postgres {
+                    readings.push(measured(postgres, operation, clients, &report.plan, &label).await?);
+                }
+                for theirs in &theirs {
+                    readings.push(measured(theirs, operation, clients, &report.plan, &label).await?);
+                }
+            }
+            report.load.push(Row::new(operation, clients, readings));
+        }
+    }
+    Ok(())
+}
+
+async fn measured<P: Product>(
+    product: &P,
+    operation: Operation,
+    clients: usize,
+    plan: &Plan,
+    label: &str,
+) -> Result<(&'static str, Reading)> {
+    let reading = load::run(product, operation, clients, plan, label).await.with_context(|| product.name())?;
+    eprintln!(
+        "    {:?} {clients:>4} clients  {:<12}  {:>8.0}/s  p50 {:>7.2} ms  p99 {:>7.2} ms  {:>7.0} per CPU-second  servers {:.2} cores, clients {:.2}",
+        operation,
+        product.name(),
+        reading.per_second,
+        reading.p50_ms,
+        reading.p99_ms,
+        reading.per_cpu_second,
+        reading.server_cores,
+        reading.client_cores
+    );
+    Ok((product.name(), reading))
+}
