@@ -12,7 +12,7 @@ from holdfast.cluster import Answer
 from holdfast.nodes import Nodes
 
 if TYPE_CHECKING:
-    from holdfast.cluster import _Node
+    from holdfast.connections import Message
     from holdfast.schema import NodeList
 
 RECORD = "/v1/tenants/acme/tables/contacts/records/anna"
@@ -52,11 +52,16 @@ class Requests(unittest.TestCase):
         self.epoch, self.names = 1, "e1 e2"
         self.refusals: dict[str, tuple[int, str]] = {}
         self.asked: list[str] = []
-        self.enterContext(mock.patch("holdfast.cluster._Node.send", autospec=True, side_effect=self.respond))
+        self.is_replicated = False
+        self.enterContext(mock.patch("holdfast.connections.Pool.send", side_effect=self.respond))
         self.cluster = holdfast.Cluster([["https://e1"]], token="secret")  # noqa: S106
 
-    def respond(self, node: _Node, _method: str, path: str, *_: object) -> Answer:
-        name, headers = node.url.removeprefix("https://"), {"holdfast-topology": str(self.epoch)}
+    def respond(self, url: str, message: Message, _seconds: float) -> Answer:
+        path = message.path
+        name, headers = url.removeprefix("https://"), {"holdfast-topology": str(self.epoch)}
+        if path.endswith("/transactions"):
+            self.asked.append(f"{name}!")
+            return Answer(200, {"idempotency-replayed": "true"}, {}) if self.is_replicated else Answer(412, {}, {})
         self.asked.append(f"{name}?" if path == "/v1/nodes" else name)
         if path == "/v1/nodes":
             return Answer(200, headers, listing(self.epoch, self.names, name[0]))
@@ -64,7 +69,7 @@ class Requests(unittest.TestCase):
         return Answer(status, headers, {"type": f"https://holdfast.dev/problems/{kind}"})
 
     def write(self, cluster: holdfast.Cluster) -> str:
-        """Return the nodes that a write asks; `?` marks a request for the list."""
+        """Return the nodes that a write asks; `?` marks a request for the list, and `!` one for the write's key."""
         self.asked.clear()
         cluster.request("PUT", RECORD)
         return " ".join(self.asked)
@@ -92,7 +97,11 @@ class Requests(unittest.TestCase):
             # The second round ends the time.
             self.enterContext(mock.patch("time.monotonic", side_effect=lambda: 6.0 * pause.call_count))
             self.write(self.cluster)
-        self.assertEqual(self.asked, ["e1", "e1?", "e1"])
+        self.assertEqual(self.asked, ["e1", "e1?", "u1!", "u1!", "e1"])
+
+    def test_a_write_that_has_replicated_is_settled_in_another_region(self) -> None:
+        self.names, self.refusals, self.is_replicated = "e1 u1", {"e1": (503, "timeout")}, True
+        self.assertEqual(self.write(self.cluster), "e1 e1? u1! u1")
 
     def test_the_environment_turns_discovery_off(self) -> None:
         settings = {"HOLDFAST_API": "https://e1", "HOLDFAST_TOKEN": "secret", "HOLDFAST_DISCOVER": "no"}

@@ -3,10 +3,14 @@
 It turns to another node or region when one does not answer, and sees its own writes everywhere.
 """
 
-from holdfast.cluster import Cluster, HoldfastError, OutcomeUnknownError, UnavailableError, connect
-from holdfast.table import Change, Record, Table
+from holdfast.cluster import AsyncCluster, Cluster, connect, connect_async
+from holdfast.errors import HoldfastError, OutcomeUnknownError, UnavailableError
+from holdfast.table import AsyncTable, Change, Record, Table
+from holdfast.values import literal
 
 __all__ = [
+    "AsyncCluster",
+    "AsyncTable",
     "Change",
     "Cluster",
     "HoldfastError",
@@ -15,4 +19,6 @@ __all__ = [
     "Table",
     "UnavailableError",
     "connect",
+    "connect_async",
+    "literal",
 ]

@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-import json
-from collections import deque
+import math
 from dataclasses import dataclass
-from datetime import date
-from decimal import Decimal
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Unpack, cast
-from urllib.parse import quote
 
-from holdfast.values import plain
+from holdfast import blocking
+from holdfast.errors import HoldfastError
+from holdfast.values import Filter, Value, filter_text, segment, where
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import AsyncIterator, Mapping, Sequence
 
-    from holdfast.cluster import Cluster
+    from holdfast.cluster import AsyncCluster, Cluster
     from holdfast.schema import TableChanges, TableView
+
+__all__ = ["SCAN_SECONDS", "AsyncTable", "Change", "Record", "Table", "Value", "where"]
 
 WAIT_SECONDS = 10
 """The time that a node waits for changes."""
@@ -25,10 +25,11 @@ ANSWER_SECONDS = 15
 """The time in which it must have answered then."""
 GIVE_UP_SECONDS = 60
 """The time after which a follower says that no node answers."""
+SCAN_SECONDS = 60
+"""The time limit of a request that may read whole tables: enough for two nodes to try."""
 KNOWN_MAX = 10_000
 """The number of changes that are recognised if they come again."""
-
-Value = str | int | float | bool | date | Decimal | None
+PAGE_RECORDS = 500
 
 
 @dataclass(frozen=True)
@@ -56,133 +57,244 @@ class Change:
     changed_ms: int
     changed: list[str]
     record: Record | None
+    matches: bool | None = None
+    """With a filter: false if the change has taken the record out of it."""
+    old: Record | None = None
+    """With `images`: the record just before the change."""
+    new: Record | None = None
+    """With `images`: the record just after the change."""
+    images_missing: bool = False
+    """Whether the region cannot show the record as it was: there are no images, and `matches` is about `record`."""
+    position: str = ""
+    """A later `follow` from here has all changes after this one. It may repeat some."""
 
-
-def where(conditions: Mapping[str, Value]) -> str:
-    """Return the filter for fields that have exactly these values."""
-    return " AND ".join(f"{name} = {_literal(value)}" for name, value in conditions.items())
-
-
-def _filter(conditions: Mapping[str, Value] | str | None) -> str | None:
-    chosen = conditions if isinstance(conditions, str) or conditions is None else where(conditions)
-    return chosen or None
-
-
-def _literal(value: Value) -> str:
-    if not isinstance(value, str):
-        return json.dumps(value, default=plain)
-    # A star at the end would stand for anything.
-    return json.dumps(f"{value[:-1]}\\*" if value.endswith("*") else value)
+    @classmethod
+    def read(cls, item: Mapping[str, Any], position: str) -> Change:
+        """Read a change of an answer."""
+        record, old, new = (Record.read(item[name]) if item.get(name) else None for name in ("record", "old", "new"))
+        head = item["id"], item["key"], item["region"], item["changed_ms"], item["changed"]
+        return cls(*head, record, item.get("matches"), old, new, bool(item.get("images_missing")), position)
 
 
 @dataclass(frozen=True)
-class Table:
-    """A table. Methods raise `HoldfastError` if a request is refused."""
+class AsyncTable:
+    """A table. Methods raise `HoldfastError` if a request is refused.
 
-    cluster: Cluster
+    Writes return the new etag. They are refused with the kind `precondition-failed` unless the record has `etag`, and
+    matches `only_if`.
+    """
+
+    cluster: AsyncCluster
     tenant: str
     name: str
 
     @property
     def path(self) -> str:
         """Return the table's path."""
-        return f"/v1/tenants/{self.tenant}/tables/{self.name}"
+        return f"/v1/tenants/{segment(self.tenant)}/tables/{segment(self.name)}"
 
-    def get(self, key: str) -> Record | None:
-        """Return a record, or `None` if there is none."""
-        answer = self.cluster.request("GET", self._record(key), missing_is_fine=True)
-        return None if answer.status == HTTPStatus.NOT_FOUND else Record.read(answer.body)
+    async def get(self, key: str) -> Record | None:
+        """Return a record, or `None` if the table has none with this key."""
+        answer = await self.cluster.request("GET", self._record(key), missing_is_fine=True)
+        if answer.status != HTTPStatus.NOT_FOUND:
+            return Record.read(answer.body)
+        error = HoldfastError.of(answer)
+        # The first release names the object in `detail` only.
+        if error.problem.get("object", error.detail.rpartition(" ")[2]) != "record":
+            raise error
+        return None
 
-    def create(self, key: str, fields: Mapping[str, object]) -> str:
-        """Create a record and return its etag. Refused with the kind `precondition-failed` if it exists."""
-        return self._write("PUT", key, {"fields": fields}, {"if-none-match": "*"})
+    async def lookup(self, keys: Sequence[str]) -> dict[str, Record]:
+        """Return the records that exist with these keys, 500 at most, all of one moment."""
+        if not keys:
+            return {}
+        answer = await self.cluster.request("POST", f"{self.path}/lookup", body={"keys": list(keys)})
+        return {item["key"]: Record.read(item) for item in answer.body["records"]}
 
-    def replace(self, key: str, fields: Mapping[str, object], etag: str | None = None) -> str:
-        """Give a record exactly these fields: whatever it is, or only if it has this etag."""
-        return self._write("PUT", key, {"fields": fields}, _unchanged(etag))
+    async def create(self, key: str, fields: Mapping[str, object]) -> str:
+        """Create a record. Refused with the kind `precondition-failed` if it exists."""
+        return await self._write("PUT", key, {"fields": fields}, {"if-none-match": "*"})
 
-    def update(
+    async def insert(self, fields: Mapping[str, object]) -> str:
+        """Create a record, and return the key that it was given."""
+        return str((await self.cluster.request("POST", f"{self.path}/records", body={"fields": fields})).body["key"])
+
+    async def replace(
+        self, key: str, fields: Mapping[str, object], etag: str | None = None, *, only_if: Filter = None
+    ) -> str:
+        """Give an existing record exactly these fields."""
+        return await self._write("PUT", key, {"fields": fields}, _unchanged(etag), _condition(only_if))
+
+    async def update(
         self,
         key: str,
         fields: Mapping[str, object] | None = None,
         *,
         add: Mapping[str, int] | None = None,
         etag: str | None = None,
+        only_if: Filter = None,
     ) -> str:
-        """Set some fields and add to counters."""
-        return self._write("PATCH", key, {"set": fields or {}, "increment": add or {}}, _unchanged(etag))
+        """Set some fields of an existing record, and add to its counters."""
+        body = {"set": fields or {}, "increment": add or {}, **_condition(only_if)}
+        return await self._write("PATCH", key, body, _unchanged(etag))
 
-    def delete(self, key: str, etag: str | None = None) -> None:
+    async def upsert(
+        self,
+        key: str,
+        fields: Mapping[str, object] | None = None,
+        *,
+        add: Mapping[str, int] | None = None,
+        only_if: Filter = None,
+    ) -> str:
+        """Do as `update` does, but create the record if there is none."""
+        body = {"set": fields or {}, "increment": add or {}, "create": True, **_condition(only_if)}
+        return await self._write("PATCH", key, body, {})
+
+    async def delete(self, key: str, etag: str | None = None, *, only_if: Filter = None) -> None:
         """Delete a record."""
-        self.cluster.request("DELETE", self._record(key), headers=_unchanged(etag))
+        await self.cluster.request("DELETE", self._record(key), query=_condition(only_if), headers=_unchanged(etag))
 
     def find(
         self,
-        conditions: Mapping[str, Value] | str | None = None,
+        conditions: Filter = None,
         *,
         order: str | None = None,
         prefix: str | None = None,
-    ) -> Iterator[Record]:
-        """Return records: all, those with these values of fields, or those that a filter names.
+        limit: int | None = None,
+    ) -> AsyncIterator[Record]:
+        """Return records, up to `limit`: all, those with these values of fields, or those that a filter names.
 
         A filter is text such as `city = "Basel" AND name = "An*"`. Conditions and `order` need an index.
         `prefix` is the beginning of the keys, and cannot be combined with conditions.
         """
-        query: dict[str, object] = {"filter": _filter(conditions), "order": order, "prefix": prefix, "limit": 500}
-        while True:
-            page = self.cluster.request("GET", f"{self.path}/records", query=query).body
-            yield from map(Record.read, page["records"])
-            if page["next_page_token"] is None:
-                return
-            query["page_token"] = page["next_page_token"]
+        left = math.inf if limit is None else limit
+        query = {"filter": filter_text(conditions), "order": order, "prefix": prefix, "limit": min(left, PAGE_RECORDS)}
+        return self._pages("records", query, left, None)
 
-    def count(self, conditions: Mapping[str, Value] | str | None = None) -> int:
+    def export(self, conditions: Filter = None, *, fields: Sequence[str] | None = None) -> AsyncIterator[Record]:
+        """Return the records that match, all of one moment. It needs no index."""
+        query = {"filter": filter_text(conditions), "fields": ",".join(fields) if fields else None}
+        return self._pages("export", query, math.inf, SCAN_SECONDS)
+
+    async def count(self, conditions: Filter = None) -> int:
         """Return the number of records: all, those with these values of fields, or those that a filter names."""
-        answer = self.cluster.request("GET", f"{self.path}/count", query={"filter": _filter(conditions)})
+        answer = await self.cluster.request("GET", f"{self.path}/count", query={"filter": filter_text(conditions)})
         return int(answer.body["count"])
 
-    def position(self) -> str:
+    async def position(self) -> str:
         """Return the present position for `follow`. Take it before you list records, so that nothing is missed."""
-        answer = self.cluster.request("GET", f"{self.path}/records", query={"limit": 1})
+        answer = await self.cluster.request("GET", f"{self.path}/records", query={"limit": 1})
         return answer.headers["holdfast-session"]
 
-    def follow(self, position: str | None = None) -> Iterator[Change]:
+    async def follow(
+        self, position: str | None = None, conditions: Filter = None, *, images: bool = False
+    ) -> AsyncIterator[Change]:
         """Return the changes after a position, or from now on, as they happen; it never ends.
 
-        It goes on in another region if this one is lost. Use it with a `copy` of the cluster in a thread of its own.
+        It goes on in another region if this one is lost. With `conditions`, it has the changes of records that match
+        before or after them.
         """
-        known: deque[str] = deque(maxlen=KNOWN_MAX)
-        at = position or self.position()
+        known: dict[str, None] = {}
+        at = position or await self.position()
         while True:
-            answer = self.cluster.request(
+            answer = await self.cluster.request(
                 "GET",
                 f"{self.path}/changes",
-                query={"wait": WAIT_SECONDS},
+                query={"wait": WAIT_SECONDS, "filter": filter_text(conditions), "images": images or None},
                 headers={"holdfast-session": at},
                 seconds=GIVE_UP_SECONDS,
                 attempt_seconds=ANSWER_SECONDS,
             )
-            for item in answer.body["changes"]:
+            changes, after = answer.body["changes"], answer.headers["holdfast-session"]
+            for item in changes:
                 if item["id"] not in known:
-                    known.append(item["id"])
-                    record = Record.read(item["record"]) if item["record"] else None
-                    yield Change(**{**item, "record": record})
-            at = answer.headers["holdfast-session"]
+                    known[item["id"]] = None
+                    if len(known) > KNOWN_MAX:
+                        del known[next(iter(known))]
+                    yield Change.read(item, after if item is changes[-1] else at)
+            at = after
 
-    def describe(self) -> TableView:
+    async def describe(self) -> TableView:
         """Return the table's fields and indexes."""
-        return cast("TableView", self.cluster.request("GET", self.path).body)
+        return cast("TableView", (await self.cluster.request("GET", self.path)).body)
 
-    def change(self, **changes: Unpack[TableChanges]) -> TableView:
-        """Change fields, indexes and settings; `TableChanges` lists them."""
-        return cast("TableView", self.cluster.request("PATCH", self.path, body=changes).body)
+    async def change(
+        self, *, dry_run: bool = False, check: bool | None = None, **changes: Unpack[TableChanges]
+    ) -> TableView:
+        """Change fields, indexes and settings; `TableChanges` lists them.
+
+        With `dry_run` it changes nothing, and lists the records in the way; with `check` they make it fail.
+        """
+        query = {"dry_run": dry_run or None, "check": check}
+        answer = await self.cluster.request("PATCH", self.path, query=query, body=changes, seconds=SCAN_SECONDS)
+        return cast("TableView", answer.body)
+
+    async def drop(self) -> None:
+        """Drop the table."""
+        await self.cluster.request("DELETE", self.path)
 
     def _record(self, key: str) -> str:
-        return f"{self.path}/records/{quote(key, safe='')}"
+        return f"{self.path}/records/{segment(key)}"
 
-    def _write(self, method: str, key: str, body: object, headers: Mapping[str, str]) -> str:
-        return str(self.cluster.request(method, self._record(key), body=body, headers=headers).body["etag"])
+    async def _write(
+        self, method: str, key: str, body: object, headers: Mapping[str, str], query: Mapping[str, str] | None = None
+    ) -> str:
+        answer = await self.cluster.request(method, self._record(key), query=query, body=body, headers=headers)
+        return str(answer.body["etag"])
+
+    async def _pages(
+        self, route: str, query: Mapping[str, object], left: float, seconds: float | None
+    ) -> AsyncIterator[Record]:
+        while left > 0:
+            page = (await self.cluster.request("GET", f"{self.path}/{route}", query=query, seconds=seconds)).body
+            for item in page["records"][: int(min(left, len(page["records"])))]:
+                left -= 1
+                yield Record.read(item)
+            if page["next_page_token"] is None:
+                return
+            query = {**query, "page_token": page["next_page_token"]}
+
+
+@dataclass(frozen=True)
+class Table:
+    """An `AsyncTable` whose methods block. Follow it with a `copy` of the cluster, in a thread of its own."""
+
+    cluster: Cluster
+    tenant: str
+    name: str
+
+    @property
+    def inner(self) -> AsyncTable:
+        """Return the table that does the work."""
+        return AsyncTable(self.cluster.inner, self.tenant, self.name)
+
+    @property
+    def path(self) -> str:
+        """Return the table's path."""
+        return self.inner.path
+
+    get = blocking.call(AsyncTable.get)
+    lookup = blocking.call(AsyncTable.lookup)
+    create = blocking.call(AsyncTable.create)
+    insert = blocking.call(AsyncTable.insert)
+    replace = blocking.call(AsyncTable.replace)
+    update = blocking.call(AsyncTable.update)
+    upsert = blocking.call(AsyncTable.upsert)
+    delete = blocking.call(AsyncTable.delete)
+    find = blocking.iterate(AsyncTable.find)
+    export = blocking.iterate(AsyncTable.export)
+    count = blocking.call(AsyncTable.count)
+    position = blocking.call(AsyncTable.position)
+    follow = blocking.iterate(AsyncTable.follow)
+    describe = blocking.call(AsyncTable.describe)
+    change = blocking.call(AsyncTable.change)
+    drop = blocking.call(AsyncTable.drop)
 
 
 def _unchanged(etag: str | None) -> dict[str, str]:
     return {"if-match": f'"{etag}"' if etag else "*"}
+
+
+def _condition(only_if: Filter) -> dict[str, str]:
+    text = filter_text(only_if)
+    return {"if": text} if text else {}
