@@ -53,7 +53,7 @@ export class Delivery {
             await new Promise((resume) => setTimeout(resume, pauseMs));
         }
         if (this.#tiedTo)
-            throw new OutcomeUnknownError(this.#why);
+            throw this.#unknown();
         const refusal = this.#refusal ?? this.#elsewhere;
         if (!refusal)
             throw new UnavailableError(this.#why);
@@ -96,8 +96,12 @@ export class Delivery {
         if (isRead(this.#request) || !mayBeDone(result))
             return;
         if (!this.#request.headers.has(IDEMPOTENCY_KEY))
-            throw new OutcomeUnknownError(this.#why);
+            throw this.#unknown();
         this.#tiedTo = region;
+    }
+    #unknown() {
+        const last = this.#refusal;
+        return new OutcomeUnknownError(this.#why, last && new HoldfastError(last.status, last.body));
     }
     /** Returns the time limit of an attempt: if it may be repeated, another node could respond in the rest. */
     #shareMs() {

@@ -20,5 +20,6 @@ export declare class UnavailableError extends Error {
 /** The response to a write was lost, and no node can tell whether it took effect. Read before you repeat it. */
 export declare class OutcomeUnknownError extends Error {
     readonly name = "OutcomeUnknownError";
-    constructor(why: string);
+    /** `cause` is the last response, if a node has given one. */
+    constructor(why: string, cause?: HoldfastError);
 }

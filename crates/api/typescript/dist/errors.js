@@ -29,7 +29,8 @@ export class UnavailableError extends Error {
 /** The response to a write was lost, and no node can tell whether it took effect. Read before you repeat it. */
 export class OutcomeUnknownError extends Error {
     name = "OutcomeUnknownError";
-    constructor(why) {
-        super(`this may have been carried out: look before you repeat it; ${why}`);
+    /** `cause` is the last response, if a node has given one. */
+    constructor(why, cause) {
+        super(`this may have been carried out: look before you repeat it; ${why}`, { cause });
     }
 }

@@ -1,10 +1,9 @@
 import type { Answer, Options } from "./request.js";
 import type { Schema } from "./routes.js";
 import { type Filter } from "./values.js";
-/** The limits of a request that may read whole tables. */
+/** The time limit of a request that may read whole tables: enough for two nodes to try. */
 export declare const SCAN: {
     timeoutMs: number;
-    attemptMs: number;
 };
 export type Fields = Record<string, unknown>;
 /** A record. Its `etag` changes with each write. */
@@ -68,7 +67,7 @@ export declare class Table<F extends object = Fields> {
     constructor(cluster: Sender, tenant: string, name: string);
     /** Returns a record, or `null` if the table has none with this key. */
     get(key: string, { signal, ...query }?: Listing): Promise<TableRecord<F> | null>;
-    /** Returns the records that exist with these keys, all of one moment. */
+    /** Returns the records that exist with these keys, 500 at most, all of one moment. */
     lookup(keys: string[]): Promise<Map<string, TableRecord<F>>>;
     /** Creates a record. Refused with the kind `precondition-failed` if it exists. */
     create(key: string, fields: Written<F>): Promise<string>;
@@ -103,9 +102,10 @@ export declare class Table<F extends object = Fields> {
         images?: boolean;
     }): AsyncGenerator<Change<F>, never>;
     describe(): Promise<Schema<"TableView">>;
-    /** Changes fields, indexes and settings. With `dryRun` it changes nothing, but is refused as the change would be. */
+    /** Changes fields, indexes and settings. `dryRun` only lists the records in the way; with `check` they refuse it. */
     change(changes: Schema<"TableChanges">, options?: {
         dryRun?: boolean;
+        check?: boolean;
     }): Promise<Schema<"TableView">>;
     drop(): Promise<void>;
 }

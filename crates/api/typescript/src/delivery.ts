@@ -67,7 +67,7 @@ export class Delivery {
       if (!this.#route.patient || this.#leftMs <= pauseMs || performance.now() > behindUntilMs) break;
       await new Promise((resume) => setTimeout(resume, pauseMs));
     }
-    if (this.#tiedTo) throw new OutcomeUnknownError(this.#why);
+    if (this.#tiedTo) throw this.#unknown();
     const refusal = this.#refusal ?? this.#elsewhere;
     if (!refusal) throw new UnavailableError(this.#why);
     return refusal;
@@ -102,8 +102,13 @@ export class Delivery {
     if ("status" in result) this.#refusal = result;
     this.#why = "why" in result ? result.why : `${url}: ${new HoldfastError(result.status, result.body).message}`;
     if (isRead(this.#request) || !mayBeDone(result)) return;
-    if (!this.#request.headers.has(IDEMPOTENCY_KEY)) throw new OutcomeUnknownError(this.#why);
+    if (!this.#request.headers.has(IDEMPOTENCY_KEY)) throw this.#unknown();
     this.#tiedTo = region;
+  }
+
+  #unknown(): OutcomeUnknownError {
+    const last = this.#refusal;
+    return new OutcomeUnknownError(this.#why, last && new HoldfastError(last.status, last.body));
   }
 
   /** Returns the time limit of an attempt: if it may be repeated, another node could respond in the rest. */

@@ -37,7 +37,8 @@ export class UnavailableError extends Error {
 export class OutcomeUnknownError extends Error {
   override readonly name = "OutcomeUnknownError";
 
-  constructor(why: string) {
-    super(`this may have been carried out: look before you repeat it; ${why}`);
+  /** `cause` is the last response, if a node has given one. */
+  constructor(why: string, cause?: HoldfastError) {
+    super(`this may have been carried out: look before you repeat it; ${why}`, { cause });
   }
 }

@@ -5,8 +5,8 @@ import type { Answer, Options } from "./request.js";
 import type { Schema } from "./routes.js";
 import { type Filter, filterText, segment } from "./values.js";
 
-/** The limits of a request that may read whole tables. */
-export const SCAN = { timeoutMs: 120_000, attemptMs: 60_000 };
+/** The time limit of a request that may read whole tables: enough for two nodes to try. */
+export const SCAN = { timeoutMs: 60_000 };
 /** The time that a node waits for changes. */
 const WAIT_SECONDS = 10;
 /** The limits of a follower's request. */
@@ -92,12 +92,14 @@ export class Table<F extends object = Fields> {
     try {
       return await this.#ask("GET", `/records/${segment(key)}`, { query, signal });
     } catch (error) {
-      if (error instanceof HoldfastError && error.problem.object === "record") return null;
+      if (!(error instanceof HoldfastError) || error.status !== 404) throw error;
+      // The first release names the object in `detail` only.
+      if ((error.problem.object ?? error.detail.split(" ").at(-1)) === "record") return null;
       throw error;
     }
   }
 
-  /** Returns the records that exist with these keys, all of one moment. */
+  /** Returns the records that exist with these keys, 500 at most, all of one moment. */
   async lookup(keys: string[]): Promise<Map<string, TableRecord<F>>> {
     if (keys.length === 0) return new Map();
     const { records } = await this.#ask<{ records: TableRecord<F>[] }>("POST", "/lookup", { body: { keys } });
@@ -186,9 +188,13 @@ export class Table<F extends object = Fields> {
     return this.#ask("GET", "");
   }
 
-  /** Changes fields, indexes and settings. With `dryRun` it changes nothing, but is refused as the change would be. */
-  change(changes: Schema<"TableChanges">, options: { dryRun?: boolean } = {}): Promise<Schema<"TableView">> {
-    return this.#ask("PATCH", "", { ...SCAN, body: changes, query: { dry_run: options.dryRun || undefined } });
+  /** Changes fields, indexes and settings. `dryRun` only lists the records in the way; with `check` they refuse it. */
+  change(
+    changes: Schema<"TableChanges">,
+    options: { dryRun?: boolean; check?: boolean } = {},
+  ): Promise<Schema<"TableView">> {
+    const query = { dry_run: options.dryRun || undefined, check: options.check };
+    return this.#ask("PATCH", "", { ...SCAN, body: changes, query });
   }
 
   async drop(): Promise<void> {

@@ -23,6 +23,7 @@ export const isProblem = (error: unknown, kind: string) => error instanceof Prob
 const TIMEOUT_MS = 3_600_000;
 
 function problemOf(error: unknown): Problem {
+  if (error instanceof OutcomeUnknownError && error.cause) return problemOf(error.cause);
   if (error instanceof HoldfastError) {
     return new Problem({ type: "unreachable", detail: `HTTP status ${error.status}`, ...error.problem });
   }
