@@ -18,6 +18,8 @@ use tokio::time::Instant;
 const ATTEMPT_MIN: Duration = Duration::from_millis(500);
 /// The time that a node may need to refuse a write, because it first looks for the region that can carry it out.
 const REFUSAL: Duration = Duration::from_secs(3);
+/// The time limit of the question whether another region has a write.
+const INQUIRY_WITHIN: Duration = Duration::from_secs(2);
 /// The pause after all nodes were tried; the next ones are twice as long each, up to the limit.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(800);
@@ -183,13 +185,20 @@ impl Cluster {
     async fn deliver(&self, request: &Request) -> Result<Answer, Error> {
         let until = Instant::now() + request.within.unwrap_or(self.within);
         let (mut course, mut pause) = (Course::default(), PAUSE);
+        let mut behind_since: Option<Instant> = None;
         loop {
             let (mut is_distrusted, mut asked) = (true, Vec::new());
             // The order is read anew each time, because an answer may lead to other nodes.
             while let Some((region, node)) = self.nodes.next(&asked) {
                 asked.push((region, node.clone()));
-                if course.tied_to.is_some_and(|tied| tied != region) || Instant::now() >= until {
+                if Instant::now() >= until {
                     continue;
+                }
+                if course.tied_to.is_some_and(|tied| tied != region) {
+                    if !self.has_write(&node, request).await {
+                        continue;
+                    }
+                    course.tied_to = Some(region);
                 }
                 // Nothing was changed. After an attempt that ends too early, nobody could say so.
                 if !request.is_read() && course.is_refused() && Instant::now() + REFUSAL > until {
@@ -209,13 +218,25 @@ impl Cluster {
                     return Ok(answer);
                 }
             }
-            let is_over = Instant::now() + pause.max(course.wait()) >= until;
+            // A follower waits long for a node, but not for changes that are lost with their region.
+            let is_behind = course.refusal.as_ref().is_some_and(|refusal| refusal.status.as_u16() == 425);
+            behind_since = is_behind.then(|| behind_since.unwrap_or_else(Instant::now));
+            let is_over = Instant::now() + pause.max(course.wait()) >= until
+                || behind_since.is_some_and(|since| since.elapsed() >= self.within);
             if is_over || is_distrusted || !self.is_patient {
                 return course.end();
             }
             tokio::time::sleep(pause).await;
             pause = (2 * pause).min(PAUSE_MAX);
         }
+    }
+
+    /// Returns whether a write has replicated to the region of this node, which then does not repeat it.
+    async fn has_write(&self, node: &str, write: &Request) -> bool {
+        let Some(inquiry) = write.inquiry() else { return false };
+        let http = self.connections.http();
+        let result = inquiry.attempt_within(&http, node, INQUIRY_WITHIN).await;
+        result.is_ok_and(|answer| answer.header("idempotency-replayed").is_some())
     }
 
     /// Returns the time limit of an attempt: half of the time that is left, if another node could answer in the rest.

@@ -14,7 +14,7 @@ pub enum Error {
     /// No node answered in time. Nothing was changed.
     #[error("{0}")]
     Unavailable(String),
-    /// The connection was lost during a write, which may have been carried out. Read the record before you repeat it.
+    /// The answer to a write was lost, and no node can tell whether it took effect. Read before you repeat it.
     #[error("the outcome is unknown: {0}")]
     OutcomeUnknown(String),
     /// An answer has another form than expected.
@@ -108,6 +108,15 @@ pub struct Problem {
     pub violations: Vec<Violation>,
     /// The operation of a transaction that was refused, from 0.
     pub operation: Option<usize>,
+    /// The kind of object that was not found, such as `table` or `record`.
+    pub object: Option<String>,
+}
+
+impl Problem {
+    /// Whether a record is missing, and not its table or tenant. The first release says so in `detail` only.
+    pub(crate) fn is_missing_record(&self) -> bool {
+        self.kind == Kind::NotFound && self.object.as_deref().or(self.detail.rsplit(' ').next()) == Some("record")
+    }
 }
 
 /// A fault of a request.

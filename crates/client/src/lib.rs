@@ -15,6 +15,7 @@ mod error;
 mod nodes;
 mod request;
 mod table;
+mod tenant;
 
 pub use answer::{Answer, Failure};
 pub use cluster::{Cluster, connect};
@@ -24,3 +25,4 @@ pub use request::{Request, encode};
 pub use table::find::{Find, Records};
 pub use table::follow::{Change, Changes};
 pub use table::{Record, Table, Update};
+pub use tenant::{Column, Outcome, Rows};

@@ -3,11 +3,14 @@
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use serde::Serialize;
+use serde_json::{Value, json};
 use std::fmt::{self, Write as _};
 use std::time::Duration;
 
 /// The time limit of a request, unless another one is set.
 pub(crate) const WITHIN: Duration = Duration::from_secs(10);
+/// The time limit of a request that may read whole tables: enough for two nodes to try.
+pub(crate) const SCAN_WITHIN: Duration = Duration::from_secs(60);
 /// The header with the key of a request that is carried out once.
 pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
@@ -79,6 +82,39 @@ impl Request {
     /// Whether the request changes nothing.
     pub(crate) fn is_read(&self) -> bool {
         self.method.is_safe()
+            || matches!(self.parts()[..], ["v1", "tenants", _, "sql"] | ["v1", "tenants", _, "tables", _, "lookup"])
+    }
+
+    /// Returns the segments of the path.
+    fn parts(&self) -> Vec<&str> {
+        self.path.split('?').next().unwrap_or_default().split('/').skip(1).collect()
+    }
+
+    /// Returns whether the route of a change takes an `Idempotency-Key`.
+    fn takes_key(&self) -> bool {
+        matches!(
+            self.parts()[..],
+            ["v1", "events"] | ["v1", "tenants", _, "transactions"] | ["v1", "tenants", _, "tables", _, "records", ..]
+        )
+    }
+
+    /// Returns a check that cannot hold: it changes nothing, and succeeds only in a region that knows this write's key.
+    pub(crate) fn inquiry(&self) -> Option<Self> {
+        let (tenant, table) = match self.parts()[..] {
+            ["v1", "tenants", tenant, "tables", table, "records", ..] => (tenant, Value::from(table)),
+            ["v1", "tenants", tenant, "transactions"] => {
+                let body: Value = serde_json::from_slice(&self.body).ok()?;
+                (tenant, body.pointer("/operations/0/table")?.clone())
+            }
+            _ => return None,
+        };
+        let body = json!({"operations": [{"op": "check", "table": table, "key": "-", "if_match": "-"}]});
+        let mut inquiry = Self::new(Method::POST, format!("/v1/tenants/{tenant}/transactions")).json(&body);
+        for name in [http::header::AUTHORIZATION, IDEMPOTENCY_KEY] {
+            let value = self.headers.get(&name)?.clone();
+            inquiry.headers.insert(name, value);
+        }
+        Some(inquiry)
     }
 
     /// Whether the nodes of a region carry the request out once, however often they get it.
@@ -88,7 +124,7 @@ impl Request {
 
     /// Gives the request a key of its own, if it changes something and its route takes a key.
     pub(crate) fn keyed(mut self) -> Self {
-        if !self.is_read() && !self.is_keyed() && takes_key(&self.path) {
+        if !self.is_read() && !self.is_keyed() && self.takes_key() {
             let key = format!("{:032x}", rand::random::<u128>());
             self = self.header("idempotency-key", key);
         }
@@ -100,12 +136,6 @@ impl fmt::Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.method, self.path)
     }
-}
-
-/// Returns whether the route of a change takes an `Idempotency-Key`.
-fn takes_key(path: &str) -> bool {
-    let path = path.split('?').next().unwrap_or_default();
-    path == "/v1/events" || path.ends_with("/transactions") || path.contains("/records/")
 }
 
 /// Returns a text as it stands in a path or query, for example the key of a record.

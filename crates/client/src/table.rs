@@ -8,8 +8,8 @@ pub use record::Record;
 
 use crate::answer::Answer;
 use crate::cluster::Cluster;
-use crate::error::{Error, Kind};
-use crate::request::{Request, encode};
+use crate::error::Error;
+use crate::request::{Request, SCAN_WITHIN, encode};
 use find::{Find, Records};
 use follow::Changes;
 use http::Method;
@@ -23,6 +23,8 @@ pub struct Update {
     set: Map<String, Value>,
     add: Map<String, Value>,
     etag: Option<String>,
+    condition: Option<String>,
+    creates: bool,
 }
 
 impl Update {
@@ -47,6 +49,16 @@ impl Update {
     pub fn if_unchanged(self, etag: &str) -> Self {
         Self { etag: Some(etag.to_owned()), ..self }
     }
+
+    /// Makes the change only if the record matches a filter, such as `state = "ringing"`.
+    pub fn only_if(self, filter: &str) -> Self {
+        Self { condition: Some(filter.to_owned()), ..self }
+    }
+
+    /// Creates the record if there is none.
+    pub fn or_create(self) -> Self {
+        Self { creates: true, ..self }
+    }
 }
 
 /// A table.
@@ -66,19 +78,48 @@ impl Table {
         &self.path
     }
 
-    /// Returns a record, or `None` if there is none.
+    /// Returns a record, or `None` if the table has none with this key.
     ///
     /// # Errors
     /// As [`Cluster::send`], like all methods.
     pub async fn get(&self, key: &str) -> Result<Option<Record>, Error> {
         match self.cluster.send(Request::get(self.record(key))).await {
             Ok(answer) => answer.json().map(Some),
-            Err(error) if error.kind() == Some(Kind::NotFound) => Ok(None),
+            Err(Error::Refused(problem)) if problem.is_missing_record() => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Creates a record and returns its etag. Refused with [`Kind::PreconditionFailed`] if it exists.
+    /// Returns the records that exist with these keys, 500 at most, all of one moment.
+    ///
+    /// # Errors
+    /// See [`Table::get`].
+    pub async fn lookup(&self, keys: &[&str]) -> Result<Vec<Record>, Error> {
+        #[derive(Deserialize)]
+        struct Found {
+            records: Vec<Record>,
+        }
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let request = Request::new(Method::POST, format!("{}/lookup", self.path)).json(&json!({"keys": keys}));
+        Ok(self.cluster.send(request).await?.json::<Found>()?.records)
+    }
+
+    /// Creates a record, and returns the key that it was given.
+    ///
+    /// # Errors
+    /// See [`Table::get`].
+    pub async fn insert(&self, fields: impl Serialize) -> Result<String, Error> {
+        #[derive(Deserialize)]
+        struct Inserted {
+            key: String,
+        }
+        let request = Request::new(Method::POST, format!("{}/records", self.path)).json(&json!({"fields": fields}));
+        Ok(self.cluster.send(request).await?.json::<Inserted>()?.key)
+    }
+
+    /// Creates a record and returns its etag. Refused with [`crate::Kind::PreconditionFailed`] if it exists.
     ///
     /// # Errors
     /// See [`Table::get`].
@@ -101,9 +142,19 @@ impl Table {
     /// # Errors
     /// See [`Table::get`].
     pub async fn update(&self, key: &str, update: Update) -> Result<String, Error> {
-        let body = json!({"set": update.set, "increment": update.add});
-        let request = Request::new(Method::PATCH, self.record(key)).json(&body);
-        self.write(request.header("if-match", tag(update.etag.as_deref()))).await
+        let mut body = json!({"set": update.set, "increment": update.add});
+        // Earlier releases refuse these members.
+        if let Some(condition) = update.condition {
+            body["if"] = condition.into();
+        }
+        if update.creates {
+            body["create"] = true.into();
+        }
+        let mut request = Request::new(Method::PATCH, self.record(key)).json(&body);
+        if !update.creates || update.etag.is_some() {
+            request = request.header("if-match", tag(update.etag.as_deref()));
+        }
+        self.write(request).await
     }
 
     /// Deletes a record: whatever it is, or only if it has this etag.
@@ -118,7 +169,13 @@ impl Table {
     /// Returns the records that fulfil conditions, page by page. A text is taken as a filter, such as
     /// `city = "Basel" AND name = "An*"`.
     pub fn find(&self, find: impl Into<Find>) -> Records {
-        Records::new(self.cluster.clone(), &self.path, find.into())
+        Records::new(self.cluster.clone(), Request::get(format!("{}/records", self.path)), find.into())
+    }
+
+    /// Returns the records that fulfil conditions, all of one moment. It needs no index.
+    pub fn export(&self, find: impl Into<Find>) -> Records {
+        let request = Request::get(format!("{}/export", self.path)).within(SCAN_WITHIN);
+        Records::new(self.cluster.clone(), request, find.into())
     }
 
     /// Returns the number of records that fulfil conditions.
@@ -161,7 +218,24 @@ impl Table {
     /// # Errors
     /// See [`Table::get`].
     pub async fn change(&self, changes: &Value) -> Result<Value, Error> {
-        self.cluster.send(Request::new(Method::PATCH, &self.path).json(changes)).await?.json()
+        self.cluster.send(Request::new(Method::PATCH, &self.path).json(changes).within(SCAN_WITHIN)).await?.json()
+    }
+
+    /// Changes nothing, and returns the table's description, whose `check` lists the records in the way of a change.
+    ///
+    /// # Errors
+    /// See [`Table::get`].
+    pub async fn dry_run(&self, changes: &Value) -> Result<Value, Error> {
+        let request = Request::new(Method::PATCH, &self.path).query("dry_run", true).json(changes);
+        self.cluster.send(request.within(SCAN_WITHIN)).await?.json()
+    }
+
+    /// Drops the table.
+    ///
+    /// # Errors
+    /// See [`Table::get`].
+    pub async fn drop_table(&self) -> Result<(), Error> {
+        self.cluster.send(Request::new(Method::DELETE, &self.path)).await.map(drop)
     }
 
     fn record(&self, key: &str) -> String {

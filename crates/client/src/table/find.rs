@@ -38,7 +38,7 @@ impl Find {
         self
     }
 
-    /// Sorts the records by a field instead of their keys.
+    /// Sorts the records by fields instead of their keys, such as `queue,at desc`.
     pub fn order(self, field: &str) -> Self {
         self.parameter("order", field)
     }
@@ -61,10 +61,19 @@ impl Find {
 }
 
 impl Find {
+    /// Returns the filter. `AND` binds tighter than `OR`, and earlier releases know no parentheses.
+    fn text(&self) -> String {
+        let has_or =
+            |text: &str| text.split(|c: char| !c.is_alphanumeric()).any(|word| word.eq_ignore_ascii_case("or"));
+        let part =
+            |text: &String| if self.filter.len() > 1 && has_or(text) { format!("({text})") } else { text.clone() };
+        self.filter.iter().map(part).collect::<Vec<_>>().join(" AND ")
+    }
+
     /// Adds the conditions to a request.
     pub(super) fn ask(self, mut request: Request) -> Request {
         if !self.filter.is_empty() {
-            request = request.query("filter", self.filter.join(" AND "));
+            request = request.query("filter", self.text());
         }
         if let Some(recipient) = &self.recipient {
             request = request.header("holdfast-recipient", recipient);
@@ -102,8 +111,8 @@ struct Page {
 }
 
 impl Records {
-    pub(super) fn new(cluster: Cluster, table: &str, find: Find) -> Self {
-        let request = find.ask(Request::get(format!("{table}/records")).query("limit", PAGE_RECORDS));
+    pub(super) fn new(cluster: Cluster, request: Request, find: Find) -> Self {
+        let request = find.ask(request.query("limit", PAGE_RECORDS));
         Self { cluster, request, page: VecDeque::new(), next: Some(None) }
     }
 
@@ -147,7 +156,8 @@ mod tests {
     #[test]
     fn conditions_hold_exact_values() {
         let find = Find::from("a > 1").field("b", "x\"*").field("c", 2).field("d", Value::Null);
-        assert_eq!(find.filter.join(" AND "), r#"a > 1 AND b = "x\"\\*" AND c = 2 AND d = null"#);
+        assert_eq!(find.text(), r#"a > 1 AND b = "x\"\\*" AND c = 2 AND d = null"#);
+        assert_eq!(Find::from("a = 1 OR a = 2").field("b", 3).text(), "(a = 1 OR a = 2) AND b = 3");
         assert!(Find::from(" ").filter.is_empty());
     }
 }

@@ -33,6 +33,15 @@ pub struct Change {
     pub changed: Vec<String>,
     /// The record.
     pub record: Option<Record>,
+    /// With a filter: false if the change has taken the record out of it.
+    pub matches: Option<bool>,
+    /// With images: the record just before the change.
+    pub old: Option<Record>,
+    /// With images: the record just after the change.
+    pub new: Option<Record>,
+    /// Whether the region cannot show the record as it was: there are no images, and `matches` is about `record`.
+    #[serde(default)]
+    pub images_missing: bool,
 }
 
 #[derive(Deserialize)]
@@ -44,7 +53,7 @@ struct Page {
 #[derive(Debug)]
 pub struct Changes {
     cluster: Cluster,
-    path: String,
+    request: Request,
     page: VecDeque<Change>,
     /// The position before the page, and after it.
     at: String,
@@ -56,8 +65,22 @@ pub struct Changes {
 
 impl Changes {
     pub(super) fn new(cluster: Cluster, table: &str, position: String) -> Self {
-        let (path, page, known, ids) = (format!("{table}/changes"), VecDeque::new(), HashSet::new(), VecDeque::new());
-        Self { cluster, path, page, at: position.clone(), next: position, known, ids }
+        let mut request = Request::get(format!("{table}/changes")).query("wait", WAIT.as_secs()).within(GIVE_UP_AFTER);
+        request.attempt = Some(ANSWER_WITHIN);
+        let (page, known, ids) = (VecDeque::new(), HashSet::new(), VecDeque::new());
+        Self { cluster, request, page, at: position.clone(), next: position, known, ids }
+    }
+
+    /// Keeps to the changes of records that match a filter before or after them. The table needs `history_days`.
+    #[must_use]
+    pub fn filter(self, filter: &str) -> Self {
+        Self { request: self.request.query("filter", filter), ..self }
+    }
+
+    /// Gives each change the record just before and after it. The table needs `history_days`.
+    #[must_use]
+    pub fn images(self) -> Self {
+        Self { request: self.request.query("images", true), ..self }
     }
 
     /// Waits for the next change. After an error it can be called again, and misses nothing.
@@ -73,9 +96,7 @@ impl Changes {
                 }
             }
             self.at.clone_from(&self.next);
-            let mut request = Request::get(&self.path).query("wait", WAIT.as_secs()).within(GIVE_UP_AFTER);
-            request.attempt = Some(ANSWER_WITHIN);
-            let answer = self.cluster.send(request.header("holdfast-session", &self.at)).await?;
+            let answer = self.cluster.send(self.request.clone().header("holdfast-session", &self.at)).await?;
             (self.next, self.page) = (position(&answer)?, answer.json::<Page>()?.changes);
         }
     }

@@ -1,0 +1,85 @@
+//! Operations on several tables of a tenant: transactions, SQL, and the list of tables.
+
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::request::{Request, SCAN_WITHIN, encode};
+use http::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+/// The result of an operation of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Outcome {
+    /// The record's etag, if it exists.
+    pub etag: Option<String>,
+    /// The record's key, if it was generated.
+    pub key: Option<String>,
+}
+
+/// The result of a query in SQL.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Rows {
+    /// The columns.
+    pub columns: Vec<Column>,
+    /// The rows, each with a value for each column.
+    pub rows: Vec<Vec<Value>>,
+    /// Whether further rows were left out because the result was too large.
+    pub truncated: bool,
+}
+
+/// A column of the result of a query.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Column {
+    /// The name.
+    pub name: String,
+    /// The type of its values, named as that of a field.
+    pub kind: String,
+}
+
+impl Cluster {
+    /// Returns the descriptions of a tenant's tables.
+    ///
+    /// # Errors
+    /// As [`Cluster::send`].
+    pub async fn tables(&self, tenant: &str) -> Result<Value, Error> {
+        self.send(Request::get(path(tenant, "tables"))).await?.json()
+    }
+
+    /// Creates a table, and returns its description. The API's document lists the members of `NewTable`.
+    ///
+    /// # Errors
+    /// As [`Cluster::send`].
+    pub async fn create_table(&self, tenant: &str, table: &Value) -> Result<Value, Error> {
+        self.send(Request::new(Method::POST, path(tenant, "tables")).json(table)).await?.json()
+    }
+
+    /// Carries out all operations or none. The API's document lists the members of `OperationBody`.
+    ///
+    /// # Errors
+    /// As [`Cluster::send`].
+    pub async fn transact(&self, tenant: &str, operations: &[Value]) -> Result<Vec<Outcome>, Error> {
+        #[derive(Deserialize)]
+        struct Transacted {
+            results: Vec<Outcome>,
+        }
+        let request = Request::new(Method::POST, path(tenant, "transactions")).json(&json!({"operations": operations}));
+        Ok(self.send(request).await?.json::<Transacted>()?.results)
+    }
+
+    /// Runs a `SELECT` over a tenant's tables. Days begin in `time_zone`, such as `Europe/Berlin`, or else in UTC.
+    ///
+    /// # Errors
+    /// As [`Cluster::send`].
+    pub async fn sql(&self, tenant: &str, sql: &str, time_zone: Option<&str>) -> Result<Rows, Error> {
+        let request =
+            Request::new(Method::POST, path(tenant, "sql")).json(&json!({"sql": sql, "time_zone": time_zone}));
+        self.send(request.within(SCAN_WITHIN)).await?.json()
+    }
+}
+
+fn path(tenant: &str, route: &str) -> String {
+    format!("/v1/tenants/{}/{route}", encode(tenant))
+}
