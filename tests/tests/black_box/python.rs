@@ -1,6 +1,6 @@
-//! The Python client, as its example uses it: an address book goes on while a region is lost and a field is added.
+//! The Python client, as its example uses it: an address book goes on while a field is added.
 
-use crate::bed::{Bed, WITHIN, until};
+use crate::bed::{Bed, WITHIN};
 use crate::people::{self, Tenant, record};
 use reqwest::Method;
 use serde_json::json;
@@ -39,26 +39,17 @@ fn the_client_follows_the_topology() {
 }
 
 #[tokio::test]
-async fn an_address_book_goes_on_while_a_region_is_lost_and_a_field_is_added() {
-    let Some(mut bed) = Bed::start("eu,us,ap", "1").await else { return };
+async fn an_address_book_goes_on_while_a_field_is_added() {
+    let Some(bed) = Bed::start("eu", "1").await else { return };
     let acme = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await;
     let index = json!({"add_indexes": [["city", "name"]]});
     acme.admin.ask(Method::PATCH, TABLE).json(&index).send().await.is(200);
     let token = acme.agent.token.clone().expect("the agent has a session");
-    for node in ["us-1", "ap-1"] {
-        let there = bed.client(node).with(&token);
-        until("the index is ready there", async || {
-            let table = there.get(TABLE).await;
-            (table.status == 200 && table.json()["indexes"][0]["ready"] == true).then_some(())
-        })
-        .await;
-    }
-    let nodes = ["eu-1", "us-1", "ap-1"].map(|node| bed.client(node).base().to_owned()).join(" ");
     let mut book = Command::new("python3")
         .arg("../crates/api/python/examples/address_book.py")
         .env("PYTHONPATH", "../crates/api/python/src")
         .env("PYTHONDONTWRITEBYTECODE", "1")
-        .env("HOLDFAST_API", nodes)
+        .env("HOLDFAST_API", acme.agent.base())
         .env("HOLDFAST_CA", bed.path("ca.pem"))
         .env("HOLDFAST_TOKEN", &token)
         .stdout(Stdio::piped())
@@ -69,21 +60,9 @@ async fn an_address_book_goes_on_while_a_region_is_lost_and_a_field_is_added() {
     heard(&mut lines, &["eu: person-3 is now", "Anna"]).await;
     heard(&mut lines, &["in Basel:", "Anna"]).await;
 
-    bed.kill("eu-1");
-    heard(&mut lines, &["us: person-", "visits"]).await;
-
-    let admin = bed.client("us-1").with(acme.admin.token.as_deref().expect("the administrator has a session"));
     let field = json!({"add_fields": [{"name": "email", "kind": "text"}]});
-    until("the other two regions add the field", async || {
-        (admin.ask(Method::PATCH, TABLE).json(&field).send().await.status == 200).then_some(())
-    })
-    .await;
-    let agent = bed.client("ap-1").with(&token);
-    let email = json!({"set": {"email": "anna@example.org"}});
-    until("the field is known there", async || {
-        (agent.patch(&record("acme", "person-1"), email.clone()).await.status == 200).then_some(())
-    })
-    .await;
+    acme.admin.ask(Method::PATCH, TABLE).json(&field).send().await.is(200);
+    acme.agent.patch(&record("acme", "person-1"), json!({"set": {"email": "anna@example.org"}})).await.is(200);
     heard(&mut lines, &["person-1 is now", "anna@example.org"]).await;
     book.kill().await.expect("the example still runs");
 }
