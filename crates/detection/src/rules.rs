@@ -27,7 +27,7 @@ pub(crate) use tenancy::{Tenancy, View};
 use crate::correlation::Shape;
 use crate::id::{Digest, SemanticHash};
 use crate::program::Program;
-use crate::sigma::{Correlation, FieldNames, Header, Reason, Rule, RuleError};
+use crate::sigma::{Correlation, FieldNames, Filter, Header, Reason, Rule, RuleError};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -109,7 +109,7 @@ pub struct RuleSet {
     /// The rules that apply to each tenant's events.
     pub(crate) tenancy: Tenancy,
     /// All filters, each with the number of rules that it narrows.
-    pub(crate) filters: Vec<(Header, usize)>,
+    pub(crate) filters: Vec<(Filter, usize)>,
 }
 
 impl Default for RuleSet {
@@ -139,6 +139,10 @@ impl RuleSet {
     }
     pub fn correlations(&self) -> &[Arc<CorrelationPlan>] {
         &self.correlations
+    }
+    /// Returns the filters in the order in which they were read, each with the number of rules that it narrows.
+    pub fn filters(&self) -> &[(Filter, usize)] {
+        &self.filters
     }
     /// Returns the compiled rules on single events.
     pub fn program(&self) -> &Arc<Program> {

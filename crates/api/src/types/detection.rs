@@ -250,6 +250,36 @@ pub struct RuleDetail {
     pub made_of: Vec<RuleSource>,
     /// The first alerts that the rule would have raised in shadow mode, at most five.
     pub would_raise: Vec<WouldRaise>,
+    /// The fields of events that can name a `user`, an `address`, a `host` or a `badge`, for writing an exception.
+    #[serde(default)]
+    pub entity_fields: BTreeMap<String, Vec<String>>,
+}
+
+/// A page of exceptions.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct RuleExceptionList {
+    /// The exceptions, in the order in which the node has read them.
+    pub exceptions: Vec<RuleException>,
+    /// The token of the next page, for `page_token`; `null` at the end.
+    #[serde(rename = "next_page_token")]
+    pub next: Option<String>,
+}
+
+/// An exception: a Sigma filter that the responding node has loaded.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct RuleException {
+    /// The filter's title.
+    pub title: String,
+    /// The filter's description.
+    pub description: Option<String>,
+    /// The file that has it.
+    pub file: String,
+    /// The line at which it begins.
+    pub line: u32,
+    /// The ids or names of its rules, as written; `null` for all rules of its log source.
+    pub rules: Option<Vec<String>>,
+    /// The number of rules that it narrows.
+    pub narrowed: u64,
 }
 
 /// A rule on single events and its log source.

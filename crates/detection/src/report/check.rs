@@ -96,7 +96,7 @@ pub fn check(rules: &RuleSet, errors: &[RuleError], known: &Known) -> CheckRepor
         report.findings.push(finding(&rules.correlations()[index].header, kind));
     }
     let idle = rules.filters.iter().filter(|(_, narrowed)| *narrowed == 0);
-    report.findings.extend(idle.map(|(header, _)| finding(header, FindingKind::NarrowsNothing)));
+    report.findings.extend(idle.map(|(filter, _)| finding(&filter.header, FindingKind::NarrowsNothing)));
     report
 }
 

@@ -240,7 +240,7 @@ impl Builder {
             self.set.rules[index].narrow(filter, condition);
             narrowed += 1;
         }
-        self.set.filters.push((filter.header.clone(), narrowed));
+        self.set.filters.push((filter.clone(), narrowed));
     }
 
     /// Parses files and adds their rules within the limits. Returns the correlations and filters, to be linked later.

@@ -7,8 +7,8 @@ use crate::ingest::streams;
 use crate::permission::{may_manage, may_see, may_see_alerts};
 use api::ApiResult;
 use api::types::{
-    ChargeRule, DetectionStatus, KnownRules, RejectedRules, RuleCount, RuleDetail, RuleFilter, RuleList, RuleOnTrial,
-    RulesOnTrial, ShardReport, ShardStatus, StreamStatus, TenantLimits, Who,
+    ChargeRule, DetectionStatus, KnownRules, Page, RejectedRules, RuleCount, RuleDetail, RuleExceptionList, RuleFilter,
+    RuleList, RuleOnTrial, RulesOnTrial, ShardReport, ShardStatus, StreamStatus, TenantLimits, Who,
 };
 use detection::SemanticHash;
 use detection::report::{TenantRules, tenants};
@@ -36,6 +36,12 @@ impl Detection {
     pub async fn rule(&self, who: &Who, id: &str) -> ApiResult<RuleDetail> {
         let tenant = may_see_alerts(&self.node, who, &format!("detection/rules/{id}")).await?;
         self.rule_detail(tenant.as_deref(), id)
+    }
+
+    /// Lists the exceptions that this node has loaded. They may name people of any tenant, so no tenant sees them.
+    pub async fn exceptions(&self, who: &Who, page: &Page) -> ApiResult<RuleExceptionList> {
+        may_see(&self.node, who, "detection/exceptions").await?;
+        self.exceptions_listed(page)
     }
 
     /// Promotes a rule: makes it active without waiting for the end of its shadow phase.

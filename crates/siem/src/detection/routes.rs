@@ -6,7 +6,7 @@ use api::extract::{Json, NoQuery, Path, Query, State};
 use api::list::{ListQuery, seal_next};
 use api::page::Seal;
 use api::response::{check_reason_size, json};
-use api::types::{ChargeRule, DetectionStatus, RuleDetail, RuleFilter, RuleList, Who};
+use api::types::{ChargeRule, DetectionStatus, RuleDetail, RuleExceptionList, RuleFilter, RuleList, Who};
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -14,7 +14,12 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 pub fn router() -> OpenApiRouter<Arc<Detection>> {
-    OpenApiRouter::new().routes(routes!(detection)).routes(routes!(rules)).routes(routes!(rule)).routes(routes!(charge))
+    OpenApiRouter::new()
+        .routes(routes!(detection))
+        .routes(routes!(rules))
+        .routes(routes!(rule))
+        .routes(routes!(charge))
+        .routes(routes!(rule_exceptions))
 }
 
 /// Get the status of detection in this region
@@ -45,6 +50,19 @@ async fn rules(topic: State<Detection>, who: Who, Query(query): Query<ListQuery>
     responses((status = 200, body = RuleDetail)))]
 async fn rule(topic: State<Detection>, who: Who, Path(id): Path<String>, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.rule(&who, &id).await?)
+}
+
+/// List the exceptions that the responding node has loaded
+///
+/// An exception is a Sigma filter in a file of rules, and changes only with that file.
+#[utoipa::path(get, path = "/v1/detection/exceptions", tag = "detection", params(ListQuery),
+    responses((status = 200, body = RuleExceptionList)))]
+async fn rule_exceptions(topic: State<Detection>, who: Who, Query(query): Query<ListQuery>) -> ApiResult<Response> {
+    let seal = Seal::new(topic.node.page_secret(), &who.session, "detection/exceptions", &[]);
+    let page = query.page(&seal)?;
+    let mut list = topic.exceptions(&who, &page).await?;
+    seal_next(&seal, &mut list.next);
+    json(StatusCode::OK, &list)
 }
 
 /// Activate a rule now

@@ -14,11 +14,13 @@ use crate::rules::snapshot::RuleSnapshot;
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{
-    ChargeRule, Concerned, RuleDetail, RuleFilter, RuleList, RuleSource, RuleTrial, RuleView, Who, WouldRaise,
+    ChargeRule, Concerned, Page, RuleDetail, RuleException, RuleExceptionList, RuleFilter, RuleList, RuleSource,
+    RuleTrial, RuleView, Who, WouldRaise,
 };
-use detection::SemanticHash;
+use detection::alert::fields_of;
 use detection::report::{Listed, listing};
-use detection::sigma::{Audience, Header, Rule};
+use detection::sigma::{Audience, Filter, FilterTarget, Header, Rule};
+use detection::{EntityKind, SemanticHash};
 use machine::command::Condition;
 use machine::control::platform;
 use machine::draft::AuditDraft;
@@ -26,11 +28,26 @@ use replica::problems::internal;
 use std::borrow::Cow;
 use std::sync::Arc;
 
+/// The kinds of entities that an exception can be for.
+const EXCEPTED: [(&str, EntityKind); 4] = [
+    ("user", EntityKind::User),
+    ("address", EntityKind::Address),
+    ("host", EntityKind::Host),
+    ("badge", EntityKind::Badge),
+];
+
 impl Detection {
     /// Lists all rules, or those that apply to `tenant`.
     pub fn rules_listed(&self, tenant: Option<&str>, filter: &RuleFilter) -> ApiResult<RuleList> {
         let loaded = self.rules.borrow().clone();
         list(&loaded, &self.shard_statuses()?, tenant, filter)
+    }
+
+    /// Lists the filters of the platform and of all tenants.
+    pub(super) fn exceptions_listed(&self, page: &Page) -> ApiResult<RuleExceptionList> {
+        let loaded = self.rules.borrow().clone();
+        let (filters, next) = paged(loaded.rules.filters().iter().collect(), page)?;
+        Ok(RuleExceptionList { exceptions: filters.into_iter().map(exception_view).collect(), next })
     }
 
     /// Describes a rule that this node has loaded, by its id or name. A tenant gets those that apply to it, and those
@@ -55,6 +72,10 @@ impl Detection {
             runbook_text: source.and_then(|source| source.runbook(header)),
             made_of: rules.made_of(&header.reference.id).into_iter().map(made_of).collect(),
             would_raise,
+            entity_fields: EXCEPTED
+                .into_iter()
+                .map(|(name, kind)| (name.to_owned(), fields_of(kind).map(str::to_owned).collect()))
+                .collect(),
         })
     }
 
@@ -142,6 +163,21 @@ fn rule_view(one: &Listed<'_>, loaded: SemanticHash, statuses: &[Option<Status>]
         semantic_hash: reference.semantic_hash.to_string(),
         status: status_text(one, loaded, statuses),
         trial: on_trial(&reference.id, statuses),
+    }
+}
+
+fn exception_view((filter, narrowed): &(Filter, usize)) -> RuleException {
+    let header = &filter.header;
+    RuleException {
+        title: header.reference.title.to_string(),
+        description: header.description.as_deref().map(str::to_owned),
+        file: header.file.to_string(),
+        line: header.line,
+        rules: match &filter.target {
+            FilterTarget::Every => None,
+            FilterTarget::Rules(names) => Some(names.clone()),
+        },
+        narrowed: *narrowed as u64,
     }
 }
 
