@@ -243,6 +243,34 @@ pub struct Backups {
     /// The state of the recordings, once a backup has a bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recordings: Option<RecordingBackups>,
+    /// The test restores of the backup zone, if the node has its key (`backup.zone`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub test_restores: Option<TestRestores>,
+    /// With `others=true`: the backups of the other regions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub others: Vec<RegionBackups>,
+}
+
+/// The test restores that the backup zone has reported for a region.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct TestRestores {
+    /// The time of the last successful one, in milliseconds since 1970; `null` before the first.
+    pub succeeded_ms: Option<u64>,
+    /// The time that it took, in milliseconds.
+    pub took_ms: Option<u64>,
+}
+
+/// The backups of another region.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct RegionBackups {
+    /// The region.
+    pub region: String,
+    /// Whether one of its nodes has reported. None does if the region is unreachable, or is not backed up.
+    pub reported: bool,
+    /// The last backup.
+    pub last: Option<LastBackup>,
+    /// The reason why the latest attempt failed, if it did.
+    pub failed: Option<String>,
 }
 
 /// The files of the recordings that the last full backup and its increments name. They are copied after each backup.

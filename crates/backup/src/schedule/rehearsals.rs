@@ -4,6 +4,7 @@ use super::audit_log::{draft, record};
 use super::destination::Destination;
 use super::status::{Requested, Status};
 use crate::rehearsal::{Outcome, Rehearsal};
+use api::types::TestRestores;
 use async_trait::async_trait;
 use audit::Action;
 use keyring::VerifyingKey;
@@ -17,6 +18,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+const TASK: &str = "backup/rehearsals";
 /// The row with the [`Seen`].
 const SEEN: &[u8] = b"s";
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -48,7 +50,7 @@ struct Seen {
 #[async_trait]
 impl LeasedTask for Rehearsals {
     fn task(&self) -> String {
-        "backup/rehearsals".into()
+        TASK.into()
     }
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
@@ -104,6 +106,14 @@ impl Rehearsals {
         }
         Ok(())
     }
+}
+
+/// Returns the last successful test restore of this node's region.
+pub(super) fn last_success(node: &Node) -> io::Result<TestRestores> {
+    let rows = node.home().machine.task_rows(TASK, SEEN)?;
+    let seen = rows.first().and_then(|(_, row)| decode::<Seen>(row).ok()).filter(|seen| seen.proven_ms > 0);
+    let view = |seen: Seen| TestRestores { succeeded_ms: Some(seen.proven_ms), took_ms: Some(seen.restore_ms) };
+    Ok(seen.map(view).unwrap_or_default())
 }
 
 /// Requests a full backup after a test restore has failed, so that the next moments do not depend on what is damaged.

@@ -2,13 +2,15 @@
 
 use super::plan::Plan;
 use super::status::{BlobStatus, Requested, Status};
-use super::{Scheduler, upkeep};
+use super::{Scheduler, rehearsals, upkeep};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{BackupClass, Backups, LastBackup, RecordingBackups, Who};
+use api::types::{BackupClass, Backups, LastBackup, RecordingBackups, RegionBackups, Who};
+use futures::future::join_all;
 use identity::Action;
 use machine::draft::AuditDraft;
 use model::TenantId;
+use model::cluster::Region;
 use replica::problems::internal;
 use std::time::Duration;
 
@@ -39,8 +41,9 @@ impl Scheduler {
             recovery_point_seconds: point.as_secs(),
             tenants: *tenants,
         };
-        let Status { number, moment_ms, full_ms, size_bytes: bytes, failed } =
-            Status::of(&self.node).map_err(|error| internal("the state of backups cannot be read", &error))?;
+        let unreadable = |error: std::io::Error| internal("the state of backups cannot be read", &error);
+        let status = Status::of(&self.node).map_err(unreadable)?;
+        let test_restores = to.zone.map(|_| rehearsals::last_success(&self.node)).transpose().map_err(unreadable)?;
         let lock_concern = lock.clone().and_then(|lock| match lock {
             Ok(lock) => config.lock_concern(lock),
             Err(why) => Some(format!("the object lock cannot be read: {why}")),
@@ -57,19 +60,45 @@ impl Scheduler {
             full_every_days: config.full_every_days,
             keep_days: config.keep_days,
             classes: plan.classes.iter().map(class).collect(),
-            last: (number > 0).then_some(LastBackup { number, moment_ms, full_ms, bytes }),
-            failed_ms: failed.as_ref().map(|(at_ms, _)| *at_ms),
-            failed: failed.map(|(_, reason)| reason),
+            last: last_backup(&status),
+            failed_ms: status.failed.as_ref().map(|(at_ms, _)| *at_ms),
+            failed: status.failed.map(|(_, reason)| reason),
             requested_ms: None,
             recordings: BlobStatus::of(&self.node).map(|BlobStatus { through, missing, purged, failure }| {
                 RecordingBackups { through, missing, purged, failed: failure }
             }),
+            test_restores,
+            others: Vec::new(),
         })
     }
 
-    /// Returns the schedule of the region's backups, and the last one.
-    pub async fn backups(&self, who: &Who) -> ApiResult<Backups> {
+    /// Returns the schedule of the region's backups, and the last one; on request also those of the other regions.
+    pub async fn backups(&self, who: &Who, with_others: bool) -> ApiResult<Backups> {
         self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, "backups").await?;
-        self.backups_view()
+        let (cluster, mut asked) = (self.node.cluster(), Vec::new());
+        for region in &cluster.regions {
+            if with_others && region.id != self.node.region.id {
+                asked.push(self.ask_region(region));
+            }
+        }
+        let others = join_all(asked).await;
+        Ok(Backups { others, ..self.backups_view()? })
     }
+
+    /// Asks all nodes at once, so that a silent region costs one timeout. The most advanced response counts.
+    async fn ask_region(&self, region: &Region) -> RegionBackups {
+        let asked: Vec<_> = region.nodes.iter().map(|node| Status::ask(&self.node, node.id)).collect();
+        let status = join_all(asked).await.into_iter().flatten().max_by_key(|status| status.moment_ms);
+        RegionBackups {
+            region: region.name.clone(),
+            reported: status.is_some(),
+            last: status.as_ref().and_then(last_backup),
+            failed: status.and_then(|status| status.failed).map(|(_, reason)| reason),
+        }
+    }
+}
+
+fn last_backup(status: &Status) -> Option<LastBackup> {
+    let Status { number, moment_ms, full_ms, size_bytes: bytes, .. } = *status;
+    (number > 0).then_some(LastBackup { number, moment_ms, full_ms, bytes })
 }

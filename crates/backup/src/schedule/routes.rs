@@ -2,7 +2,7 @@
 
 use super::Scheduler;
 use api::ApiResult;
-use api::extract::{NoQuery, Query, State};
+use api::extract::{Query, State};
 use api::response::json;
 use api::types::{Backups, Who};
 use axum::response::Response;
@@ -17,10 +17,21 @@ pub fn router() -> OpenApiRouter<Arc<Scheduler>> {
     OpenApiRouter::new().routes(routes!(backups, back_up))
 }
 
+/// The parameters of a request for the state of backups.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct StateQuery {
+    /// Whether the other regions are asked for their last backups too, for a second at most.
+    #[serde(default)]
+    others: bool,
+}
+
 /// Get the schedule of the region's backups, and the last one
-#[utoipa::path(get, path = "/v1/backups", tag = "cluster", responses((status = 200, body = Backups)))]
-async fn backups(topic: State<Scheduler>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.backups(&who).await?)
+#[utoipa::path(get, path = "/v1/backups", tag = "cluster", params(StateQuery),
+    responses((status = 200, body = Backups)))]
+async fn backups(topic: State<Scheduler>, who: Who, Query(query): Query<StateQuery>) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.backups(&who, query.others).await?)
 }
 
 /// The parameters of a backup.
