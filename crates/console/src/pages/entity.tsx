@@ -6,14 +6,11 @@ import { useSession } from "../api/session";
 import { HOUR_MS } from "../lib/format";
 import { useLoad } from "../lib/load";
 import { here, link, type Params } from "../lib/route";
-import { showDialog } from "../ui/dialog";
 import { parseEntity } from "../ui/entity";
-import { Button } from "../ui/form";
 import { Badge, Card, Heading, Loaded, Table, Tabs } from "../ui/parts";
-import { toast } from "../ui/toast";
+import { MuteControl } from "./admin/mutes";
 import { Results } from "./events/results";
 import { entityTerm } from "./events/terms";
-import { MuteFields, muteOf } from "./incidents/actions";
 import { Cells, COLUMNS } from "./incidents/row";
 
 const AROUND = { 1: "± 1 hour", 24: "± 1 day", 168: "± 1 week" };
@@ -24,14 +21,6 @@ export function EntityPage({ params: { entity = "", at, hours = at ? "1" : "24" 
   const atMs = useMemo(() => Number(at ?? Date.now()), [at]);
   const [from_ms, to_ms] = [atMs - Number(hours) * HOUR_MS, atMs + Number(hours) * HOUR_MS];
   const query = entityTerm(kind, name);
-  const mute = () =>
-    showDialog({
-      title: `Mute ${entity}`,
-      content: <MuteFields />,
-      submit: "Mute",
-      run: (values) =>
-        api.POST("/v1/mutes", { body: { entity, ...muteOf(values) } }).then(() => toast(`Muted ${entity}`)),
-    });
   return (
     <>
       <Heading title={name}>
@@ -40,7 +29,7 @@ export function EntityPage({ params: { entity = "", at, hours = at ? "1" : "24" 
         </span>
         {may("incident.read") && <a href={link("alerts", { entity })}>Its alerts</a>}
         {kind === "user" && may("audit.read") && <a href={link("audit", { actor: name })}>Its audit log entries</a>}
-        {seesIncidents && may("incident.manage") && <Button onClick={mute}>Mute</Button>}
+        {seesIncidents && <MuteControl entity={entity} />}
       </Heading>
       {seesIncidents && <Incidents entity={entity} />}
       {may("event.search") && (

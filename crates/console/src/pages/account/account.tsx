@@ -2,6 +2,7 @@
 
 import type { Schema } from "../../api/client";
 import { useSession } from "../../api/session";
+import { link } from "../../lib/route";
 import { Badge, Card, Empty, Facts, Heading } from "../../ui/parts";
 import { Time } from "../../ui/time";
 import { groupRoles } from "../access/request";
@@ -31,6 +32,7 @@ export function Account() {
           <PasswordForm hasCode={me.user.mfa} />
         </Card>
       </div>
+      <a href={link("service-accounts")}>Service accounts that you own or may see</a>
       <a href="/console/licences.txt">Licences of the console's libraries</a>
     </>
   );

@@ -6,8 +6,9 @@ import { Entity } from "../../ui/entity";
 import { Card, Loaded, Table } from "../../ui/parts";
 import { Notes, type Scope, search } from "./job";
 
+/** A failed login has a second entry, `login.counted`, for the lockout of its address. */
 export const SQL_EXAMPLE = `SELECT src_address, user_name, count(*) AS failures, max(time) AS latest
-FROM events WHERE status = 'Failure'
+FROM events WHERE status = 'Failure' AND coalesce(operation, '') <> 'login.counted'
 GROUP BY 1, 2 ORDER BY failures DESC LIMIT 20`;
 
 const KINDS = new Map([

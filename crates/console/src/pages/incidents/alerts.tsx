@@ -6,11 +6,14 @@ import { count, MINUTE_MS, shortId } from "../../lib/format";
 import { useLoad } from "../../lib/load";
 import { go, here, link, type Params } from "../../lib/route";
 import { Entity } from "../../ui/entity";
-import { Filter, Form, Input, oneOf, Submit } from "../../ui/form";
+import { Button, Filter, Form, Input, oneOf, Submit } from "../../ui/form";
 import { LongList } from "../../ui/long-list";
 import { Badge, Disclosure, Empty, Facts, Heading, Loaded, Table } from "../../ui/parts";
 import { Time } from "../../ui/time";
+import { showExceptionDialog } from "../admin/exceptions";
 import { SEVERITIES } from "./actions";
+
+const NO_TEXT = "Alerts do not store the text of a tenant's events: open it to read the archive.";
 
 /** The list of alerts. It is the queue of a tenant's own analysts, who see no incidents. */
 export function Alerts({ params }: { params: Params }) {
@@ -75,7 +78,7 @@ function Detail({ id }: { id: string }) {
             of={{
               Rule: (
                 <>
-                  <code>{alert.name ?? alert.rule}</code> {alert.description}
+                  <a href={link("rules", { rule: alert.rule })}>{alert.name ?? alert.rule}</a> {alert.description}
                 </>
               ),
               "All events have": Object.entries(alert.group ?? {})
@@ -93,6 +96,12 @@ function Detail({ id }: { id: string }) {
               ),
             }}
           />
+          {/* The detector's own alerts have no rule that a filter could name. */}
+          {!alert.rule.startsWith("holdfast-") && (
+            <div>
+              <Button onClick={() => showExceptionDialog(alert.rule, alert.entities)}>Write an exception</Button>
+            </div>
+          )}
           <LongList
             items={alert.events}
             row={(event) => (
@@ -101,7 +110,7 @@ function Detail({ id }: { id: string }) {
                 summary={
                   <>
                     <Time ms={event.time_ms} />
-                    <span class="message">{event.text}</span>
+                    {event.text ? <span class="message">{event.text}</span> : <span class="muted">{NO_TEXT}</span>}
                   </>
                 }
               >

@@ -7,7 +7,7 @@ import { link, type Params } from "../../lib/route";
 import { About } from "../../ui/entity";
 import { Button } from "../../ui/form";
 import { LongList } from "../../ui/long-list";
-import { Markdown } from "../../ui/markdown";
+import { Runbook } from "../../ui/markdown";
 import { Badge, Card, Facts, Heading, Loaded } from "../../ui/parts";
 import { Ago, Deadline, Time } from "../../ui/time";
 import { Actions, SEVERITIES } from "./actions";
@@ -74,7 +74,7 @@ export function Incident({ params: { id = "-" } }: { params: Params }) {
               <Deadlines incident={incident} done={load.reload} />
               <Related incident={incident} />
               {gravestFirst(incident).map((rule) => (
-                <Runbook key={rule.rule} rule={rule} />
+                <RunbookCard key={rule.rule} rule={rule} />
               ))}
             </div>
           </div>
@@ -151,16 +151,12 @@ const Related = ({ incident: { related } }: Props) =>
     </Card>
   ) : null;
 
-function Runbook({ rule }: { rule: Schema<"RuleNote"> }) {
+function RunbookCard({ rule }: { rule: Schema<"RuleNote"> }) {
   const params = { path: { id: rule.rule } };
   const load = useLoad(() => body(api.GET("/v1/detection/rules/{id}", { params })).catch(orNull), [params]);
   return (
-    <Card title={`Runbook: ${rule.title}`}>
-      <Loaded load={load}>
-        {(detail) => (
-          <Markdown text={detail?.runbook_text?.replace(/^# .*/, "") ?? rule.runbook ?? "This rule has no runbook."} />
-        )}
-      </Loaded>
+    <Card title={`Runbook: ${rule.title}`} tools={load.data && <a href={link("rules", { rule: rule.rule })}>Rule</a>}>
+      <Loaded load={load}>{(detail) => <Runbook text={detail?.runbook_text ?? rule.runbook} />}</Loaded>
     </Card>
   );
 }
