@@ -8,7 +8,7 @@ import { useLoad } from "./lib/load";
 import { route } from "./lib/route";
 import { useStore } from "./lib/store";
 import { Navigation } from "./navigation";
-import { PAGES } from "./pages";
+import { PAGES, startPage } from "./pages";
 import { FirstPassword, Login } from "./pages/account/login";
 import { FirstFactor, RecoveryCodes, recoveryCodes } from "./pages/account/second-factor";
 import { Withheld } from "./pages/account/withheld";
@@ -53,7 +53,7 @@ function Page() {
   const { page, params } = useStore(route);
   const [error] = useErrorBoundary(reportError);
   const content = useRef<HTMLDivElement>(null);
-  const found = PAGES.find(({ name, isFor }) => (name === page || !page) && isFor(session));
+  const found = page ? PAGES.find(({ name, isFor }) => name === page && isFor(session)) : startPage(session);
   useLayoutEffect(() => {
     if (found && !page) location.replace(`#/${found.name}`);
     scrollTo(0, 0);

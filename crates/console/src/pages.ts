@@ -1,4 +1,4 @@
-// All pages. The first that a session may see is its start page.
+// All pages, in the order of the menu.
 
 import type { FunctionComponent } from "preact";
 import type { Session } from "./api/session";
@@ -16,6 +16,8 @@ import { Queue } from "./pages/incidents/queue";
 import { Measures } from "./pages/measures/measures";
 import { Recordings } from "./pages/recordings/recordings";
 import { Sources } from "./pages/sources";
+import { Sql } from "./pages/sql/sql";
+import { Tables } from "./pages/tables/tables";
 
 interface Page {
   name: string;
@@ -36,7 +38,9 @@ export const PAGES: Page[] = [
     menu: ["Cluster", "c"],
     isFor: ({ may, isPlatform }) => isPlatform && may("cluster.read"),
   },
-  { name: "data", View: Data, menu: ["Data", "d"], isFor: ({ may }) => may("table.read") },
+  { name: "data", View: Data, menu: ["Data", "d"], isFor: ({ may }) => may("record.read") },
+  { name: "sql", View: Sql, menu: ["SQL", "q"], isFor: ({ may }) => may("record.read") },
+  { name: "tables", View: Tables, menu: ["Tables", "t"], isFor: ({ may }) => may("table.read") },
   { name: "recordings", View: Recordings, menu: ["Recordings", "r"], isFor: ({ may }) => may("table.read") },
   { name: "audit", View: Audit, menu: ["Audit", "u"], isFor: ({ may }) => may("audit.read") },
   { name: "access", View: Access, menu: ["Access", "a"], isFor: () => true },
@@ -50,3 +54,9 @@ export const PAGES: Page[] = [
   { name: "incident", View: Incident, isFor: ({ seesIncidents }) => seesIncidents },
   { name: "entity", View: EntityPage, isFor: ({ may }) => may("event.search") || may("incident.read") },
 ];
+
+/** Returns the page on which a session opens: its incidents, else its records, else the first that it may see. */
+export function startPage(session: Session): Page | undefined {
+  const permitted = PAGES.filter(({ isFor }) => isFor(session));
+  return permitted.find(({ name }) => name === "incidents" || name === "data") ?? permitted[0];
+}

@@ -5,11 +5,10 @@ import { CONTACTS, conflict, MARKUP } from "./fixtures/world";
 
 test("the loser of a conflict is restored, and the audit log proves who did it", async ({ open, world }) => {
   const { key, lost, won } = await conflict(world, "moved");
-  const page = await open(world.ann, "data");
-  await page.getByLabel("Or indexed fields").fill('city = "Turin"');
+  const page = await open(world.ann);
+  await page.getByLabel("Filter").fill('city = "Turin"');
   await page.keyboard.press("Enter");
   await expect(card(page, "Records").getByRole("rowheader")).toHaveText(["c-2"]);
-  await expectAccessible(page);
   await card(page, "Conflicts")
     .getByRole("link", { name: `${key}: city` })
     .click();

@@ -3,6 +3,7 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { expect, type Page } from "@playwright/test";
 import { card, click, settled, submitDialog, test } from "./fixtures/browser";
+import type { User } from "./fixtures/users";
 import { breakIn, CONTACTS, conflict, guesses, incidentOf, requestAccess, traffic } from "./fixtures/world";
 
 const FOLDER = "../../docs/operate/console";
@@ -56,6 +57,37 @@ function report(what: string, times: number[]) {
   const at = (share: number) =>
     Math.round(times.sort((one, other) => one - other)[Math.ceil(share * times.length) - 1] ?? 0);
   console.log(`${what}: median ${at(0.5)} ms, p99 ${at(0.99)} ms, longest ${at(1)} ms of ${times.length}`);
+}
+
+/** Creates a table with the calls of a week. */
+async function calls(user: User) {
+  const [queues, callers] = [
+    ["support", "sales", "billing"],
+    ["Änne Müller", "José García", "Mei Nguyễn", "Søren Lind"],
+  ];
+  const fields = [
+    { name: "at", kind: "time", required: true },
+    { name: "caller", kind: "text", max_length: 80 },
+    { name: "phones", kind: "list" },
+    { name: "queue", kind: "text", enum: queues, default: "support" },
+    { name: "seconds", kind: "int", minimum: 0 },
+    { name: "holds", kind: "int", merge: "counter" },
+  ];
+  const indexes = [["words(caller)"], ["each(phones)"], ["at"], ["queue", "at"]];
+  await user.request("POST", "/v1/tenants/acme/tables", { name: "calls", fields, indexes, history_days: 7 });
+  const call = (n: number) => ({
+    at: Date.now() - (200 - n) * 3_000_000,
+    caller: callers[n % 4],
+    phones: [`+44207946000${n % 4}`],
+    queue: queues[((n * n) % 7) % 3],
+    seconds: (n * n * 37) % 600,
+    holds: n % 3,
+  });
+  for (const first of [1, 101]) {
+    const numbers = Array.from({ length: 100 }, (_, index) => first + index);
+    const operations = numbers.map((n) => ({ op: "put", table: "calls", key: `call-${n}`, fields: call(n) }));
+    await user.request("POST", "/v1/tenants/acme/transactions", { operations });
+  }
 }
 
 let load: NodeJS.Timeout;
@@ -137,8 +169,7 @@ test("data, audit and access", async ({ open, world }) => {
     { set: { visits: 5, phone: "+1 617 555 0142" } },
     { "if-match": "*" },
   );
-  const page = await open(world.ann, "data");
-  await shoot(page, "data", 560);
+  const page = await open(world.ann, "data?table=contacts");
   await page.getByRole("link", { name: `${key}: city` }).click();
   await card(page, "History").waitFor();
   await shoot(page, "record", 560);
@@ -151,6 +182,39 @@ test("data, audit and access", async ({ open, world }) => {
   await requestAccess(world.carol, "billing", "Customers ask the help desk about refunds.");
   await shoot(await open(world.olga), "access", 560);
   await shoot(await open(world.olga, "account"), "account", 480);
+});
+
+test("records, tables and SQL", async ({ open, world }) => {
+  const dev = await world.admin.hire("acme-dev", "Dev Rao", { role: "tenant-admin" }, { role: "agent" });
+  await calls(dev);
+  const page = await open(dev, "data?table=calls&order=at desc");
+  await shoot(page, "data", 700);
+  await click(page, "Edit call-200");
+  await shoot(page, "edit", 700);
+  await click(page, "Cancel");
+  await page.getByRole("link", { name: "Import" }).click();
+  const rows = ["key;Name;queue;at;seconds", "call-201;Zoë Smith;sales;2026-12-18T09:12:00Z;95"];
+  const buffer = Buffer.from([...rows, "call-202;José García;billing;18.12.26 09:14;1.200"].join("\n"));
+  await page.getByLabel("CSV with").setInputFiles({ name: "calls.csv", mimeType: "text/csv", buffer });
+  await page.getByLabel("Name").selectOption("caller");
+  await shoot(page, "import", 760);
+  await page.getByRole("link", { name: "SQL" }).click();
+  await click(page, "Run");
+  await card(page, "Plot").waitFor();
+  await shoot(page, "sql", 900);
+  await page.getByRole("link", { name: "Tables", exact: true }).click();
+  await click(page, "New table");
+  await click(page, "Another field");
+  await shoot(page, "new-table", 620);
+  await click(page, "Cancel");
+  await page.getByRole("link", { name: "calls", exact: true }).click();
+  await shoot(page, "table", 560);
+  await click(page, "Change seconds");
+  await page.getByLabel("Maximum").fill("590");
+  await click(page, "Change");
+  await card(page, "Records in the way").waitFor();
+  await shoot(page, "obstacles", 760);
+  await shoot(await open(world.tina), "tables", 400);
 });
 
 test("measures", async ({ open, world }) => {

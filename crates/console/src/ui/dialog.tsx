@@ -12,7 +12,8 @@ interface Dialog {
   content: ComponentChildren;
   /** The label of the button that calls `run`. The dialog stays open if that fails. */
   submit?: string;
-  run?: (values: Params) => Promise<unknown>;
+  /** `signal` aborts when the dialog closes. */
+  run?: (values: Params, signal: AbortSignal) => Promise<unknown>;
 }
 
 const shown = new Store<(Dialog & { id: number }) | null>(null);
@@ -29,10 +30,14 @@ export function Dialogs() {
 function Modal({ dialog }: { dialog: Dialog }) {
   const element = useRef<HTMLDialogElement>(null);
   const close = () => element.current?.close();
-  useLayoutEffect(() => element.current?.showModal(), []);
+  const abort = useRef(new AbortController()).current;
+  useLayoutEffect(() => {
+    element.current?.showModal();
+    return () => abort.abort();
+  }, [abort]);
   return (
     <dialog ref={element} aria-label={dialog.title} onClose={() => shown.value === dialog && shown.set(null)}>
-      <Form run={(values) => dialog.run?.(values).then(close)}>
+      <Form run={(values) => dialog.run?.(values, abort.signal).then(close)}>
         <h2>{dialog.title}</h2>
         {dialog.content}
         <div class="row">

@@ -154,6 +154,14 @@ export const Check = (props: {
   </label>
 );
 
+/** A checkbox of a form. Its value is `on` or `undefined`. */
+export const Tick = ({ label, name, initial }: { label: string; name: string; initial?: boolean }) => (
+  <label class="check">
+    <input type="checkbox" name={name} defaultChecked={initial} />
+    <span>{label}</span>
+  </label>
+);
+
 /** Narrows a value of a form or URL to one of some words. */
 export const oneOf = <T extends string>(options: readonly T[], value?: string) =>
   options.find((option) => option === value);

@@ -5,6 +5,8 @@ import { useEffect, useState } from "preact/hooks";
 import { words } from "../lib/format";
 import type { Load } from "../lib/load";
 
+const RELOAD_MS = 1000;
+
 export interface Parent {
   children?: ComponentChildren;
 }
@@ -72,6 +74,19 @@ export function Loaded<T>({ load, children }: { load: Load<T>; children: (data: 
             </p>
           )}
     </>
+  );
+}
+
+/** A note that something is under way. It calls `reload` for as long as it is shown. */
+export function Reloading({ reload, children }: Parent & { reload: () => void }) {
+  useEffect(() => {
+    const timer = setInterval(() => document.hidden || reload(), RELOAD_MS);
+    return () => clearInterval(timer);
+  }, [reload]);
+  return (
+    <p class="muted" aria-busy="true">
+      {children}
+    </p>
   );
 }
 

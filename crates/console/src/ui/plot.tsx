@@ -23,6 +23,8 @@ interface Props {
   top?: number;
   /** Draws bars of this width instead of lines. */
   barMs?: number;
+  /** Whether the legend shows the day beside the time. */
+  spansDays?: boolean;
   /** Gets the span that was dragged over, or that of the bar that was clicked. */
   onZoom?: (fromMs: number, toMs: number) => void;
 }
@@ -60,7 +62,8 @@ export function Plot(props: Props) {
 
 const data = ({ timesMs, series }: Props): uPlot.AlignedData => [timesMs, ...series.map(({ values }) => values)];
 
-function options({ series, height, top = 1, barMs, onZoom }: Props, width: number, isDark: boolean): uPlot.Options {
+function options(props: Props, width: number, isDark: boolean): uPlot.Options {
+  const { series, height, top = 1, barMs, spansDays, onZoom } = props;
   const grid = { stroke: isDark ? "#262d38" : "#e8ebf0", width: 1 };
   const axis = { stroke: isDark ? "#9aa5b5" : "#566173", grid, ticks: { show: false }, font: "11px system-ui" };
   const zoom = (plot: uPlot) => {
@@ -82,7 +85,7 @@ function options({ series, height, top = 1, barMs, onZoom }: Props, width: numbe
           }
         : { sync: { key: "lines" } }),
     },
-    scales: { y: { range: (_, __, max) => [0, Math.max(top, max * 1.08)] } },
+    scales: { y: { range: (_, min, max) => [Math.min(0, min * 1.08), Math.max(top, max * 1.08)] } },
     axes: [
       { ...axis, size: 24, space: 80, values: (_, splits, __, ___, stepMs) => splits.map((ms) => tick(ms, stepMs)) },
       {
@@ -94,7 +97,7 @@ function options({ series, height, top = 1, barMs, onZoom }: Props, width: numbe
       },
     ],
     series: [
-      { label: "at", value: (_, ms) => (ms == null ? "latest" : time(ms).slice(barMs ? 0 : 11)) },
+      { label: "at", value: (_, ms) => (ms == null ? "latest" : time(ms).slice(barMs || spansDays ? 0 : 11)) },
       ...series.map(({ name }, index) => line(name, COLOURS[index % COLOURS.length], Boolean(barMs))),
     ],
     hooks: { setSelect: [zoom] },

@@ -5,10 +5,13 @@ import { useSession } from "../../api/session";
 import { count, text } from "../../lib/format";
 import { useLoad } from "../../lib/load";
 import { here, link } from "../../lib/route";
+import { Button } from "../../ui/form";
 import { Badge, Card, Empty, Facts, Heading, Loaded, Table } from "../../ui/parts";
 import { Time } from "../../ui/time";
 import { ReferencedRecordings } from "../recordings/referenced";
 import { RECORD, RecordConflicts, type RecordPath } from "./conflicts";
+import { showDeleteDialog, showEditDialog } from "./editor";
+import { fieldOf } from "./values";
 
 const PAGE_VERSIONS = 8;
 
@@ -30,12 +33,19 @@ export function RecordPage({
     [path],
   );
   const names = table.fields.map(({ name }) => name);
+  const shown = load.data;
   return (
     <>
       <Heading title={key}>
         <span class="grow muted">
           in <a href={link("data", { table: table.name })}>{table.name}</a>
         </span>
+        {shown && may("record.write") && (
+          <Button onClick={() => showEditDialog(tenant, table, shown, load.reload)}>Edit</Button>
+        )}
+        {shown && may("record.delete") && (
+          <Button onClick={() => showDeleteDialog(path, [shown], load.reload)}>Delete</Button>
+        )}
         {may("audit.read") && (
           <a class="button" href={link("audit", { table: table.name, key })}>
             Who saw or changed this?
@@ -53,7 +63,7 @@ export function RecordPage({
                       names.map((name) => [
                         name,
                         <span key={name} class="verbatim">
-                          {text(record.fields[name])}
+                          {text(fieldOf(record.fields, name))}
                         </span>,
                       ]),
                     )}
@@ -99,7 +109,7 @@ function History({ path, names, older }: { path: RecordPath; names: string[]; ol
               <tr key={name}>
                 <th scope="row">{name}</th>
                 {versions
-                  .map(({ record }) => text(record?.fields[name]))
+                  .map(({ record }) => text(fieldOf(record?.fields, name)))
                   .map((value, index, values) => (
                     <td key={index} class="verbatim">
                       {value === (values[index + 1] ?? value) ? value : <mark>{value || "–"}</mark>}

@@ -1,0 +1,267 @@
+// The import of a file: its columns are mapped to fields, and the result is shown before anything is written.
+
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
+import { useSession } from "../../api/session";
+import { count, number, text } from "../../lib/format";
+import { useLoad } from "../../lib/load";
+import { link } from "../../lib/route";
+import { Button, Check, oneOf, Select } from "../../ui/form";
+import { Card, Heading, Table } from "../../ui/parts";
+import {
+  convert,
+  DELIMITERS,
+  type Entry,
+  type Fault,
+  KEY,
+  likelyDelimiter,
+  type Options,
+  readSource,
+  readText,
+  SKIP,
+  type Source,
+} from "./rows";
+import { type Progress, upload } from "./upload";
+import { excerpt, fieldOf, keyColumn, type TableView } from "./values";
+
+const PREVIEW_ROWS = 10;
+const FAULTS_SHOWN = 100;
+
+export function Import({ table }: { table: TableView }) {
+  const { tenant } = useSession();
+  const [chosen, setChosen] = useState<{ id: number; file?: File; delimiter?: string }>({ id: 0 });
+  const load = useLoad(async () => {
+    if (!chosen.file) return null;
+    const content = await readText(chosen.file);
+    const delimiter = chosen.delimiter ?? likelyDelimiter(content);
+    return { delimiter, source: readSource(content, delimiter) };
+  }, [chosen.id, chosen.delimiter]);
+  const command = <code>{`holdfast records import ${tenant}/${table.name} FILE`}</code>;
+  const delimiter = chosen.delimiter ?? (load.data?.source.isJson ? undefined : load.data?.delimiter);
+  return (
+    <>
+      <Heading title={`Import into ${table.name}`}>
+        <a href={link("data", { table: table.name })}>Back to the records</a>
+      </Heading>
+      <Card title="File">
+        <div class="filters">
+          <label class="field">
+            <span class="muted small">CSV with a header, or JSON lines; in UTF-8, up to 5 MB</span>
+            <input
+              type="file"
+              onChange={(event) => setChosen({ id: chosen.id + 1, file: event.currentTarget.files?.[0] })}
+            />
+          </label>
+          {delimiter && (
+            <Select
+              label="Delimiter"
+              name="delimiter"
+              options={DELIMITERS}
+              initial={delimiter}
+              onChange={(delimiter) => setChosen({ ...chosen, delimiter })}
+            />
+          )}
+        </div>
+        <p class={load.error ? "notice bad" : "muted"} role={load.error && "alert"}>
+          {load.error && `${load.error.message}. `}
+          Larger files, workbooks, Parquet, and other encodings and formats of dates need {command}.
+        </p>
+      </Card>
+      {load.data && <Mapping key={`${chosen.id}${delimiter}`} table={table} source={load.data.source} />}
+    </>
+  );
+}
+
+/** Returns the target that has a column's name; nothing if the user has to choose. */
+function namesake(table: TableView, column: string): string {
+  const name = column.toLowerCase();
+  return name === keyColumn(table) ? KEY : table.fields.some((field) => field.name === name) ? name : "";
+}
+
+/** Returns the decision that is missing before an import. */
+function undecided({ columns }: Source, targets: string[], generates: boolean): string | undefined {
+  const open = columns.filter((_, index) => !targets[index]).map((name) => `"${excerpt(name)}"`);
+  if (open.length) return `Choose a field for ${open.join(", ")}, or leave it out.`;
+  const twice = targets.find((target, index) => target !== SKIP && targets.indexOf(target) < index);
+  if (twice) return `Two columns go to ${twice === KEY ? "the key" : twice}.`;
+  if (!targets.includes(KEY) && !generates) return "Choose the column of the keys, or let keys be generated.";
+  return undefined;
+}
+
+function Mapping({ table, source }: { table: TableView; source: Source }) {
+  const [options, setOptions] = useState<Options>({
+    targets: source.columns.map((column) => namesake(table, column)),
+    unguards: true,
+  });
+  const [generates, setGenerates] = useState(false);
+  const [replaces, setReplaces] = useState(false);
+  // Another option would begin another import, and hide the result of this one.
+  const [isRunning, setRunning] = useState(false);
+  const change = (changes: Partial<Options>) => setOptions({ ...options, ...changes });
+  const { targets } = options;
+  const converted = useMemo(() => convert(source, table.fields, options), [source, table, options]);
+  const fields = table.fields.map(({ name, kind }) => [name, `${name} (${kind})`]);
+  const choices = { "": "Choose…", [KEY]: "the key", [SKIP]: "leave out", ...Object.fromEntries(fields) };
+  const has = (...kinds: string[]) =>
+    table.fields.some(({ name, kind }) => targets.includes(name) && kinds.includes(kind));
+  const missing = undecided(source, targets, generates);
+  return (
+    <>
+      <Card title="Columns">
+        <fieldset class="stack bare" disabled={isRunning}>
+          <div class="filters">
+            {source.columns.map((column, index) => (
+              <Select
+                key={index}
+                label={excerpt(column) || `Column ${index + 1}`}
+                name={`column-${index}`}
+                options={choices}
+                initial={targets[index]}
+                onChange={(target) => change({ targets: targets.with(index, target) })}
+              />
+            ))}
+          </div>
+          {has("float", "decimal") && (
+            <div class="filters">
+              <Select
+                label="Decimal mark"
+                name="mark"
+                options={{ "": "not stated", point: "point: 1234.5", comma: "comma: 1234,5" }}
+                initial={options.mark}
+                onChange={(mark) => change({ mark: oneOf(["point", "comma"], mark) })}
+              />
+            </div>
+          )}
+          {has("time") && (
+            <Check
+              label="Times without a zone are in UTC"
+              checked={Boolean(options.isUtc)}
+              onChange={(isUtc) => change({ isUtc })}
+            />
+          )}
+          {!source.isJson && (
+            <Check
+              label="Remove the apostrophe that exports put before = + - and @"
+              checked={options.unguards}
+              onChange={(unguards) => change({ unguards })}
+            />
+          )}
+          {targets.includes(KEY) ? (
+            <Check
+              label="Replace existing records; fields that a row lacks are cleared"
+              checked={replaces}
+              onChange={setReplaces}
+            />
+          ) : (
+            <Check
+              label="Generate keys; a second import then adds all rows again"
+              checked={generates}
+              onChange={setGenerates}
+            />
+          )}
+        </fieldset>
+      </Card>
+      {missing ? (
+        <p class="notice" role="status">
+          {missing}
+        </p>
+      ) : (
+        <Outcome
+          key={JSON.stringify([options, replaces])}
+          table={table}
+          source={source}
+          replaces={replaces}
+          setRunning={setRunning}
+          {...converted}
+        />
+      )}
+    </>
+  );
+}
+
+function Outcome(props: {
+  table: TableView;
+  source: Source;
+  entries: Entry[];
+  faults: Fault[];
+  replaces: boolean;
+  setRunning: (isRunning: boolean) => void;
+}) {
+  const { table, source, entries } = props;
+  const path = { tenant: useSession().tenant, table: table.name };
+  const [progress, setProgress] = useState<Progress>();
+  const [isDone, setDone] = useState(false);
+  const abort = useRef(new AbortController()).current;
+  useEffect(() => () => abort.abort(), [abort]);
+  async function start() {
+    setProgress({ written: 0, faults: [] });
+    props.setRunning(true);
+    await upload(path, entries, props.replaces, setProgress, abort.signal);
+    props.setRunning(false);
+    setDone(true);
+  }
+  const faults = [...props.faults, ...(progress?.faults ?? [])].sort((one, other) => one.line - other.line);
+  const total = entries.length + props.faults.length;
+  const share = (some: number) => (some < total ? `${number(some)} of ${count(total, "row")}` : count(total, "row"));
+  const button = !progress ? (
+    <Button class="primary" disabled={!entries.length} onClick={start}>
+      Import {share(entries.length)}
+    </Button>
+  ) : (
+    !isDone && (
+      <Button key="stop" onClick={() => abort.abort()}>
+        Stop
+      </Button>
+    )
+  );
+  return (
+    <>
+      <Card title="Preview" tools={button}>
+        <div role="status">
+          {progress && (
+            <p class={isDone && progress.written === total ? "notice good" : "notice"}>
+              {isDone ? "Imported" : "Importing:"} {share(progress.written)}. {progress.stop}{" "}
+              {isDone && <a href={link("data", { table: table.name })}>Show the records</a>}
+            </p>
+          )}
+        </div>
+        {source.joined.length > 0 && (
+          <p class="notice">
+            Quotes join several lines into one row at line {excerpt(source.joined.join(", "))}. Check that this is
+            meant.
+          </p>
+        )}
+        <Preview table={table} entries={entries.slice(0, PREVIEW_ROWS)} />
+      </Card>
+      {faults.length > 0 && <Faults faults={faults} />}
+    </>
+  );
+}
+
+const Preview = ({ table, entries }: { table: TableView; entries: Entry[] }) => (
+  <Table class="nowrap" columns={["Line", "Key", ...table.fields.map(({ name }) => name)]}>
+    {entries.map(({ line, key, fields }) => (
+      <tr key={line}>
+        <td class="muted">{line}</td>
+        <th scope="row">{key === undefined ? <i>generated</i> : excerpt(key)}</th>
+        {table.fields.map(({ name }) => {
+          const value = fieldOf(fields, name);
+          return <td key={name}>{value === "" ? <i>empty text</i> : excerpt(text(value))}</td>;
+        })}
+      </tr>
+    ))}
+  </Table>
+);
+
+const Faults = ({ faults }: { faults: Fault[] }) => (
+  <Card title={`${count(faults.length, "row")} left out`}>
+    <Table columns={["Line", "Reason"]}>
+      {faults.slice(0, FAULTS_SHOWN).map(({ line, reason }) => (
+        <tr key={line}>
+          <th scope="row">{line}</th>
+          <td class="verbatim">{reason}</td>
+        </tr>
+      ))}
+    </Table>
+    {faults.length > FAULTS_SHOWN && <p class="muted">These are the first {FAULTS_SHOWN}.</p>}
+  </Card>
+);

@@ -1,0 +1,159 @@
+// The rows of a file to import, and the records that they give. A row is read as meant, or refused with its line.
+
+import { text } from "../../lib/format";
+import { asError } from "../../lib/load";
+import { type Cell, needsQuotes, parseCsv, SHORTENED, unguarded } from "./csv";
+import { excerpt, type Field, isObject, type Notation, parseJson, parseValue, TYPED } from "./values";
+
+/** The size of a file that the page reads. The command line takes any. */
+const FILE_BYTES_MAX = 5_000_000;
+const COLUMNS_MAX = 512;
+
+export const DELIMITERS = { ",": "comma", ";": "semicolon", "\t": "tab" };
+
+/** The targets of a column that are no fields. No field can have these names. */
+export const [KEY, SKIP] = ["(key)", "(skip)"];
+
+export interface Fault {
+  line: number;
+  reason: string;
+}
+
+type Value = Cell | { json: unknown };
+
+export interface Source {
+  isJson: boolean;
+  columns: string[];
+  rows: { line: number; values: (Value | undefined)[] }[];
+  faults: Fault[];
+  /** The first lines of rows in which a cell has line breaks. A quote too many would look the same. */
+  joined: number[];
+}
+
+export interface Options extends Notation {
+  /** A field's name, `KEY` or `SKIP` for each column. */
+  targets: string[];
+  unguards: boolean;
+}
+
+export interface Entry {
+  line: number;
+  key?: string;
+  fields: Record<string, unknown>;
+}
+
+export async function readText(file: Blob): Promise<string> {
+  if (file.size > FILE_BYTES_MAX) throw new Error("the file is larger than 5 MB");
+  const bytes = await file.arrayBuffer();
+  try {
+    const content = new TextDecoder("utf-8", { fatal: true }).decode(bytes);
+    if (!content.includes("\0")) return content;
+  } catch {
+    // The reason follows.
+  }
+  throw new Error("the file is not text in UTF-8");
+}
+
+/** Returns the delimiter that the first line has most often. The page shows it, and lets the user change it. */
+export function likelyDelimiter(content: string): string {
+  const head =
+    content
+      .trimStart()
+      .split(/[\r\n]/, 1)[0]
+      ?.replace(/"[^"]*"/g, "") ?? "";
+  return Object.keys(DELIMITERS).reduce((best, one) => (head.split(one).length > head.split(best).length ? one : best));
+}
+
+export function readSource(content: string, delimiter: string): Source {
+  if (/^\s*\[\s*\{/.test(content)) throw new Error("the file is a list in JSON, not an object on each line");
+  const source = /^\s*\{/.test(content) ? readJsonLines(content) : readCsv(content, delimiter);
+  if (source.columns.length > COLUMNS_MAX) throw new Error(`the file has more than ${COLUMNS_MAX} columns`);
+  if (!source.rows.length && !source.faults.length) throw new Error("the file has no rows");
+  return source;
+}
+
+function readCsv(content: string, delimiter: string): Source {
+  const [head, ...rows] = parseCsv(content, delimiter);
+  const columns = head?.cells.map(({ text }) => text.trim()) ?? [];
+  const source: Source = { isJson: false, columns, rows: [], faults: [], joined: [] };
+  // In a file that quotes everything, `""` says no more than an empty cell.
+  const quotesAll = head?.cells.some(({ text, isQuoted }) => isQuoted && !needsQuotes(text));
+  for (const { line, lastLine, cells } of rows) {
+    if (lastLine > line) source.joined.push(line);
+    if (cells.length === columns.length) {
+      const values = cells.map((cell) => (cell.text || (cell.isQuoted && !quotesAll) ? cell : undefined));
+      source.rows.push({ line, values });
+    } else {
+      source.faults.push({ line, reason: `the row has ${cells.length} cells, and the first has ${columns.length}` });
+    }
+  }
+  return source;
+}
+
+function readJsonLines(content: string): Source {
+  const source: Source = { isJson: true, columns: [], rows: [], faults: [], joined: [] };
+  for (const [index, json] of content.split("\n").entries()) {
+    if (!json.trim() || source.columns.length > COLUMNS_MAX) continue;
+    try {
+      const object = parseJson(json);
+      if (!isObject(object)) throw new Error("the line is no object");
+      const values: Value[] = [];
+      for (const [name, json] of Object.entries(object)) {
+        if (!source.columns.includes(name)) source.columns.push(name);
+        values[source.columns.indexOf(name)] = { json };
+      }
+      source.rows.push({ line: index + 1, values });
+    } catch (error) {
+      source.faults.push({ line: index + 1, reason: asError(error).message });
+    }
+  }
+  return source;
+}
+
+/** Converts all rows. Of two with the same key, the first counts. */
+export function convert(source: Source, fields: Field[], options: Options): { entries: Entry[]; faults: Fault[] } {
+  const [entries, faults] = [[] as Entry[], [...source.faults]];
+  const kinds = new Map(fields.map(({ name, kind }) => [name, kind]));
+  const lines = new Map<string | undefined, number>();
+  for (const { line, values } of source.rows) {
+    const entry: Entry = { line, fields: {} };
+    let column = "";
+    try {
+      for (const [index, target] of options.targets.entries()) {
+        const [value, kind] = [values[index], kinds.get(target)];
+        column = `${source.columns[index]}: `;
+        if (target === KEY) entry.key = keyOf(value, options);
+        else if (kind && value) entry.fields[target] = read(value, kind, options);
+      }
+      column = "";
+      if (lines.has(entry.key)) throw new Error(`line ${lines.get(entry.key)} has the same key`);
+      if (entry.key) lines.set(entry.key, line);
+      entries.push(entry);
+    } catch (error) {
+      faults.push({ line, reason: column + asError(error).message });
+    }
+  }
+  return { entries, faults: faults.sort((one, other) => one.line - other.line) };
+}
+
+function keyOf(value: Value | undefined, options: Options): string {
+  if (value && "json" in value && Number.isSafeInteger(value.json)) return String(value.json);
+  const key = value && read(value, "text", options);
+  if (typeof key !== "string" || !key) throw new Error("the key is empty");
+  if (value && "text" in value && !value.isQuoted && key !== key.trim())
+    throw new Error("the key has spaces around it");
+  return key;
+}
+
+function read(value: Value, kind: Field["kind"], options: Options): unknown {
+  if ("json" in value) {
+    const { json } = value;
+    if (json === null) return null;
+    if (typeof json === "string") return parseValue(kind, json, options);
+    if (kind === "text" || kind === "bytes") throw new Error(`${excerpt(text(json))} is no string`);
+    return parseValue(kind, text(json), TYPED);
+  }
+  if (kind !== "text") return value.text ? parseValue(kind, value.text, options) : undefined;
+  if (!value.isQuoted && SHORTENED.test(value.text)) throw new Error(`a spreadsheet has shortened ${value.text}`);
+  return options.unguards ? unguarded(value.text) : value.text;
+}

@@ -1,0 +1,59 @@
+// The reading of files to import, without a browser.
+
+import { expect } from "@playwright/test";
+import { convert, KEY, likelyDelimiter, type Options, readSource, readText } from "../src/pages/data/rows";
+import type { Kind } from "../src/pages/data/values";
+import { test } from "./fixtures/browser";
+
+/** Returns the value or the fault of each row of a file that has a key and one field. */
+function read(kind: Kind, content: string, options: Partial<Options> = {}) {
+  const source = readSource(content, likelyDelimiter(content));
+  const { entries, faults } = convert(source, [{ name: "a", kind }], {
+    targets: [KEY, "a"],
+    unguards: true,
+    ...options,
+  });
+  return [...entries.map(({ fields }) => fields.a), ...faults.map(({ line, reason }) => `${line}: ${reason}`)];
+}
+
+const refused = (pattern: RegExp) => expect.stringMatching(pattern);
+
+test("a cell is read as meant, or refused with its line", () => {
+  const amounts = "key;a\n1;15.000\n2;1.234,50\n3;2,5\n4;0.25";
+  expect(read("decimal", amounts)).toEqual(["0.25", refused(/^2: .*mark/), refused(/^3: /), refused(/^4: .*mark/)]);
+  expect(read("float", amounts, { mark: "comma" })).toEqual([2.5, refused(/^2: /), refused(/^3: /), refused(/^5: /)]);
+  expect(read("int", "key,a\n1,9007199254740993\n2,9223372036854775808\n3,1.000")).toEqual([
+    "9007199254740993",
+    refused(/^3: .*64 bits/),
+    refused(/^4: .*whole/),
+  ]);
+  const times = "key,a\n1,2026-12-18 13:45\n2,1797555600\n3,2026-02-30T01:00:00Z";
+  expect(read("time", times)).toEqual([refused(/^2: .*zone/), refused(/^3: /), refused(/^4: /)]);
+  expect(read("time", times, { isUtc: true })[0]).toBe("2026-12-18T13:45:00Z");
+  expect(
+    read("text", `key,a\r\n1,"x\r\n""y"""\r\n2,""\r\n3,\r\n4,'+44\r\n5,Smith, J\r\n6,4.4E+11\r\n4,again\r\n`),
+  ).toEqual([
+    'x\r\n"y"',
+    "",
+    undefined,
+    "+44",
+    refused(/^7: .*3 cells/),
+    refused(/^8: .*shortened/),
+    "9: line 6 has the same key",
+  ]);
+  const objects = ['{"key":1,"a":1.125}', '{"key":89441000301234567890,"a":1}', '{"key":"b","a":null}', '{"a":1}', "{"];
+  expect(read("float", objects.join("\n"), { mark: "comma" })).toEqual([
+    1.125,
+    null,
+    refused(/^2: .*round/),
+    refused(/^4: .*key is empty/),
+    refused(/^5: .*not JSON/),
+  ]);
+});
+
+test("a file with a stray quote, or in another encoding, is refused as a whole", async () => {
+  expect(() => read("text", 'key,a\n1,"Ann\n2,"Bob"\n')).toThrow("line 2 has a quote");
+  expect(readSource('key,a\n1,"Ann\n2,Bob"\n', ",").joined).toEqual([2]);
+  for (const encoding of ["latin1", "utf16le"] as const)
+    await expect(readText(new Blob([Buffer.from("key\nMüller", encoding)]))).rejects.toThrow("UTF-8");
+});
