@@ -144,6 +144,9 @@ pub enum Problem {
         /// The index of the operation, if the request is a transaction.
         operation: Option<usize>,
     },
+    /// 412: the condition on the record's values does not hold.
+    #[error("the record does not match the filter in 'if'")]
+    Unmatched,
     /// The error of one operation of a transaction.
     #[error("operations[{operation}]: {problem}")]
     OfOperation {

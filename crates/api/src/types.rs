@@ -3,6 +3,7 @@
 //! The command line reads responses into these types, also those of a node of the last release. A member that is added
 //! to a response therefore is an `Option`, or has `#[serde(default)]`.
 
+mod feed;
 mod access;
 mod admin;
 mod alert;
@@ -29,6 +30,7 @@ mod pipeline;
 mod probe;
 mod processing;
 mod program;
+mod query;
 mod record;
 mod recording;
 mod register;
@@ -40,6 +42,7 @@ mod scim;
 mod search;
 mod severity;
 mod site;
+mod sql;
 mod strict;
 mod subject;
 mod table;
@@ -59,6 +62,7 @@ pub use detection::*;
 pub use erasure::*;
 pub use escalation::*;
 pub use export::*;
+pub use feed::*;
 pub use incident::*;
 pub use incident_act::*;
 pub use keys::*;
@@ -73,6 +77,7 @@ pub use pipeline::*;
 pub use probe::*;
 pub use processing::*;
 pub use program::*;
+pub use query::*;
 pub use record::*;
 pub use recording::*;
 pub use register::*;
@@ -84,6 +89,7 @@ pub use scim::*;
 pub use search::*;
 pub use severity::*;
 pub use site::*;
+pub use sql::*;
 pub use strict::*;
 pub use subject::*;
 pub use table::*;

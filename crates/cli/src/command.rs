@@ -5,7 +5,7 @@ use crate::accounts::{account, login, s3_credentials, service_accounts, users};
 use crate::backups::{commands as backups, restore};
 use crate::connection::Connected;
 use crate::controls::{self, bia, deliveries, registers, releases, sites, subjects};
-use crate::data::{buckets, erasures, recordings, records, retention, tables, tenants};
+use crate::data::{buckets, erasures, recordings, records, retention, sql, tables, tenants};
 use crate::host::{bundle, certificates, cluster, dev, init, keys, root_key, start};
 use crate::incidents::{commands as incidents, escalation, mutes, notifications, soc, tickets};
 use crate::security::blocks;
@@ -15,7 +15,6 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 /// The headings of `--help`: the first command below each, and its text.
 const HEADINGS: [(&str, &str); 9] = [
@@ -91,6 +90,8 @@ enum Command {
     Tables(Connected<tables::Command>),
     /// Read, write, find, import and export records.
     Records(Connected<records::Command>),
+    /// Run a query in SQL over the tables of a tenant.
+    Sql(sql::Sql),
     /// Manage the buckets that hold recordings.
     Buckets(Connected<buckets::Command>),
     /// List recordings and their listeners, and lock them.
@@ -192,8 +193,7 @@ pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
     if !matches!(command, Command::Start(_) | Command::Dev(_) | Command::Drill(_)) {
         // A command ends silently when the reader of its output is gone, as with `head`. Sockets raise no signal.
         // A drill must live to heal its fault.
-        let always = Arc::new(AtomicBool::new(true));
-        signal_hook::flag::register_conditional_default(signal_hook::consts::SIGPIPE, always)?;
+        signal_hook::flag::register_conditional_default(signal_hook::consts::SIGPIPE, Arc::new(true.into()))?;
     }
     match command {
         Command::Dev(dev) => dev::run(&dev),
@@ -222,6 +222,7 @@ pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
         Command::Tenants(on) => block_on(tenants::run(&on.remote, on.command)),
         Command::Tables(on) => block_on(tables::run(&on.remote, on.command)),
         Command::Records(on) => block_on(records::run(&on.remote, on.command)),
+        Command::Sql(query) => block_on(sql::run(query)),
         Command::Buckets(on) => block_on(buckets::run(&on.remote, on.command)),
         Command::Recordings(on) => block_on(recordings::run(&on.remote, on.command)),
         Command::Retention(on) => block_on(retention::run(&on.remote, on.command)),

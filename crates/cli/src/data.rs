@@ -1,5 +1,7 @@
 //! Tenants and their tables, records and recordings, retention and erasure.
 
+pub mod sql;
+mod follow;
 pub mod buckets;
 pub mod erasures;
 pub mod name;

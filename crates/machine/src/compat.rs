@@ -63,6 +63,12 @@ pub mod since {
     pub const TOPOLOGY: Edition = Third;
     /// Tenants have buckets of recordings, and accounts the roles for them.
     pub const RECORDINGS: Edition = Third;
+    /// The audit log entry of a query in SQL has a count without a list of records.
+    pub const REPORTS: Edition = Third;
+    /// Changes of tables with history name their versions, for filters and images in the change feed.
+    pub const IMAGES: Edition = Third;
+    /// Columns of indexes have forms and directions, and reads can be searches or lookups.
+    pub const QUERIES: Edition = Third;
     /// A write can create or change a record, have a condition on values, and generate its key.
     pub const CONDITIONAL_WRITES: Edition = Third;
     /// Records can expire at the time in one of their fields.

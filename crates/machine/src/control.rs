@@ -4,6 +4,7 @@
 //! the control group is unavailable. Start at [`ControlCommand`] and `ControlMachine::execute`, which dispatches to the
 //! submodules; each changes [`Control`] in memory and writes the same change as a row, which `load` reads back.
 
+mod expiry;
 pub mod access;
 mod admission;
 mod begin;

@@ -54,6 +54,13 @@ pub(super) struct Begun {
     pub(super) commands: u64,
 }
 
+/// The times at which the versions before and after a change began. They are equal if readers see no difference.
+#[derive(Clone, Copy)]
+pub(super) struct Began {
+    pub(super) old: Hlc,
+    pub(super) new: Hlc,
+}
+
 /// The state on which commands are evaluated. On a leader, it includes effects that are not applied yet.
 pub(super) struct State {
     pub(super) basis: Basis,
@@ -417,13 +424,15 @@ impl Step<'_> {
         old: Option<&Record>,
     ) -> io::Result<replication::Merged> {
         let merged = merge(old, writer, op);
-        self.replace(writer.tenant, op.table, &op.key, old, Some(&merged.record))?;
+        if let Some(began) = self.replace(writer.tenant, op.table, &op.key, old, Some(&merged.record))? {
+            self.note_images(writer, op, old, &merged.record, began);
+        }
         self.put_conflicts(writer.tenant, &merged.conflicts);
         self.note_deletion(writer, op, &merged.touched);
         Ok(merged)
     }
 
-    /// Replaces a record, or removes its row, and updates everything that is derived from it.
+    /// Replaces a record, or removes its row, and updates all that is derived from it. Returns its versions, if any.
     pub(super) fn replace(
         &mut self,
         tenant: TenantId,
@@ -431,20 +440,22 @@ impl Step<'_> {
         key: &str,
         old: Option<&Record>,
         new: Option<&Record>,
-    ) -> io::Result<()> {
+    ) -> io::Result<Option<Began>> {
         self.save_preimage(tenant, table, key, old)?;
         let nothing = Record::default();
         let record = new.unwrap_or(&nothing);
         self.index_record(tenant, table, key, old, record)?;
+        let mut began = None;
         match new {
             Some(new) => {
                 self.view.put(keys::DATA, keys::record(tenant, table, key), encode(new));
-                self.put_version(tenant, table, key, old, new)?;
+                began = self.put_version(tenant, table, key, old, new)?;
             }
             None => self.view.delete(keys::DATA, keys::record(tenant, table, key)),
         }
         let delta = convergence::delta(tenant, table, key, old, new);
-        self.add_to_bucket(tenant.partition(self.machine.partitions), convergence::bucket(tenant, table, key), delta)
+        self.add_to_bucket(tenant.partition(self.machine.partitions), convergence::bucket(tenant, table, key), delta)?;
+        Ok(began)
     }
 
     pub(super) fn put_conflicts(&mut self, tenant: TenantId, conflicts: &[Conflict]) {

@@ -1,5 +1,6 @@
 //! The state that a partition keeps beside its records: indexes, copies in progress, and fences.
 
+use model::FieldId;
 use crate::command::{Deferral, KnownTable};
 use crate::keys;
 use crate::view::{View, stored};
@@ -71,6 +72,9 @@ pub(super) struct Fences {
     /// For [`WHOLE_TENANT`]: whether the tenant has a row of [`crate::residence`]. It spares each write a lookup.
     #[serde(skip)]
     pub(super) has_presence: bool,
+    /// Writes of records whose time in this field is before this one are deferred. Stored last, and only if it is set.
+    #[serde(skip)]
+    pub(super) due: Option<(FieldId, Hlc)>,
 }
 
 impl Fences {

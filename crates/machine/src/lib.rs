@@ -8,6 +8,12 @@
 //! They are deterministic: no clock, no randomness, nothing outside the log entry and the group's own state store.
 //! Throughout the crate, `space` is that state store, and `edition` the group's feature version ([`compat`]).
 
+mod visit;
+pub mod generated;
+mod conditions;
+pub mod images;
+mod sort;
+mod merge;
 mod apply;
 pub mod command;
 pub mod compat;

@@ -1,5 +1,7 @@
 //! Tests of the state machine: the effects of single entries on records, change log, audit log and hashes.
 
+mod conditions;
+mod images;
 mod bound;
 mod copy;
 mod dedup;

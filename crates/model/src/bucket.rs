@@ -94,5 +94,5 @@ pub fn field() -> Field {
 }
 
 pub fn index() -> Index {
-    Index { id: INDEX, fields: (1..=SORT_FIELDS).map(FieldId::new).collect(), unique: false }
+    Index { id: INDEX, fields: (1..=SORT_FIELDS).map(|id| FieldId::new(id).into()).collect(), unique: false }
 }

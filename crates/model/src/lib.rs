@@ -6,6 +6,8 @@
 //! Pure code: it computes and validates, and never uses a clock, a disk or a socket. Other crates implement the traits
 //! [`time::Clock`] and [`entropy::Entropy`].
 
+pub mod sql;
+pub mod cells;
 pub mod address;
 pub mod bucket;
 pub mod cluster;

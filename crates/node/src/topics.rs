@@ -138,6 +138,7 @@ impl Topics {
             history: Default::default(),
         };
         let (records, processing) = (Arc::new(Records::new(node())), Arc::new(Processing::new(node())));
+        records.locate_engine_with(archive::searcher::program);
         let detection = Arc::new(Detection::new(node(), rules, Arc::clone(&search)));
         let assessor =
             Arc::new(Assessor::new(node(), Arc::clone(&backups), Arc::clone(&detection), Arc::clone(&incidents)));

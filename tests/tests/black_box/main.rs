@@ -5,6 +5,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 
+mod failover;
+mod sql;
+mod queries;
 mod access;
 mod alerts;
 mod audit;

@@ -37,14 +37,23 @@ fn record(told: &Value) -> String {
 
 #[tokio::test]
 async fn a_trial_is_filled_and_leaves_nothing() {
-    let Some((child, told)) = start(&[]) else { return };
+    let Some((child, told)) = start(&["--samples"]) else { return };
     let client = client(&told);
     assert_eq!(client.get(&record(&told)).await.is(200).json()["fields"]["name"], "Grace");
     let change = json!({"set": {"city": "Basel"}, "increment": {"visits": 1}});
     client.ask(Method::PATCH, &record(&told)).header("if-match", "*").json(&change).send().await.is(200);
     let entries = client.get("/v1/audit/entries?tenant=acme&key=c-1").await.is(200).json();
     assert!(entries["entries"].as_array().unwrap().len() >= 3, "{entries:#}");
-    client.with(told["soc"]["token"].as_str().unwrap()).get("/v1/incidents").await.is(200);
+    let requests = client.get("/v1/access/requests?of=waiting").await.is(200).json().to_string();
+    assert!(requests.contains("acme-noah"), "{requests}");
+    assert_eq!(client.get("/v1/tenants/acme/tables/call_log/count").await.is(200).json()["count"], 360);
+    let analyst = client.with(told["soc"]["token"].as_str().unwrap());
+    let is_critical = async || {
+        let incidents = analyst.get("/v1/incidents").await.is(200).json();
+        incidents["incidents"].as_array().unwrap().iter().any(|one| one["severity"] == "critical").then_some(incidents)
+    };
+    let incidents = until("the sample incident is there", is_critical).await;
+    assert_eq!(incidents["incidents"].as_array().unwrap().len(), 1, "the setup is no incident: {incidents:#}");
     let folder = Path::new(told["ca"].as_str().unwrap()).parent().unwrap().to_owned();
     assert!(folder.exists());
     stop(child).await;

@@ -50,7 +50,7 @@ const ERRORS: [(u16, &str, Scope, &str); 15] = [
         "Writes that the client has seen were lost with a region: `lost-writes`. The requested changes have expired: \
          `changes-gone`.",
     ),
-    (412, "PreconditionFailed", Scope::Condition, "The ETag does not match: `precondition-failed`."),
+    (412, "PreconditionFailed", Scope::Condition, "The ETag or the filter does not match: `precondition-failed`."),
     (413, "TooLarge", Scope::Body, "Over `max_bytes`, uncompressed: `too-large`."),
     (415, "UnsupportedMediaType", Scope::Body, "Wrong content type or coding: `unsupported-media-type`."),
     (422, "Invalid", Scope::Always, "`violations` lists what is wrong: `invalid`, `idempotency-reuse`."),

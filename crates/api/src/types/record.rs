@@ -1,11 +1,9 @@
 //! Records: reads, changes, queries and transactions.
 
-use model::index::Compare;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::time::Duration;
 use utoipa::ToSchema;
 
 /// Values by field name.
@@ -292,41 +290,6 @@ pub struct VersionPage {
     pub next: Option<String>,
 }
 
-/// The options of a consumer of changes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Follow {
-    /// The time to wait for the first change.
-    pub wait: Duration,
-    /// The highest number of changes, unless one transaction has more.
-    pub limit: usize,
-}
-
-/// A change of a record.
-#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
-pub struct ChangeView {
-    /// The id of the change, the same in every region. A change that is delivered again has the same id.
-    pub id: String,
-    /// The record's key.
-    pub key: String,
-    /// The region that made the change.
-    pub region: String,
-    /// The time of the change, in Unix milliseconds.
-    pub changed_ms: u64,
-    /// The names of the fields that were written; empty for a deletion.
-    pub changed: Vec<String>,
-    /// The record as it is now, which may be later than the change; `null` if it does not exist.
-    pub record: Option<RecordView>,
-}
-
-/// Changes of a table, in the order in which they happened.
-#[derive(Clone, Debug, PartialEq, Default, Serialize, ToSchema)]
-pub struct ChangeList {
-    /// The changes. If there are none, nothing has changed in the time waited, or only what the session may not see.
-    pub changes: Vec<ChangeView>,
-    /// Whether the node has later changes already, which may be of this table: retry at once.
-    pub more: bool,
-}
-
 /// The durability that a write reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -357,26 +320,13 @@ pub struct Written {
     pub record: Option<RecordView>,
 }
 
-/// A condition on a field.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Condition {
-    /// The field's name.
-    pub field: String,
-    /// The comparison.
-    pub compare: Compare,
-    /// The value as text; `None` for null.
-    pub value: Option<String>,
-}
-
 /// The records to list: a range of keys, or those that fulfil conditions.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct KeyRange {
-    /// The conditions, all of which hold.
-    pub filter: Vec<Condition>,
-    /// The name of the field by which records are sorted; their key if `None`.
+    /// The filter, as it was written.
+    pub filter: Option<String>,
+    /// The order, as it was written; by key or by the index if `None`.
     pub order: Option<String>,
-    /// Whether the last records in this order come first.
-    pub descending: bool,
     /// The first key, inclusive.
     pub from: Option<String>,
     /// The end of the range, exclusive.

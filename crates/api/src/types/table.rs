@@ -17,7 +17,7 @@ pub struct NewTable {
     /// The fields of the table.
     #[schema(min_items = 1, max_items = 256)]
     pub fields: Vec<FieldSpec>,
-    /// Indexes, each a list of fields.
+    /// Indexes, each a list of columns: `name`, `fold(name)`, either with ` desc`, `each(phones)` or `words(name)`.
     #[serde(default)]
     #[schema(max_items = 16)]
     pub indexes: Vec<Vec<String>>,
@@ -65,7 +65,8 @@ pub struct TableChanges {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 256)]
     pub retire_fields: Vec<String>,
-    /// Indexes to add, each a list of fields. Lists of records can be filtered and sorted by them once they are ready.
+    /// Indexes to add, each a list of columns: `name`, `fold(name)`, either with ` desc`, `each(phones)` or
+    /// `words(name)`. Lists of records can be filtered and sorted by them once they are ready.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 16)]
     pub add_indexes: Vec<Vec<String>>,

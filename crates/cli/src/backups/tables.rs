@@ -163,10 +163,10 @@ impl Job<'_> {
                 ..Default::default()
             };
             let (name, fields) = (self.name.clone(), self.table.fields.iter().map(field).collect());
-            let (indexes, unique_indexes, strong, history_days, combine_reads) = Default::default();
+            let (indexes, unique_indexes, strong, history_days, combine_reads, expires_at) = Default::default();
             let restored_from = Some(self.source());
             let new =
-                NewTable { name, fields, indexes, unique_indexes, strong, history_days, combine_reads, restored_from };
+                NewTable { name, fields, indexes, unique_indexes, strong, history_days, combine_reads, expires_at, restored_from };
             client.post(&self.path("tables"), &new).await.map_err(|error| match kind(&error) {
                 // Without --at, the repeated command would restore a later backup than the approved one.
                 Some(Kind::ApprovalRequired) => error.context(format!(
@@ -231,6 +231,9 @@ impl Job<'_> {
     /// Gives the table the constraints, indexes and settings that it had.
     async fn finish(&self, client: &Client) -> Result<()> {
         let mut view = self.scratch.describe(self.table);
+        if let Some(field) = &view.expires_at {
+            println!("the records of {} do not expire until `holdfast tables change --expires-at {field}`", self.name);
+        }
         // A reference to the table itself moves to the new table. One to a table that is gone is dropped.
         for field in &mut view.fields {
             let Some(to) = field.references.take() else { continue };

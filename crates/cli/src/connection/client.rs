@@ -167,7 +167,7 @@ impl Client {
     }
 
     /// Sends a request. A problem that the API reports becomes an error, with the path.
-    async fn exchange(&self, path: &str, request: Request) -> Result<Answer> {
+    pub async fn exchange(&self, path: &str, request: Request) -> Result<Answer> {
         use Kind::{SessionExpired, SessionInvalid, SessionIpMismatch, SessionRevoked};
         self.deliver(request).await.map_err(|error| {
             let says = |text| error.to_string().contains(text);

@@ -1,5 +1,6 @@
 //! `holdfast records`: reads, writes, finds, imports and exports records.
 
+use super::follow::Follow;
 use super::name::TableName;
 use super::transfer::convert::literal;
 use super::transfer::export::Export;
@@ -81,9 +82,11 @@ pub enum Command {
         #[arg(long, default_value_t = 100)]
         limit: usize,
     },
+    /// Print the changes of a table from now on, one line of JSON for each, until interrupted.
+    Follow(Follow),
     /// Write the rows of a file as records. Rows that do not fit the table are listed, and all others are written.
     Import(Import),
-    /// Print the records of a table, or write them to a file, in the order of their keys.
+    /// Print the records of a table, or write them to a file, as they were at one moment.
     Export(Export),
 }
 
@@ -153,6 +156,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             let path = query(&format!("{}/records", table.path()), parameters);
             remote.print(&client.pages(&path, limit, |page: RecordList| page.next_page_token).await?, records)
         }
+        Command::Follow(follow) => follow.run(&client).await,
         Command::Import(import) => import.run(&client.retrying()).await,
         Command::Export(export) => export.run(&client).await,
     }

@@ -44,6 +44,8 @@ pub enum TableChange {
     SetCombineReads(bool),
     /// Makes a new table a bucket, or replaces the settings of a bucket. No other change goes with it.
     SetBucket(BucketSettings),
+    /// Sets the field at whose time a record is deleted, which needs an index of its own. Since feature version 3.
+    SetExpiry(Option<String>),
 }
 
 pub(super) fn create(
@@ -212,22 +214,26 @@ pub(super) fn put_details(
     details: TableDetails,
 ) {
     let row = (tenant, table, &details);
-    let row = match (details.combines_reads, details.bucket) {
-        (false, None) => encode(&row),
-        (true, None) => encode(&(row, true)),
-        (combines_reads, Some(settings)) => encode(&(row, combines_reads, settings)),
+    let row = match (details.combines_reads, details.bucket, details.expires_at) {
+        (false, None, None) => encode(&row),
+        (true, None, None) => encode(&(row, true)),
+        (combines_reads, None, Some(field)) => encode(&(row, combines_reads, field)),
+        (combines_reads, Some(settings), _) => encode(&(row, combines_reads, settings)),
     };
     view.put(keys::DATA, details_key(tenant, table), row);
     control.table_details.insert((tenant, table), Arc::new(details));
 }
 
-/// Decodes a row of [`put_details`], which has `combines_reads` and `bucket` only if they are needed.
+/// Decodes a row of [`put_details`], which has `combines_reads`, and `bucket` or `expires_at`, only if they are needed.
+/// The settings of a bucket are longer than the id of a field.
 pub(super) fn load_details(control: &mut Control, row: &[u8]) -> io::Result<()> {
-    let ((tenant, table, details), combines_reads, bucket) = decode(row)
-        .map(|(row, combines_reads, settings)| (row, combines_reads, Some(settings)))
-        .or_else(|_| decode(row).map(|(row, combines_reads)| (row, combines_reads, None)))
-        .or_else(|_| stored(row).map(|row| (row, false, None)))?;
-    control.table_details.insert((tenant, table), Arc::new(TableDetails { combines_reads, bucket, ..details }));
+    let ((tenant, table, details), combines_reads, bucket, expires_at) = decode(row)
+        .map(|(row, combines_reads, settings)| (row, combines_reads, Some(settings), None))
+        .or_else(|_| decode(row).map(|(row, combines_reads, field)| (row, combines_reads, None, Some(field))))
+        .or_else(|_| decode(row).map(|(row, combines_reads)| (row, combines_reads, None, None)))
+        .or_else(|_| stored(row).map(|row| (row, false, None, None)))?;
+    let details = TableDetails { combines_reads, bucket, expires_at, ..details };
+    control.table_details.insert((tenant, table), Arc::new(details));
     Ok(())
 }
 
@@ -237,7 +243,7 @@ fn details_key(tenant: TenantId, table: TableId) -> Vec<u8> {
 
 impl TableDetails {
     /// Makes all changes of a table. If one fails, the table must not be used any more.
-    fn change_all(&mut self, table: &mut Table, changes: Vec<TableChange>) -> Result<(), String> {
+    pub fn change_all(&mut self, table: &mut Table, changes: Vec<TableChange>) -> Result<(), String> {
         if let [TableChange::SetBucket(settings)] = changes[..]
             && (table.is_bucket() || table.fields.is_empty())
         {
@@ -250,6 +256,7 @@ impl TableDetails {
             return Err("a bucket has no fields or indexes to change".into());
         }
         changes.into_iter().try_for_each(|change| self.change(table, change))?;
+        self.check_expiry(table)?;
         table.check().map_err(|error| error.to_string())?;
         if !self.is_strong && self.indexes.iter().any(|index| index.unique) {
             return Err("a table with a unique index is strong: drop the index first".into());
@@ -319,6 +326,7 @@ impl TableDetails {
             TableChange::SetStrong(is_strong) => self.is_strong = is_strong,
             TableChange::SetHistory(days) => self.history_days = days,
             TableChange::SetCombineReads(combines_reads) => self.combines_reads = combines_reads,
+            TableChange::SetExpiry(name) => self.set_expiry(table, name.as_deref())?,
             TableChange::SetBucket(_) => return Err("a table cannot become a bucket".into()),
             TableChange::DropIndex(names) => {
                 let fields = self.index_fields(table, &names)?;

@@ -76,7 +76,7 @@ fn a_unique_value_waits_for_its_index_and_an_earlier_duplicate_can_be_changed() 
     };
     let claim = || Command::Write(unique(set("c", NAME, "ann")));
     assert_eq!(fixture.one(claim()), Outcome::Deferred(Deferral::Index));
-    fixture.one(define(1, vec![Index { id: 4, fields: vec![NAME], unique: true }]));
+    fixture.one(define(1, vec![Index { id: 4, fields: vec![NAME.into()], unique: true }]));
     assert_eq!(fixture.one(claim()), Outcome::Deferred(Deferral::Index));
     fixture.one(Command::Index(IndexCommand::Build { tenant: TENANT, table: TABLE }));
     assert_eq!(fixture.one(claim()), Outcome::Refused(Refusal::NotUnique(0, 4)));

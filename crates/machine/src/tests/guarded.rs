@@ -56,7 +56,7 @@ fn the_first_entry_of_an_index_guards_once_the_index_is_ready() {
         vec![Guard::First { index: 0, from: Vec::new(), to: vec![0xff], key: key.map(str::to_owned) }]
     };
     assert_eq!(write(&mut bed, first(None), vec![set("a", "m")]), Outcome::Deferred(Deferral::Index));
-    let (indexes, evolved) = (vec![Index { id: 0, fields: vec![NAME], unique: false }], Default::default());
+    let (indexes, evolved) = (vec![Index { id: 0, fields: vec![NAME.into()], unique: false }], Default::default());
     bed.one(Command::Index(IndexCommand::Define { tenant: TENANT, table: TABLE, indexes, history_days: 0, evolved }));
     bed.one(Command::Index(IndexCommand::Build { tenant: TENANT, table: TABLE }));
     written(write(&mut bed, first(None), vec![set("a", "m")]));

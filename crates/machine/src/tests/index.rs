@@ -4,7 +4,7 @@ use super::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::{Command, Condition as Needs, IndexCommand, IndexRange, OperationChange, Outcome, Read, Select};
 use crate::derived::{IndexState, Phase};
 use crate::draft::AuditDraft;
-use crate::index::entry;
+use crate::index::entries;
 use crate::keys;
 use model::codec::decode;
 use model::index::{Compare, Condition, after_all, append};
@@ -16,7 +16,7 @@ use std::ops::Bound;
 const NAMES: [&str; 5] = ["ann", "anna", "bob", "", "b\0b"];
 
 fn by(id: u16, fields: &[FieldId]) -> Index {
-    Index { id, fields: fields.to_vec(), unique: false }
+    Index { id, fields: fields.iter().copied().map(Into::into).collect(), unique: false }
 }
 
 fn define(fixture: &mut Fixture, indexes: Vec<Index>) {
@@ -60,7 +60,7 @@ fn check(fixture: &Fixture) {
         expected.extend(
             states
                 .iter()
-                .filter_map(|state| entry(TENANT, TABLE, &state.index, &key, &record))
+                .flat_map(|state| entries(TENANT, TABLE, &state.index, &key, &record))
                 .map(|(row, at)| (row, at.to_vec())),
         );
     }

@@ -12,7 +12,7 @@ use model::{Defect, Hlc, Index, Merge, VersionVector};
 use storage::{Engine as _, MemoryEngine};
 
 fn by_name() -> Index {
-    Index { id: 0, fields: vec![NAME], unique: false }
+    Index { id: 0, fields: vec![NAME.into()], unique: false }
 }
 
 /// Returns a region whose table has an index, and keeps versions.

@@ -111,7 +111,7 @@ fn crowded(engine: &MemoryEngine) -> (Fixture, Command) {
     let space = engine.space("data", &keys::KEYSPACES).unwrap();
     let mut bed = Fixture { evaluates: false, ..Fixture::on(Arc::clone(&space), 2) };
     // The long keys of the records and of their index entries make the deletions larger than a batch.
-    let (indexes, evolved) = (vec![Index { id: 0, fields: vec![NAME], unique: false }], Default::default());
+    let (indexes, evolved) = (vec![Index { id: 0, fields: vec![NAME.into()], unique: false }], Default::default());
     bed.one(Command::Index(IndexCommand::Define { tenant: TENANT, table: TABLE, indexes, history_days: 0, evolved }));
     assert!(act(&mut bed, 1, Action::Begin));
     let state = FieldState::Register { value: text("a"), stamp: Stamp { sequence: 1, ..Stamp::default() } };

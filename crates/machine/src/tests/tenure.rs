@@ -110,7 +110,7 @@ fn a_partition_that_is_written_while_it_moves_arrives_exactly_and_leaves_nothing
     let ([mut source, mut target], tenant, partition) = (groups(), tenant(), partition());
     let neighbour = (1..).map(TenantId::new).find(|other| other.partition(4).get() == (partition.get() + 2) % 4);
     let (neighbour, late) = (neighbour.unwrap(), tenants().nth(1).unwrap());
-    let (table, indexes) = (TABLE, vec![Index { id: 0, fields: vec![NAME], unique: false }]);
+    let (table, indexes) = (TABLE, vec![Index { id: 0, fields: vec![NAME.into()], unique: false }]);
     source.one(Command::Index(IndexCommand::Define { tenant, table, indexes, history_days: 1, evolved: [].into() }));
     write(&mut source, neighbour, "a", "stays");
     for number in 0..20 {

@@ -134,9 +134,11 @@ fn parts_of_commands_keep_their_numbers() {
         Condition::NotBeAt(Vec::new()),
     ];
     assert_eq!(conditions.map(number), [0, 1, 2, 3, 4, 5]);
+    assert_eq!(number(Condition::NewKey), 6);
     let selects = [Select::Key(String::new()), Select::Range { from: String::new(), to: None, after: None, limit: 1 }];
     assert_eq!(selects.map(number), [0, 1]);
     assert_eq!(number(Select::Masked(Box::new(Select::Key(String::new())), [].into())), 3);
+    assert_eq!(number(Select::Keys(Vec::new())), 5);
     let phases = [Phase::Building(String::new()), Phase::Ready, Phase::Dropped];
     assert_eq!(phases.map(number), [0, 1, 2]);
     let changes = [
@@ -189,6 +191,7 @@ fn outcomes_keep_their_numbers() {
         Refusal::Incomplete(0),
     ];
     assert_eq!(refusals.map(number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    assert_eq!([Refusal::Unmatched(0), Refusal::Required(0, NAME)].map(number), [10, 11]);
 }
 
 /// Leaves out the first variants, which would show in the numbers of the others.
@@ -407,6 +410,7 @@ fn variants_of_recordings_keep_their_numbers() {
     let guarded = Guarded { tenant: TENANT, table: TABLE, residence: None, guards, ops, drafts };
     assert_eq!(number(Command::Guarded(guarded)), 20);
     assert_eq!(number(TableChange::SetBucket(BucketSettings::default())), 11);
+    assert_eq!(number(TableChange::SetExpiry(None)), 12);
     let changes = [ErasureChange::Again(1), ErasureChange::Recordings(TENANT, [].into(), Default::default())];
     assert_eq!(changes.map(number), [7, 8]);
     assert_eq!([Versioning::Off, Versioning::Enabled, Versioning::Suspended].map(number), [0, 1, 2]);

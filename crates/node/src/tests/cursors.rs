@@ -3,10 +3,9 @@
 use super::shop::{ACME, PEOPLE, Shop, names, text_field};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Change, Condition, KeyRange, Page, Patch, ReadOptions, RecordAt, RecordPage};
+use api::types::{Change, KeyRange, Page, Patch, ReadOptions, RecordAt, RecordPage};
 use machine::Defect;
 use machine::control::table::TableChange;
-use model::index::Compare;
 use model::limit::VALUE_BYTES_MAX;
 use model::{FieldKind, Merge};
 use serde_json::json;
@@ -22,12 +21,7 @@ impl Shop {
 
     /// Returns five of the people who are seven years old and live in Bern.
     async fn page(&self, after: Option<String>) -> ApiResult<RecordPage> {
-        let is = |(field, value): (&str, &str)| Condition {
-            field: field.into(),
-            compare: Compare::Equal,
-            value: Some(value.into()),
-        };
-        let filter = [("city", "Bern"), ("age", "7")].map(is).into();
+        let filter = Some("city = Bern AND age = 7".into());
         let range = KeyRange { filter, after, limit: 5, ..KeyRange::default() };
         Ok(self.topics.records.query(&self.who, ACME, PEOPLE, &range, &ReadOptions::default()).await?.value)
     }

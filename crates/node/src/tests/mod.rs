@@ -1,5 +1,6 @@
 //! Tests of whole nodes in memory, with virtual time and sinks whose responses the tests set.
 
+mod writes;
 mod access;
 mod archive;
 mod comeback;

@@ -126,7 +126,7 @@ impl Shop {
 
     /// Asks for the changes of `people`.
     pub(super) async fn follow(&self, token: Option<&str>, wait_s: u64) -> ApiResult<Read<ChangeList>> {
-        let follow = Follow { wait: Duration::from_secs(wait_s), limit: 100 };
+        let follow = Follow { wait: Duration::from_secs(wait_s), limit: 100, ..Follow::default() };
         let options = ReadOptions { token: token.map(str::to_owned), ..ReadOptions::default() };
         self.topics.records.changes(&self.who, ACME, PEOPLE, &follow, &options).await
     }

@@ -14,6 +14,8 @@ async fn the_page_and_the_files_that_it_names_need_no_session_and_allow_no_inlin
         let policy = response.header("content-security-policy");
         assert!(policy.starts_with("default-src 'none'; script-src 'self';") && !policy.contains("unsafe"), "{policy}");
     }
-    assert_eq!(client.get("/console/").await.header("location"), "/console");
+    for path in ["/", "/console/"] {
+        assert_eq!(client.get(path).await.header("location"), "/console");
+    }
     assert_eq!(client.get("/console/package.json").await.kind(), "not-found");
 }

@@ -1,6 +1,8 @@
 //! Tests of the Core API against nodes in memory.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+mod feed;
+mod queries;
 mod alerts;
 mod blocks;
 mod change_control;

@@ -33,7 +33,7 @@ async fn a_login_gives_a_token_that_works() {
 #[tokio::test(start_paused = true)]
 async fn what_is_not_there_is_a_problem_too() {
     let client = Client::start("carol").await;
-    for path in ["/", "/v1", "/v1/nothing", "/v1/tenants/", "/v1/tenants/acme/tables/calls/records/"] {
+    for path in ["/v1", "/v1/nothing", "/v1/tenants/", "/v1/tenants/acme/tables/calls/records/"] {
         assert_eq!(client.get(path).await.kind(), "not-found", "{path}");
     }
     let response = client.send("DELETE", "/v1/tenants", &[], "").await;

@@ -3,6 +3,7 @@
 //! The transfer is checked for the categories of the fields, the values are inspected, and the export is in the audit
 //! log before the response. A read without the header pays nothing.
 
+use api::types::Obstacle;
 use crate::audit_log::record::described;
 use crate::auth::authorize::Target;
 use crate::ledger::{Amount, EXPORT};
@@ -150,7 +151,9 @@ impl Exported for VersionView {
 
 impl Exported for ChangeView {
     fn mask(&mut self, inspection: &mut Inspection) -> bool {
-        inspection.text(&mut self.key) | self.record.as_mut().is_some_and(|record| record.mask(inspection))
+        let records = self.record.iter_mut().chain(self.old.iter_mut().chain(&mut self.new).flatten());
+        let masked = records.map(|record| record.mask(inspection)).filter(|is_masked| *is_masked).count();
+        inspection.text(&mut self.key) || masked > 0
     }
 }
 
@@ -164,5 +167,12 @@ impl Exported for Duplicate {
 impl Exported for ConflictView {
     fn mask(&mut self, inspection: &mut Inspection) -> bool {
         inspection.text(&mut self.key) | inspection.json(&mut self.lost) | inspection.json(&mut self.won)
+    }
+}
+
+
+impl Exported for Obstacle {
+    fn mask(&mut self, inspection: &mut Inspection) -> bool {
+        inspection.text(&mut self.key) | self.same_as.as_mut().is_some_and(|key| inspection.text(key))
     }
 }

@@ -2,7 +2,7 @@
 
 use super::evidence::{Findings, rows};
 use crate::world::World;
-use machine::index::{Phase, entry};
+use machine::index::{Phase, entries};
 use machine::keys;
 use model::Record;
 use model::codec::decode;
@@ -42,9 +42,9 @@ pub fn they_hold_what_records_hold(world: &World, findings: &mut Findings) {
                 for (key, row) in records.iter().filter(|(key, _)| key.starts_with(&start)) {
                     let Ok(record) = decode::<Record>(row) else { continue };
                     let of = |state: &machine::index::IndexState| {
-                        entry(*tenant, *table, &state.index, keys::record_key(key), &seen(&record, &derived.evolved))
+                        entries(*tenant, *table, &state.index, keys::record_key(key), &seen(&record, &derived.evolved))
                     };
-                    expected.extend(derived.indexes.iter().filter_map(of).map(|(row, place)| (row, place.to_vec())));
+                    expected.extend(derived.indexes.iter().flat_map(of).map(|(row, place)| (row, place.to_vec())));
                 }
             }
             if stored != expected {

@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn an_index_that_was_dropped_by_mistake_is_built_anew() {
         let (tenant, table) = (TenantId::new(1), TableId::new(2));
-        let index = Index { id: 1, fields: vec![FieldId::new(1)], unique: false };
+        let index = Index { id: 1, fields: vec![FieldId::new(1).into()], unique: false };
         let details = TableDetails { indexes: vec![index.clone()], ..TableDetails::default() };
         let derived = |phase| {
             let state = IndexState { index: index.clone(), phase };

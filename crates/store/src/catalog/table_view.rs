@@ -50,7 +50,9 @@ pub fn describe_table(
         combine_reads: details.combines_reads,
         copied_from: source(false),
         restored_from: source(true),
+        expires_at: details.expires_at.and_then(|id| table.field_by_id(id)).map(|field| field.name.clone()),
         pending_regions: Vec::new(),
+        check: None,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Handlers for tables: their fields with rules, and their indexes.
 //! All writes of a `strong` table are made in the tenant's home region, so its constraints hold across regions.
 
+use model::column::ColumnName;
 use super::Catalog;
 use super::check::Check;
 use crate::replication::fence;
@@ -181,6 +182,10 @@ impl Catalog {
 
     /// Converts requested changes to commands in dependency order: an index may use a new field, for example.
     fn table_changes(&self, owner: &Tenant, changes: TableChanges) -> ApiResult<Vec<TableChange>> {
+        let mut columns = changes.add_indexes.iter().chain(&changes.add_unique_indexes).flatten();
+        if columns.any(|name| ColumnName::parse(name).field != name.as_str()) && self.node.control().edition < since::QUERIES {
+            return Err(Problem::conflict(OLD_NODES));
+        }
         if changes.history_days.is_some_and(|days| days > HISTORY_DAYS_MAX) {
             return Err(Problem::invalid("history_days", format!("at most {HISTORY_DAYS_MAX}")));
         }

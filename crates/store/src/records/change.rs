@@ -220,7 +220,7 @@ fn hidden_needs<'a>(target: &'a Target, capability: &Capability) -> Vec<(&'a Fie
         target.tenant.tables.iter().filter(|table| table.id == target.table.id).flat_map(|table| &table.fields);
     let hidden = fields.filter(|field| !writable.allows(field.id)).filter_map(|field| {
         let rule = details.rules.get(&field.id).filter(|rule| rule.required || rule.default.is_some())?;
-        let is_unique = details.indexes.iter().any(|index| index.unique && index.fields.contains(&field.id));
+        let is_unique = details.indexes.iter().any(|index| index.unique && index.has_field(field.id));
         Some((field, rule.default.as_ref().filter(|_| !is_unique)))
     });
     hidden.collect()

@@ -19,7 +19,7 @@ use model::filter::Filter;
 use model::{FieldId, Hlc, Record, TenantId};
 use replica::auth::authorize::Target;
 use replica::problems::{RETRY_AFTER, failed, internal};
-use replica::release::mask::{masked, visible_ids};
+use replica::release::mask::visible_ids;
 use replica::release::reading::Reading;
 use replica::wait::{aside, reach};
 use std::collections::BTreeSet;
@@ -137,10 +137,7 @@ impl Records {
         let next = next.map(|last| last.bits().to_string());
         // An unfinished erasure hides the versions that began before it was requested, or have a value from before.
         let erased = self.node.control().erased_until(self.node.region.id, id, target.table.id, key);
-        let is_erased = |(began, record): &Version| {
-            let has_older = |until: Hlc| masked(target, record).visible().any(|(_, state)| state.stamp().hlc <= until);
-            erased.is_some_and(|until| *began <= until || has_older(until))
-        };
+        let is_erased = |version: &Version| versions::is_erased(target, erased, version);
         let versions = found.iter().filter(|version| !is_erased(version)).map(|(began, record)| VersionView {
             began_ms: began.wall_ms(),
             record: view(target, &wanted, options.values, key, record),

@@ -1,5 +1,11 @@
 //! Records: reads, writes, transactions, queries, versions and change feeds. Start at `read.rs` and `write.rs`.
 
+mod sql;
+mod report;
+mod export;
+mod images;
+mod lookup;
+mod list;
 mod change;
 mod conflicts;
 mod consistency;
@@ -24,6 +30,8 @@ use std::sync::Arc;
 
 /// The handlers of requests for records.
 pub struct Records {
+    exports: export::Exports,
+    queries: sql::Queries,
     node: Arc<Node>,
     patterns: Patterns,
     recovery_points: recovery_limits::RecoveryPoints,
@@ -31,6 +39,6 @@ pub struct Records {
 
 impl Records {
     pub fn new(node: Arc<Node>) -> Self {
-        Self { recovery_points: recovery_limits::RecoveryPoints::new(&node), node, patterns: Default::default() }
+        Self { exports: Default::default(), queries: Default::default(), recovery_points: recovery_limits::RecoveryPoints::new(&node), node, patterns: Default::default() }
     }
 }

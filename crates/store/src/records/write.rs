@@ -316,7 +316,7 @@ impl Records {
         let index = details.as_ref().and_then(|details| details.indexes.iter().find(|known| known.id == index));
         let table = tenant.tables.iter().find(|table| table.id == operation.table);
         let is_visible = |id: &FieldId| operation.seen.as_ref().is_none_or(|seen| seen.contains(id));
-        let shared = match index.filter(|index| index.fields.iter().all(is_visible)).zip(table) {
+        let shared = match index.filter(|index| index.fields.iter().all(|column| is_visible(&column.field))).zip(table) {
             Some((index, table)) => names(table, index),
             None => "values".to_owned(),
         };

@@ -1,25 +1,22 @@
-//! Routes for single records and for ranges of keys.
+//! Routes for single records.
 
-use crate::records::{Records, filter};
+use crate::records::Records;
 use api::ApiResult;
-use api::extract::{At, InTable, Json, NoQuery, Query, State, check_key, check_new_key, page_limit, parameters};
+use api::extract::{At, InTable, Json, NoQuery, Query, State, check_new_key};
 use api::headers::{
     KnownHeaderDoc, PREFERENCE_APPLIED, PreconditionDoc, REPLAYED, ReadHead, ReadHeaderDoc, SESSION, WriteHead,
     WriteHeaderDoc, WriteHeaders,
 };
 use api::openapi::parameters::{RecordDoc, TableDoc, TenantDoc};
-use api::page::Seal;
 use api::problem::Problem;
 use api::response::{empty, header, json, quoted};
 use api::types::{
-    Change, Durable, Etag, KeyRange, Level, Patch, Precondition, PutBody, ReadOptions, RecordAt, RecordView, ValueForm,
+    Change, Durable, Etag, Level, Patch, Precondition, PutBody, ReadOptions, RecordAt, RecordView, ValueForm,
     Written,
 };
-use api::types::{RecordList, Who};
-use axum::extract::FromRequestParts;
+use api::types::Who;
 use axum::response::Response;
 use http::header::{ETAG, LOCATION};
-use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 use model::limit::{FIELDS_MAX, NAME_BYTES_MAX};
 use serde::{Deserialize, Serialize};
@@ -32,7 +29,6 @@ pub(super) fn router() -> OpenApiRouter<Arc<Records>> {
     OpenApiRouter::new()
         .routes(routes!(insert_record))
         .routes(routes!(get_record, put_record, patch_record, delete_record))
-        .routes(routes!(query_records))
 }
 
 /// The parameters of a read of one record.
@@ -55,64 +51,6 @@ pub(crate) struct ReadQuery {
     #[serde(default, deserialize_with = "api::number::optional_time")]
     #[param(value_type = Option<String>, example = "2026-12-18T01:00:00Z")]
     at: Option<u64>,
-}
-
-/// The parameters of a list of records.
-#[derive(Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct RangeQuery {
-    /// The consistency level: `local`, `linearizable` (default) or `session` (with `Holdfast-Session`).
-    #[param(inline)]
-    level: Option<Level>,
-    /// The names of the fields to return, separated by commas; all if absent.
-    #[param(pattern = "^[a-z][a-z0-9_-]{0,63}(,[a-z][a-z0-9_-]{0,63}){0,255}$", example = "name,city")]
-    fields: Option<String>,
-    /// The format of values: `text` writes whole numbers as text, which no parser rounds, and times as RFC 3339.
-    /// Default `number`.
-    #[param(inline)]
-    values: Option<ValueForm>,
-    /// The first key, inclusive.
-    #[param(min_length = 1, max_length = 512)]
-    from: Option<String>,
-    /// The end of the range, exclusive.
-    #[param(min_length = 1, max_length = 512)]
-    to: Option<String>,
-    /// Return only records whose keys have this prefix.
-    #[param(min_length = 1, max_length = 512)]
-    prefix: Option<String>,
-    /// Return only records that fulfil these conditions: comparisons (`=`, `!=`, `<`, `<=`, `>`, `>=`) of fields with
-    /// values, joined by `AND`. Texts may be quoted as in JSON; one that ends with `*` stands for all that begin with
-    /// it. Needs an index, and cannot be combined with ranges of keys.
-    #[param(min_length = 1, max_length = 4096, example = "city = \"Basel\" AND name = \"An*\"")]
-    filter: Option<String>,
-    /// The name of the field by which to sort, with ` desc` after it for the last ones first. Needs an index.
-    #[param(pattern = "^[a-z][a-z0-9_-]{0,63}( (asc|desc))?$", example = "name")]
-    order: Option<String>,
-    /// The highest number of records to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api::number::optional_integer")]
-    #[param(minimum = 1, maximum = 500)]
-    limit: Option<usize>,
-    /// The `next_page_token` of the previous page. All other parameters except `limit` and `values` must be the same.
-    /// If the table, the index or a field that the list names has been replaced since, the token is refused.
-    #[param(max_length = 16384)]
-    page_token: Option<String>,
-}
-
-/// The parameters of a list of records. If a parameter is unknown, the error explains how to filter, because clients
-/// often try to use the names of fields.
-pub(crate) struct Range(RangeQuery);
-
-impl<S: Send + Sync> FromRequestParts<S> for Range {
-    type Rejection = Problem;
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        parameters(&parts.uri).map(Self).map_err(|mut wrong| {
-            if wrong.is_unknown {
-                wrong.message += "; to find records by the values of their fields, use 'filter'";
-            }
-            Problem::invalid(wrong.name, wrong.message)
-        })
-    }
 }
 
 /// The parameters of a write of one record.
@@ -353,53 +291,4 @@ pub(crate) fn add_write_headers(
         headers.insert(REPLAYED, HeaderValue::from_static("true"));
     }
     Ok(())
-}
-
-/// List records, by key or by the values of their fields
-#[utoipa::path(get, path = "/v1/tenants/{tenant}/tables/{table}/records", tag = "records",
-    params(TenantDoc, TableDoc, RangeQuery, ReadHeaderDoc),
-    responses((status = 200, body = RecordList, headers(("Holdfast-Session" = String)))))]
-async fn query_records(
-    topic: State<Records>,
-    who: Who,
-    at: InTable,
-    Range(query): Range,
-    head: ReadHead,
-) -> ApiResult<Response> {
-    for (name, bound) in [("from", &query.from), ("to", &query.to), ("prefix", &query.prefix)] {
-        bound.as_deref().map_or(Ok(()), |bound| check_key(name, bound))?;
-    }
-    let filter = query.filter.as_deref().map(filter::parse).transpose();
-    let filter = filter.map_err(|message| Problem::invalid("filter", message))?.unwrap_or_default();
-    let has_keys = query.from.is_some() || query.to.is_some() || query.prefix.is_some();
-    if has_keys && (!filter.is_empty() || query.order.is_some()) {
-        return Err(Problem::invalid("filter", "records are listed by keys or by fields, not by both"));
-    }
-    let options = read_options(query.level, query.fields.as_deref(), query.values, head.token)?;
-    let parameters = [Some(at.tenant.as_str()), Some(&at.table), query.from.as_deref(), query.to.as_deref()];
-    let others = [query.prefix.as_deref(), query.fields.as_deref(), query.filter.as_deref(), query.order.as_deref()];
-    let seal = Seal::new(topic.node.page_secret(), &who.session, "records/2", &[parameters, others].concat());
-    let (order, descending) = match query.order.as_deref().map(|order| order.split_once(' ').unwrap_or((order, "asc")))
-    {
-        None => (None, false),
-        Some((name, direction @ ("asc" | "desc"))) => (Some(name.to_owned()), direction == "desc"),
-        Some(_) => {
-            return Err(Problem::invalid("order", "a field name, followed by ' desc' for descending order"));
-        }
-    };
-    let range = KeyRange {
-        after: seal.open(query.page_token.as_deref())?,
-        limit: page_limit(query.limit)?,
-        from: query.from,
-        to: query.to,
-        prefix: query.prefix,
-        filter,
-        order,
-        descending,
-    };
-    let read = topic.query(&who, &at.tenant, &at.table, &range, &options).await?;
-    let next_page_token = read.value.more.map(|after| seal.seal(&after));
-    let mut response = json(StatusCode::OK, &RecordList { records: read.value.records, next_page_token })?;
-    response.headers_mut().insert(SESSION, header(&read.token)?);
-    Ok(response)
 }
