@@ -377,7 +377,7 @@ pub struct Transacted {
 /// The result of an operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
 pub struct OperationResult {
-    /// The record's entity tag; `null` if the record does not exist.
+    /// The record's entity tag; `null` if the record does not exist, and for a check that another region replays.
     pub etag: Option<Etag>,
     /// The key, if it was generated.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,6 +1,6 @@
 //! Tests for records: preconditions, options, transactions and changes.
 
-use crate::fixture::{Client, RECORD, RECORDS};
+use crate::fixture::{Client, RECORD, RECORDS, until};
 use serde_json::{Value, json};
 use std::time::Duration;
 use transport::MemoryNetwork;
@@ -237,4 +237,17 @@ async fn changes_are_followed_from_answer_to_answer_and_as_events() {
     let data = blocks[1].strip_prefix("event: change\ndata: ").unwrap();
     assert_eq!(serde_json::from_str::<Value>(data).unwrap(), next.json()["changes"][0]);
     assert_eq!(client.get(&format!("{changes}?wait=21")).await.status, 422);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_that_another_region_replays_has_each_result_at_the_index_of_its_operation() {
+    let [eu, us] = Client::start_regions(&MemoryNetwork::new(7), ["eu", "us"]).await;
+    let check = json!({"op": "check", "table": "calls", "key": "none", "if_none_match": "*"});
+    let body = json!({"operations": [check, {"op": "put", "table": "calls", "key": "k", "fields": {"a": 1}}]});
+    let headers = [("idempotency-key", "once")];
+    let first = eu.json("POST", TRANSACTIONS, &headers, body.clone()).await.json();
+    until(async || (us.get(RECORD).await.status == 200).then_some(())).await;
+    let again = us.json("POST", TRANSACTIONS, &headers, body).await;
+    assert_eq!(again.header("idempotency-replayed"), "true");
+    assert_eq!(again.json()["results"], first["results"]);
 }

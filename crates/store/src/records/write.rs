@@ -316,7 +316,8 @@ impl Records {
         let index = details.as_ref().and_then(|details| details.indexes.iter().find(|known| known.id == index));
         let table = tenant.tables.iter().find(|table| table.id == operation.table);
         let is_visible = |id: &FieldId| operation.seen.as_ref().is_none_or(|seen| seen.contains(id));
-        let shared = match index.filter(|index| index.fields.iter().all(|column| is_visible(&column.field))).zip(table) {
+        let shared = match index.filter(|index| index.fields.iter().all(|column| is_visible(&column.field))).zip(table)
+        {
             Some((index, table)) => names(table, index),
             None => "values".to_owned(),
         };
@@ -331,10 +332,7 @@ const fn is_insert(operation: &Operation) -> bool {
 
 fn results(requested: &[Operation], done: &Done) -> Vec<OperationResult> {
     let mut etags = done.operations.iter().map(|(_, version)| version.map(etag::of));
-    if !requested.iter().any(is_insert) {
-        return etags.map(|etag| OperationResult { etag, key: None }).collect();
-    }
-    // A result that another region has stored lacks the checks, and each key must be at the index of its operation.
+    // A result that came from another region lacks the checks, and each result must be at the index of its operation.
     let lacks_checks = done.operations.len() < requested.len();
     let result = |(index, operation): (usize, &Operation)| OperationResult {
         etag: if lacks_checks && operation.change.is_none() { None } else { etags.next().flatten() },
