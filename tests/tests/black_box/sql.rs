@@ -90,14 +90,17 @@ async fn hidden_data_stays_hidden(admin: &Client, acme: &Tenant, globex: &Tenant
     assert_eq!(rows(&rita, "SELECT count(*) FROM calls").await, json!([[300]]));
     let all = ask(&rita, "SELECT * FROM calls WHERE queue = 'sales'").await.is(200).json();
     assert_eq!(all["columns"], json!([{"name": "key", "kind": "text"}, {"name": "queue", "kind": "text"}]));
-    // The count in the audit log also shows that the index was used.
-    let entry = until("the query is audited", async || {
+    // The number of records read also shows that the index was used.
+    let entries = until("the query is audited", async || {
         let entries = auditor.get("/v1/audit/entries?tenant=acme&actor=rita&action=record.query").await.is(200).json();
-        entries["entries"].get(1).map(|_| entries["entries"][0]["event"].clone())
+        entries["entries"].get(1).map(|_| entries["entries"].clone())
     });
-    let (entry, count) = (entry.await, all["rows"].as_array().unwrap().len());
-    let audited = json!([entry["resource"], entry["fields"], entry["count"]]);
-    assert_eq!(audited, json!(["tenants/acme/tables/calls/sql", ["queue"], count]));
+    let (entries, count) = (entries.await, all["rows"].as_array().unwrap().len());
+    let audited = |entry: &Value| json!([entry["event"]["fields"], entry["detail"]["old"], entry["event"]["count"]]);
+    assert_eq!(entries[0]["event"]["resource"], "tenants/acme/tables/calls/sql");
+    assert_eq!(audited(&entries[0]), json!([["queue"], count, count]));
+    // The rules about bulk reads count the one row of `count(*)`.
+    assert_eq!((&entries[1]["detail"]["old"], &entries[1]["event"]["count"]), (&json!(300), &json!(1)));
     let hidden = refusal(ask(&rita, "SELECT secs FROM calls").await);
     assert!(hidden.contains("queue") && !hidden.contains("agent"), "{hidden}");
     assert_eq!(refusal(ask(&rita, "SELECT 1 FROM agents").await), "there is no table 'agents'");

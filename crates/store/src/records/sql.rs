@@ -37,6 +37,8 @@ const MEMORY_BYTES: usize = 256 << 20;
 const ROWS_MAX: usize = 10_000;
 const RESULT_BYTES_MAX: usize = 2 << 20;
 const TABLES_MAX: usize = 16;
+/// The size of values that counts as one returned record, because a row can have the values of many.
+const RECORD_BYTES: usize = 64;
 
 /// The queries of a node.
 #[derive(Default)]
@@ -85,8 +87,9 @@ impl Records {
         let mut sources: Vec<Source> = readings.iter().map(source).collect();
         // The snapshot and the program end with this work.
         let (answer, sources) = self.in_background(move || (program.serve(&reader, &mut sources), sources)).await?;
+        let returned = returned(&answer);
         for source in &sources {
-            self.audit_report(&source.target, self.sql_draft(who, source)).await?;
+            self.audit_report(&source.target, self.sql_draft(who, source, returned)).await?;
         }
         for (reading, source) in readings.iter_mut().zip(&sources) {
             if !reading.is_current().await? || restricted(&self.node, &source.target) != source.restricted {
@@ -131,12 +134,14 @@ impl Records {
         Ok(readings)
     }
 
-    fn sql_draft(&self, who: &Who, source: &Source) -> AuditDraft {
+    /// Returns the entry of a table. Its old value is the number of records read, and its new one that of those
+    /// returned, which the rules about bulk reads count.
+    fn sql_draft(&self, who: &Who, source: &Source, returned: u64) -> AuditDraft {
         let Source { target, fields, count, .. } = source;
         AuditDraft {
             resource: Some(format!("tenants/{}/tables/{}/sql", target.tenant.name, target.table.name)),
             fields: fields.iter().cloned().collect(),
-            values: Some((None, Some(count.to_string()))),
+            values: Some((Some(count.to_string()), Some(returned.min(*count).to_string()))),
             ..self.node.draft(who, audit::Action::RecordQuery)
         }
     }
@@ -166,12 +171,22 @@ impl Records {
     }
 }
 
+/// Returns the number of records that a result or an error counts as.
+fn returned(answer: &ApiResult<Answer>) -> u64 {
+    let (rows, size_bytes): (usize, usize) = match answer {
+        Ok(answer) => (answer.rows.len(), answer.rows.iter().flatten().map(model::Value::size_bytes).sum()),
+        Err(Problem::Invalid { violations }) => (0, violations.iter().map(|one| one.message.len()).sum()),
+        Err(_) => (0, 0),
+    };
+    rows.max(size_bytes.div_ceil(RECORD_BYTES)) as u64
+}
+
 fn with_limits(query: &SqlQuery) -> ApiResult<Query> {
     if query.sql.is_empty() || query.sql.len() > SQL_BYTES_MAX {
         return Err(Problem::invalid("sql", format!("1 to {SQL_BYTES_MAX} bytes")));
     }
     let time_zone = query.time_zone.clone().unwrap_or_else(|| "UTC".into());
-    if time_zone.len() > NAME_BYTES_MAX {
+    if !(1..=NAME_BYTES_MAX).contains(&time_zone.len()) {
         return Err(program::unknown_zone());
     }
     let time_ms = query.timeout_ms.unwrap_or(TIME_MS.0);
@@ -186,4 +201,19 @@ fn with_limits(query: &SqlQuery) -> ApiResult<Query> {
         rows_max: ROWS_MAX,
         result_bytes_max: RESULT_BYTES_MAX,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_result_counts_by_its_rows_or_by_its_size() {
+        let texts = |count: usize, size_bytes: usize| {
+            let rows = vec![vec![model::Value::Text("x".repeat(size_bytes))]; count];
+            returned(&Ok(Answer { rows, ..Answer::default() }))
+        };
+        assert_eq!([texts(0, 0), texts(20, 8), texts(1, 6_400)], [0, 20, 100]);
+        assert_eq!(returned(&Err(Problem::invalid("sql", "x".repeat(640)))), 10);
+    }
 }
