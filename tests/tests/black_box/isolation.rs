@@ -19,6 +19,9 @@ fn body(path: &str, method: &str) -> Option<Value> {
         ("transactions", _) => Some(json!({"operations": [
             {"op": "patch", "table": "contacts", "key": "k", "set": {"name": "stolen"}}]})),
         ("tables", "post") => Some(json!({"name": "other", "fields": [{"name": "a", "kind": "text"}]})),
+        ("records", "post") => Some(json!({"fields": {"name": "stolen"}})),
+        ("lookup", "post") => Some(json!({"keys": ["k"]})),
+        ("sql", "post") => Some(json!({"sql": "SELECT * FROM contacts"})),
         ("copy", "post") => Some(json!({"name": "copied"})),
         ("buckets", "post") => Some(json!({"name": "other"})),
         ("recordings", "post") => Some(json!({"name": "k", "content": ""})),

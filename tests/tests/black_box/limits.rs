@@ -46,8 +46,8 @@ const LEFT_OUT: [&str; 29] = [
     "add_passkey",
 ];
 /// Parameters that must name something that exists, or that have a grammar of their own. So not every value within
-/// their limits is accepted.
-const KNOWN: [&str; 29] = [
+/// their limits is accepted. The shortest `timeout_ms` suffices for no query.
+const KNOWN: [&str; 33] = [
     "Holdfast-Recipient",
     "add_fields",
     "add_indexes",
@@ -58,7 +58,9 @@ const KNOWN: [&str; 29] = [
     "drop_indexes",
     "rename_fields",
     "retire_fields",
+    "expires_at",
     "filter",
+    "if",
     "order",
     "Last-Event-ID",
     "Holdfast-Session",
@@ -75,6 +77,8 @@ const KNOWN: [&str; 29] = [
     "sql",
     "table",
     "text",
+    "time_zone",
+    "timeout_ms",
     "to_ms",
     "until_ms",
 ];
@@ -246,7 +250,7 @@ impl Request {
 
 /// Whether an answer refuses the request itself, and not because of existing data.
 fn is_refused(answer: &Answer) -> bool {
-    [400, 413, 422].contains(&answer.status.as_u16())
+    [400, 413, 422].contains(&answer.status.as_u16()) && !answer.text.contains("idempotency-reuse")
 }
 
 #[tokio::test]

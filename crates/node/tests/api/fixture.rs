@@ -228,8 +228,13 @@ impl Client {
 
     /// Creates a user of a tenant, and returns a client with a session of it.
     pub async fn add_user(&self, login: &str, tenant: &str, grant: Grant) -> Self {
+        self.add_user_with(login, tenant, vec![grant]).await
+    }
+
+    /// Like [`Client::add_user`], with several grants.
+    pub async fn add_user_with(&self, login: &str, tenant: &str, grants: Vec<Grant>) -> Self {
         let tenant = self.node.control().tenant(tenant).unwrap().id;
-        let account = Account { grants: vec![grant], ..account(login, tenant, &[]) };
+        let account = Account { grants, ..account(login, tenant, &[]) };
         let draft = machine::draft::AuditDraft::new(audit::Action::UserCreate);
         self.node.propose_control(&ControlCommand::CreateUser { account, draft }).await.unwrap();
         self.of(login)

@@ -43,7 +43,12 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("acts on the caller's own credentials, as the search does to log in", &["/v1/me/", "/v1/sessions"]),
     (
         "needs a right to records, which the probes try",
-        &["/v1/tenants/{tenant}/tables/{table}/records/", "/v1/tenants/{tenant}/transactions"],
+        &[
+            "/v1/tenants/{tenant}/sql",
+            "/v1/tenants/{tenant}/tables/{table}/lookup",
+            "/v1/tenants/{tenant}/tables/{table}/records",
+            "/v1/tenants/{tenant}/transactions",
+        ],
     ),
     ("needs a right to a bucket, which is granted as that to a table is", &["/v1/tenants/{tenant}/buckets"]),
     ("gives the caller's own session in another form, and no right", &["/v1/s3-credentials"]),

@@ -1,7 +1,6 @@
 //! Handlers for tables: their fields with rules, and their indexes.
 //! All writes of a `strong` table are made in the tenant's home region, so its constraints hold across regions.
 
-use model::column::ColumnName;
 use super::Catalog;
 use super::check::Check;
 use crate::replication::fence;
@@ -18,6 +17,7 @@ use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use machine::fence::Fence;
 use machine::index::Phase;
+use model::column::ColumnName;
 use model::index::INDEXES_MAX;
 use model::limit::FIELDS_MAX;
 use model::{Field, FieldId, FieldRule, Index, Table, TableId, Tenant, TenantId, Value};
@@ -38,6 +38,7 @@ impl Catalog {
         }
         let sizes = [("indexes", request.indexes.len()), ("unique_indexes", request.unique_indexes.len())];
         check_lengths(sizes.map(|(name, count)| (name, count, INDEXES_MAX)))?;
+        request.expires_at.as_deref().map_or(Ok(()), check_expiry_field)?;
         let draft = self.node.draft(who, audit::Action::TableCreate);
         let values = serde_json::json!({"fields": request.fields});
         let is_plain = |spec: &FieldSpec| {
@@ -183,12 +184,15 @@ impl Catalog {
     /// Converts requested changes to commands in dependency order: an index may use a new field, for example.
     fn table_changes(&self, owner: &Tenant, changes: TableChanges) -> ApiResult<Vec<TableChange>> {
         let mut columns = changes.add_indexes.iter().chain(&changes.add_unique_indexes).flatten();
-        if columns.any(|name| ColumnName::parse(name).field != name.as_str()) && self.node.control().edition < since::QUERIES {
+        if columns.any(|name| ColumnName::parse(name).field != name.as_str())
+            && self.node.control().edition < since::QUERIES
+        {
             return Err(Problem::conflict(OLD_NODES));
         }
         if changes.history_days.is_some_and(|days| days > HISTORY_DAYS_MAX) {
             return Err(Problem::invalid("history_days", format!("at most {HISTORY_DAYS_MAX}")));
         }
+        changes.expires_at.as_deref().filter(|name| !name.is_empty()).map_or(Ok(()), check_expiry_field)?;
         if changes.expires_at.is_some() && self.node.control().edition < since::RECORD_EXPIRY {
             return Err(Problem::conflict(OLD_NODES));
         }
@@ -333,6 +337,10 @@ impl Catalog {
         }
         Ok(view)
     }
+}
+
+fn check_expiry_field(name: &str) -> ApiResult<()> {
+    model::schema::check_name(name).map_err(|error| Problem::invalid("expires_at", error.to_string()))
 }
 
 /// Returns the changes that make records expire by a field, which needs an index; or by none, if the name is empty.

@@ -217,7 +217,7 @@ impl Records {
         if pinned.is_none() {
             self.exports.0.insert(id, snapshot.target.tenant.id, Arc::clone(snapshot))?;
         }
-        Ok(Some(format!("{id} {}", hex::encode(more))))
+        Ok(Some(format!("{id:020} {}", hex::encode(more))))
     }
 }
 

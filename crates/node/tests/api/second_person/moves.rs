@@ -318,11 +318,12 @@ impl Draw {
     /// Draws one of the reads that the probes leave out.
     fn read(&mut self) -> Arguments {
         let table = self.one(&TABLES);
-        let path = match self.below(5) {
+        let path = match self.below(6) {
             0 => "conflicts".to_owned(),
             1 => format!("tables/{table}/records/k"),
             2 => format!("tables/{table}/records/k/versions"),
             3 => format!("tables/{table}/changes?wait=0"),
+            4 => format!("tables/{table}/export"),
             _ => format!("tables/{table}/duplicates?fields=salary"),
         };
         (path, Null)

@@ -1,0 +1,175 @@
+//! Draws the requests to the routes of data. They name hidden fields too, which must be refused alike.
+
+use super::routes::Request;
+use super::store::{KEYS, PEOPLE, Random, SLOT_MS, STEPS, Store, overwrite, transaction};
+use serde_json::{Value, json};
+
+const FILTERS: [&str; 18] = [
+    "city=Bern",
+    "city=null",
+    "city>=B",
+    "city=Bern AND name!=ann",
+    "name=null",
+    "name=eva",
+    "salary>500",
+    "city IN (Bern, Chur, null)",
+    "city=Chur OR name=eva",
+    "city=Bern OR salary>500",
+    "NOT city=Bern",
+    "fold(name)=\"ann*\"",
+    "fold(name) IN (ANN, null)",
+    "words(name):eva",
+    "words(note):none",
+    "phones:\"+41*\"",
+    "phones:\"+49\" OR words(name):ann",
+    "visits<2",
+];
+const ORDERS: [&str; 10] = [
+    "city",
+    "city desc",
+    "name",
+    "name desc",
+    "salary",
+    "fold(name) desc",
+    "city,name desc",
+    "fold(name),salary desc",
+    "visits desc,key",
+    "key desc",
+];
+/// Generated keys, which begin with a digit, differ between the stores.
+const QUERIES: [&str; 5] = [
+    "SELECT * FROM people WHERE key >= 'a' ORDER BY key",
+    "SELECT city, count(*) AS n, sum(visits) AS visits FROM people GROUP BY city ORDER BY city",
+    "SELECT count(*) FROM people a JOIN people b ON a.city = b.city WHERE a.name = 'eva'",
+    "SELECT max(salary) FROM people",
+    "SELECT count(*) FROM calls",
+];
+
+fn encoded(text: &str) -> String {
+    text.bytes().map(|byte| format!("%{byte:02X}")).collect::<Vec<_>>().concat()
+}
+
+/// Returns a dry run of a change of `people`, with rules for visible fields, hidden ones, or both.
+pub fn dry_run(round: usize) -> Request {
+    let city = json!({"name": "city", "kind": "text", "required": true});
+    let changes: [Value; 5] = [
+        json!({"change_fields": [city]}),
+        json!({"change_fields": [city, {"name": "salary", "kind": "int", "minimum": 500}]}),
+        json!({"change_fields": [{"name": "note", "kind": "int"}]}),
+        json!({"add_unique_indexes": [["fold(name)"], ["city", "salary"]]}),
+        json!({"add_fields": [{"name": "team", "kind": "text", "required": true}]}),
+    ];
+    Request::with(format!("{PEOPLE}?dry_run=true"), changes[round].clone())
+}
+
+impl Store {
+    /// Returns a request to a route that reads data.
+    pub fn read(&self, route: &str, random: &mut Random) -> Request {
+        let table = format!("/v1/tenants/acme/tables/{}", if random.below(8) == 0 { "calls" } else { "people" });
+        let (key, limit) = (random.pick(&KEYS), 1 + random.below(3));
+        let level = random.pick(&["local", "linearizable", "home"]);
+        let (filter, order) = (encoded(random.pick(&FILTERS)), encoded(random.pick(&ORDERS)));
+        let at_ms = self.began_ms + random.below(2 * STEPS) * SLOT_MS + SLOT_MS - 1;
+        let mut one_of = |queries: &[String]| queries[random.below(queries.len() as u64) as usize].clone();
+        Request::to(match route {
+            "/conflicts" => format!("/v1/tenants/acme/conflicts?limit={limit}"),
+            "/durability" => "/v1/tenants/acme/durability".to_owned(),
+            "/tables" => "/v1/tenants/acme/tables".to_owned(),
+            "/tables/{table}" => table,
+            "/tables/{table}/changes" => {
+                let fields = one_of(&[String::new(), "&fields=city".into(), "&fields=note".into()]);
+                let filter = one_of(&[String::new(), format!("&filter={filter}")]);
+                let images = one_of(&[String::new(), "&images=true".into()]);
+                format!("{table}/changes?wait=0&limit={}{fields}{filter}{images}", limit * 4)
+            }
+            "/tables/{table}/export" => {
+                format!("{table}/export?limit={limit}{}", one_of(&[String::new(), format!("&filter={filter}")]))
+            }
+            "/tables/{table}/count" => {
+                format!("{table}/count{}", one_of(&[String::new(), format!("?filter={filter}")]))
+            }
+            "/tables/{table}/duplicates" => {
+                format!("{table}/duplicates?limit={limit}&fields={}", one_of(&["name".into(), "salary".into()]))
+            }
+            "/tables/{table}/records" => {
+                let (filter, order) = (format!("&filter={filter}"), format!("&order={order}"));
+                let query = one_of(&[String::new(), format!("&from={key}"), format!("{filter}{order}"), filter, order]);
+                format!("{table}/records?limit={limit}&level={level}{query}")
+            }
+            "/tables/{table}/records/{key}" => {
+                format!("{table}/records/{key}?{}", one_of(&[format!("level={level}"), format!("at={at_ms}")]))
+            }
+            "/tables/{table}/records/{key}/versions" => format!("{table}/records/{key}/versions?limit={limit}"),
+            _ => panic!("GET {route} reads data: add requests for it"),
+        })
+    }
+
+    /// Returns a request to a route of data or tables with another method than `GET`. Writers learn whether a key is
+    /// taken, so they avoid the keys that may have records of hidden fields.
+    pub fn change(&self, method: &str, route: &str, round: usize, random: &mut Random) -> Request {
+        let keys: Vec<&str> = self.visible.iter().copied().chain(["new", "newer"]).collect();
+        let (key, any_key) = (random.pick(&keys), random.pick(&KEYS));
+        let fields = if random.below(6) == 0 { json!({"salary": 1}) } else { random.fields() };
+        let record = |body: Value, condition: Option<&'static str>| Request {
+            headers: condition
+                .map(|name| (name, "*"))
+                .into_iter()
+                .chain([("prefer", "return=representation")])
+                .collect(),
+            ..Request::with(format!("{PEOPLE}/records/{key}"), body)
+        };
+        let (filter, is_plain) = (random.pick(&FILTERS), round % 3 < 2);
+        let guarded = |key: &str| format!("{PEOPLE}/records/{key}?if={}", encoded(filter));
+        match (method, route) {
+            ("POST", "/sql") => Request::with("/v1/tenants/acme/sql", json!({"sql": QUERIES[round]})),
+            ("POST", "/tables/{table}/lookup") => {
+                Request::with(format!("{PEOPLE}/lookup"), json!({"keys": KEYS[round % KEYS.len()..]}))
+            }
+            ("POST", "/tables/{table}/records") => {
+                Request { path: format!("{PEOPLE}/records"), ..record(json!({"fields": fields}), None) }
+            }
+            ("PUT", "/tables/{table}/records/{key}") if !is_plain => {
+                Request { path: guarded(key), ..record(json!({"fields": fields}), None) }
+            }
+            ("PUT", "/tables/{table}/records/{key}") => {
+                record(json!({"fields": fields}), Some(random.pick(&["if-match", "if-none-match"])))
+            }
+            ("PATCH", "/tables/{table}/records/{key}") => match round % 3 {
+                0 => record(json!({"set": fields}), Some("if-match")),
+                1 => record(json!({"increment": {"visits": 1}, "create": true}), None),
+                _ => record(json!({"set": fields, "if": filter}), None),
+            },
+            ("DELETE", "/tables/{table}/records/{key}") if !is_plain => Request::to(guarded(any_key)),
+            ("DELETE", "/tables/{table}/records/{key}") => {
+                Request { headers: vec![("if-match", "*")], ..Request::to(format!("{PEOPLE}/records/{any_key}")) }
+            }
+            ("POST", "/transactions") => {
+                let mut check = json!({"op": "check", "table": "people", "key": any_key});
+                let condition = if is_plain { random.pick(&["if_match", "if_none_match"]) } else { "if" };
+                check[condition] = json!(if is_plain { "*" } else { filter });
+                let put = (random.below(2) == 0).then(|| overwrite("people", key, fields));
+                transaction("acme", [check].into_iter().chain(put).collect())
+            }
+            ("POST", "/erasures") => Request::with("/v1/tenants/acme/erasures", json!({"records": {"people": KEYS}})),
+            ("POST", "/tables") => Request::with(
+                "/v1/tenants/acme/tables",
+                json!({"name": "notes", "fields": [{"name": "a", "kind": "int"}]}),
+            ),
+            ("PATCH", "/tables/{table}") => {
+                let changes = [
+                    json!({"swap_with": "notes"}),
+                    json!({"change_fields": [{"name": "salary", "kind": "decimal", "required": true, "minimum": 500}]}),
+                    json!({"add_unique_indexes": [["note"]]}),
+                    json!({"add_fields": [{"name": "team", "kind": "text", "required": true}]}),
+                ];
+                Request::with(PEOPLE, changes[round].clone())
+            }
+            ("DELETE", "/tables/{table}") => Request::to("/v1/tenants/acme/tables/calls"),
+            ("POST", "/tables/{table}/restore") => Request::to("/v1/tenants/acme/tables/calls/restore"),
+            ("POST", "/tables/{table}/copy") => {
+                Request::with(format!("{PEOPLE}/copy"), json!({"name": "people-before"}))
+            }
+            _ => panic!("{method} {route} changes data: add requests for it"),
+        }
+    }
+}

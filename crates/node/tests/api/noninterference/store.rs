@@ -1,0 +1,243 @@
+//! A node with a visible and a hidden history, and its responses in a form that can be compared with another node's.
+
+use super::routes::{CHECKER, Request};
+use crate::fixture::{self, BEGIN_MS, Client};
+use identity::{Grant, Role};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+pub const PEOPLE: &str = "/v1/tenants/acme/tables/people";
+/// The fields of `people` that the limited callers may see. The others are `salary`, `note` and `until`.
+const VISIBLE: &str = "name,city,visits,phones";
+/// The keys of records. Visible fields are written only under the first [`VISIBLE_KEYS`].
+pub const KEYS: [&str; 10] = ["b", "d", "e", "g", "h", "j", "a", "c", "f", "k"];
+const VISIBLE_KEYS: usize = 6;
+/// The number of steps of a history. Each has one slot of time for a visible change, and one for hidden changes.
+pub const STEPS: u64 = 24;
+pub const SLOT_MS: u64 = 500;
+const PAGES_MAX: usize = 100;
+
+/// A linear congruential generator.
+pub struct Random(pub u64);
+
+impl Random {
+    pub fn below(&mut self, end: u64) -> u64 {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) % end
+    }
+
+    pub fn pick<T: Copy>(&mut self, values: &[T]) -> T {
+        values[self.below(values.len() as u64) as usize]
+    }
+
+    /// Returns visible fields of a record, with few different values so that many are equal.
+    pub fn fields(&mut self) -> Value {
+        let name = self.pick(&[Some("ann"), Some("Änn"), Some("eva"), Some("Eva Anna"), None]);
+        let (city, phones) = (self.pick(&[Some("Bern"), Some("Chur"), None]), ["+41", "+4144", "+49"]);
+        match self.below(3) {
+            0 => json!({"name": name}),
+            1 => json!({"name": name, "city": "Bern", "phones": phones[self.below(3) as usize..]}),
+            _ => json!({"name": name, "city": city, "visits": self.below(3)}),
+        }
+    }
+}
+
+/// A node with its history.
+pub struct Store {
+    /// A client of bob, who may read and write everything of `acme`.
+    pub client: Client,
+    /// The time at which the history began.
+    pub began_ms: u64,
+    /// The consistency token from before the history.
+    token: String,
+    /// The keys of the records that have visible fields.
+    pub visible: BTreeSet<&'static str>,
+}
+
+impl Store {
+    pub async fn start() -> Self {
+        let alice = Client::start("alice").await;
+        let text = |name: &str| json!({"name": name, "kind": "text"});
+        let fields = json!([text("name"), text("city"), {"name": "visits", "kind": "int"},
+            {"name": "phones", "kind": "list"}, {"name": "salary", "kind": "int"},
+            {"name": "note", "kind": "text", "default": "none"}, {"name": "until", "kind": "time"}]);
+        let indexes = json!([
+            ["city", "salary"],
+            ["name"],
+            ["salary"],
+            ["fold(name)", "salary desc"],
+            ["words(name)"],
+            ["words(note)"],
+            ["each(phones)"],
+            ["each(phones)", "salary"]
+        ]);
+        let table =
+            json!({"name": "people", "fields": fields, "indexes": indexes, "history_days": 1, "expires_at": "until"});
+        succeed(&alice, "POST", Request::with("/v1/tenants/acme/tables", table)).await;
+        // A field whose merge rule has changed is stored under another id than the one that grants name.
+        let counter = json!({"change_fields": [{"name": "visits", "kind": "int", "merge": "counter"}]});
+        succeed(&alice, "PATCH", Request::with(PEOPLE, counter)).await;
+        succeed(&alice.of("carol"), "POST", Request::with("/v1/tenants", json!({"name": "globex"}))).await;
+        for (login, tenant, grant) in [
+            ("anton", "acme", alice.limited(Role::Agent, &[("people", VISIBLE)])),
+            ("rita", "acme", alice.limited(Role::Reader, &[("people", VISIBLE)])),
+            ("paula", "acme", alice.limited(Role::Agent, &[("people", "salary,note,until")])),
+            ("sven", "acme", Grant::whole(Role::Soc)),
+            ("tara", "acme", Grant::whole(Role::TenantAdmin)),
+            ("olga", "globex", Grant::whole(Role::Agent)),
+            ("gina", "globex", Grant::whole(Role::TenantAdmin)),
+        ] {
+            alice.add_user(login, tenant, grant).await;
+        }
+        let grants = vec![Grant::whole(Role::TenantAdmin), alice.limited(Role::Reader, &[("people", VISIBLE)])];
+        alice.add_user_with(CHECKER, "acme", grants).await;
+        let table = json!({"name": "people", "fields": [text("name")]});
+        succeed(&alice.of("gina"), "POST", Request::with("/v1/tenants/globex/tables", table)).await;
+        succeed(&alice, "POST", Request::with("/v1/tenants/acme/buckets", json!({"name": "sound"}))).await;
+        alice.wait_for_indexes(PEOPLE).await;
+        let token = alice.get(&format!("{PEOPLE}/changes")).await.header("holdfast-session").to_owned();
+        Self { client: alice.of("bob"), began_ms: alice.node.now_ms() + SLOT_MS, token, visible: BTreeSet::new() }
+    }
+
+    pub async fn write_history(&mut self, mut visible: Random, mut hidden: Random) {
+        for step in 0..STEPS {
+            self.wait_for_slot(2 * step).await;
+            self.change_visible(&mut visible).await;
+            self.wait_for_slot(2 * step + 1).await;
+            for _ in 0..hidden.below(6) {
+                self.change_hidden(&mut hidden).await;
+            }
+        }
+        self.wait_for_slot(2 * STEPS).await;
+    }
+
+    /// Advances the virtual time.
+    async fn wait_for_slot(&self, slot: u64) {
+        let left_ms = (self.began_ms + slot * SLOT_MS).checked_sub(self.client.node.now_ms());
+        tokio::time::sleep(Duration::from_millis(left_ms.expect("the previous changes fit into their slot"))).await;
+    }
+
+    async fn change_visible(&mut self, random: &mut Random) {
+        let key = random.pick(&KEYS[..VISIBLE_KEYS]);
+        let (login, operation) = match random.below(4) {
+            0 if self.visible.contains(key) => ("bob", json!({"op": "delete", "table": "people", "key": key})),
+            1 if self.visible.contains(key) => {
+                ("anton", json!({"op": "patch", "table": "people", "key": key, "increment": {"visits": 1}}))
+            }
+            _ => ("anton", overwrite("people", key, random.fields())),
+        };
+        if operation["op"] == "delete" {
+            self.visible.remove(key);
+        } else {
+            self.visible.insert(key);
+        }
+        succeed(&self.client.of(login), "POST", transaction("acme", vec![operation])).await;
+    }
+
+    async fn change_hidden(&self, random: &mut Random) {
+        let (key, number) = (random.pick(&KEYS), random.below(1_000));
+        let (login, tenant, operation) = match random.below(10) {
+            // A record of hidden fields that expires at once.
+            9 => ("paula", "acme", overwrite("people", &format!("{key}{number}"), json!({"until": BEGIN_MS}))),
+            8 => {
+                let recording = json!({"name": key, "content": "UklGRg==", "metadata": {"call": number.to_string()}});
+                let upload = Request::with("/v1/tenants/acme/buckets/sound/recordings", recording);
+                return succeed(&self.client, "POST", upload).await;
+            }
+            0 => ("olga", "globex", overwrite("people", key, json!({"name": number.to_string()}))),
+            1 => ("bob", "acme", overwrite("calls", key, json!({"a": number}))),
+            2 | 3 if !self.visible.contains(key) => {
+                let path = format!("{PEOPLE}/records/{key}");
+                let deleted = self.client.send("DELETE", &path, &[("if-match", "*")], "").await;
+                assert!([204, 404].contains(&deleted.status.as_u16()), "{}", deleted.text());
+                return;
+            }
+            _ => ("paula", "acme", overwrite("people", key, json!({"salary": number}))),
+        };
+        succeed(&self.client.of(login), "POST", transaction(tenant, vec![operation])).await;
+    }
+
+    /// Sends a request, and those for its further pages. A change feed counts as one page.
+    pub async fn pages(&self, client: &Client, method: &str, request: &Request) -> Vec<Value> {
+        let (mut pages, mut changes) = (Vec::new(), Vec::new());
+        let (mut path, mut token) = (request.path.clone(), self.token.clone());
+        let needs_token = path.contains("/changes") || path.ends_with("/durability");
+        for _ in 0..PAGES_MAX {
+            let mut headers: Vec<(&str, &str)> = request.headers.clone();
+            headers.extend(needs_token.then_some(("holdfast-session", token.as_str())));
+            let answer = send(client, method, &path, &headers, &request.body).await;
+            let body: Value = serde_json::from_slice(&answer.bytes).unwrap_or_else(|_| answer.text().into());
+            if let Some(more) = body["changes"].as_array().filter(|_| needs_token) {
+                changes.extend(more.iter().cloned());
+                if body["more"] == false {
+                    return vec![self.comparable(json!({"changes": changes}))];
+                }
+                token = answer.header("holdfast-session").to_owned();
+                continue;
+            }
+            let next = body["next_page_token"].as_str().map(str::to_owned);
+            pages.push(json!([answer.status.as_u16(), self.comparable(body)]));
+            let Some(next) = next else { return pages };
+            path = format!("{}{}page_token={next}", request.path, if request.path.contains('?') { '&' } else { '?' });
+        }
+        panic!("{request:?} has no last page")
+    }
+
+    /// Removes from a response what must show, and what differs between any two nodes.
+    fn comparable(&self, value: Value) -> Value {
+        let Value::Object(members) = value else {
+            let Value::Array(items) = value else { return value };
+            return items.into_iter().map(|item| self.comparable(item)).collect();
+        };
+        let is_change = members.contains_key("changed_ms");
+        let member = |(name, value): (String, Value)| {
+            let value = match (name.as_str(), value.as_u64()) {
+                // Entity tags and the ids of changes have a sequence number, which hidden changes advance too.
+                ("etag", _) => json!(value.is_null()),
+                ("id", _) if is_change => Value::Null,
+                // So has a generated key.
+                ("key" | "keys", _) => without_generated(value),
+                // The time that it takes to build an index depends on the size of the table.
+                ("ready", _) => Value::Null,
+                // The id of a request is random, and so is the key that seals page tokens.
+                ("instance", _) => Value::Null,
+                ("next_page_token", _) => json!(value.as_str().map(str::len)),
+                (_, Some(ms)) if name.ends_with("_ms") && ms >= BEGIN_MS => {
+                    json!(ms.checked_sub(self.began_ms).map(|ms| (ms / SLOT_MS).min(2 * STEPS)))
+                }
+                _ => self.comparable(value),
+            };
+            (name, value)
+        };
+        members.into_iter().map(member).collect()
+    }
+}
+
+fn without_generated(keys: Value) -> Value {
+    match keys {
+        Value::Array(keys) => keys.into_iter().map(without_generated).collect(),
+        Value::String(key) if key.len() == 32 => json!("generated"),
+        other => other,
+    }
+}
+
+pub fn overwrite(table: &str, key: &str, fields: Value) -> Value {
+    json!({"op": "put", "table": table, "key": key, "fields": fields, "overwrite": true})
+}
+
+pub fn transaction(tenant: &str, operations: Vec<Value>) -> Request {
+    Request::with(format!("/v1/tenants/{tenant}/transactions"), json!({"operations": operations}))
+}
+
+async fn send(client: &Client, method: &str, path: &str, headers: &[(&str, &str)], body: &Value) -> fixture::Answer {
+    match body {
+        Value::Null => client.send(method, path, headers, "").await,
+        _ => client.json(method, path, headers, body.clone()).await,
+    }
+}
+
+async fn succeed(client: &Client, method: &str, request: Request) {
+    let answer = send(client, method, &request.path, &request.headers, &request.body).await;
+    assert!(answer.status.is_success(), "{request:?}: {}", answer.text());
+}
