@@ -28,7 +28,7 @@ const TRIAL_SEEDS: usize = 8;
 /// The options.
 #[derive(clap::Args, Debug)]
 pub struct Soak {
-    /// The first seed.
+    /// The first seed. Those from 2000001 on have queries, SQL and conditional writes.
     #[arg(long, default_value_t = 1)]
     from: u64,
     /// Begin further seeds until this time is over.
@@ -94,6 +94,7 @@ async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> R
     let swarm = Swarm::new(seed).without(Feature::Backups);
     // The first seed has recordings, because a short run may have no other.
     let swarm = if seed % 2 == 1 && plant.is_none() { swarm.with(Feature::Recordings) } else { swarm };
+    let swarm = if swarm.has(Feature::Queries) && plant.is_none() { swarm.with(Feature::Sql) } else { swarm };
     let played = play(&mut lab, &mut nemesis, &endpoints, swarm).await;
     let report = played.unwrap_or_else(|error| Report { violations: vec![format!("{error:#}")], ..Report::default() });
     let verdict = if report.violations.is_empty() { "ok" } else { "FAILED" };

@@ -56,6 +56,8 @@ struct Query<'a> {
     keeps_records: bool,
     /// Whether to fill [`Page::seen`] for the audit log. Reads without the log are audited by their callers.
     lists_keys: bool,
+    /// Set only by [`model::Defect::MergedTwice`].
+    repeats_records: bool,
 }
 
 impl Query<'_> {
@@ -166,7 +168,9 @@ impl Query<'_> {
                 if let Some(after) = after {
                     merged.skip_to(after);
                 }
-                let holds = |entry: &Entry, record: &Record| search.holds(record) && merged.is_first(entry, record);
+                let holds = |entry: &Entry, record: &Record| {
+                    search.holds(record) && (self.repeats_records || merged.is_first(entry, record))
+                };
                 self.fill(view, merged.entries(view, limit), limit, holds, merge::position)
             }
             Plan::Sort { spans, order, backwards } => {
@@ -281,7 +285,16 @@ impl Step<'_> {
         let Read { tenant, table, select, mut draft } = read;
         let keeps_records = self.is_awaited && !is_full;
         let edition = self.edition;
-        let query = Query { tenant, table, select: &select, fields: None, edition, keeps_records, lists_keys: true };
+        let query = Query {
+            tenant,
+            table,
+            select: &select,
+            fields: None,
+            edition,
+            keeps_records,
+            lists_keys: true,
+            repeats_records: false,
+        };
         let page = match query.run(self.view) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Outcome::Refused(Refusal::NotFound(0))),
             Err(error) if error.kind() == UNSORTABLE => return Ok(Outcome::Refused(Refusal::TooLarge)),
@@ -326,8 +339,17 @@ impl DataMachine {
 impl Reader {
     /// Reads records, like [`DataMachine::read_local`].
     pub fn read(&self, tenant: TenantId, table: TableId, select: &Select) -> io::Result<Found> {
-        let edition = Edition::NEWEST;
-        let query = Query { tenant, table, select, fields: None, edition, keeps_records: true, lists_keys: false };
+        let (edition, repeats_records) = (Edition::NEWEST, self.repeats_records);
+        let query = Query {
+            tenant,
+            table,
+            select,
+            fields: None,
+            edition,
+            keeps_records: true,
+            lists_keys: false,
+            repeats_records,
+        };
         let page = query.run(&self.view())?;
         Ok(Found { records: page.records, more: page.more, vector: self.vector() })
     }

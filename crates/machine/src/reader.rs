@@ -23,6 +23,8 @@ pub struct Reader {
     pub(super) positions: Positions,
     /// Set only by [`Defect::GapIgnored`].
     pub(super) ignores_gaps: bool,
+    /// Set only by [`Defect::MergedTwice`].
+    pub(super) repeats_records: bool,
 }
 
 impl DataMachine {
@@ -36,7 +38,8 @@ impl DataMachine {
         let rows = space.scan(keys::META, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
         let rows = rows.iter().filter_map(|(key, row)| Some((keys::parse_chain(key)?.1, row)));
         let positions = rows.map(|(origin, row)| Ok((origin, stored(row)?))).collect::<io::Result<Positions>>()?;
-        Ok(Reader { space, partition, positions, ignores_gaps: self.has(Defect::GapIgnored) })
+        let (ignores_gaps, repeats_records) = (self.has(Defect::GapIgnored), self.has(Defect::MergedTwice));
+        Ok(Reader { space, partition, positions, ignores_gaps, repeats_records })
     }
 }
 

@@ -132,4 +132,10 @@ pub enum Defect {
     ListenUnrecorded,
     /// A version is purged by the region that got the request, which may not know of its lock.
     PurgedAnywhere,
+    /// A write takes effect although its record does not match its `if`.
+    ConditionIgnored,
+    /// A record is deleted at its time without waiting for the regions that may have moved that time.
+    ExtensionIgnored,
+    /// A list that merges ranges of indexes has a record once for each of its entries.
+    MergedTwice,
 }

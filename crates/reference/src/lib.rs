@@ -18,7 +18,7 @@ pub use cluster::{Administrator, Cluster, Node, Request, Response, Sent};
 pub use model::recording::PLAINTEXT;
 pub use random::Random;
 pub use route::Route;
-pub use swarm::{Feature, RECORDINGS_FROM, Swarm};
+pub use swarm::{Feature, QUERIES_FROM, RECORDINGS_FROM, Swarm};
 pub use workload::{Report, Settings, Workload};
 
 /// A guarantee. Each violation names one, and each planted bug the one that must catch it.
@@ -60,6 +60,8 @@ pub enum Check {
     Listens,
     /// An acknowledged lock prevents every removal of a recording, and a removed one does not return.
     Locks,
+    /// A write with a condition on values takes effect only if its record matches.
+    Conditions,
 }
 
 impl Check {

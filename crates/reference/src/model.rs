@@ -1,9 +1,10 @@
 //! The model of a tenant: its clients' writes, their outcomes, and the writes that each region must have.
 //!
 //! `state` has the data, `record` the rules for what a read may return, and `rewind` the effect of a restore.
-//! `recording` has the versions in buckets.
+//! `recording` has the versions in buckets, and `filter` the meaning of filters and orders.
 
 mod change;
+pub mod filter;
 pub mod record;
 #[cfg(test)]
 mod record_tests;
@@ -100,6 +101,11 @@ impl Model {
     pub fn claim(&mut self, what: String, write: WriteId, is_constrained: bool) -> Option<WriteId> {
         let (other, was_constrained) = self.claims.insert(what, (write, is_constrained))?;
         ((is_constrained || was_constrained) && !self.writes[other].may_be_lost).then_some(other)
+    }
+
+    /// Returns the write that gave a record this tag.
+    pub fn writer_of(&self, table: usize, key: &str, tag: &serde_json::Value) -> Option<WriteId> {
+        self.writers(table, key, "tag").find(|(_, written)| *written == tag).map(|(write, _)| write)
     }
 
     /// Returns the writes that may have given a field of a record a value.

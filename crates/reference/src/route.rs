@@ -62,6 +62,10 @@ routes! {
     BackUp = "POST" "/v1/backups",
     Retention = "GET" "/v1/retention",
     Convergence = "GET" "/v1/cluster/convergence",
+    Insert = "POST" "/v1/tenants/{tenant}/tables/{table}/records",
+    Lookup = "POST" "/v1/tenants/{tenant}/tables/{table}/lookup",
+    Export = "GET" "/v1/tenants/{tenant}/tables/{table}/export",
+    Sql = "POST" "/v1/tenants/{tenant}/sql",
     Buckets = "GET" "/v1/tenants/{tenant}/buckets",
     CreateBucket = "POST" "/v1/tenants/{tenant}/buckets",
     Bucket = "GET" "/v1/tenants/{tenant}/buckets/{bucket}",
@@ -104,6 +108,11 @@ impl Route {
     /// Returns whether only runs with recordings use the route.
     pub fn is_of_recordings(self) -> bool {
         (Self::Buckets..=Self::Play).contains(&self)
+    }
+
+    /// Returns whether only the seeds from [`crate::QUERIES_FROM`] on use the route.
+    pub fn is_of_queries(self) -> bool {
+        (Self::Insert..=Self::Sql).contains(&self)
     }
 
     /// Returns a request with these values for the parameters of the path, in order.

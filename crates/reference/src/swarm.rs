@@ -51,6 +51,16 @@ pub enum Feature {
     Backups,
     /// Recordings are uploaded, read, locked and removed.
     Recordings,
+    /// Notes have folded, list and word indexes, and are searched, looked up, exported and checked against new rules.
+    Queries,
+    /// Writes have conditions on values, create or increment, and get generated keys.
+    Conditions,
+    /// Records expire at the time in one of their fields.
+    DueTimes,
+    /// Changes are followed with a filter and images.
+    Images,
+    /// Tables are queried in SQL. No seed draws it, because the simulator cannot run the program `holdfast-search`.
+    Sql,
 }
 
 /// The first seed with recordings. The seeds before it have no bucket.
@@ -58,6 +68,11 @@ pub const RECORDINGS_FROM: u64 = 1_000_001;
 /// The features that those seeds may have too. The others concern records only, and would take most of their time.
 const BESIDE_RECORDINGS: [Feature; 6] =
     [Feature::Durability, Feature::Leavers, Feature::Holds, Feature::Erasures, Feature::Snapshots, Feature::Backups];
+
+/// The first seed with [`Feature::Queries`], at which those with recordings end.
+pub const QUERIES_FROM: u64 = 2_000_001;
+/// The features that only those seeds may have.
+const BESIDE_QUERIES: [Feature; 3] = [Feature::Conditions, Feature::DueTimes, Feature::Images];
 
 /// The percentage of seeds with backups, which take three times as long.
 const BACKUPS_PERCENT: u64 = 20;
@@ -106,7 +121,11 @@ impl Swarm {
             FEATURES.into_iter().filter(|(_, percent)| random.percent(*percent)).map(|(one, _)| one).collect();
         let (discarded, lifetime) = (random.between(3, 7), random.between(5, 9));
         features.extend(random.percent(BACKUPS_PERCENT).then_some(Feature::Backups));
-        if seed >= RECORDINGS_FROM {
+        if seed >= QUERIES_FROM {
+            features.push(Feature::Queries);
+            // The first seed has all of them, because a short run may have no other.
+            features.extend(BESIDE_QUERIES.into_iter().filter(|_| random.percent(60) || seed == QUERIES_FROM));
+        } else if seed >= RECORDINGS_FROM {
             features.retain(|feature| BESIDE_RECORDINGS.contains(feature));
             features.push(Feature::Recordings);
             let erases = random.percent(30) && !features.contains(&Feature::Erasures);

@@ -2,11 +2,12 @@
 //!
 //! Read `client` first; most other files add methods to its `Client`. `write` enters writes in the model, `judge`
 //! checks reads against it, and `verify` checks the cluster at the end. `operator` changes the topology meanwhile.
-//! `recordings` has the clients of buckets.
+//! `recordings` has the clients of buckets; `queries`, `conditions` and `wallboard` those of the seeds with queries.
 
 mod admin;
 mod backups;
 mod client;
+mod conditions;
 mod discard;
 mod draw;
 mod follow;
@@ -15,6 +16,7 @@ mod judge;
 mod operations;
 mod operator;
 mod pages;
+mod queries;
 mod recordings;
 mod run;
 mod secrets;
@@ -22,6 +24,7 @@ mod setup;
 mod steady;
 mod verify;
 mod view;
+mod wallboard;
 mod write;
 
 pub use run::{Report, Settings};
@@ -91,7 +94,11 @@ impl Workload {
         for tenant in 0..run.tenants.len() {
             let mut client = || Client::new(run, tenant, Random::new(random.next_u64(), 0));
             // The first tenant has more clients, so that their requests conflict.
-            let clients = if run.swarm.seed < RECORDINGS_FROM { [5, 2][tenant] } else { 1 };
+            let clients = match () {
+                () if run.swarm.has(Feature::Queries) => [3, 1][tenant],
+                () if run.swarm.seed < RECORDINGS_FROM => [5, 2][tenant],
+                () => 1,
+            };
             for _ in 0..clients {
                 tasks.spawn(client().work());
             }
@@ -117,6 +124,12 @@ impl Workload {
         }
         for tenant in [0, 0, 1, 1].into_iter().filter(|_| run.swarm.has(Feature::Recordings)) {
             tasks.spawn(Client::new(run, tenant, Random::new(random.next_u64(), 0)).record());
+        }
+        for tenant in [0, 0, 0, 1].into_iter().filter(|_| run.swarm.has(Feature::Queries)) {
+            tasks.spawn(Client::new(run, tenant, Random::new(random.next_u64(), 0)).serve_calls());
+        }
+        for tenant in [0, 1].into_iter().filter(|_| run.swarm.has(Feature::Images)) {
+            tasks.spawn(Client::new(run, tenant, Random::new(random.next_u64(), 0)).show_wallboard());
         }
     }
 

@@ -122,6 +122,7 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
         "is about events and their detection",
         &[
             "GET /v1/detection",
+            "GET /v1/detection/exceptions",
             "GET /v1/detection/sources",
             "GET /v1/detection/rules",
             "GET /v1/detection/rules/{id}",

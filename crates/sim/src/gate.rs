@@ -2,7 +2,7 @@
 //! check.
 
 use crate::batch::{Budget, Job, Output, run_all};
-use reference::{RECORDINGS_FROM, Route};
+use reference::{QUERIES_FROM, RECORDINGS_FROM, Route};
 use sim::Load;
 use sim::scenario::{Scenario, Script};
 use sim::trial::{TRIALS, Trial};
@@ -14,8 +14,8 @@ pub const TRIAL_SEEDS: usize = 100;
 const REPEATED_SEEDS: usize = 3;
 /// The number of seeds among which a request must succeed on every route of the workload.
 const ALL_ROUTES_WITHIN: usize = 30;
-/// The same for the routes of recordings, which each of their seeds uses.
-const RECORDINGS_ROUTES_WITHIN: usize = 3;
+/// The same for the routes of recordings and of queries, which nearly each of their seeds uses.
+const OWN_ROUTES_WITHIN: usize = 3;
 /// The number of nodes that crash in one run that kills leaseholders.
 const KILLS_PER_RUN: u64 = 50;
 /// The seeds that change the topology in the short gate. They end soon; most others cost 20 s of CPU, the walk 60 s.
@@ -29,9 +29,12 @@ fn jobs(load: Load, from: u64, count: u64) -> impl Iterator<Item = Job> {
 pub fn seeds(load: Load, from: u64, count: u64, budget: &Budget) -> anyhow::Result<Option<Vec<String>>> {
     let (mut traces, mut failed, mut virtual_ms, mut operations) = (Vec::new(), Vec::new(), 0, 0);
     let is_of_topology = load == Load::Topology(Scenario::of(Script::Drawn));
-    let is_of_recordings = load == Load::Model && from >= RECORDINGS_FROM;
-    let family = (is_of_topology, is_of_recordings);
-    let routes = Route::ALL.iter().filter(|route| (route.is_of_topology(), route.is_of_recordings()) == family);
+    let is_of_recordings = load == Load::Model && (RECORDINGS_FROM..QUERIES_FROM).contains(&from);
+    let is_of_queries = load == Load::Model && from >= QUERIES_FROM;
+    let family = |route: Route| (route.is_of_topology(), route.is_of_recordings(), route.is_of_queries());
+    // Only real processes run SQL.
+    let routes = Route::ALL.iter().copied().filter(|route| *route != Route::Sql);
+    let routes = routes.filter(|route| family(*route) == (is_of_topology, is_of_recordings, is_of_queries));
     let mut unused: BTreeSet<String> = routes.map(|route| format!("{route:?}")).collect();
     run_all(jobs(load, from, count), |job, output| {
         if output.is_good {
@@ -51,7 +54,8 @@ pub fn seeds(load: Load, from: u64, count: u64, budget: &Budget) -> anyhow::Resu
         "{} of {count} seeds, {operations} operations, {hours:.2} virtual hours, failed: {failed:?}",
         traces.len()
     );
-    let is_enough = traces.len() >= if is_of_recordings { RECORDINGS_ROUTES_WITHIN } else { ALL_ROUTES_WITHIN };
+    let is_enough =
+        traces.len() >= if is_of_recordings || is_of_queries { OWN_ROUTES_WITHIN } else { ALL_ROUTES_WITHIN };
     let lacks_routes = (load == Load::Model || is_of_topology) && is_enough && !unused.is_empty();
     if lacks_routes {
         println!("no request succeeded on these routes: {unused:?}");
@@ -148,10 +152,11 @@ pub fn all(count: u64, seconds: Option<u64>) -> anyhow::Result<bool> {
     let (is_short, budget) = (seconds.is_some(), Budget::new(count.div_ceil(3), seconds));
     let logs = count.div_ceil(if is_short { 30 } else { 10 });
     let mut is_good = true;
-    // The seeds with recordings come first, so that the others have only the rest of the budget.
+    // The seeds with recordings and queries come first, so that the others have only the rest of the budget.
     let (recordings, unlimited) = (count.div_ceil(if is_short { 15 } else { 4 }), Budget::new(0, None));
     for (load, from, count, budget, repeated) in [
         (Load::Model, RECORDINGS_FROM, recordings, &unlimited, 1),
+        (Load::Model, QUERIES_FROM, count.div_ceil(if is_short { 30 } else { 4 }), &unlimited, 1),
         (Load::Model, 1, count, &budget, REPEATED_SEEDS),
         (Load::Logs, 1, logs, &unlimited, REPEATED_SEEDS),
     ] {
@@ -172,7 +177,8 @@ pub fn all(count: u64, seconds: Option<u64>) -> anyhow::Result<bool> {
     let changes: Vec<(Scenario, u64, u64)> = if is_short {
         SHORT_TOPOLOGY_SEEDS.into_iter().map(|seed| (drawn, seed, 1)).collect()
     } else {
-        vec![(walk, 1, 1), (drawn, 1, 2 * logs), (drawn, RECORDINGS_FROM, logs.div_ceil(2))]
+        let few = logs.div_ceil(2);
+        vec![(walk, 1, 1), (drawn, 1, 2 * logs), (drawn, RECORDINGS_FROM, few), (drawn, QUERIES_FROM, few)]
     };
     for (scenario, from, count) in changes {
         is_good &= seeds(Load::Topology(scenario), from, count, &Budget::new(0, None))?.is_some();

@@ -25,7 +25,7 @@ const TIMED_SEEDS_MAX: u64 = 100_000;
 #[derive(Parser)]
 #[command(version, about)]
 struct Arguments {
-    /// Runs this seed. Seeds from 1000001 on have recordings.
+    /// Runs this seed. Seeds from 1000001 on have recordings, those from 2000001 on queries and conditional writes.
     #[arg(long)]
     seed: Option<u64>,
     /// Counts the entries of change logs, audit logs and the event log, instead of running the reference model.
@@ -93,8 +93,8 @@ enum Task {
     },
     /// Runs everything that must pass: seeds, reproducible traces, planted bugs.
     Gate {
-        /// The number of seeds of the reference model. A quarter as many have recordings, a tenth as many count the
-        /// entries of logs, and a quarter as many change the topology.
+        /// The number of seeds of the reference model. A quarter as many have recordings, a quarter as many queries, a
+        /// tenth as many count the entries of logs, and three tenths as many change the topology.
         #[arg(long, default_value_t = 90)]
         seeds: u64,
         /// The number of seconds after which a third of the seeds is enough. With it, a third of the seeds that count

@@ -9,8 +9,8 @@ pub mod storm;
 use crate::random::Random;
 use crate::world::World;
 use model::{GroupId, NodeId};
-use reference::RECORDINGS_FROM;
 use reference::topology::region_name;
+use reference::{QUERIES_FROM, RECORDINGS_FROM};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -107,7 +107,8 @@ impl Nemesis {
             faults.extend([Fault::Bounce, Fault::Bounce]);
         }
         let pace_ms = random.between(200, 1_500);
-        faults.extend((seed >= RECORDINGS_FROM && random.percent(50)).then_some(Fault::Damage));
+        let has_recordings = (RECORDINGS_FROM..QUERIES_FROM).contains(&seed);
+        faults.extend((has_recordings && random.percent(50)).then_some(Fault::Damage));
         Self {
             random,
             faults,

@@ -6,7 +6,7 @@ use crate::run::nodes_of;
 use crate::run::options::{Load, Options};
 use crate::scenario::{Scenario, Script};
 use machine::Defect;
-use reference::{Feature, RECORDINGS_FROM, Swarm};
+use reference::{Feature, QUERIES_FROM, RECORDINGS_FROM, Swarm};
 
 /// A planted bug with the check that must catch it. Anything else that fails, a crash or a hang included, is no catch.
 #[derive(Clone, Copy, Debug)]
@@ -104,6 +104,11 @@ pub const TRIALS: &[Trial] = {
         recording("bytes-abroad", D::BytesAbroad, "files"),
         recording("listen-unrecorded", D::ListenUnrecorded, "listens"),
         recording("purged-anywhere", D::PurgedAnywhere, "locks"),
+        model("condition-ignored", Inside(D::ConditionIgnored), "conditions", &[Conditions]).at(QUERIES_FROM),
+        model("extension-ignored", Inside(D::ExtensionIgnored), "records", &[DueTimes])
+            .under(&[Fault::Sever])
+            .at(QUERIES_FROM),
+        model("merged-twice", Inside(D::MergedTwice), "pages", &[Queries]).at(QUERIES_FROM),
         logs("early-ack", Plant::EarlyAck, "durability"),
         logs("vote-forgotten", Plant::VoteForgotten, "durability"),
         logs("duplicate-apply", Plant::DuplicateApply, "twice"),

@@ -28,4 +28,6 @@ pub struct Entry {
     pub change: Change,
     /// Whether the node had the table's current schema. Otherwise `score` may have had either merge rule there.
     pub is_settled: bool,
+    /// Whether it is a patch that creates a missing record.
+    pub creates: bool,
 }

@@ -68,12 +68,15 @@ impl<'a> History<'a> {
             model.erasures.iter().filter(|one| one.table == table && one.keys.iter().any(|named| named == key));
         let erasures: Vec<&Erasure> = erasures.filter(|erasure| !model.writes[erasure.write].is_refused).collect();
         let expired = model.tables[table].lifetime.and_then(|lifetime| expired_until(model, &all, lifetime, now));
+        let due =
+            model.tables[table].epoch_ms.map(|epoch_ms| due_until(model, &all, epoch_ms, now)).unwrap_or_default();
         let step = |(entry, write): &(&'a Entry, &'a Write)| Step {
             id: entry.write,
             entry,
             write,
             is_seen: seen.has(entry.write),
             may_be_gone: expired.is_some_and(|until| write.sent < until)
+                || due.iter().any(|(of, until)| write.sent < *until && !moves_time((entry, write), *of))
                 || erasures.iter().any(|erasure| may_erase(model, erasure, write, &all)),
             is_gone: erasures.iter().any(|one| seen.has(one.write) && must_erase(model, one, (entry, write), &all)),
         };
@@ -242,6 +245,25 @@ fn expired_until(model: &Model, all: &[(&Entry, &Write)], lifetime: Duration, no
     expired
 }
 
+/// Returns whether a write replaces the time of expiry that the write `of` has set.
+fn moves_time((entry, write): (&Entry, &Write), of: WriteId) -> bool {
+    write.saw.has(of) && !matches!(&entry.change, Change::Patch(fields) if !fields.contains_key("until"))
+}
+
+/// Returns the writes whose time of expiry may have come without a hold, each with the latest moment of the deletion.
+fn due_until(model: &Model, all: &[(&Entry, &Write)], epoch_ms: u64, now: Duration) -> Vec<(WriteId, Duration)> {
+    let due = |(entry, _): &(&Entry, &Write)| {
+        let (Change::Put(fields) | Change::Patch(fields)) = &entry.change else { return None };
+        let Effect::Set(time) = fields.get("until")? else { return None };
+        let from = Duration::from_millis(time.as_u64()?.saturating_sub(epoch_ms)).saturating_sub(model.skew);
+        // Once any region has acknowledged another time, this one deletes nothing.
+        let movers = all.iter().filter(|(other, write)| !write.may_be_lost && moves_time((other, write), entry.write));
+        let until = movers.filter_map(|(_, write)| write.acknowledged).min().unwrap_or(now);
+        (from < until && !model.is_held(from, until)).then_some((entry.write, until))
+    };
+    all.iter().filter_map(due).collect()
+}
+
 /// Returns whether a write was under way when an erasure was asked for, or came after that.
 fn is_recent(model: &Model, erasure: &Erasure, write: &Write) -> bool {
     write.acknowledged.is_none_or(|at| at + model.skew > model.writes[erasure.write].sent)
@@ -265,8 +287,9 @@ fn may_erase(model: &Model, erasure: &Erasure, write: &Write, all: &[(&Entry, &W
 /// Returns whether an erasure must remove a write: one from before it, or a patch of the erased record in a region that
 /// had not learned of the erasure.
 fn must_erase(model: &Model, erasure: &Erasure, (entry, write): (&Entry, &Write), all: &[(&Entry, &Write)]) -> bool {
-    let is_patch =
-        |(other, of): &(&Entry, &Write)| matches!(other.change, Change::Patch(_)) && of.region == write.region;
+    let is_patch = |(other, of): &(&Entry, &Write)| {
+        matches!(other.change, Change::Patch(_)) && !other.creates && of.region == write.region
+    };
     let mut recent = all.iter().filter(|(_, other)| is_recent(model, erasure, other));
     let is_of_erased = matches!(entry.change, Change::Patch(_)) && is_pending(erasure, write) && recent.all(is_patch);
     write.acknowledged.is_some_and(|at| at < model.writes[erasure.write].sent || is_of_erased && write.region.is_some())

@@ -1,6 +1,7 @@
 //! Tests that the model allows what the documentation allows, and no more.
 
 use super::change::{Change, Effect, Entry};
+use super::filter::Filter;
 use super::seen::Seen;
 use super::state::{Erasure, Model, Write};
 use super::table::Table;
@@ -16,7 +17,7 @@ fn write(model: &mut Model, second: u64, saw: &[usize], change: Option<Change>) 
     let (at, write) = (Duration::from_secs(second), model.writes.len());
     let saw = saw.iter().copied().collect();
     model.writes.push(Write { region: Some(0), sent: at, acknowledged: Some(at), saw, ..Write::default() });
-    let entry = change.map(|change| Entry { write, change, is_settled: true });
+    let entry = change.map(|change| Entry { write, change, is_settled: true, creates: false });
     model.tables[0].records.entry("a".into()).or_default().extend(entry);
     write
 }
@@ -83,4 +84,30 @@ fn an_erasure_takes_what_came_before_it_and_spares_a_new_record() {
     assert_eq!(allowed(&model, 3, &[0, 1], "tag", all()), json!([null]));
     write(&mut model, 4, &[0, 1], tag("another"));
     assert_eq!(allowed(&model, 5, &[0, 1, 2], "tag", all()), json!(["another"]));
+}
+
+#[test]
+fn a_record_expires_at_its_time_unless_a_write_has_moved_that_before() {
+    let at = |moved_at: u64, second: u64, field: &str, values: Value| {
+        let mut model = model();
+        model.tables[0].epoch_ms = Some(1_000);
+        write(&mut model, 1, &[], tag("kept"));
+        write(&mut model, 2, &[0], patch("until", Effect::Set(json!(11_000))));
+        write(&mut model, moved_at, &[0, 1], patch("until", Effect::Set(json!(51_000))));
+        allowed(&model, second, &[0, 1, 2], field, values)
+    };
+    let tags = || json!([null, "kept"]);
+    assert_eq!([at(9, 49, "tag", tags()), at(9, 51, "tag", tags())], [json!(["kept"]), tags()]);
+    assert_eq!([at(11, 49, "tag", tags()), at(11, 49, "until", json!([null, 51_000]))], [tags(), json!([51_000])]);
+}
+
+#[test]
+fn a_filter_must_hold_only_if_it_does_for_all_concurrent_values() {
+    let mut model = model();
+    write(&mut model, 1, &[], patch("name", Effect::Set(json!("Müller, Änne"))));
+    write(&mut model, 2, &[], patch("name", Effect::Set(json!("anna"))));
+    let seen: Seen = [0, 1].into_iter().collect();
+    let history = model.history(0, "a", &seen, Duration::from_secs(3));
+    let filters = [Filter::Words("ANN"), Filter::Name("ANN"), Filter::Not(&Filter::Words("ANN"))];
+    assert_eq!(filters.map(|filter| filter.judge(&history)), [(true, true), (false, true), (false, false)]);
 }

@@ -18,6 +18,8 @@ pub enum Role {
     Stock,
     /// A unique field. Records are never deleted.
     Seats,
+    /// Records with generated keys, which are never changed.
+    Tickets,
 }
 
 /// The merge rule of a field.
@@ -71,6 +73,10 @@ pub struct Table {
     pub constraint: Constraint,
     /// The time after which unchanged records expire.
     pub lifetime: Option<Duration>,
+    /// The beginning of the run in Unix milliseconds, if records expire at the time in their field `until`.
+    pub epoch_ms: Option<u64>,
+    /// The generated keys that responses have shown, by the keys that the model uses for them.
+    pub generated: BTreeMap<String, String>,
     pub presence: Presence,
     /// Whether it was created while the clients were writing.
     pub is_late: bool,

@@ -148,7 +148,7 @@ impl Client {
         let extra = known.names().find(|name| name.starts_with("extra"));
         let changes = match (role, roll) {
             (Role::Stock, _) if is_open => json!({"change_fields": [setup::units(true)]}),
-            (Role::Seats, _) if is_open => json!({"add_unique_indexes": [["seat"]]}),
+            (Role::Seats, _) if is_open => json!({"add_unique_indexes": setup::unique_seats(&self.run.swarm)}),
             (Role::Stock | Role::Seats, _) => return None,
             (_, 0) if is_open && self.has(Feature::Strong) => json!({"strong": true}),
             (_, 1..4) if fields => json!({"add_fields": [{"name": format!("extra{number}"), "kind": "text"}]}),

@@ -167,7 +167,8 @@ impl Client {
     /// Creates a table in the place of one that is gone.
     async fn create_table(&mut self) {
         let (node, name) = (self.node(), format!("notes{}", self.random.next_u64()));
-        let call = self.as_admin(Route::CreateTable.call(&[self.tenant().name])).json(setup::notes(&name, false));
+        let description = setup::notes(&self.run.swarm, &name, false);
+        let call = self.as_admin(Route::CreateTable.call(&[self.tenant().name])).json(description);
         if let Outcome::Done(response) = self.run.send(node, &call).await {
             // Nodes that have not heard of it do not show it.
             let presence = Presence { is_in_doubt: false, discards: 1 };

@@ -14,6 +14,12 @@ const HOT_KEYS: u64 = 3;
 pub const ITEMS: u64 = 3;
 /// The values of the field `group`.
 pub const GROUPS: [&str; 2] = ["Basel", "Zürich"];
+/// The values of the field `name`.
+const NAMES: [&str; 6] = ["Anna", "ÄNNA", "Müller, Änne", "Anne-Anna Mull", "Zoë", ""];
+/// The members of the field `phones`.
+const PHONES: [&str; 5] = ["+41", "+4144", "+4161", "+4930", "110"];
+/// The time after which no run lasts, even by a clock that is hours ahead, in milliseconds.
+pub const NEVER_MS: u64 = 86_400_000;
 /// The placeholder of a `tag`, which `Client::begin` replaces once the write has an id.
 pub const TAG: Value = Value::Null;
 /// The time for which clients compete for the same few seats, in milliseconds.
@@ -24,7 +30,7 @@ pub fn note_key(number: u64) -> String {
     format!("{}{number:02}", ["k", "k/", "ü "][number as usize % 3])
 }
 
-fn tagged(mut fields: Effects) -> Effects {
+pub fn tagged(mut fields: Effects) -> Effects {
     fields.insert("tag".into(), Effect::Set(TAG));
     fields
 }
@@ -49,6 +55,9 @@ impl Client {
             ("rank" | "hits" | "score" | "peak" | "low", _) => json!(number % 100),
             _ if self.random.percent(5) => Value::Null,
             ("body" | "blob", _) => json!(format!("{number:016x}").repeat(size)),
+            ("name", _) => json!(NAMES[number as usize % NAMES.len()]),
+            ("phones", _) => (0..number % 4).map(|_| PHONES[self.random.index(PHONES.len())]).collect(),
+            ("until", _) => self.due_time(),
             (_, "bool") => json!(number.is_multiple_of(2)),
             (_, "int") => json!(number as i64),
             (_, "float") => json!(number as f64 / 1e19),
@@ -61,6 +70,12 @@ impl Client {
         }
     }
 
+    /// Generates a time of expiry: in a few seconds, or after the run.
+    pub fn due_time(&mut self) -> Value {
+        let left_ms = if self.random.percent(50) { self.random.between(500, 8_000) } else { 2 * NEVER_MS };
+        json!(self.run.cluster.unix_ms() + left_ms)
+    }
+
     /// Generates some fields of a note, always with a `tag`, which identifies the write. Only hot keys get large
     /// values, so that many small records follow a large one.
     pub fn fields(&mut self, table: usize, key: &str, is_put: bool) -> Effects {
@@ -69,7 +84,7 @@ impl Client {
         for field in &described {
             let name = stem(field["name"].as_str().unwrap_or_default());
             let percent = match name {
-                "group" | "rank" if is_put => 90,
+                "group" | "rank" | "name" | "phones" | "until" if is_put => 90,
                 "body" | "blob" if self.has(Feature::Large) => 50 * u64::from(is_hot),
                 _ if rule(name) == Rule::Counter => 35 * u64::from(self.has(Feature::Counters)),
                 _ => 12,
@@ -172,7 +187,8 @@ impl Client {
             true => format!("o{}", self.seat()),
             false => format!("x{}", self.random.next_u64()),
         };
-        let order = Change::Put(tagged(one("seat", Effect::Set(json!(format!("s{}", self.seat()))))));
+        let row = if self.has(Feature::Queries) { ["s", "S", "Ś"][self.random.index(3)] } else { "s" };
+        let order = Change::Put(tagged(one("seat", Effect::Set(json!(format!("{row}{}", self.seat()))))));
         let (stock, item) = (self.table(Role::Stock).filter(|_| self.random.percent(50)), self.random.below(ITEMS));
         let taken = stock.and_then(|stock| self.stock(stock, item, false));
         self.write([Operation::new(table, &key, order, Condition::Absent)].into_iter().chain(taken).collect()).await;

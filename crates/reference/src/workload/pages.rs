@@ -5,12 +5,29 @@
 use super::client::{Client, Level, Moment};
 use super::draw::{BALANCE, GROUPS};
 use super::run::{items, next_page};
+use crate::model::filter::{Filter, compare};
 use crate::model::record::History;
 use crate::model::table::Role;
 use crate::route::Call;
-use crate::{Check, Route};
+use crate::{Check, Feature, Route};
 use serde_json::Value;
 use std::collections::BTreeMap;
+
+/// Filters with orders that the indexes of notes serve: by one range, by merged ones, or by a sort. In most of them a
+/// record can have several entries.
+pub const SEARCHES: [(Filter, &str); 8] = {
+    use Filter::{And, Groups, Name, Not, Or, Phone, Rank, Words};
+    [
+        (Name("ÄNN"), "fold(name) desc"),
+        (Phone("+41"), ""),
+        (Words("ann"), ""),
+        (Words("ann MÜL"), "rank desc"),
+        (Groups(&GROUPS), "group,fold(name) desc"),
+        (Or(&Groups(&["Basel"]), &Rank(50)), ""),
+        (Or(&Name("zoe"), &Rank(30)), "group desc,rank"),
+        (And(&Or(&Phone("+4"), &Words("zoë")), &Not(&Rank(70))), "key desc"),
+    ]
+};
 
 /// The records of a list, and their order.
 #[derive(Clone, Copy, Debug)]
@@ -21,6 +38,8 @@ pub enum Query {
     Group(&'static str),
     /// Those of this rank or a higher one, by rank; descending if the flag is set.
     Rank(i64, bool),
+    /// Those that match a filter, in this order; in any if it is empty.
+    Search(Filter, &'static str),
 }
 
 impl Query {
@@ -29,34 +48,41 @@ impl Query {
             Self::Prefix(_) => call,
             Self::Group(group) => call.query("filter", format_args!("group = \"{group}\"")),
             Self::Rank(least, _) => call.query("filter", format_args!("rank >= {least}")),
+            Self::Search(filter, _) => call.query("filter", filter),
         }
     }
 
     pub fn of(self, call: Call) -> Call {
         match self {
-            Self::Prefix("") | Self::Group(_) => self.filter(call),
+            Self::Prefix("") | Self::Group(_) | Self::Search(_, "") => self.filter(call),
+            Self::Search(_, order) => self.filter(call).query("order", order),
             Self::Prefix(prefix) => call.query("prefix", prefix),
             Self::Rank(_, descends) => self.filter(call).query("order", if descends { "rank desc" } else { "rank" }),
         }
     }
 
-    const fn field(self) -> &'static str {
-        if matches!(self, Self::Group(_)) { "group" } else { "rank" }
-    }
-
-    fn matches(self, key: &str, value: Option<&Value>) -> bool {
+    fn matches(self, record: &Value) -> bool {
         match self {
-            Self::Prefix(prefix) => key.starts_with(prefix),
-            Self::Group(group) => value.is_some_and(|value| value == group),
-            Self::Rank(least, _) => value.and_then(Value::as_i64).is_some_and(|rank| rank >= least),
+            Self::Prefix(prefix) => key_of(record).starts_with(prefix),
+            Self::Group(group) => record["fields"]["group"] == group,
+            Self::Rank(least, _) => Filter::Rank(least).holds(&record["fields"]),
+            Self::Search(filter, _) => filter.holds(&record["fields"]),
         }
     }
 
     /// Returns whether a record must match, and whether it may.
     fn judge(self, key: &str, history: &History<'_>) -> (bool, bool) {
-        let values = history.values(self.field());
-        let matching = values.iter().filter(|value| self.matches(key, value.map(|(_, value)| value))).count();
-        (matching == values.len() && !history.may_be_absent(), matching > 0 && history.may_exist())
+        let (must, may) = match self {
+            Self::Prefix(prefix) => (key.starts_with(prefix), key.starts_with(prefix)),
+            Self::Group(group) => {
+                let values = history.values("group");
+                let matching = values.iter().flatten().filter(|(_, value)| *value == group).count();
+                (matching == values.len(), matching > 0)
+            }
+            Self::Rank(least, _) => return Filter::Rank(least).judge(history),
+            Self::Search(filter, _) => return filter.judge(history),
+        };
+        (must && !history.may_be_absent(), may && history.may_exist())
     }
 
     fn is_in_order(self, one: &Value, next: &Value) -> bool {
@@ -66,16 +92,25 @@ impl Query {
             Self::Group(_) => true,
             Self::Rank(_, false) => rank(one) <= rank(next),
             Self::Rank(_, true) => rank(one) >= rank(next),
+            Self::Search(_, order) => compare(order, one, next).is_le(),
         }
     }
 }
 
-fn key_of(record: &Value) -> &str {
+pub fn key_of(record: &Value) -> &str {
     record["key"].as_str().unwrap_or_default()
 }
 
 impl Client {
+    pub fn filter(&mut self) -> Filter {
+        SEARCHES[self.random.index(SEARCHES.len())].0
+    }
+
     fn query(&mut self) -> Query {
+        if self.has(Feature::Queries) && self.random.percent(70) {
+            let (filter, order) = SEARCHES[self.random.index(SEARCHES.len())];
+            return Query::Search(filter, order);
+        }
         match self.random.below(5) {
             0 => Query::Prefix(["", "k", "k/", "ü"][self.random.index(4)]),
             1 => Query::Rank(self.random.below(70) as i64, self.random.percent(50)),
@@ -132,7 +167,7 @@ impl Client {
     pub fn judge_list(&self, moment: &Moment, query: Query, records: &[Value], is_one_page: bool) {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         records.iter().for_each(|record| *counts.entry(key_of(record)).or_default() += 1);
-        let is_wrong = |record: &&Value| !query.matches(key_of(record), record["fields"].get(query.field()));
+        let is_wrong = |record: &&Value| !query.matches(record);
         let mut wrong = records.iter().find(is_wrong).map(|record| (key_of(record).to_owned(), "does not match"));
         let mut pairs = records.windows(2).filter(|pair| !query.is_in_order(&pair[0], &pair[1]));
         wrong = wrong.or(pairs.next().map(|pair| (key_of(&pair[1]).to_owned(), "is out of order")));

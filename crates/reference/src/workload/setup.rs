@@ -7,7 +7,7 @@ use super::write::{Condition, Operation};
 use crate::model::Model;
 use crate::model::record::{Change, Effect};
 use crate::model::table::{Constraint, Role, Table};
-use crate::{Feature, Node, Random, Route};
+use crate::{Feature, Node, Random, Route, Swarm};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::sync::{Arc, OnceLock};
@@ -48,8 +48,10 @@ pub async fn log_in_again(run: &mut Run) -> Result<(), String> {
 /// Creates a person, and returns the token of a session with a password of the person's own.
 async fn person(run: &Run, by: &str, tenant: &str, role: &str) -> Result<String, String> {
     let login = format!("{tenant}-{role}");
-    let body =
-        json!({"login": login, "person": login, "tenant": tenant, "password": INITIAL, "grants": [{"role": role}]});
+    // A check of a change lists only the records that its caller may read.
+    let reads = (role == "tenant-admin" && run.swarm.has(Feature::Queries)).then_some("reader");
+    let grants: Value = [role].into_iter().chain(reads).map(|role| json!({"role": role})).collect();
+    let body = json!({"login": login, "person": login, "tenant": tenant, "password": INITIAL, "grants": grants});
     let created = run.must_send(FIRST, &Route::CreateUser.call(&[]).bearer(by).json(body)).await?;
     let mut parts = created.body["totp_uri"].as_str().unwrap_or_default().split(['?', '&']);
     let mut device = Totp { secret: parts.find_map(|part| part.strip_prefix("secret=")).map(str::to_owned), used: 0 };
@@ -93,7 +95,7 @@ pub async fn accounts(run: &mut Run) -> Result<(), String> {
 }
 
 /// Returns the description of a table with fields of all types and merge rules.
-pub fn notes(name: &str, is_strong: bool) -> Value {
+pub fn notes(swarm: &Swarm, name: &str, is_strong: bool) -> Value {
     let plain = [
         ("tag", "text"),
         ("group", "text"),
@@ -113,8 +115,27 @@ pub fn notes(name: &str, is_strong: bool) -> Value {
     let merged = [("hits", "counter"), ("peak", "max"), ("low", "min")];
     let plain = plain.map(|(name, kind)| json!({"name": name, "kind": kind}));
     let merged = merged.map(|(name, merge)| json!({"name": name, "kind": "int", "merge": merge}));
-    let fields = [&plain[..], &merged[..]].concat();
-    json!({"name": name, "fields": fields, "indexes": [["group"], ["rank"]], "history_days": 1, "strong": is_strong})
+    let (mut fields, mut indexes) = ([&plain[..], &merged[..]].concat(), vec![json!(["group"]), json!(["rank"])]);
+    if swarm.has(Feature::Queries) {
+        fields.extend([json!({"name": "name", "kind": "text"}), json!({"name": "phones", "kind": "list"})]);
+        indexes.extend(["fold(name)", "words(name)", "each(phones)"].map(|column| json!([column])));
+        indexes.push(json!(["group", "fold(name) desc"]));
+    }
+    json!({"name": name, "fields": fields, "indexes": indexes, "history_days": 1, "strong": is_strong})
+}
+
+/// Returns the description of a table of notes that expire at the time in their field `until`.
+fn callbacks(swarm: &Swarm) -> Value {
+    let mut table = notes(swarm, "callbacks", false);
+    table["fields"].as_array_mut().expect("a table has fields").push(json!({"name": "until", "kind": "time"}));
+    table["expires_at"] = json!("until");
+    table
+}
+
+/// Returns the unique indexes of the seats.
+pub fn unique_seats(swarm: &Swarm) -> Value {
+    let column = if swarm.has(Feature::Queries) { "fold(seat)" } else { "seat" };
+    json!([[column]])
 }
 
 /// Returns the description of the field `units`, with or without its minimum.
@@ -130,9 +151,9 @@ pub fn units(has_minimum: bool) -> Value {
 fn plans(run: &Run, tenant: usize, random: &mut Random) -> Vec<(Role, Value, bool, Option<Duration>)> {
     let has = |feature| run.swarm.has(feature);
     let is_strong = has(Feature::Strong) && random.percent(30);
-    let mut plans = vec![(Role::Notes, notes("notes", is_strong), is_strong, None)];
+    let mut plans = vec![(Role::Notes, notes(&run.swarm, "notes", is_strong), is_strong, None)];
     if has(Feature::Expiry) {
-        plans.push((Role::Notes, notes("drafts", false), false, Some(run.swarm.lifetime)));
+        plans.push((Role::Notes, notes(&run.swarm, "drafts", false), false, Some(run.swarm.lifetime)));
     }
     let text = |name: &str| json!({"name": name, "kind": "text"});
     if has(Feature::Stock) {
@@ -142,7 +163,7 @@ fn plans(run: &Run, tenant: usize, random: &mut Random) -> Vec<(Role, Value, boo
         plans.push((Role::Stock, stock, has_minimum, lifetime));
     }
     if has(Feature::Seats) {
-        let unique = if random.percent(60) { json!([["seat"]]) } else { json!([]) };
+        let unique = if random.percent(60) { unique_seats(&run.swarm) } else { json!([]) };
         let seats = json!({"name": "seats", "fields": [text("tag"), text("seat")], "unique_indexes": unique});
         plans.push((Role::Seats, seats, unique != json!([]), None));
     }
@@ -151,6 +172,12 @@ fn plans(run: &Run, tenant: usize, random: &mut Random) -> Vec<(Role, Value, boo
         let bank =
             json!({"name": "bank", "fields": [balance], "indexes": [["balance"]], "combine_reads": random.percent(50)});
         plans.push((Role::Bank, bank, false, None));
+    }
+    if has(Feature::DueTimes) {
+        plans.push((Role::Notes, callbacks(&run.swarm), false, None));
+    }
+    if has(Feature::Conditions) {
+        plans.push((Role::Tickets, json!({"name": "tickets", "fields": [text("tag")]}), false, None));
     }
     plans
 }
@@ -169,7 +196,9 @@ pub async fn tables(run: &Arc<Run>) -> Result<(), String> {
                 run.must_send(FIRST, &Route::Retain.call(&[]).bearer(&run.admin).json(body)).await?;
             }
             let constraint = if holds { Constraint::Holds } else { Constraint::Absent };
-            tenant.model.lock().tables.push(Table { name, role, view, constraint, lifetime, ..Table::default() });
+            let epoch_ms = view["expires_at"].is_string().then(|| run.cluster.unix_ms() - run.now().as_millis() as u64);
+            let table = Table { name, role, view, constraint, lifetime, epoch_ms, ..Table::default() };
+            tenant.model.lock().tables.push(table);
         }
     }
     for number in 0..run.tenants.len() {
@@ -192,7 +221,7 @@ async fn fill(client: &mut Client, table: usize) -> Result<(), String> {
             keys.map(|key| (key.clone(), Change::Put(client.fields(table, &key, true)))).collect()
         }
         Role::Stock => (0..ITEMS).map(|item| (format!("i{item}"), counter("units", UNITS))).collect(),
-        Role::Seats => Vec::new(),
+        Role::Seats | Role::Tickets => Vec::new(),
         // A copy reads a hundred records at once, so it needs more than that to be torn.
         Role::Bank => {
             let count = if client.run.swarm.has(Feature::Copies) { 250 } else { client.random.between(8, 40) };

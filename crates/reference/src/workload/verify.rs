@@ -1,9 +1,9 @@
 //! The end of a run: in a healthy cluster at rest, every node must agree with the responses that clients got.
 
 use super::client::{Client, Level};
-use super::draw::GROUPS;
+use super::draw::{GROUPS, NEVER_MS};
 use super::follow::Follower;
-use super::pages::Query;
+use super::pages::{Query, SEARCHES};
 use super::run::{Run, items, next_page};
 use super::write::{Condition, Operation};
 use crate::model::record::{Change, Effect};
@@ -151,8 +151,11 @@ impl Client {
         self.await_table(table).await.map_err(no_service)?;
         let (role, expires) = {
             let known = &self.model().tables[table];
-            (known.role, known.lifetime.is_some())
+            (known.role, known.lifetime.is_some() || known.epoch_ms.is_some())
         };
+        if role == Role::Tickets {
+            return self.verify_tickets().await;
+        }
         let mut records = Vec::new();
         for node in self.run.nodes(self.tenant().regions()) {
             records = self.list(node, table, Query::Prefix("")).await?;
@@ -160,6 +163,9 @@ impl Client {
                 Role::Notes if node == self.run.first_node(node.region) => {
                     self.list(node, table, Query::Group(GROUPS[node.region % GROUPS.len()])).await?;
                     self.list(node, table, Query::Rank(0, false)).await?;
+                    if self.has(Feature::Queries) {
+                        self.verify_queries(node, table).await?;
+                    }
                 }
                 Role::Bank => {
                     let moment = self.moment(node, table, None);
@@ -177,11 +183,51 @@ impl Client {
         Ok(())
     }
 
-    async fn await_expiry(&mut self, table: usize) -> Verdict {
+    /// Checks that a node serves searches, dry runs and SQL, whose refusals under faults are no violation.
+    async fn verify_queries(&mut self, node: Node, table: usize) -> Verdict {
+        // Each region takes a third of them.
+        for (filter, order) in SEARCHES.into_iter().skip(node.region % 3).step_by(3) {
+            self.list(node, table, Query::Search(filter, order)).await?;
+        }
         let until = Instant::now() + self.run.settings.patience;
         loop {
+            // After a change of the topology, the node may not have the tenant's records.
+            let checks = self.run.is_elastic() || self.dry_run(node, table).await;
+            let reports = !self.has(Feature::Sql) || table > 0 || self.report(node, table).await;
+            if checks && reports {
+                return Ok(());
+            }
+            if Instant::now() >= until {
+                let what = if checks { "query in SQL" } else { "dry run" };
+                return Err(no_service(format!("{} serves no {what}", self.run.name(node))));
+            }
+            self.pause(200, 200).await;
+        }
+    }
+
+    async fn verify_tickets(&mut self) -> Verdict {
+        let until = Instant::now() + self.run.settings.patience;
+        for node in self.run.nodes(self.tenant().regions()) {
+            while !self.read_tickets(node).await {
+                if Instant::now() >= until {
+                    return Err(no_service(format!("{} does not list the tickets", self.run.name(node))));
+                }
+                self.pause(200, 200).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until all records have expired; if they do so at a time of their own, those whose time is within the run.
+    async fn await_expiry(&mut self, table: usize) -> Verdict {
+        let (until, epoch_ms) = (Instant::now() + self.run.settings.patience, self.model().tables[table].epoch_ms);
+        let is_due = |record: &&Value| {
+            epoch_ms
+                .is_none_or(|epoch_ms| record["fields"]["until"].as_u64().is_some_and(|ms| ms < epoch_ms + NEVER_MS))
+        };
+        loop {
             let node = self.node();
-            let left = self.list(node, table, Query::Prefix("")).await?.len();
+            let left = self.list(node, table, Query::Prefix("")).await?.iter().filter(is_due).count();
             if left == 0 || self.run.has_failed() {
                 return Ok(());
             }

@@ -6,6 +6,7 @@
 
 use super::client::{Client, Moment};
 use super::run::Outcome;
+use crate::model::filter::{Filter, fold};
 use crate::model::record::{Change, Effect, Effects, Entry};
 use crate::model::table::{Constraint, Role, Rule, rule, stem};
 use crate::model::{Model, Write, WriteId};
@@ -22,6 +23,17 @@ pub enum Condition {
     Absent,
     Exists,
     Matches(String),
+    /// The record exists, and matches.
+    If(Filter),
+    /// A patch that creates a missing record.
+    Create,
+    /// A put under a generated key.
+    NewKey,
+}
+
+/// Returns the seat that a value names, in any spelling.
+fn seat_of(value: &Value) -> String {
+    fold(&value.to_string())
 }
 
 #[derive(Clone, Debug)]
@@ -58,7 +70,15 @@ impl Operation {
         };
         match &self.change {
             Change::Put(fields) => json!({"fields": members(fields, false)}),
-            Change::Patch(fields) => json!({"set": members(fields, false), "increment": members(fields, true)}),
+            Change::Patch(fields) => {
+                let mut body = json!({"set": members(fields, false), "increment": members(fields, true)});
+                match self.condition {
+                    Condition::If(filter) => body["if"] = json!(filter.to_string()),
+                    Condition::Create => body["create"] = json!(true),
+                    _ => {}
+                }
+                body
+            }
             Change::Delete => json!({}),
         }
     }
@@ -72,6 +92,9 @@ impl Operation {
             Condition::Absent => body["if_none_match"] = json!("*"),
             Condition::Exists => body["if_match"] = json!("*"),
             Condition::Matches(tag) => body["if_match"] = json!(tag),
+            Condition::If(filter) => body["if"] = json!(filter.to_string()),
+            Condition::Create => {}
+            Condition::NewKey => drop(body.as_object_mut().and_then(|members| members.remove("key"))),
         }
         body
     }
@@ -163,7 +186,8 @@ impl Client {
             }
             let table = &mut model.tables[operation.table];
             operation.is_constrained = table.constraint == Constraint::Holds;
-            let entry = Entry { write: id, change: operation.change.clone(), is_settled: false };
+            let creates = operation.condition == Condition::Create;
+            let entry = Entry { write: id, change: operation.change.clone(), is_settled: false, creates };
             table.records.entry(operation.key.clone()).or_default().push(entry);
         }
         PendingWrite { id, operations, moments, remote, is_repeated: false }
@@ -172,11 +196,14 @@ impl Client {
     fn request(&mut self, sending: &PendingWrite) -> Call {
         let call = match &sending.operations[..] {
             [one] if one.condition != Condition::Any => {
-                let call = self.call(one.route(), one.table, &one.key);
+                let route = if one.condition == Condition::NewKey { Route::Insert } else { one.route() };
+                let call = self.call(route, one.table, &one.key);
                 let call = match &one.condition {
                     Condition::Matches(tag) => call.header("if-match", format_args!("\"{tag}\"")),
                     Condition::Exists => call.header("if-match", "*"),
                     Condition::Absent | Condition::Any => call.header("if-none-match", "*"),
+                    Condition::If(filter) if route != Route::Patch => call.query("if", filter),
+                    Condition::If(_) | Condition::Create | Condition::NewKey => call,
                 };
                 let call = if self.random.percent(40) { call.header("prefer", "return=representation") } else { call };
                 if one.route() == Route::Delete { call } else { call.json(one.body(&self.model())) }
@@ -236,6 +263,11 @@ impl Client {
         }
         drop(model);
         self.update_session(&moment, &moment.applied, response);
+        for (index, one) in sending.operations.iter().enumerate().filter(|(_, one)| one.condition == Condition::NewKey)
+        {
+            let result = response.body["results"].get(index).unwrap_or(&response.body);
+            self.judge_generated(&sending.moments[index], &one.key, result["key"].as_str().unwrap_or_default());
+        }
         // A returned record is judged like a read, and a counter that was just set must show exactly that value.
         if let (Some(fields), [operation]) = (response.body["record"]["fields"].as_object(), &sending.operations[..]) {
             self.judge_record(&moment, &operation.key, Some(&response.body["record"]));
@@ -259,14 +291,15 @@ impl Client {
         let Operation { table, key, condition, is_constrained, .. } = operation;
         let history = model.history(*table, key, &moment.seen, self.run.now()).without(id);
         let is_possible = match condition {
-            Condition::Any => true,
+            Condition::Any | Condition::Create | Condition::NewKey => true,
             Condition::Absent => history.may_be_absent(),
             Condition::Exists | Condition::Matches(_) => history.may_exist(),
+            Condition::If(filter) => filter.judge(&history).1,
         };
         let path = format!("{}/{}/{key}", self.tenant().name, model.tables[*table].name);
         if !is_possible {
-            self.run
-                .violation(Check::Records, &format!("{path}: {id} passed {condition:?} after {}", history.describe()));
+            let check = if matches!(condition, Condition::If(_)) { Check::Conditions } else { Check::Records };
+            self.run.violation(check, &format!("{path}: {id} passed {condition:?} after {}", history.describe()));
         }
         // Only one write may match an entity tag in a region, or get a seat or an order's key under the constraint.
         let mut claims = Vec::new();
@@ -274,6 +307,7 @@ impl Client {
             claims.push((format!("{path} at {tag} in region {region}"), true));
         }
         if let Some(Effect::Set(seat)) = operation.effect("seat") {
+            let seat = seat_of(seat);
             claims
                 .extend([(format!("seat {seat}"), *is_constrained), (format!("the new key {path}"), *is_constrained)]);
         }
@@ -296,13 +330,17 @@ impl Client {
             let is_sold = |seat: &Value| {
                 let mut orders = model.tables[operation.table].records.keys();
                 orders.any(|key| {
-                    model.writers(operation.table, key, "seat").any(|(by, sold)| by != sending.id && sold == seat)
+                    let mut sales = model.writers(operation.table, key, "seat");
+                    sales.any(|(by, sold)| by != sending.id && seat_of(sold) == seat_of(seat))
                 })
             };
             let is_possible = match (response.status, &operation.condition) {
-                (404 | 412, Condition::Exists) => history.may_be_absent(),
+                (404 | 412, Condition::Exists) | (404, Condition::If(_)) => history.may_be_absent(),
+                (412, Condition::If(filter)) => !filter.judge(&history).0,
                 (412, Condition::Absent) => history.may_exist(),
                 (404 | 412, Condition::Matches(_)) => true,
+                // The table has changed while the filter was parsed.
+                (409, Condition::If(_)) => !of_table.is_settled(&model),
                 // The stock may be too low, or another write may have the seat.
                 (409, _) => match (operation.effect("units"), operation.effect("seat")) {
                     (Some(Effect::Add(by)), _) => *by < 0 && history.sum("units").start().saturating_add(*by) < 0,

@@ -15,7 +15,7 @@ use machine::control::Control;
 use machine::fence::Fence;
 use machine::forget::{Due, PurgeCommand};
 use model::index::{append, append_kind};
-use model::{EvolvedFields, FieldId, Hlc, TableId, Tenant, TenantId, Value, VersionVector, limit};
+use model::{Defect, EvolvedFields, FieldId, Hlc, TableId, Tenant, TenantId, Value, VersionVector, limit};
 use replica::Node;
 use replica::raft::batch::ProposeFailed;
 use std::io;
@@ -141,6 +141,10 @@ impl Expiring {
         // The clock may have been corrected since `before` was read.
         node.confirmed_now().await.filter(|now_ms| *now_ms >= before.wall_ms())?;
         let known = node.data_of(self.owner.id).machine.vector(node.partition_of(self.owner.id));
+        // Planted bug: deletes without a fence.
+        if node.home().machine.has(Defect::ExtensionIgnored) {
+            return Some(known);
+        }
         // The first fence stops no write. It brings `known` to every region, and keeps records writable if one is away.
         let due = Fence::Due { table: self.table, version: self.version, field: self.field, before };
         for step in [Fence::Expiry(self.table, Hlc::ZERO), due] {

@@ -1,0 +1,168 @@
+//! Reads of one moment beside lists: lookups, exports, queries in SQL, and dry runs of a change of a table.
+
+use super::client::{Client, Moment};
+use super::draw::{BALANCE, note_key};
+use super::pages::{Query, key_of};
+use super::run::{Outcome, items, next_page};
+use crate::model::filter::Filter;
+use crate::model::table::Role;
+use crate::{Check, Feature, Node, Route};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+impl Client {
+    /// Sends the requests of the seeds from [`crate::QUERIES_FROM`] on, until the run is over.
+    pub async fn serve_calls(mut self) {
+        let pause_ms = u64::try_from(self.run.settings.pause.as_millis()).unwrap_or(0);
+        while self.pause(0, 2 * pause_ms).await {
+            if self.random.percent(12) {
+                self.switch_region();
+            }
+            let bank = self.table(Role::Bank).filter(|_| self.random.percent(25));
+            let (node, Some(table)) = (self.node(), bank.or_else(|| self.table(Role::Notes))) else { continue };
+            match self.random.below(100) {
+                0..20 if self.has(Feature::Conditions) => self.write_if().await,
+                20..30 if self.has(Feature::Conditions) => self.create_or_increment().await,
+                30..38 if self.has(Feature::Conditions) => self.open_ticket().await,
+                38..40 if self.has(Feature::Conditions) => _ = self.read_tickets(node).await,
+                40..55 if self.has(Feature::DueTimes) => self.extend().await,
+                55..67 => self.scan().await,
+                67..72 => self.count().await,
+                72..84 => self.look_up(node, table).await,
+                84..88 => self.export(node, table).await,
+                88..92 if bank.is_none() => _ = self.dry_run(node, table).await,
+                92..94 if self.has(Feature::Sql) => _ = self.report(node, table).await,
+                _ => {}
+            }
+        }
+    }
+
+    fn is_bank(&self, table: usize) -> bool {
+        self.model().tables[table].role == Role::Bank
+    }
+
+    /// Reads all accounts, or some notes, by their keys.
+    async fn look_up(&mut self, node: Node, table: usize) {
+        let mut keys: Vec<String> = match self.is_bank(table) {
+            true => self.model().tables[table].records.keys().cloned().collect(),
+            false => BTreeSet::from([self.key(), self.key(), self.key(), note_key(99)]).into_iter().collect(),
+        };
+        let first = self.random.index(keys.len());
+        keys.rotate_left(first);
+        let (level, call) = (self.level(), self.call(Route::Lookup, table, "").json(json!({"keys": keys})));
+        let Some((moment, response)) = self.read(node, table, Some(level), call.clone()).await else { return };
+        if response.status != 200 {
+            return self.run.unexpected(node, &call, &response);
+        }
+        let (records, missing) = (items(&response, "records"), items(&response, "missing"));
+        let (mut found, mut absent) = (records.iter().peekable(), missing.iter());
+        for key in &keys {
+            let record = found.next_if(|record| key_of(record) == key);
+            if record.is_none() && absent.next().is_none_or(|next| next != key) {
+                return self.violation(Check::Pages, &moment, key, "a lookup does not have it in its place");
+            }
+            self.judge_record(&moment, key, record);
+        }
+        if self.is_bank(table) && !self.may_be_partial(&self.model()) {
+            self.judge_sum(&moment, records);
+        }
+    }
+
+    /// Exports a table in small pages, between which its records change.
+    async fn export(&mut self, node: Node, table: usize) {
+        let (is_bank, count) = (self.is_bank(table), self.model().tables[table].records.len() as u64);
+        let query =
+            if is_bank || self.random.percent(30) { Query::Prefix("") } else { Query::Search(self.filter(), "") };
+        let call = query.of(self.call(Route::Export, table, "")).query("limit", 1 + count / 5);
+        let Some((moment, mut page)) = self.read(node, table, None, call.clone()).await else { return };
+        if page.status != 200 {
+            return self.run.unexpected(node, &call, &page);
+        }
+        let (later, mut records) = (self.model().writes.len(), items(&page, "records").to_vec());
+        // The session stays out of further pages: theirs is that of the first, whatever the region has by now.
+        let call = call.bearer(&self.tenant().agent);
+        while let Some(token) = next_page(&page) {
+            self.pause(0, 300).await;
+            // A restart, an erasure or a change of the table ends an export.
+            let Outcome::Done(next) = self.run.send(node, &call.clone().page(Some(&token))).await else { return };
+            page = next;
+            records.extend_from_slice(items(&page, "records"));
+        }
+        for record in &records {
+            let write = self.model().writer_of(table, key_of(record), &record["fields"]["tag"]);
+            if write.is_some_and(|write| write >= later) {
+                self.violation(Check::Atomicity, &moment, key_of(record), "it was written after the export began");
+            }
+            self.judge_record(&moment, key_of(record), Some(record));
+        }
+        self.judge_list(&moment, query, &records, true);
+        if is_bank && !self.may_be_partial(&self.model()) {
+            self.judge_sum(&moment, &records);
+        }
+    }
+
+    /// Sums up the bank, or selects notes, in SQL. Returns whether the query had a result.
+    pub async fn report(&mut self, node: Node, table: usize) -> bool {
+        let (is_bank, least) = (self.is_bank(table), self.rank());
+        let name = self.model().tables[table].name.clone();
+        let (filter, condition) = match self.random.percent(50) {
+            true => (Filter::Rank(least), format!("\"rank\" >= {least}")),
+            false => (Filter::Groups(&["Basel"]), "\"group\" = 'Basel'".to_owned()),
+        };
+        let sql = match is_bank {
+            true => format!("SELECT count(*), sum(balance) FROM {name}"),
+            false => format!("SELECT \"key\" FROM {name} WHERE {condition}"),
+        };
+        let call = Route::Sql.call(&[self.tenant().name]).json(json!({"sql": sql}));
+        let read = self.read(node, table, None, call).await;
+        // A table that the node does not have is an error of the query.
+        let Some((moment, response)) = read.filter(|(_, response)| response.status == 200) else { return false };
+        let (rows, count) = (items(&response, "rows"), self.model().tables[table].records.len() as i64);
+        if !is_bank {
+            let keys: Vec<&str> = rows.iter().filter_map(|row| row[0].as_str()).collect();
+            self.judge_keys(Check::Pages, &moment, filter, &keys, "a query in SQL");
+        } else if rows != [json!([count, count * BALANCE])] && !self.may_be_partial(&self.model()) {
+            let why = format!("{} sums {count} accounts up as {}", self.run.name(node), Value::from(rows));
+            self.run.violation(Check::Atomicity, &why);
+        }
+        true
+    }
+
+    fn rank(&mut self) -> i64 {
+        self.random.below(100) as i64
+    }
+
+    /// Asks which records are in the way of a highest rank. Returns whether the node has checked them.
+    pub async fn dry_run(&mut self, node: Node, table: usize) -> bool {
+        // The route takes no session.
+        self.session = None;
+        let (most, moment) = (self.rank(), self.moment(node, table, Some(node.region)));
+        let changes = json!({"change_fields": [{"name": "rank", "kind": "int", "maximum": most}]});
+        let call = self.as_admin(self.call(Route::ChangeTable, table, "")).query("dry_run", true).json(changes);
+        let Outcome::Done(response) = self.run.send(node, &call).await else { return false };
+        let check = &response.body["check"];
+        // A node without the tenant's records leaves all fields unchecked.
+        let is_checked = check["complete"] == true && check["unchecked"] == json!([]);
+        if is_checked {
+            let keys: Vec<&str> = check["obstacles"].as_array().into_iter().flatten().map(key_of).collect();
+            self.judge_keys(Check::Pages, &moment, Filter::Rank(most + 1), &keys, "the records in the way");
+        }
+        is_checked
+    }
+
+    /// Checks that `source` has the key of each record that must match once, and none of one that cannot.
+    pub fn judge_keys(&self, check: Check, moment: &Moment, filter: Filter, keys: &[&str], source: &str) {
+        let model = self.model();
+        let known = model.tables[moment.table].records.keys().map(String::as_str);
+        let all: BTreeSet<&str> = known.chain(keys.iter().copied()).filter(|_| moment.can_judge(&model)).collect();
+        let wrong = all.into_iter().find_map(|key| {
+            let (must, may) = filter.judge(&model.history(moment.table, key, &moment.seen, self.run.now()));
+            let count = keys.iter().filter(|one| **one == key).count();
+            (count < usize::from(must) || count > usize::from(may)).then(|| (key.to_owned(), count))
+        });
+        drop(model);
+        if let Some((key, count)) = wrong {
+            self.violation(check, moment, &key, &format!("it is {count} times in {source} for {filter}"));
+        }
+    }
+}
