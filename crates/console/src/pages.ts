@@ -5,6 +5,10 @@ import type { Session } from "./api/session";
 import type { Params } from "./lib/route";
 import { Access } from "./pages/access/access";
 import { Account } from "./pages/account/account";
+import { Backups } from "./pages/admin/backups";
+import { People } from "./pages/admin/people";
+import { Rules } from "./pages/admin/rules";
+import { ServiceAccounts } from "./pages/admin/service-accounts";
 import { Audit } from "./pages/audit/audit";
 import { Cluster } from "./pages/cluster/cluster";
 import { Data } from "./pages/data/data";
@@ -31,6 +35,7 @@ export const PAGES: Page[] = [
   { name: "incidents", View: Queue, menu: ["Incidents", "i"], isFor: ({ seesIncidents }) => seesIncidents },
   { name: "alerts", View: Alerts, menu: ["Alerts", "l"], isFor: ({ may }) => may("incident.read") },
   { name: "events", View: Events, menu: ["Events", "e"], isFor: ({ may }) => may("event.search") },
+  { name: "rules", View: Rules, menu: ["Rules", "n"], isFor: ({ may }) => may("incident.read") },
   { name: "sources", View: Sources, menu: ["Sources", "s"], isFor: ({ may }) => may("incident.read") },
   {
     name: "cluster",
@@ -42,6 +47,13 @@ export const PAGES: Page[] = [
   { name: "sql", View: Sql, menu: ["SQL", "q"], isFor: ({ may }) => may("record.read") },
   { name: "tables", View: Tables, menu: ["Tables", "t"], isFor: ({ may }) => may("table.read") },
   { name: "recordings", View: Recordings, menu: ["Recordings", "r"], isFor: ({ may }) => may("table.read") },
+  { name: "people", View: People, menu: ["People", "p"], isFor: ({ may }) => may("user.manage") },
+  {
+    name: "backups",
+    View: Backups,
+    menu: ["Backups", "b"],
+    isFor: ({ may, isPlatform }) => isPlatform && may("cluster.read"),
+  },
   { name: "audit", View: Audit, menu: ["Audit", "u"], isFor: ({ may }) => may("audit.read") },
   { name: "access", View: Access, menu: ["Access", "a"], isFor: () => true },
   {
@@ -51,6 +63,7 @@ export const PAGES: Page[] = [
     isFor: ({ may }) => may("audit.read") || may("user.manage") || may("incident.read"),
   },
   { name: "account", View: Account, isFor: () => true },
+  { name: "service-accounts", View: ServiceAccounts, isFor: () => true },
   { name: "incident", View: Incident, isFor: ({ seesIncidents }) => seesIncidents },
   { name: "entity", View: EntityPage, isFor: ({ may }) => may("event.search") || may("incident.read") },
 ];

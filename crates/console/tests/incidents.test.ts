@@ -120,12 +120,15 @@ test("a tenant's analyst gets neither the revision nor the events of the platfor
   expect((await world.ann.try("GET", path)).status()).toBe(404);
   for (const path of ["/v1/incidents/revision", "/v1/cluster/metrics"])
     expect((await world.ann.try("GET", path)).status()).toBe(403);
-  const page = await open(world.ann);
+  const page = await open(world.ann, "alerts");
   await expect(page.getByRole("navigation", { name: "Main" }).getByRole("link")).toHaveText([
     "Alerts",
     "Events",
+    "Rules",
     "Sources",
     "Data",
+    "SQL",
+    "Tables",
     "Recordings",
     "Audit",
     "Access",
