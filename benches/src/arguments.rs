@@ -1,6 +1,6 @@
 //! The command line.
 
-use crate::{centre, ycsb};
+use crate::{centre, objects, ycsb};
 use anyhow::{Result, ensure};
 use clap::{Parser, ValueEnum};
 use std::path::PathBuf;
@@ -31,7 +31,7 @@ pub struct Arguments {
     /// The folder with PostgreSQL's programs; by default Debian's newest version that has pgaudit.
     #[arg(long, value_name = "FOLDER")]
     pub postgres: Option<PathBuf>,
-    /// The parts to measure; by default all but lookups and sums.
+    /// The parts to measure; by default all but lookups, sums and objects.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub only: Vec<Part>,
     /// The products to measure with writes, reads and YCSB; the latter leaves etcd-plain out.
@@ -117,6 +117,8 @@ pub struct Arguments {
     pub ycsb: ycsb::YcsbOptions,
     #[command(flatten)]
     pub centre: centre::CentreOptions,
+    #[command(flatten)]
+    pub objects: objects::Options,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -151,6 +153,8 @@ pub enum Part {
     Sums,
     /// The records of each node after three have become six, and the cost of moves to clients.
     Topology,
+    /// Recordings over S3, with Garage and MinIO in turn.
+    Objects,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]

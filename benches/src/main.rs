@@ -18,6 +18,7 @@ mod indexed;
 mod lag;
 mod lineup;
 mod load;
+mod objects;
 mod parts;
 mod postgres;
 mod process;

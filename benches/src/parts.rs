@@ -7,7 +7,9 @@ use crate::lineup::{Lineup, say};
 use crate::load::{Operation, Plan};
 use crate::report::{self, Machine, Report};
 use crate::sync::{Probe, SyncLatency};
-use crate::{centre, compare, detection, fairness, idle, indexed, lag, postgres, remote, shares, spin, topology, ycsb};
+use crate::{
+    centre, compare, detection, fairness, idle, indexed, lag, objects, postgres, remote, shares, spin, topology, ycsb,
+};
 use anyhow::{Context as _, Result};
 use std::path::{Path, PathBuf};
 
@@ -48,8 +50,8 @@ pub async fn run(arguments: &Arguments, binary: &Path, home: &Path, rules: &Path
 }
 
 fn is_wanted(arguments: &Arguments, part: Part) -> bool {
-    // Loading millions of records takes too long to be done unasked.
-    let is_default = !matches!(part, Part::Lookups | Part::Sums);
+    // These parts need too much time and disk to be done unasked.
+    let is_default = !matches!(part, Part::Lookups | Part::Sums | Part::Objects);
     arguments.only.contains(&part) || (arguments.only.is_empty() && is_default)
 }
 
@@ -86,6 +88,12 @@ async fn alone(arguments: &Arguments, binary: &Path, home: &Path, rules: &Path, 
         let (sizes_mb, quick, seconds) = (arguments.move_mb.as_slice(), arguments.quick, arguments.seconds);
         let asked = topology::Asked { binary, rules: watched, sizes_mb, quick, seconds };
         report.topology = Some(topology::run(asked, home).await?);
+    }
+    if wanted(Part::Objects) {
+        say("objects: recordings over S3");
+        let Arguments { objects: ref options, quick, rounds, seconds, .. } = *arguments;
+        let asked = objects::Asked { binary, rules: watched, options, quick, rounds, seconds };
+        report.objects = Some(objects::run(asked, home).await?);
     }
     Ok(())
 }
@@ -160,7 +168,7 @@ fn empty(arguments: &Arguments, sync: SyncLatency) -> Report {
     let mut given = std::env::args().skip(1);
     while let Some(argument) = given.next() {
         match argument.as_str() {
-            "--binary" | "--report" | "--folder" | "--postgres" => drop(given.next()),
+            "--binary" | "--report" | "--folder" | "--postgres" | "--peers" => drop(given.next()),
             _ => command.push(argument),
         }
     }
@@ -187,6 +195,7 @@ fn empty(arguments: &Arguments, sync: SyncLatency) -> Report {
         shares: Vec::new(),
         lag: None,
         topology: None,
+        objects: None,
         index: Vec::new(),
         ycsb: None,
         lookups: None,

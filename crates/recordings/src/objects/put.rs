@@ -11,7 +11,7 @@ use api::types::Who;
 use blobs::Id;
 use identity::Action;
 use model::VersionVector;
-use model::bucket::{RETENTION_DAYS_MAX, Versioning};
+use model::bucket::Versioning;
 use model::duration::DAY_MS;
 use model::register::safeguard;
 use serde_json::json;
@@ -21,6 +21,8 @@ const NAME_BYTES_MAX: usize = 1_024;
 const METADATA_BYTES_MAX: usize = 8 * 1_024;
 const SUBJECTS_MAX: usize = 16;
 const SUBJECT_BYTES_MAX: usize = 256;
+/// The end of the year 9999, in Unix milliseconds. S3 cannot write a later time.
+const UNTIL_MS_MAX: u64 = 253_402_300_799_999;
 
 /// The description of an object that is about to be uploaded.
 #[derive(Clone, Debug, Default)]
@@ -70,10 +72,10 @@ pub(super) fn check_name(name: &str) -> Result<()> {
 
 /// Checks the end of a retention that is being set.
 pub(super) fn check_retention(retention: Retention, now_ms: u64) -> Result<()> {
-    if (now_ms..=now_ms + u64::from(RETENTION_DAYS_MAX) * DAY_MS).contains(&retention.until_ms) {
+    if (now_ms..=UNTIL_MS_MAX).contains(&retention.until_ms) {
         return Ok(());
     }
-    Err(Error::Invalid("a retention ends in the future, and within a hundred years".into()))
+    Err(Error::Invalid("a retention ends in the future, and before the year 10000".into()))
 }
 
 /// A version that is about to be added to its name.
@@ -90,7 +92,8 @@ impl Recordings {
     pub fn check_object(&self, bucket: &Bucket, new: &NewObject) -> Result<()> {
         check_name(&new.name)?;
         let Metadata { headers, user } = &new.metadata;
-        if headers.iter().chain(user).map(|(name, value)| name.len() + value.len()).sum::<usize>() > METADATA_BYTES_MAX {
+        if headers.iter().chain(user).map(|(name, value)| name.len() + value.len()).sum::<usize>() > METADATA_BYTES_MAX
+        {
             return Err(Error::MetadataTooLarge);
         }
         let is_bad = |subject: &str| subject.len() > SUBJECT_BYTES_MAX || subject.contains('\0');
@@ -147,7 +150,8 @@ impl Recordings {
         loop {
             let (blob, mut write) = commit.begin(&rows).await?;
             let (etag, checksum, metadata) = (hex::encode(durable.md5), new.checksum.clone(), new.metadata.clone());
-            let body = Body::Content(Content { size: durable.size, etag, checksum, metadata, layout: Layout::Whole(blob) });
+            let body =
+                Body::Content(Content { size: durable.size, etag, checksum, metadata, layout: Layout::Whole(blob) });
             let addition = Addition { id: durable.name.id, name: &new.name, body, lock: new.lock, precondition };
             let (version, replaces) = self.add_version(who, (&bucket, &rows), addition, None, &mut write).await?;
             if let Some(changes) = commit.write(&rows, write).await? {
@@ -169,19 +173,22 @@ impl Recordings {
     ) -> Result<(Version, bool)> {
         let span = Kind::Version.named(name);
         let first = rows.first(&span).await?;
-        let newest = first.as_ref().and_then(|stored| if let Row::Version(one) = &stored.row { Some(one) } else { None });
+        let newest =
+            first.as_ref().and_then(|stored| if let Row::Version(one) = &stored.row { Some(one) } else { None });
         precondition.check(newest.and_then(Version::content))?;
         let created_ms = self.node.world.clock.wall_ms();
         if let (Body::Content(_), None, Some(default)) = (&body, lock.retention, bucket.settings.default_retention) {
-            lock.retention = Some(Retention { mode: default.mode, until_ms: created_ms + u64::from(default.days) * DAY_MS });
+            lock.retention =
+                Some(Retention { mode: default.mode, until_ms: created_ms + u64::from(default.days) * DAY_MS });
         }
         let order = newest.map_or(0, |newest| newest.order + 1).max(created_ms << 16);
         let (is_null, region) = (bucket.settings.versioning != Versioning::Enabled, self.node.region.id);
         let version = Version { id, name: name.into(), order, created_ms, region, is_null, body, lock };
         let (action, values) = match version.content() {
-            Some(content) => {
-                (audit::Action::RecordingPut, json!({"name": name, "bytes": content.size, "etag": content.etag, "lock": lock}))
-            }
+            Some(content) => (
+                audit::Action::RecordingPut,
+                json!({"name": name, "bytes": content.size, "etag": content.etag, "lock": lock}),
+            ),
             None => (audit::Action::RecordingDelete, json!({"name": name})),
         };
         let mut draft = self.draft(who, action, rows, &id.to_string());

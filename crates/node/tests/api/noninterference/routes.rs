@@ -32,6 +32,7 @@ pub const OF_OTHER_ROLES: &[&str] = &[
     "/v1/cluster",
     "/v1/controls/probes",
     "/v1/controls/setup",
+    "/v1/detection/exceptions",
     "/v1/escalation",
     "/v1/incidents",
     "/v1/keys",
