@@ -1,10 +1,14 @@
-// All pages. The first that a session may see is its start page.
+// All pages, in the order of the menu.
 
 import type { FunctionComponent } from "preact";
 import type { Session } from "./api/session";
 import type { Params } from "./lib/route";
 import { Access } from "./pages/access/access";
 import { Account } from "./pages/account/account";
+import { Backups } from "./pages/admin/backups";
+import { People } from "./pages/admin/people";
+import { Rules } from "./pages/admin/rules";
+import { ServiceAccounts } from "./pages/admin/service-accounts";
 import { Audit } from "./pages/audit/audit";
 import { Cluster } from "./pages/cluster/cluster";
 import { Data } from "./pages/data/data";
@@ -16,6 +20,8 @@ import { Queue } from "./pages/incidents/queue";
 import { Measures } from "./pages/measures/measures";
 import { Recordings } from "./pages/recordings/recordings";
 import { Sources } from "./pages/sources";
+import { Sql } from "./pages/sql/sql";
+import { Tables } from "./pages/tables/tables";
 
 interface Page {
   name: string;
@@ -29,6 +35,7 @@ export const PAGES: Page[] = [
   { name: "incidents", View: Queue, menu: ["Incidents", "i"], isFor: ({ seesIncidents }) => seesIncidents },
   { name: "alerts", View: Alerts, menu: ["Alerts", "l"], isFor: ({ may }) => may("incident.read") },
   { name: "events", View: Events, menu: ["Events", "e"], isFor: ({ may }) => may("event.search") },
+  { name: "rules", View: Rules, menu: ["Rules", "n"], isFor: ({ may }) => may("incident.read") },
   { name: "sources", View: Sources, menu: ["Sources", "s"], isFor: ({ may }) => may("incident.read") },
   {
     name: "cluster",
@@ -36,8 +43,17 @@ export const PAGES: Page[] = [
     menu: ["Cluster", "c"],
     isFor: ({ may, isPlatform }) => isPlatform && may("cluster.read"),
   },
-  { name: "data", View: Data, menu: ["Data", "d"], isFor: ({ may }) => may("table.read") },
+  { name: "data", View: Data, menu: ["Data", "d"], isFor: ({ may }) => may("record.read") },
+  { name: "sql", View: Sql, menu: ["SQL", "q"], isFor: ({ may }) => may("record.read") },
+  { name: "tables", View: Tables, menu: ["Tables", "t"], isFor: ({ may }) => may("table.read") },
   { name: "recordings", View: Recordings, menu: ["Recordings", "r"], isFor: ({ may }) => may("table.read") },
+  { name: "people", View: People, menu: ["People", "p"], isFor: ({ may }) => may("user.manage") },
+  {
+    name: "backups",
+    View: Backups,
+    menu: ["Backups", "b"],
+    isFor: ({ may, isPlatform }) => isPlatform && may("cluster.read"),
+  },
   { name: "audit", View: Audit, menu: ["Audit", "u"], isFor: ({ may }) => may("audit.read") },
   { name: "access", View: Access, menu: ["Access", "a"], isFor: () => true },
   {
@@ -47,6 +63,13 @@ export const PAGES: Page[] = [
     isFor: ({ may }) => may("audit.read") || may("user.manage") || may("incident.read"),
   },
   { name: "account", View: Account, isFor: () => true },
+  { name: "service-accounts", View: ServiceAccounts, isFor: () => true },
   { name: "incident", View: Incident, isFor: ({ seesIncidents }) => seesIncidents },
   { name: "entity", View: EntityPage, isFor: ({ may }) => may("event.search") || may("incident.read") },
 ];
+
+/** Returns the page on which a session opens: its incidents, else its records, else the first that it may see. */
+export function startPage(session: Session): Page | undefined {
+  const permitted = PAGES.filter(({ isFor }) => isFor(session));
+  return permitted.find(({ name }) => name === "incidents" || name === "data") ?? permitted[0];
+}

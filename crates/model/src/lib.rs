@@ -6,16 +6,21 @@
 //! Pure code: it computes and validates, and never uses a clock, a disk or a socket. Other crates implement the traits
 //! [`time::Clock`] and [`entropy::Entropy`].
 
+pub mod sql;
+pub mod cells;
 pub mod address;
 pub mod bucket;
 pub mod cluster;
 pub mod codec;
+pub mod column;
 pub mod counter;
 pub mod decimal;
 pub mod defect;
 pub mod duration;
 pub mod entropy;
 pub mod evolve;
+pub mod filter;
+pub mod fold;
 pub mod id;
 pub mod index;
 pub mod limit;
@@ -32,6 +37,7 @@ pub mod topology;
 pub mod value;
 pub mod vector;
 
+pub use column::Column;
 pub use decimal::Decimal;
 pub use defect::{Defect, Planted};
 pub use evolve::{Evolved, EvolvedFields};

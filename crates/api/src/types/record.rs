@@ -1,11 +1,9 @@
 //! Records: reads, changes, queries and transactions.
 
-use model::index::Compare;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::time::Duration;
 use utoipa::ToSchema;
 
 /// Values by field name.
@@ -74,6 +72,28 @@ pub enum Precondition {
     Differs(Vec<Etag>),
     /// `If-Match: *` with `If-None-Match: "a"`: the record exists and has none of these tags.
     ExistsOtherwise(Vec<Etag>),
+    /// Another precondition, and a filter (`if`) that the record must match if it exists. With `Unstated` it must
+    /// exist, unless a patch may create it.
+    If(Box<Precondition>, String),
+}
+
+impl Precondition {
+    /// Adds a filter, if there is one.
+    #[must_use]
+    pub fn and(self, filter: Option<String>) -> Self {
+        match filter {
+            Some(filter) => Self::If(Box::new(self), filter),
+            None => self,
+        }
+    }
+
+    /// Returns the precondition without its filter, and the filter.
+    pub fn split(&self) -> (&Self, Option<&str>) {
+        match self {
+            Self::If(base, filter) => (base, Some(filter)),
+            other => (other, None),
+        }
+    }
 }
 
 /// A change of a record.
@@ -85,9 +105,11 @@ pub enum Change {
     Patch(Patch),
     /// Deletes the record.
     Delete,
+    /// Creates a record under a generated key. The key and the precondition of the request are ignored.
+    Insert(Fields),
 }
 
-/// The body of a PUT of a record.
+/// The body of a PUT or POST of a record.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(example = json!({"fields": {"name": "Barbara", "city": "Boston"}}))]
@@ -97,7 +119,7 @@ pub struct PutBody {
     pub fields: Fields,
 }
 
-/// The body of a PATCH of a record: at least one member is not empty.
+/// The body of a PATCH of a record: `set` or `increment` names a field.
 #[derive(Clone, Debug, PartialEq, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(min_properties = 1, example = json!({"set": {"city": "Basel"}, "increment": {"visits": 1}}))]
@@ -109,6 +131,14 @@ pub struct Patch {
     /// The counters to increment, with the amounts.
     #[serde(default, deserialize_with = "crate::number::wholes")]
     pub increment: BTreeMap<String, i64>,
+    /// Whether to create the record if it does not exist. It then gets the defaults of the other fields, and its
+    /// counters begin at zero.
+    #[serde(default)]
+    pub create: bool,
+    /// A filter, as for lists, that the record must match if it exists. It needs no index.
+    #[serde(default, rename = "if")]
+    #[schema(min_length = 1, max_length = 4096, example = "state = \"ringing\"")]
+    pub condition: Option<String>,
 }
 
 /// The consistency level of a read.
@@ -260,41 +290,6 @@ pub struct VersionPage {
     pub next: Option<String>,
 }
 
-/// The options of a consumer of changes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Follow {
-    /// The time to wait for the first change.
-    pub wait: Duration,
-    /// The highest number of changes, unless one transaction has more.
-    pub limit: usize,
-}
-
-/// A change of a record.
-#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
-pub struct ChangeView {
-    /// The id of the change, the same in every region. A change that is delivered again has the same id.
-    pub id: String,
-    /// The record's key.
-    pub key: String,
-    /// The region that made the change.
-    pub region: String,
-    /// The time of the change, in Unix milliseconds.
-    pub changed_ms: u64,
-    /// The names of the fields that were written; empty for a deletion.
-    pub changed: Vec<String>,
-    /// The record as it is now, which may be later than the change; `null` if it does not exist.
-    pub record: Option<RecordView>,
-}
-
-/// Changes of a table, in the order in which they happened.
-#[derive(Clone, Debug, PartialEq, Default, Serialize, ToSchema)]
-pub struct ChangeList {
-    /// The changes. If there are none, nothing has changed in the time waited, or only what the session may not see.
-    pub changes: Vec<ChangeView>,
-    /// Whether the node has later changes already, which may be of this table: retry at once.
-    pub more: bool,
-}
-
 /// The durability that a write reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -311,6 +306,8 @@ pub enum Durable {
 pub struct Written {
     /// The durability reached.
     pub durable: Durable,
+    /// The key, if it was generated.
+    pub key: Option<String>,
     /// Whether the record was created.
     pub created: bool,
     /// The record's new entity tag; `None` after a deletion.
@@ -323,26 +320,13 @@ pub struct Written {
     pub record: Option<RecordView>,
 }
 
-/// A condition on a field.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Condition {
-    /// The field's name.
-    pub field: String,
-    /// The comparison.
-    pub compare: Compare,
-    /// The value as text; `None` for null.
-    pub value: Option<String>,
-}
-
 /// The records to list: a range of keys, or those that fulfil conditions.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct KeyRange {
-    /// The conditions, all of which hold.
-    pub filter: Vec<Condition>,
-    /// The name of the field by which records are sorted; their key if `None`.
+    /// The filter, as it was written.
+    pub filter: Option<String>,
+    /// The order, as it was written; by key or by the index if `None`.
     pub order: Option<String>,
-    /// Whether the last records in this order come first.
-    pub descending: bool,
     /// The first key, inclusive.
     pub from: Option<String>,
     /// The end of the range, exclusive.
@@ -393,8 +377,11 @@ pub struct Transacted {
 /// The result of an operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
 pub struct OperationResult {
-    /// The record's entity tag; `null` if the record does not exist.
+    /// The record's entity tag; `null` if the record does not exist, and for a check that another region replays.
     pub etag: Option<Etag>,
+    /// The key, if it was generated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
 }
 
 /// The position and size of a page of a list.

@@ -9,8 +9,9 @@ use crate::keys;
 use crate::view::{View, stored};
 use model::bucket::{self, BucketSettings};
 use model::codec::{decode, encode};
+use model::column::ColumnName;
 use model::index::{INDEX_FIELDS_MAX, INDEXES_MAX};
-use model::{Field, FieldId, FieldKind, FieldRule, Index, Merge, Table, TableId, Tenant, TenantId};
+use model::{Column, Field, FieldId, FieldKind, FieldRule, Index, Merge, Table, TableId, Tenant, TenantId};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
@@ -43,6 +44,8 @@ pub enum TableChange {
     SetCombineReads(bool),
     /// Makes a new table a bucket, or replaces the settings of a bucket. No other change goes with it.
     SetBucket(BucketSettings),
+    /// Sets the field at whose time a record is deleted, which needs an index of its own. Since feature version 3.
+    SetExpiry(Option<String>),
 }
 
 pub(super) fn create(
@@ -211,22 +214,26 @@ pub(super) fn put_details(
     details: TableDetails,
 ) {
     let row = (tenant, table, &details);
-    let row = match (details.combines_reads, details.bucket) {
-        (false, None) => encode(&row),
-        (true, None) => encode(&(row, true)),
-        (combines_reads, Some(settings)) => encode(&(row, combines_reads, settings)),
+    let row = match (details.combines_reads, details.bucket, details.expires_at) {
+        (false, None, None) => encode(&row),
+        (true, None, None) => encode(&(row, true)),
+        (combines_reads, None, Some(field)) => encode(&(row, combines_reads, field)),
+        (combines_reads, Some(settings), _) => encode(&(row, combines_reads, settings)),
     };
     view.put(keys::DATA, details_key(tenant, table), row);
     control.table_details.insert((tenant, table), Arc::new(details));
 }
 
-/// Decodes a row of [`put_details`], which has `combines_reads` and `bucket` only if they are needed.
+/// Decodes a row of [`put_details`], which has `combines_reads`, and `bucket` or `expires_at`, only if they are needed.
+/// The settings of a bucket are longer than the id of a field.
 pub(super) fn load_details(control: &mut Control, row: &[u8]) -> io::Result<()> {
-    let ((tenant, table, details), combines_reads, bucket) = decode(row)
-        .map(|(row, combines_reads, settings)| (row, combines_reads, Some(settings)))
-        .or_else(|_| decode(row).map(|(row, combines_reads)| (row, combines_reads, None)))
-        .or_else(|_| stored(row).map(|row| (row, false, None)))?;
-    control.table_details.insert((tenant, table), Arc::new(TableDetails { combines_reads, bucket, ..details }));
+    let ((tenant, table, details), combines_reads, bucket, expires_at) = decode(row)
+        .map(|(row, combines_reads, settings)| (row, combines_reads, Some(settings), None))
+        .or_else(|_| decode(row).map(|(row, combines_reads, field)| (row, combines_reads, None, Some(field))))
+        .or_else(|_| decode(row).map(|(row, combines_reads)| (row, combines_reads, None, None)))
+        .or_else(|_| stored(row).map(|row| (row, false, None, None)))?;
+    let details = TableDetails { combines_reads, bucket, expires_at, ..details };
+    control.table_details.insert((tenant, table), Arc::new(details));
     Ok(())
 }
 
@@ -236,7 +243,7 @@ fn details_key(tenant: TenantId, table: TableId) -> Vec<u8> {
 
 impl TableDetails {
     /// Makes all changes of a table. If one fails, the table must not be used any more.
-    fn change_all(&mut self, table: &mut Table, changes: Vec<TableChange>) -> Result<(), String> {
+    pub fn change_all(&mut self, table: &mut Table, changes: Vec<TableChange>) -> Result<(), String> {
         if let [TableChange::SetBucket(settings)] = changes[..]
             && (table.is_bucket() || table.fields.is_empty())
         {
@@ -249,6 +256,7 @@ impl TableDetails {
             return Err("a bucket has no fields or indexes to change".into());
         }
         changes.into_iter().try_for_each(|change| self.change(table, change))?;
+        self.check_expiry(table)?;
         table.check().map_err(|error| error.to_string())?;
         if !self.is_strong && self.indexes.iter().any(|index| index.unique) {
             return Err("a table with a unique index is strong: drop the index first".into());
@@ -281,7 +289,7 @@ impl TableDetails {
             TableChange::RetireField(name) => {
                 let at = position(table, &name)?;
                 let id = table.fields[at].id;
-                if let Some(index) = self.indexes.iter().find(|index| index.fields.contains(&id)) {
+                if let Some(index) = self.indexes.iter().find(|index| index.has_field(id)) {
                     return Err(format!("'{name}' is in the index on {}: drop that first", names(table, index)));
                 }
                 self.rules.remove(&id);
@@ -296,10 +304,7 @@ impl TableDetails {
             }
             TableChange::AddUniqueIndex(names) => {
                 let fields = self.index_fields(table, &names)?;
-                let is_lww = |field: &FieldId| table.field_by_id(*field).is_some_and(|field| field.merge == Merge::Lww);
-                if !fields.iter().all(is_lww) {
-                    return Err("only fields with merge 'lww' can be unique".into());
-                }
+                check_unique(table, &fields)?;
                 self.is_strong = true;
                 match self.indexes.iter_mut().find(|index| index.fields == fields) {
                     Some(index) => index.unique = true,
@@ -321,6 +326,7 @@ impl TableDetails {
             TableChange::SetStrong(is_strong) => self.is_strong = is_strong,
             TableChange::SetHistory(days) => self.history_days = days,
             TableChange::SetCombineReads(combines_reads) => self.combines_reads = combines_reads,
+            TableChange::SetExpiry(name) => self.set_expiry(table, name.as_deref())?,
             TableChange::SetBucket(_) => return Err("a table cannot become a bucket".into()),
             TableChange::DropIndex(names) => {
                 let fields = self.index_fields(table, &names)?;
@@ -331,7 +337,7 @@ impl TableDetails {
         Ok(())
     }
 
-    fn add_index(&mut self, fields: Vec<FieldId>, unique: bool) -> Result<(), String> {
+    fn add_index(&mut self, fields: Vec<Column>, unique: bool) -> Result<(), String> {
         if self.indexes.len() >= INDEXES_MAX {
             return Err(format!("a table has at most {INDEXES_MAX} indexes"));
         }
@@ -340,25 +346,42 @@ impl TableDetails {
         Ok(())
     }
 
-    fn index_fields(&self, table: &Table, names: &[String]) -> Result<Vec<FieldId>, String> {
-        let field = |name: &String| {
-            table.field(name).map(|field| field.id).ok_or_else(|| format!("an index: there is no field '{name}'"))
+    fn index_fields(&self, table: &Table, names: &[String]) -> Result<Vec<Column>, String> {
+        let column = |name: &String| {
+            let name = ColumnName::parse(name);
+            let field = table.field(name.field).ok_or_else(|| format!("there is no field '{}'", name.field))?;
+            name.column(field.id, field.kind)
         };
-        let fields: Vec<FieldId> = names.iter().map(field).collect::<Result<_, _>>()?;
-        let is_repeated = fields.iter().enumerate().any(|(at, field)| fields[..at].contains(field));
-        if fields.is_empty() || fields.len() > INDEX_FIELDS_MAX || is_repeated {
+        let columns: Result<Vec<Column>, String> = names.iter().map(column).collect();
+        let columns = columns.map_err(|why| format!("an index: {why}"))?;
+        let is_repeated =
+            columns.iter().enumerate().any(|(at, one)| columns[..at].iter().any(|other| one.is_like(*other)));
+        if columns.is_empty() || columns.len() > INDEX_FIELDS_MAX || is_repeated {
             return Err(format!("an index has 1 to {INDEX_FIELDS_MAX} different fields"));
         }
-        let is_nested = |id: &FieldId| table.field_by_id(*id).is_some_and(|field| field.kind.is_nested());
-        if fields.iter().any(is_nested) {
-            return Err("an index cannot have lists or maps".into());
+        if columns.iter().filter(|column| column.form.is_multi_valued()).count() > 1 {
+            return Err("an index has at most one each() or words()".into());
         }
-        Ok(fields)
+        Ok(columns)
     }
 }
 
-/// Returns the names of an index's fields, for messages.
+fn check_unique(table: &Table, columns: &[Column]) -> Result<(), String> {
+    let is_lww = |column: &Column| table.field_by_id(column.field).is_some_and(|field| field.merge == Merge::Lww);
+    if !columns.iter().all(is_lww) {
+        return Err("only fields with merge 'lww' can be unique".into());
+    }
+    if columns.iter().any(|column| column.form.is_multi_valued()) {
+        return Err("an index with each() or words() cannot be unique".into());
+    }
+    Ok(())
+}
+
+/// Returns the names of an index's columns, for messages.
 pub fn names(table: &Table, index: &Index) -> String {
-    let name = |id: &FieldId| table.field_by_id(*id).map_or_else(|| id.to_string(), |field| field.name.clone());
+    let name = |column: &Column| match table.field_by_id(column.field) {
+        Some(field) => column.named(&field.name).to_string(),
+        None => column.field.to_string(),
+    };
     index.fields.iter().map(name).collect::<Vec<_>>().join(", ")
 }
