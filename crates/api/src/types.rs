@@ -3,7 +3,6 @@
 //! The command line reads responses into these types, also those of a node of the last release. A member that is added
 //! to a response therefore is an `Option`, or has `#[serde(default)]`.
 
-mod feed;
 mod access;
 mod admin;
 mod alert;
@@ -16,6 +15,7 @@ mod detection;
 mod erasure;
 mod escalation;
 mod export;
+mod feed;
 mod incident;
 mod incident_act;
 mod keys;

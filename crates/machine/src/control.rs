@@ -4,7 +4,6 @@
 //! the control group is unavailable. Start at [`ControlCommand`] and `ControlMachine::execute`, which dispatches to the
 //! submodules; each changes [`Control`] in memory and writes the same change as a row, which `load` reads back.
 
-mod expiry;
 pub mod access;
 mod admission;
 mod begin;
@@ -17,6 +16,7 @@ pub mod destroy;
 pub mod duty;
 pub mod erasure;
 mod evolve;
+mod expiry;
 pub mod instructions;
 mod load;
 pub mod platform;

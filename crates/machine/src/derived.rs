@@ -1,9 +1,9 @@
 //! The state that a partition keeps beside its records: indexes, copies in progress, and fences.
 
-use model::FieldId;
 use crate::command::{Deferral, KnownTable};
 use crate::keys;
 use crate::view::{View, stored};
+use model::FieldId;
 use model::{EvolvedFields, Hlc, Index, Record, TableId, TenantId};
 use serde::{Deserialize, Serialize};
 use std::io;

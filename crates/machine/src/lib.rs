@@ -8,15 +8,10 @@
 //! They are deterministic: no clock, no randomness, nothing outside the log entry and the group's own state store.
 //! Throughout the crate, `space` is that state store, and `edition` the group's feature version ([`compat`]).
 
-mod visit;
-pub mod generated;
-mod conditions;
-pub mod images;
-mod sort;
-mod merge;
 mod apply;
 pub mod command;
 pub mod compat;
+mod conditions;
 pub mod control;
 pub mod copy;
 mod count;
@@ -33,9 +28,11 @@ pub mod evaluate;
 pub mod fence;
 mod foreign;
 pub mod forget;
+pub mod generated;
 mod grant;
 mod guarded;
 pub mod history;
+pub mod images;
 pub mod index;
 pub mod keys;
 pub mod kinds;
@@ -43,6 +40,7 @@ pub mod known_topology;
 mod lease;
 pub mod log_writer;
 pub mod mask;
+mod merge;
 pub mod moment;
 pub mod page;
 mod purge;
@@ -53,6 +51,7 @@ pub mod rebuild;
 pub mod residence;
 mod returning;
 pub mod snapshot;
+mod sort;
 pub mod stock;
 pub mod tenure;
 mod ties;
@@ -60,6 +59,7 @@ pub mod transact;
 mod unique;
 pub mod values;
 pub mod view;
+mod visit;
 
 pub use model::Defect;
 pub use snapshot::Sizes;

@@ -1,8 +1,7 @@
 //! Tests of the state machine: the effects of single entries on records, change log, audit log and hashes.
 
-mod conditions;
-mod images;
 mod bound;
+mod conditions;
 mod copy;
 mod dedup;
 mod erase;
@@ -12,6 +11,7 @@ mod fence;
 mod follow;
 mod forget;
 mod guarded;
+mod images;
 mod index;
 mod lease;
 mod read_audit;

@@ -6,10 +6,9 @@
 //! Pure code: it computes and validates, and never uses a clock, a disk or a socket. Other crates implement the traits
 //! [`time::Clock`] and [`entropy::Entropy`].
 
-pub mod sql;
-pub mod cells;
 pub mod address;
 pub mod bucket;
+pub mod cells;
 pub mod cluster;
 pub mod codec;
 pub mod column;
@@ -31,6 +30,7 @@ pub mod register;
 pub mod rule;
 pub mod schema;
 pub mod sensitive;
+pub mod sql;
 pub mod tenant;
 pub mod time;
 pub mod topology;

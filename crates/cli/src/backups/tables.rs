@@ -165,8 +165,17 @@ impl Job<'_> {
             let (name, fields) = (self.name.clone(), self.table.fields.iter().map(field).collect());
             let (indexes, unique_indexes, strong, history_days, combine_reads, expires_at) = Default::default();
             let restored_from = Some(self.source());
-            let new =
-                NewTable { name, fields, indexes, unique_indexes, strong, history_days, combine_reads, expires_at, restored_from };
+            let new = NewTable {
+                name,
+                fields,
+                indexes,
+                unique_indexes,
+                strong,
+                history_days,
+                combine_reads,
+                expires_at,
+                restored_from,
+            };
             client.post(&self.path("tables"), &new).await.map_err(|error| match kind(&error) {
                 // Without --at, the repeated command would restore a later backup than the approved one.
                 Some(Kind::ApprovalRequired) => error.context(format!(

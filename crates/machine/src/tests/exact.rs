@@ -45,7 +45,8 @@ fn count(record: &Record) -> i64 {
 #[test]
 fn no_two_records_have_the_same_values_in_a_unique_index() {
     let mut fixture = Fixture::new(1);
-    let unique = |id, fields: &[FieldId]| Index { id, fields: fields.iter().copied().map(Into::into).collect(), unique: true };
+    let unique =
+        |id, fields: &[FieldId]| Index { id, fields: fields.iter().copied().map(Into::into).collect(), unique: true };
     define(&mut fixture, vec![unique(3, &[NAME])], 0);
     let mut write = |transacts: &[Transact]| {
         let operations = transacts.iter().flat_map(|one| one.operations.clone()).collect();

@@ -1,6 +1,5 @@
 //! Tests of whole nodes in memory, with virtual time and sinks whose responses the tests set.
 
-mod writes;
 mod access;
 mod archive;
 mod comeback;
@@ -26,4 +25,5 @@ mod status;
 mod tickets;
 mod traces;
 mod waiting;
+mod writes;
 mod zones;

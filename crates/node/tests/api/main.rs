@@ -1,8 +1,6 @@
 //! Tests of the Core API against nodes in memory.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
-mod feed;
-mod queries;
 mod alerts;
 mod blocks;
 mod change_control;
@@ -11,6 +9,7 @@ mod continuity;
 mod cors;
 mod directory;
 mod events;
+mod feed;
 mod fixture;
 mod globex;
 mod hostile;
@@ -24,6 +23,7 @@ mod openapi;
 mod pages;
 mod probes;
 mod problems;
+mod queries;
 mod recordings;
 mod records;
 mod registers;
