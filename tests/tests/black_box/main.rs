@@ -5,9 +5,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 
-mod failover;
-mod sql;
-mod queries;
 mod access;
 mod alerts;
 mod audit;
@@ -27,6 +24,7 @@ mod erasures;
 mod escalation;
 mod events;
 mod exposures;
+mod failover;
 mod files;
 mod growth;
 mod hostile;
@@ -43,6 +41,7 @@ mod process;
 mod programs;
 mod proxies;
 mod python;
+mod queries;
 mod quotas;
 mod recordings;
 mod records;
@@ -55,6 +54,7 @@ mod retention;
 mod rust_client;
 mod senders;
 mod sessions;
+mod sql;
 mod strict;
 mod tables;
 mod telephony;

@@ -3,7 +3,6 @@
 //! The transfer is checked for the categories of the fields, the values are inspected, and the export is in the audit
 //! log before the response. A read without the header pays nothing.
 
-use api::types::Obstacle;
 use crate::audit_log::record::described;
 use crate::auth::authorize::Target;
 use crate::ledger::{Amount, EXPORT};
@@ -11,6 +10,7 @@ use crate::node::Node;
 use api::ApiResult;
 use api::headers::NO_RECIPIENT;
 use api::problem::Problem;
+use api::types::Obstacle;
 use api::types::{ChangeView, ConflictView, Duplicate, Fields, RecordView, VersionView, Who};
 use machine::draft::AuditDraft;
 use model::sensitive::Inspection;
@@ -169,7 +169,6 @@ impl Exported for ConflictView {
         inspection.text(&mut self.key) | inspection.json(&mut self.lost) | inspection.json(&mut self.won)
     }
 }
-
 
 impl Exported for Obstacle {
     fn mask(&mut self, inspection: &mut Inspection) -> bool {

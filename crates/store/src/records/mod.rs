@@ -1,26 +1,26 @@
 //! Records: reads, writes, transactions, queries, versions and change feeds. Start at `read.rs` and `write.rs`.
 
-mod sql;
-mod report;
-mod export;
-mod images;
-mod lookup;
-mod list;
 mod change;
 mod conflicts;
 mod consistency;
 mod cursor;
 mod duplicates;
 mod etag;
+mod export;
 mod feed;
 mod filter;
 mod find;
 mod history;
+mod images;
+mod list;
+mod lookup;
 mod read;
 mod recovery_limits;
 pub mod recovery_point;
 mod replay;
+mod report;
 pub mod routes;
+mod sql;
 mod versions;
 mod write;
 
@@ -39,6 +39,12 @@ pub struct Records {
 
 impl Records {
     pub fn new(node: Arc<Node>) -> Self {
-        Self { exports: Default::default(), queries: Default::default(), recovery_points: recovery_limits::RecoveryPoints::new(&node), node, patterns: Default::default() }
+        Self {
+            exports: Default::default(),
+            queries: Default::default(),
+            recovery_points: recovery_limits::RecoveryPoints::new(&node),
+            node,
+            patterns: Default::default(),
+        }
     }
 }

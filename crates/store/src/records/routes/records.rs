@@ -10,11 +10,10 @@ use api::headers::{
 use api::openapi::parameters::{RecordDoc, TableDoc, TenantDoc};
 use api::problem::Problem;
 use api::response::{empty, header, json, quoted};
-use api::types::{
-    Change, Durable, Etag, Level, Patch, Precondition, PutBody, ReadOptions, RecordAt, RecordView, ValueForm,
-    Written,
-};
 use api::types::Who;
+use api::types::{
+    Change, Durable, Etag, Level, Patch, Precondition, PutBody, ReadOptions, RecordAt, RecordView, ValueForm, Written,
+};
 use axum::response::Response;
 use http::header::{ETAG, LOCATION};
 use http::{HeaderValue, StatusCode};
@@ -26,9 +25,12 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 pub(super) fn router() -> OpenApiRouter<Arc<Records>> {
-    OpenApiRouter::new()
-        .routes(routes!(insert_record))
-        .routes(routes!(get_record, put_record, patch_record, delete_record))
+    OpenApiRouter::new().routes(routes!(insert_record)).routes(routes!(
+        get_record,
+        put_record,
+        patch_record,
+        delete_record
+    ))
 }
 
 /// The parameters of a read of one record.
