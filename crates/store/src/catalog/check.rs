@@ -28,8 +28,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of checks that run on a node. Further ones wait.
-pub(super) const CHECKS_AT_ONCE: usize = 2;
 /// The time after which a check ends without being complete.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(8);
 

@@ -19,6 +19,9 @@ use replica::Node;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
+/// The number of checks that run on a node. Further ones wait.
+const CHECKS_AT_ONCE: usize = 2;
+
 /// The handlers of requests for tenants and tables.
 pub struct Catalog {
     node: Arc<Node>,
@@ -29,6 +32,6 @@ pub struct Catalog {
 
 impl Catalog {
     pub fn new(node: Arc<Node>) -> Self {
-        Self { node, patterns: Default::default(), checks: Arc::new(Semaphore::new(check::CHECKS_AT_ONCE)) }
+        Self { node, patterns: Default::default(), checks: Arc::new(Semaphore::new(CHECKS_AT_ONCE)) }
     }
 }

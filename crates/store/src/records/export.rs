@@ -1,36 +1,23 @@
 //! Exports: the records that match a filter, page by page, all from one snapshot.
 //!
 //! The first page pins the snapshot on its node. Each page checks rights and restrictions anew, and an erasure in the
-//! table ends the export. Storage keeps replaced rows for a snapshot, and a rotation of keys waits for it, so pins are
-//! limited in number and time.
+//! table ends the export.
 
 use super::cursor::invalid_token;
-use super::report::{Standing, copy_target};
+use super::pins::Snapshot;
+use super::report::copy_target;
+use super::standing::Standing;
 use super::{Records, filter, find, read};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{Read, ReadOptions, RecordPage, RecordView, Who};
 use machine::draft::AuditDraft;
-use machine::reader::Reader;
-use model::filter::Filter;
-use model::{Record, TenantId};
-use parking_lot::Mutex;
+use model::Record;
 use replica::auth::authorize::Target;
 use replica::release::reading::Reading;
 use replica::release::rights_changed;
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::task::JoinSet;
-use tokio::time::Instant;
 
-const TENANT_EXPORTS_MAX: usize = 4;
-const NODE_EXPORTS_MAX: usize = 32;
-/// An export ends this long after its latest page, and this long after its first.
-const IDLE_TIME: Duration = Duration::from_secs(60);
-const LIFETIME: Duration = Duration::from_secs(15 * 60);
-/// The time after which a client that was refused for other exports tries again.
-const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The number of steps without a match after which a page is sent empty.
 const STEPS_MAX: usize = 20;
 
@@ -40,80 +27,6 @@ pub(super) struct Wanted<'a> {
     /// The `more` of the previous page: the number of the pin, a space, and the position in hexadecimal.
     pub(super) after: Option<&'a str>,
     pub(super) limit: usize,
-}
-
-/// The state that all pages of an export read.
-struct Snapshot {
-    reader: Reader,
-    target: Target,
-    filter: Option<Filter>,
-    standing: Standing,
-}
-
-struct Pin<T> {
-    tenant: TenantId,
-    value: Arc<T>,
-    began: Instant,
-    used: Instant,
-}
-
-/// Values that are kept for a limited time.
-struct Pins<T> {
-    pins: Arc<Mutex<BTreeMap<u64, Pin<T>>>>,
-    timers: Mutex<JoinSet<()>>,
-}
-
-/// The unfinished exports of a node.
-pub(super) struct Exports(Pins<Snapshot>);
-
-impl Default for Exports {
-    fn default() -> Self {
-        Self(Pins::new())
-    }
-}
-
-impl<T: Send + Sync + 'static> Pins<T> {
-    fn new() -> Self {
-        Self { pins: Arc::default(), timers: Mutex::new(JoinSet::new()) }
-    }
-
-    fn insert(&self, id: u64, tenant: TenantId, value: Arc<T>) -> ApiResult<()> {
-        let mut pins = self.pins.lock();
-        if pins.len() >= NODE_EXPORTS_MAX
-            || pins.values().filter(|pin| pin.tenant == tenant).count() >= TENANT_EXPORTS_MAX
-        {
-            let detail = format!(
-                "other exports are unfinished: a node keeps {TENANT_EXPORTS_MAX} of a tenant and {NODE_EXPORTS_MAX} of \
-                 all, each until its last page or for {} s without a request",
-                IDLE_TIME.as_secs()
-            );
-            return Err(Problem::OverQuota { detail, retry_after: RETRY_AFTER });
-        }
-        let now = Instant::now();
-        pins.insert(id, Pin { tenant, value, began: now, used: now });
-        let (pins, mut timers) = (Arc::clone(&self.pins), self.timers.lock());
-        while timers.try_join_next().is_some() {}
-        timers.spawn(async move {
-            loop {
-                let end = pins.lock().get(&id).map(|pin| (pin.used + IDLE_TIME).min(pin.began + LIFETIME));
-                let Some(end) = end.filter(|end| *end > Instant::now()) else { break };
-                tokio::time::sleep_until(end).await;
-            }
-            pins.lock().remove(&id);
-        });
-        Ok(())
-    }
-
-    fn get(&self, id: u64) -> Option<Arc<T>> {
-        let mut pins = self.pins.lock();
-        let pin = pins.get_mut(&id)?;
-        pin.used = Instant::now();
-        Some(Arc::clone(&pin.value))
-    }
-
-    fn remove(&self, id: u64) {
-        self.pins.lock().remove(&id);
-    }
 }
 
 impl Snapshot {
@@ -144,7 +57,7 @@ impl Records {
         let fields = read::requested_fields(&reading.target, options)?.into_owned();
         let (pinned, after) = wanted.after.map(parse_position).transpose()?.unzip();
         let snapshot = match pinned {
-            Some(id) => self.exports.0.get(id).ok_or_else(|| ended(GONE))?,
+            Some(id) => self.exports.get(id).ok_or_else(|| ended(GONE))?,
             None => Arc::new(self.begin_export(&reading, wanted.filter, options).await?),
         };
         self.check_export(pinned, &snapshot, &reading.target)?;
@@ -195,7 +108,7 @@ impl Records {
             return Ok(());
         }
         let Some(id) = pinned else { return Err(rights_changed()) };
-        self.exports.0.remove(id);
+        self.exports.remove(id);
         Err(ended("the table or the session's fields have changed, or records were erased or moved"))
     }
 
@@ -208,14 +121,14 @@ impl Records {
     ) -> ApiResult<Option<String>> {
         let Some(more) = more else {
             if let Some(id) = pinned {
-                self.exports.0.remove(id);
+                self.exports.remove(id);
             }
             return Ok(None);
         };
         // Random, so that no other node or later process has a pin of this number.
         let id = pinned.unwrap_or_else(|| self.node.world.entropy.number());
         if pinned.is_none() {
-            self.exports.0.insert(id, snapshot.target.tenant.id, Arc::clone(snapshot))?;
+            self.exports.insert(id, snapshot.target.tenant.id, Arc::clone(snapshot))?;
         }
         Ok(Some(format!("{id:020} {}", hex::encode(more))))
     }
@@ -230,28 +143,4 @@ fn ended(why: &str) -> Problem {
 fn parse_position(position: &str) -> ApiResult<(u64, Vec<u8>)> {
     let (id, after) = position.split_once(' ').ok_or_else(invalid_token)?;
     id.parse().ok().zip(hex::decode(after).ok()).ok_or_else(invalid_token)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn pins_are_limited_in_number_and_time() {
-        let (pins, value, began) = (Pins::new(), Arc::new(()), Instant::now());
-        let insert = |id, tenant| pins.insert(id, TenantId::new(tenant), Arc::clone(&value)).is_ok();
-        assert_eq!([1, 2, 3, 4, 5].map(|id| insert(id, 1)), [true, true, true, true, false]);
-        assert!(insert(6, 2));
-        let pause = IDLE_TIME - Duration::from_secs(1);
-        for _ in 0..2 {
-            tokio::time::sleep(pause).await;
-            assert!(pins.get(1).is_some());
-        }
-        assert_eq!(Arc::strong_count(&value), 2, "only the pin in use is left");
-        while pins.get(1).is_some() {
-            assert!(began.elapsed() < LIFETIME);
-            tokio::time::sleep(pause).await;
-        }
-        assert!(began.elapsed() >= LIFETIME && Arc::strong_count(&value) == 1);
-    }
 }

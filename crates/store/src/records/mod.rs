@@ -14,24 +14,30 @@ mod history;
 mod images;
 mod list;
 mod lookup;
+mod pins;
 mod read;
 mod recovery_limits;
 pub mod recovery_point;
 mod replay;
 mod report;
 pub mod routes;
+mod slots;
 mod sql;
+mod standing;
 mod versions;
 mod write;
 
 use crate::patterns::Patterns;
 use replica::Node;
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 
 /// The handlers of requests for records.
 pub struct Records {
-    exports: export::Exports,
-    queries: sql::Queries,
+    exports: pins::Pins<pins::Snapshot>,
+    /// Finds the program for queries in SQL, which may be installed while the node runs.
+    locate_engine: OnceLock<fn() -> Option<PathBuf>>,
+    query_slots: slots::Slots,
     node: Arc<Node>,
     patterns: Patterns,
     recovery_points: recovery_limits::RecoveryPoints,
@@ -40,8 +46,9 @@ pub struct Records {
 impl Records {
     pub fn new(node: Arc<Node>) -> Self {
         Self {
-            exports: Default::default(),
-            queries: Default::default(),
+            exports: pins::Pins::new(),
+            locate_engine: OnceLock::new(),
+            query_slots: Default::default(),
             recovery_points: recovery_limits::RecoveryPoints::new(&node),
             node,
             patterns: Default::default(),

@@ -2,40 +2,15 @@
 
 use super::Records;
 use api::ApiResult;
-use api::relay::Place;
 use api::types::Who;
 use machine::compat::since;
-use machine::control::erasure::Subject;
 use machine::draft::AuditDraft;
 use machine::reader::Reader;
-use model::{TableId, Tenant, TenantId};
-use replica::Node;
+use model::Tenant;
 use replica::auth::authorize::Target;
 use replica::problems::internal;
 use replica::wait::reach;
 use tokio::runtime::{Handle, RuntimeFlavor};
-
-/// The facts that must stay as they are for as long as a snapshot is read. Otherwise it could show erased records.
-#[derive(Clone, PartialEq, Eq)]
-pub(super) struct Standing {
-    /// Differs after each move or deletion of the tenant's data on this node.
-    place: Option<(u16, u64, u64)>,
-    /// The erasures in the tables, each with whether this region has finished it.
-    erasures: Vec<(u64, bool)>,
-}
-
-impl Standing {
-    pub(super) fn of(node: &Node, tenant: TenantId, tables: &[TableId]) -> Self {
-        let place = if let Place::Here { version, .. } = node.place(tenant) { Some(version) } else { None };
-        let concerns = |subject: &Subject| match subject {
-            Subject::Tenant => true,
-            Subject::Records(records) => tables.iter().any(|table| records.contains_key(table)),
-        };
-        let control = node.control();
-        let erasures = control.erasures.iter().filter(|(_, one)| one.tenant == tenant && concerns(&one.subject));
-        Self { place, erasures: erasures.map(|(id, one)| (*id, one.regions.contains_key(&node.region.id))).collect() }
-    }
-}
 
 impl Records {
     /// Returns a snapshot with the changes in `token` and all writes that this region has acknowledged. `resource` is

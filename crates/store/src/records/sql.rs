@@ -5,10 +5,10 @@
 
 mod program;
 mod rows;
-mod slots;
 
 use super::Records;
-use super::report::{Standing, copy_target};
+use super::report::copy_target;
+use super::standing::Standing;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::{Read, ReadOptions, SQL_BYTES_MAX, SqlColumn, SqlQuery, SqlResult, ValueForm, Who};
@@ -27,7 +27,6 @@ use rows::{Source, restricted};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::OnceLock;
 use std::time::Duration;
 
 /// The time of a query that names none, and the longest one, which leaves a margin to the limit of all requests.
@@ -39,14 +38,6 @@ const RESULT_BYTES_MAX: usize = 2 << 20;
 const TABLES_MAX: usize = 16;
 /// The size of values that counts as one returned record, because a row can have the values of many.
 const RECORD_BYTES: usize = 64;
-
-/// The queries of a node.
-#[derive(Default)]
-pub(super) struct Queries {
-    /// Finds the program, which may be installed while the node runs.
-    locate: OnceLock<fn() -> Option<PathBuf>>,
-    slots: slots::Slots,
-}
 
 /// A row of a result.
 #[derive(Serialize)]
@@ -61,7 +52,7 @@ impl Exported for Row {
 impl Records {
     /// Sets the function that finds the program for queries in SQL.
     pub fn locate_engine_with(&self, locate: fn() -> Option<PathBuf>) {
-        self.queries.locate.get_or_init(|| locate);
+        self.locate_engine.get_or_init(|| locate);
     }
 
     /// Runs a query. Its reads are audited also if it fails, because an error can quote a value.
@@ -107,11 +98,11 @@ impl Records {
         if self.node.control().edition < since::REPORTS {
             return Err(Problem::conflict("queries in SQL need this release on all nodes: finish the upgrade first"));
         }
-        let Some(path) = self.queries.locate.get().and_then(|locate| locate()) else {
+        let Some(path) = self.locate_engine.get().and_then(|locate| locate()) else {
             let detail = "the program holdfast-search is not installed beside this node's holdfast";
             return Err(Problem::unavailable(Unavailable::Starting, detail, RETRY_AFTER));
         };
-        let slot = self.queries.slots.take(tenant.id).await?;
+        let slot = self.query_slots.take(tenant.id).await?;
         self.in_background(move || Program::start(&path, query, slot)).await?
     }
 

@@ -1,7 +1,7 @@
 //! The node's side of a running `holdfast-search`; see [`model::sql`]. All methods block the thread.
 
 use super::rows::{self, Source};
-use super::slots::Slot;
+use crate::records::slots::Slot;
 use api::ApiResult;
 use api::problem::Problem;
 use machine::reader::Reader;

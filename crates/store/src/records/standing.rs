@@ -1,0 +1,28 @@
+//! Tells whether a snapshot may still be read.
+
+use api::relay::Place;
+use machine::control::erasure::Subject;
+use model::{TableId, TenantId};
+use replica::Node;
+
+/// The facts that must stay as they are for as long as a snapshot is read. Otherwise it could show erased records.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Standing {
+    /// Differs after each move or deletion of the tenant's data on this node.
+    place: Option<(u16, u64, u64)>,
+    /// The erasures in the tables, each with whether this region has finished it.
+    erasures: Vec<(u64, bool)>,
+}
+
+impl Standing {
+    pub(super) fn of(node: &Node, tenant: TenantId, tables: &[TableId]) -> Self {
+        let place = if let Place::Here { version, .. } = node.place(tenant) { Some(version) } else { None };
+        let concerns = |subject: &Subject| match subject {
+            Subject::Tenant => true,
+            Subject::Records(records) => tables.iter().any(|table| records.contains_key(table)),
+        };
+        let control = node.control();
+        let erasures = control.erasures.iter().filter(|(_, one)| one.tenant == tenant && concerns(&one.subject));
+        Self { place, erasures: erasures.map(|(id, one)| (*id, one.regions.contains_key(&node.region.id))).collect() }
+    }
+}
