@@ -749,6 +749,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/detection/exceptions": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List the exceptions that the responding node has loaded
+         * @description An exception is a Sigma filter in a file of rules, and changes only with that file.
+         */
+        get: operations["rule_exceptions"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/detection/rules": {
         parameters: {
             query?: never;
@@ -1505,6 +1525,27 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/listen/{ticket}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Read the bytes of a recording through a link
+         * @description Each request is a listen in the audit log. A response has at most 2 MiB: a longer range is shortened, and a larger
+         *     recording needs one. Content other than sound and video is sent as an attachment.
+         */
+        get: operations["listen"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/me": {
         parameters: {
             query?: never;
@@ -2046,6 +2087,27 @@ export interface paths {
         patch: operations["change_retention"];
         trace?: never;
     };
+    "/v1/s3-credentials": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Get credentials for the S3 endpoint
+         * @description They have the rights of this session or secret, end with it, and work from the same addresses. A person needs a
+         *     second factor.
+         */
+        post: operations["s3_credentials"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/sessions": {
         parameters: {
             query?: never;
@@ -2318,13 +2380,176 @@ export interface paths {
         /**
          * Delete a tenant
          * @description Its users cannot log in any more, and nobody sees its data. It can be restored until `begins_ms`; then everything is
-         *     erased. Its name is never given to another tenant.
+         *     erased. Its name is never given to another tenant. A legal hold or a locked recording refuses it.
          */
         delete: operations["delete_tenant"];
         options?: never;
         head?: never;
         /** Change a tenant */
         patch: operations["change_tenant"];
+        trace?: never;
+    };
+    "/v1/tenants/{tenant}/buckets": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List the buckets that the session may see */
+        get: operations["buckets"];
+        put?: never;
+        /** Create a bucket */
+        post: operations["create_bucket"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tenants/{tenant}/buckets/{bucket}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get a bucket */
+        get: operations["bucket"];
+        put?: never;
+        post?: never;
+        /**
+         * Delete an empty bucket
+         * @description It can be restored like a dropped table.
+         */
+        delete: operations["delete_bucket"];
+        options?: never;
+        head?: never;
+        /** Change a bucket */
+        patch: operations["change_bucket"];
+        trace?: never;
+    };
+    "/v1/tenants/{tenant}/buckets/{bucket}/recording": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get the metadata and the lock of a recording */
+        get: operations["get_recording"];
+        put?: never;
+        post?: never;
+        /**
+         * Delete a recording, or purge one of its versions
+         * @description Without `version`, a bucket with versioning gets a delete marker. With it, that version is removed for good, unless
+         *     a hold or a retention keeps it. It is no error if there is nothing to delete.
+         */
+        delete: operations["delete_recording"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tenants/{tenant}/buckets/{bucket}/recording/content": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Read a range of a recording
+         * @description The listen is in the audit log before the response. A range beyond the end is empty.
+         */
+        get: operations["recording_content"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tenants/{tenant}/buckets/{bucket}/recording/links": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Create a link by which a media player reads a version
+         * @description The link acts as this session for 15 minutes, and only where the session works. Creating it is not a listen.
+         */
+        post: operations["link_recording"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tenants/{tenant}/buckets/{bucket}/recording/listens": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List the listens to a version
+         * @description They come from the audit logs of all regions of the tenant. Readers and auditors of the bucket may see them.
+         */
+        get: operations["recording_listens"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tenants/{tenant}/buckets/{bucket}/recording/lock": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        /**
+         * Change the retention or the legal hold of a version
+         * @description The tenant's home region decides it. Every writer of the bucket can tighten a lock; only a custodian can loosen one.
+         */
+        put: operations["lock_recording"];
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tenants/{tenant}/buckets/{bucket}/recordings": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List the recordings of a bucket, by name */
+        get: operations["list_recordings"];
+        put?: never;
+        /**
+         * Store a small recording
+         * @description Larger ones travel over S3. After a `503` it may have been stored.
+         */
+        post: operations["put_recording"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
         trace?: never;
     };
     "/v1/tenants/{tenant}/conflicts": {
@@ -2380,6 +2605,8 @@ export interface paths {
          * Erase records
          * @description Deletes the records in all regions, with their earlier versions and their old and new values in the audit log. This
          *     cannot be undone. The entries of the audit log stay, with the keys of the records.
+         *
+         *     Recordings are erased likewise, unless a lock keeps them: `recordings` in the response has the result.
          */
         post: operations["erase"];
         delete?: never;
@@ -2399,6 +2626,27 @@ export interface paths {
         put?: never;
         /** Restore a deleted tenant */
         post: operations["restore_tenant"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tenants/{tenant}/sql": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Run a query in SQL
+         * @description One `SELECT` over the tables that the session may read, all as they were at one moment. It changes nothing, and may
+         *     be repeated. A query past its limit of time or memory gets `422`.
+         */
+        post: operations["run_sql"];
         delete?: never;
         options?: never;
         head?: never;
@@ -2555,6 +2803,48 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/tenants/{tenant}/tables/{table}/export": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Export the records of one moment
+         * @description All pages show the table as it was at the first one. `Holdfast-Session` names that moment in the change feed. A page
+         *     may be empty before the last one.
+         */
+        get: operations["export_records"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tenants/{tenant}/tables/{table}/lookup": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Get several records by their keys
+         * @description All records are those of one moment, and must have less than 4 MiB together. The request changes nothing, and can
+         *     be repeated.
+         */
+        post: operations["lookup_records"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/tenants/{tenant}/tables/{table}/records": {
         parameters: {
             query?: never;
@@ -2565,7 +2855,11 @@ export interface paths {
         /** List records, by key or by the values of their fields */
         get: operations["query_records"];
         put?: never;
-        post?: never;
+        /**
+         * Create a record with a generated key
+         * @description Keys sort by the time of their creation. A retry with the same `Idempotency-Key` gets the same key.
+         */
+        post: operations["insert_record"];
         delete?: never;
         options?: never;
         head?: never;
@@ -2586,7 +2880,7 @@ export interface paths {
         get: operations["get_record"];
         /**
          * Create or replace a record
-         * @description Without a precondition, the request only creates: replacing an existing record needs `If-Match`.
+         * @description Without a precondition, the request only creates: replacing an existing record needs `If-Match` or `if`.
          */
         put: operations["put_record"];
         post?: never;
@@ -2594,7 +2888,10 @@ export interface paths {
         delete: operations["delete_record"];
         options?: never;
         head?: never;
-        /** Change fields of a record, or increment its counters */
+        /**
+         * Change fields of a record, or increment its counters
+         * @description It needs `If-Match`, unless the body has `create` or `if`.
+         */
         patch: operations["patch_record"];
         trace?: never;
     };
@@ -3610,6 +3907,9 @@ export interface components {
              *     backup.
              */
             lock_days?: number | null;
+            /** @description With `others=true`: the backups of the other regions. */
+            others?: components["schemas"]["RegionBackups"][];
+            recordings?: components["schemas"]["RecordingBackups"] | null;
             /** @description The region. */
             region: string;
             /**
@@ -3621,6 +3921,7 @@ export interface components {
             signer: string;
             /** @description The site of that place, as configured. */
             site?: string | null;
+            test_restores?: components["schemas"]["TestRestores"] | null;
             /** @description The place of the backups; none if the region is not backed up. */
             to?: string | null;
         };
@@ -3732,6 +4033,74 @@ export interface components {
              */
             why?: string | null;
         };
+        /**
+         * @description Changes of a bucket: all are made, or none.
+         * @example {
+         *       "versioning": "enabled"
+         *     }
+         */
+        BucketChanges: {
+            /** @default null */
+            default_retention?: components["schemas"]["BucketRetention"] | null;
+            /**
+             * @description Whether versions can be locked. It needs versioning, and cannot be turned off.
+             * @default null
+             */
+            object_lock?: boolean | null;
+            /**
+             * Format: int32
+             * @description The number of other regions that must have an upload before it is acknowledged.
+             * @default null
+             */
+            remote_copies?: number | null;
+            /**
+             * @description Whether new versions get no retention any more.
+             * @default false
+             */
+            remove_default_retention?: boolean;
+            /** @default null */
+            versioning?: components["schemas"]["BucketVersioning"] | null;
+        };
+        /** @description The buckets that a session may see. */
+        BucketList: {
+            /** @description The buckets, by name. */
+            buckets: components["schemas"]["BucketView"][];
+        };
+        /** @description The retention of new versions that do not bring their own. */
+        BucketRetention: {
+            /**
+             * Format: int32
+             * @description The number of days after the upload.
+             */
+            days: number;
+            /** @description The strictness. */
+            mode: components["schemas"]["RetentionMode"];
+        };
+        /**
+         * @description Whether a bucket keeps earlier versions of a name.
+         * @enum {string}
+         */
+        BucketVersioning: "off" | "enabled" | "suspended";
+        /** @description A bucket. */
+        BucketView: {
+            /**
+             * Format: int64
+             * @description The time of its creation, in Unix milliseconds.
+             */
+            created_ms: number;
+            default_retention?: components["schemas"]["BucketRetention"] | null;
+            /** @description The name. */
+            name: string;
+            /** @description Whether versions can have a retention and a legal hold. */
+            object_lock: boolean;
+            /**
+             * Format: int32
+             * @description The number of other regions that must have an upload before it is acknowledged.
+             */
+            remote_copies: number;
+            /** @description Whether earlier versions are kept. */
+            versioning: components["schemas"]["BucketVersioning"];
+        };
         /** @description A certificate in use. */
         CertificateView: {
             /** @description The id of an online authority, or `offline`, `retired` or `foreign`. */
@@ -3813,8 +4182,17 @@ export interface components {
             changed_ms: number;
             /** @description The id of the change, the same in every region. A change that is delivered again has the same id. */
             id: string;
+            /**
+             * @description With `filter` or `images=true`: whether this region cannot show the record as it was at the change. Then `old`
+             *     and `new` are absent, the change is delivered whatever the filter, and `matches` is about `record`.
+             */
+            images_missing?: boolean | null;
             /** @description The record's key. */
             key: string;
+            /** @description With `filter`: whether the record matches after the change. If not, the consumer removes it from its set. */
+            matches?: boolean | null;
+            new?: components["schemas"]["RecordView"] | null;
+            old?: components["schemas"]["RecordView"] | null;
             record?: components["schemas"]["RecordView"] | null;
             /** @description The region that made the change. */
             region: string;
@@ -3834,6 +4212,8 @@ export interface components {
          * @description Checks the precondition and changes nothing.
          */
         CheckOperation: {
+            /** @description A filter, as for lists, that the record must match if it exists. */
+            if?: string | null;
             if_match?: string | null;
             if_none_match?: string | null;
             key: string;
@@ -4155,7 +4535,7 @@ export interface components {
              * @example agent
              * @enum {string}
              */
-            like: "platform-admin" | "tenant-admin" | "agent" | "reader" | "soc" | "auditor" | "provisioner" | "firewall";
+            like: "platform-admin" | "tenant-admin" | "agent" | "reader" | "soc" | "auditor" | "provisioner" | "firewall" | "bucket-admin" | "custodian";
         };
         /** @description The last change of a fenced region that reached another one, in one partition. */
         CutPosition: {
@@ -4229,6 +4609,8 @@ export interface components {
          * @description Deletes the record.
          */
         DeleteOperation: {
+            /** @description A filter, as for lists, that the record must match if it exists. */
+            if?: string | null;
             if_match?: string | null;
             key: string;
             /** @enum {string} */
@@ -4394,6 +4776,8 @@ export interface components {
         };
         /** @description A dropped table. */
         DroppedTable: {
+            /** @description Whether it is a bucket of recordings. */
+            bucket?: boolean;
             /**
              * Format: int64
              * @description The time at which it was dropped, in Unix milliseconds.
@@ -4506,6 +4890,25 @@ export interface components {
              */
             risk: number;
         };
+        /** @description The recordings that an erasure has found. All numbers are zero if there were none. */
+        ErasedRecordings: {
+            /**
+             * Format: int64
+             * @description The number of erased versions.
+             */
+            erased: number;
+            /** @description Whether more versions match than one erasure takes: repeat the request. */
+            more: boolean;
+            /**
+             * Format: int64
+             * @description The number of versions that locks have kept. They need another erasure once their locks have ended.
+             */
+            retained: number;
+            /** @description The first 1,000 of those, for users of the tenant. */
+            retained_versions: components["schemas"]["RetainedVersion"][];
+            /** @description The regions that could not be searched, and may have further versions: repeat the request once they are back. */
+            unreached_regions: string[];
+        };
         /** @description The progress of an erasure in a region. */
         ErasedRegion: {
             /**
@@ -4571,12 +4974,13 @@ export interface components {
              * @description The number.
              */
             id: number;
-            /** @description Their keys, by table, for users of the tenant. */
+            /** @description The keys of the records by table, and the ids of the erased rows by bucket, for users of the tenant. */
             keys?: {
                 [key: string]: string[];
             };
             /** @description In the response to a request to erase records: the regions that may still show them, and erase them later. */
             pending_regions?: string[];
+            recordings?: components["schemas"]["ErasedRecordings"] | null;
             /**
              * Format: int64
              * @description The number of records that were named.
@@ -4800,7 +5204,8 @@ export interface components {
              */
             pattern?: string | null;
             /**
-             * @description The name of the table whose records the field names by their keys.
+             * @description The table whose records the field names by their keys, or the bucket whose recordings it names. A recording need
+             *     not exist.
              * @example companies
              */
             references?: string | null;
@@ -4814,7 +5219,7 @@ export interface components {
              * @example agent
              * @enum {string}
              */
-            role: "platform-admin" | "tenant-admin" | "agent" | "reader" | "soc" | "auditor" | "provisioner" | "firewall";
+            role: "platform-admin" | "tenant-admin" | "agent" | "reader" | "soc" | "auditor" | "provisioner" | "firewall" | "bucket-admin" | "custodian";
             /**
              * @description The permitted tables by name, each with the names of its permitted fields or `null` for all of them. If absent,
              *     the role covers all tables of the user's tenant.
@@ -5247,7 +5652,7 @@ export interface components {
             /**
              * Format: int64
              * @description The age of the oldest change of this region that the other region has not made durable, in milliseconds; 0 if
-             *     none.
+             *     none. A recording counts until its bytes are there too.
              */
             exposed_ms: number;
             /** @description The group. */
@@ -5270,6 +5675,50 @@ export interface components {
             region: string;
             /** @description Its base URL. */
             url: string;
+        };
+        /** @description The requests by which one session has read a version, from one address and in one way and region. */
+        Listen: {
+            /** @description The login of the user, or the name of the service account. */
+            account: string;
+            /** @description The client's address. */
+            address?: string | null;
+            /**
+             * Format: int64
+             * @description The number of bytes that were requested. A client that disconnects receives fewer.
+             */
+            bytes: number;
+            /**
+             * Format: int64
+             * @description The time of the first request, in Unix milliseconds.
+             */
+            first_ms: number;
+            /**
+             * Format: int64
+             * @description The time of the last request, in Unix milliseconds.
+             */
+            last_ms: number;
+            /** @description The region that served it. */
+            region: string;
+            /**
+             * Format: int64
+             * @description The number of requests.
+             */
+            requests: number;
+            /** @description The id of the session, or of the service account's secret. */
+            session?: string | null;
+            /** @description The way: `player`, `api`, `s3`, `link` (presigned) or `copy`; none if the entry's values are gone. */
+            via?: string | null;
+        };
+        /** @description The listens to a version. */
+        ListenList: {
+            /** @description The id of the version. */
+            id: string;
+            /** @description The regions whose audit logs were not searched to their ends. Listens there may be missing. */
+            incomplete_regions: string[];
+            /** @description The listens, the latest first. */
+            listens: components["schemas"]["Listen"][];
+            /** @description The regions whose audit logs could not be read. Listens there are missing. */
+            unreachable_regions: string[];
         };
         /** @description A decision about an item. */
         LogDecision: {
@@ -5416,6 +5865,32 @@ export interface components {
             password: string;
             /** @description The six-digit one-time code or a recovery code, for users with a second factor. */
             totp?: string | null;
+        };
+        /**
+         * @description The keys of the records to read.
+         * @example {
+         *       "keys": [
+         *         "c-1",
+         *         "c-2"
+         *       ]
+         *     }
+         */
+        Lookup: {
+            /**
+             * @description The keys, 1 to 500. One that is repeated counts once.
+             * @example [
+             *       "c-1",
+             *       "c-2"
+             *     ]
+             */
+            keys: string[];
+        };
+        /** @description Records as they were at one moment. */
+        LookupResult: {
+            /** @description The other keys, in the order of the request. */
+            missing: string[];
+            /** @description The records, in the order of the request. */
+            records: components["schemas"]["RecordView"][];
         };
         /** @description The known losses of all regions that were fenced. */
         LossList: {
@@ -5695,6 +6170,28 @@ export interface components {
             /** @description The reason. */
             why: string;
         };
+        /**
+         * @description A bucket to create.
+         * @example {
+         *       "name": "recordings"
+         *     }
+         */
+        NewBucket: {
+            default_retention?: components["schemas"]["BucketRetention"] | null;
+            /**
+             * @description The name, unique among the tenant's buckets and tables.
+             * @example recordings
+             */
+            name: string;
+            /** @description Whether versions can have a retention and a legal hold. It cannot be turned off. */
+            object_lock?: boolean;
+            /**
+             * Format: int32
+             * @description The number of other regions that must have an upload before it is acknowledged.
+             */
+            remote_copies?: number;
+            versioning?: components["schemas"]["BucketVersioning"] | null;
+        };
         /** @description A copy of a table to make. */
         NewCopy: {
             /**
@@ -5722,7 +6219,7 @@ export interface components {
             reports: string[];
         };
         /**
-         * @description Records to erase.
+         * @description Records and recordings to erase: 1 to 1,000 keys, names, ids and subjects in all.
          * @example {
          *       "records": {
          *         "contacts": [
@@ -5732,8 +6229,14 @@ export interface components {
          *     }
          */
         NewErasure: {
-            /** @description The keys of the records, by table: at most 1,000. */
-            records: {
+            /** @description The keys of records by table, and the names of recordings by bucket. A name stands for all its versions. */
+            records?: {
+                [key: string]: string[];
+            };
+            /** @description People whose recordings are erased in all buckets, exactly as the metadata `subject` names them. */
+            subjects?: string[];
+            /** @description The ids of single versions of recordings, by bucket. */
+            versions?: {
                 [key: string]: string[];
             };
         };
@@ -5808,6 +6311,28 @@ export interface components {
             owner?: string | null;
             /** @description The name of the service account's tenant; the platform if absent. */
             tenant?: string | null;
+        };
+        /**
+         * @description A small recording to store.
+         * @example {
+         *       "name": "2026/12/c-9.wav",
+         *       "content": "UklGRg==",
+         *       "content_type": "audio/wav"
+         *     }
+         */
+        NewRecording: {
+            /** @description At most 1 MiB, in base64 (RFC 4648, section 4). */
+            content: string;
+            /** @description The media type, such as `audio/wav`. */
+            content_type?: string | null;
+            /** @description The initial lock, in a bucket with object lock. */
+            lock?: components["schemas"]["RecordingLock"];
+            /** @description The user's metadata, by names in lower case. `subject` names the people in the recording, for erasures. */
+            metadata?: {
+                [key: string]: string;
+            };
+            /** @description The name, which is the object's key in S3: 1 to 1,024 bytes. */
+            name: string;
         };
         /** @description A release to sign off. */
         NewRelease: {
@@ -5898,6 +6423,11 @@ export interface components {
         NewTable: {
             /** @description Whether a session's reads by key share entries of the audit log, as the records of a query do. */
             combine_reads?: boolean;
+            /**
+             * @description The `time` field at whose value a record is deleted. It gets an index.
+             * @example until
+             */
+            expires_at?: string | null;
             /** @description The fields of the table. */
             fields: components["schemas"]["FieldSpec"][];
             /**
@@ -5905,7 +6435,7 @@ export interface components {
              * @description The number of days for which earlier versions of records are kept.
              */
             history_days?: number;
-            /** @description Indexes, each a list of fields. */
+            /** @description Indexes, each a list of columns: `name`, `fold(name)`, either with ` desc`, `each(phones)` or `words(name)`. */
             indexes?: string[][];
             /**
              * @description The name, unique in the tenant.
@@ -6055,6 +6585,17 @@ export interface components {
              */
             count: number;
         };
+        /** @description A record that is in the way of a change of its table. */
+        Obstacle: {
+            /** @description The fields of its first fault, with the names that they have after the change. */
+            fields: string[];
+            /** @description The record's key. */
+            key: string;
+            /** @description The fault. */
+            reason: string;
+            /** @description For a unique index: the key of the first record with the same values. */
+            same_as?: string | null;
+        };
         /** @description The holders of offices. */
         Offices: {
             /**
@@ -6134,12 +6675,14 @@ export interface components {
          * @description An operation on one record.
          *
          *     `if_match` is `*` (the record exists) or an entity tag without quotes; `if_none_match` is `*` (the record does not
-         *     exist).
+         *     exist). An operation with `if` needs the record to exist, unless it has `overwrite` or `create`.
          */
         OperationBody: components["schemas"]["PutOperation"] | components["schemas"]["PatchOperation"] | components["schemas"]["DeleteOperation"] | components["schemas"]["CheckOperation"];
         /** @description The result of an operation of a transaction. */
         OperationResult: {
             etag?: components["schemas"]["Etag"] | null;
+            /** @description The key, if it was generated. */
+            key?: string | null;
         };
         /** @description The hash of a partition's contents. */
         PartitionHash: {
@@ -6191,7 +6734,7 @@ export interface components {
             warnings: string[];
         };
         /**
-         * @description The body of a PATCH of a record: at least one member is not empty.
+         * @description The body of a PATCH of a record: `set` or `increment` names a field.
          * @example {
          *       "set": {
          *         "city": "Basel"
@@ -6202,6 +6745,16 @@ export interface components {
          *     }
          */
         Patch: {
+            /**
+             * @description Whether to create the record if it does not exist. It then gets the defaults of the other fields, and its
+             *     counters begin at zero.
+             */
+            create?: boolean;
+            /**
+             * @description A filter, as for lists, that the record must match if it exists. It needs no index.
+             * @example state = "ringing"
+             */
+            if?: string | null;
             /** @description The counters to increment, with the amounts. */
             increment?: {
                 [key: string]: number;
@@ -6216,6 +6769,10 @@ export interface components {
          * @description Sets fields or increments counters.
          */
         PatchOperation: {
+            /** @description Whether to create the record if it does not exist. */
+            create?: boolean;
+            /** @description A filter, as for lists, that the record must match if it exists. */
+            if?: string | null;
             if_match?: string | null;
             increment?: {
                 [key: string]: number;
@@ -6476,7 +7033,7 @@ export interface components {
             waits_for_you: boolean;
         };
         /**
-         * @description The body of a PUT of a record.
+         * @description The body of a PUT or POST of a record.
          * @example {
          *       "fields": {
          *         "name": "Barbara",
@@ -6492,16 +7049,19 @@ export interface components {
         };
         /**
          * PutOperation
-         * @description Replaces all fields of the record. Without `if_match` or `overwrite`, it only creates the record.
+         * @description Replaces all fields of the record. Without `if_match`, `if` or `overwrite`, it only creates the record.
          */
         PutOperation: {
             /** @description Values by field name. */
             fields: {
                 [key: string]: unknown;
             };
+            /** @description A filter, as for lists, that the record must match if it exists. */
+            if?: string | null;
             if_match?: string | null;
             if_none_match?: string | null;
-            key: string;
+            /** @description Without it, a new record gets a generated key, which the result has. */
+            key?: string | null;
             /** @enum {string} */
             op: "put";
             /** @description Whether to create or replace the record, whichever is needed. */
@@ -6559,6 +7119,161 @@ export interface components {
              * @description The time of the last change according to the hybrid logical clock, in Unix milliseconds.
              */
             updated_ms: number;
+        };
+        /** @description The files of the recordings that the last full backup and its increments name. They are copied after each backup. */
+        RecordingBackups: {
+            /** @description The last reason why something was not copied. */
+            failed?: string | null;
+            /**
+             * Format: int64
+             * @description The number of files that could not be copied, and are tried again.
+             */
+            missing: number;
+            /**
+             * Format: int64
+             * @description The number of files that were deleted before they could be copied.
+             */
+            purged: number;
+            /**
+             * Format: int64
+             * @description The number of the backup up to which each file is copied, or counted as missing or purged.
+             */
+            through: number;
+        };
+        /** @description A range of a recording's bytes. */
+        RecordingContent: {
+            /** @description The bytes, in base64. */
+            content: string;
+            /** @description The id of the version. Pass it as `version` to read further ranges of the same one. */
+            id: string;
+            /**
+             * Format: int64
+             * @description The position of the first byte.
+             */
+            offset: number;
+            /**
+             * Format: int64
+             * @description The size of the whole recording, in bytes.
+             */
+            size: number;
+        };
+        /** @description The result of a deletion. */
+        RecordingDeletion: {
+            /** @description Whether that version is a delete marker. */
+            marker: boolean;
+            /** @description The version id of the marker that was added, or of the version that was purged; none without versioning. */
+            version_id?: string | null;
+        };
+        /** @description A link by which a media player reads one version, as the session that asked for it. */
+        RecordingLink: {
+            /**
+             * Format: int64
+             * @description The time at which it stops working, in Unix milliseconds.
+             */
+            expires_ms: number;
+            /** @description The path, on any node of the tenant's regions. */
+            url: string;
+        };
+        /** @description A page of a bucket's recordings. It may be empty although another follows. */
+        RecordingList: {
+            /** @description The token of the next page, for `page_token`; `null` at the end. */
+            next_page_token?: string | null;
+            /** @description The common beginnings of other names, each up to and including the delimiter. */
+            prefixes: string[];
+            /** @description The recordings by name, and the versions of one name newest first. */
+            recordings: components["schemas"]["RecordingView"][];
+        };
+        /** @description The protection of a version against removal. */
+        RecordingLock: {
+            /**
+             * @description Whether the version is under a legal hold of its own.
+             * @default false
+             */
+            hold?: boolean;
+            /** @default null */
+            retention?: components["schemas"]["RecordingRetention"] | null;
+        };
+        /**
+         * @description A change of a version's lock: exactly one of `hold`, `retention` and `remove_retention`.
+         * @example {
+         *       "hold": true
+         *     }
+         */
+        RecordingLockChange: {
+            /**
+             * @description Whether a custodian shortens, removes or changes the mode of a governance retention.
+             * @default false
+             */
+            bypass?: boolean;
+            /**
+             * @description Places or releases the legal hold. Only a custodian can release it.
+             * @default null
+             */
+            hold?: boolean | null;
+            /**
+             * @description Removes the retention.
+             * @default false
+             */
+            remove_retention?: boolean;
+            /** @default null */
+            retention?: components["schemas"]["RecordingRetention"] | null;
+        };
+        /** @description The recordings of one tenant whose bytes have reached no other region. */
+        RecordingLoss: {
+            /**
+             * Format: int64
+             * @description The number of versions and unfinished uploads. One that is purged no longer counts.
+             */
+            recordings: number;
+            /** @description The name of the tenant. */
+            tenant: string;
+        };
+        /** @description The time until which a version cannot be removed. */
+        RecordingRetention: {
+            /** @description The strictness. */
+            mode: components["schemas"]["RetentionMode"];
+            /**
+             * Format: int64
+             * @description The end, in Unix milliseconds.
+             */
+            until_ms: number;
+        };
+        /** @description A version of a recording, or a delete marker. */
+        RecordingView: {
+            /** @description The media type that was uploaded with it. */
+            content_type?: string | null;
+            /**
+             * Format: int64
+             * @description The time of the upload, in Unix milliseconds.
+             */
+            created_ms: number;
+            /** @description The entity tag in S3, without quotes; none for a marker. */
+            etag?: string | null;
+            /** @description The id, by which the audit log names this version. The parameter `version` accepts it. */
+            id: string;
+            /** @description Whether it is the newest version of its name. */
+            latest: boolean;
+            /** @description The protection against removal. */
+            lock: components["schemas"]["RecordingLock"];
+            /** @description Whether it is a delete marker. */
+            marker: boolean;
+            /** @description The user's metadata. */
+            metadata: {
+                [key: string]: string;
+            };
+            /** @description The name, which is the object's key in S3. */
+            name: string;
+            /** @description The region that acknowledged it. */
+            region: string;
+            /** @description Whether an upload or a deletion without versioning has replaced it, so that it only waits for its purge. */
+            replaced: boolean;
+            /**
+             * Format: int64
+             * @description The size in bytes; 0 for a marker.
+             */
+            size: number;
+            /** @description The version id in S3: `id`, or `null` if it was written without versioning. */
+            version_id: string;
         };
         /** @description New recovery codes. Earlier ones are void. */
         RecoveryCodes: {
@@ -6620,6 +7335,16 @@ export interface components {
             /** @description The name of the region. */
             region: string;
         };
+        /** @description The backups of another region. */
+        RegionBackups: {
+            /** @description The reason why the latest attempt failed, if it did. */
+            failed?: string | null;
+            last?: components["schemas"]["LastBackup"] | null;
+            /** @description The region. */
+            region: string;
+            /** @description Whether one of its nodes has reported. None does if the region is unreachable, or is not backed up. */
+            reported: boolean;
+        };
         /** @description The API addresses of a region. */
         RegionEndpoints: {
             /** @description The `https://…` address of each of its nodes. */
@@ -6637,7 +7362,7 @@ export interface components {
             /**
              * Format: int64
              * @description The age of the oldest change that the receiving region has not made durable: the data at risk. `null` if no
-             *     leader of the writing region answers.
+             *     leader of the writing region answers. A recording counts until its bytes are there too.
              */
             exposed_ms?: number | null;
             /** @description The region that writes the changes. */
@@ -6687,6 +7412,8 @@ export interface components {
             missing: components["schemas"]["TenantLoss"][];
             /** @description The names of the tenants that had no other region. Empty once it is unfenced. */
             only_there: string[];
+            /** @description The recordings that other regions list, but whose bytes none of them has. Empty once it is unfenced. */
+            recordings?: components["schemas"]["RecordingLoss"][];
             /** @description The name of the region. */
             region: string;
             /** @description `fencing` until the cut is known, then `fenced`, and at last `forgotten` or `unfenced`. */
@@ -7029,6 +7756,15 @@ export interface components {
             /** @description The id in the rule. */
             written: string;
         };
+        /** @description A version of a recording that a lock has kept from an erasure. */
+        RetainedVersion: {
+            /** @description The bucket. */
+            bucket: string;
+            /** @description The id of the version. */
+            id: string;
+            /** @description The lock, in words. */
+            reason: string;
+        };
         /** @description Changes of what is kept: all or none take effect. */
         RetentionChanges: {
             /**
@@ -7052,6 +7788,11 @@ export interface components {
              */
             tables?: components["schemas"]["TableRetention"][];
         };
+        /**
+         * @description The strictness of a retention.
+         * @enum {string}
+         */
+        RetentionMode: "governance" | "compliance";
         /** @description The times for which data is kept. */
         RetentionView: {
             /** @description The tenants under a legal hold. Nothing of them is removed. */
@@ -7135,6 +7876,10 @@ export interface components {
         RuleDetail: components["schemas"]["RuleView"] & {
             /** @description The rule's description. */
             description?: string | null;
+            /** @description The fields of events that can name a `user`, an `address`, a `host` or a `badge`, for writing an exception. */
+            entity_fields?: {
+                [key: string]: string[];
+            };
             /** @description The rules on single events that this rule is made of. Exceptions are written for these. */
             made_of: components["schemas"]["RuleSource"][];
             /** @description The name of the file beside the rule that contains instructions for responders. */
@@ -7143,6 +7888,34 @@ export interface components {
             runbook_text?: string | null;
             /** @description The first alerts that the rule would have raised in shadow mode, at most five. */
             would_raise: components["schemas"]["WouldRaise"][];
+        };
+        /** @description An exception: a Sigma filter that the responding node has loaded. */
+        RuleException: {
+            /** @description The filter's description. */
+            description?: string | null;
+            /** @description The file that has it. */
+            file: string;
+            /**
+             * Format: int32
+             * @description The line at which it begins.
+             */
+            line: number;
+            /**
+             * Format: int64
+             * @description The number of rules that it narrows.
+             */
+            narrowed: number;
+            /** @description The ids or names of its rules, as written; `null` for all rules of its log source. */
+            rules?: string[] | null;
+            /** @description The filter's title. */
+            title: string;
+        };
+        /** @description A page of exceptions. */
+        RuleExceptionList: {
+            /** @description The exceptions, in the order in which the node has read them. */
+            exceptions: components["schemas"]["RuleException"][];
+            /** @description The token of the next page, for `page_token`; `null` at the end. */
+            next_page_token?: string | null;
         };
         /** @description A page of rules. */
         RuleList: {
@@ -7280,6 +8053,31 @@ export interface components {
              * @description The start of this phase of the trial, in Unix milliseconds.
              */
             since_ms: number;
+        };
+        /** @description The settings of a client of S3. They have the rights of the session or the secret that asked for them. */
+        S3Credentials: {
+            /**
+             * @description The value of `AWS_ACCESS_KEY_ID`.
+             * @example HFPA4EQUCYMBUHA6EARCIJRIFIWC4MA
+             */
+            access_key_id: string;
+            /**
+             * @description The value of `AWS_ENDPOINT_URL`; none if the node that responds does not serve S3.
+             * @example https://eu-1.example.com:7403
+             */
+            endpoint?: string | null;
+            /**
+             * Format: int64
+             * @description The time at which they end at the latest, in Unix milliseconds.
+             */
+            expires_ms: number;
+            /**
+             * @description The value of `AWS_DEFAULT_REGION`.
+             * @example eu
+             */
+            region: string;
+            /** @description The value of `AWS_SECRET_ACCESS_KEY`. */
+            secret_access_key: string;
         };
         /** @description A saved search. */
         SavedSearch: {
@@ -7686,6 +8484,46 @@ export interface components {
             /** @description The reason. */
             why?: string | null;
         };
+        /** @description A column of the result of a query. */
+        SqlColumn: {
+            /**
+             * @description The type of its values, named as that of a field: `bool`, `int`, `float`, `text`, `bytes`, `time`, `date` or
+             *     `decimal`. Lists and maps are texts in JSON.
+             * @example int
+             */
+            kind: string;
+            /** @description The name that `AS` gives it, or else its field or expression. */
+            name: string;
+        };
+        /**
+         * @description A query in SQL.
+         * @example {
+         *       "sql": "SELECT city, count(*) AS contacts FROM contacts GROUP BY city"
+         *     }
+         */
+        SqlQuery: {
+            /** @description One `SELECT`. A table has its fields as columns, and `key`, or `_key` if a field has that name. */
+            sql: string;
+            /**
+             * @description The time zone in which days begin and times without a zone are meant, such as `Europe/Berlin`. Default `UTC`.
+             * @example Europe/Berlin
+             */
+            time_zone?: string | null;
+            /**
+             * Format: int64
+             * @description The time after which the query is refused, in milliseconds: up to 25,000, default 20,000.
+             */
+            timeout_ms?: number | null;
+        };
+        /** @description The result of a query in SQL. */
+        SqlResult: {
+            /** @description The columns. */
+            columns: components["schemas"]["SqlColumn"][];
+            /** @description The rows, each with a value for each column, written as in records. */
+            rows: unknown[][];
+            /** @description Whether further rows were left out because the result was too large. */
+            truncated: boolean;
+        };
         /** @description A reporting deadline to start. */
         StartClock: {
             /**
@@ -7805,7 +8643,7 @@ export interface components {
              * @description The time since when it has lasted, in Unix milliseconds, if known.
              */
             since_ms?: number | null;
-            /** @description The affected node, region, group, link, clock or backups. */
+            /** @description The affected node, region, group, link, clock, backups or recordings. */
             what: string;
             /** @description The reason. */
             why: string;
@@ -7822,12 +8660,14 @@ export interface components {
          *     }
          */
         SubjectAct: {
-            /** @description The keys of records, by table. */
+            /** @description The keys of records by table, and the names of recordings by bucket. Only the ids of their versions are stored. */
             records?: {
                 [key: string]: string[];
             };
             /** @description The step. */
             step: components["schemas"]["SubjectStep"];
+            /** @description Values of the metadata `subject`, which are searched in the buckets that the session may read, and not stored. */
+            subjects?: string[];
             /** @description The answer. */
             text?: string | null;
         };
@@ -7843,7 +8683,7 @@ export interface components {
              * @description The deadline, in Unix milliseconds.
              */
             due_ms: number;
-            /** @description The records by table, in the response to `export`. */
+            /** @description The records by table, in the response to `export`. A version of a recording has the fields `name` and `bytes`. */
             exported?: {
                 [key: string]: components["schemas"]["RecordView"][];
             } | null;
@@ -7851,7 +8691,10 @@ export interface components {
             id: string;
             /** @description The login of the responsible person. */
             owner: string;
-            /** @description The keys of the person's records, by table. Only administrators and the owner see them. */
+            /**
+             * @description The keys of the person's records by table, and the ids of their recordings' versions by bucket. Only
+             *     administrators and the owner see them.
+             */
             records: {
                 [key: string]: string[];
             };
@@ -7914,7 +8757,8 @@ export interface components {
              */
             add_fields?: components["schemas"]["FieldSpec"][];
             /**
-             * @description Indexes to add, each a list of fields. Lists of records can be filtered and sorted by them once they are ready.
+             * @description Indexes to add, each a list of columns: `name`, `fold(name)`, either with ` desc`, `each(phones)` or
+             *     `words(name)`. Lists of records can be filtered and sorted by them once they are ready.
              * @default []
              */
             add_indexes?: string[][];
@@ -7939,6 +8783,12 @@ export interface components {
              * @default []
              */
             drop_indexes?: string[][];
+            /**
+             * @description The `time` field at whose value a record is deleted; an empty text for none. It gets an index.
+             * @default null
+             * @example until
+             */
+            expires_at?: string | null;
             /**
              * Format: int32
              * @description The number of days for which earlier versions of records are kept; 0 for none.
@@ -7968,6 +8818,28 @@ export interface components {
              * @default null
              */
             swap_with?: string | null;
+        };
+        /** @description The result of comparing the records that a session may read with a change of their table. */
+        TableCheck: {
+            /**
+             * Format: int64
+             * @description The number of records that were read; 0 if the change concerns none.
+             */
+            checked: number;
+            /** @description Whether the check reached the end of the table within its limits of time and memory. */
+            complete: boolean;
+            /**
+             * Format: int64
+             * @description The number of records that are in the way.
+             */
+            count: number;
+            /** @description The first 100 of them, by key. */
+            obstacles: components["schemas"]["Obstacle"][];
+            /**
+             * @description The fields that were not checked, because the session may not read them or the table that they refer to, or
+             *     because this region does not have the records.
+             */
+            unchecked: string[];
         };
         /** @description A copy of a table that is being made. */
         TableCopy: {
@@ -8003,7 +8875,10 @@ export interface components {
              * @description The time in seconds instead of `days`. Only clusters for development accept less than a day.
              */
             seconds?: number | null;
-            /** @description The table. */
+            /**
+             * @description The table, or a bucket: each version of a recording is then purged this long after its upload, or once its
+             *     lock has ended.
+             */
             table: string;
             /** @description The tenant. */
             tenant: string;
@@ -8023,9 +8898,12 @@ export interface components {
         };
         /** @description A table. */
         TableView: {
+            check?: components["schemas"]["TableCheck"] | null;
             /** @description Whether a session's reads by key share entries of the audit log, as the records of a query do. */
             combine_reads: boolean;
             copied_from?: components["schemas"]["TableSource"] | null;
+            /** @description The `time` field at whose value a record is deleted. */
+            expires_at?: string | null;
             /** @description The fields of the table. */
             fields: components["schemas"]["FieldSpec"][];
             /**
@@ -8149,6 +9027,19 @@ export interface components {
              * @description The end; open if absent.
              */
             until_ms?: number | null;
+        };
+        /** @description The test restores that the backup zone has reported for a region. */
+        TestRestores: {
+            /**
+             * Format: int64
+             * @description The time of the last successful one, in milliseconds since 1970; `null` before the first.
+             */
+            succeeded_ms?: number | null;
+            /**
+             * Format: int64
+             * @description The time that it took, in milliseconds.
+             */
+            took_ms?: number | null;
         };
         /** @description A comment on a ticket. */
         TicketComment: {
@@ -8678,6 +9569,8 @@ export interface components {
              */
             durable: components["schemas"]["Durable"];
             etag?: components["schemas"]["Etag"] | null;
+            /** @description The key, if it was generated. */
+            key?: string | null;
             record?: components["schemas"]["RecordView"] | null;
         };
     };
@@ -8755,7 +9648,7 @@ export interface components {
                 "application/problem+json": components["schemas"]["Problem"];
             };
         };
-        /** @description The ETag does not match: `precondition-failed`. */
+        /** @description The ETag or the filter does not match: `precondition-failed`. */
         PreconditionFailed: {
             headers: {
                 [name: string]: unknown;
@@ -9927,7 +10820,10 @@ export interface operations {
     };
     backups: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Whether the other regions are asked for their last backups too, for a second at most. */
+                others?: boolean;
+            };
             header?: never;
             path?: never;
             cookie?: never;
@@ -10826,6 +11722,47 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["DetectionStatus"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    rule_exceptions: {
+        parameters: {
+            query?: {
+                /** @description The highest number of items to return: 1 to 500, default 100. */
+                limit?: number;
+                /** @description The `next_page_token` of the previous page. All other parameters must be the same. */
+                page_token?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RuleExceptionList"];
                 };
             };
             400: components["responses"]["Malformed"];
@@ -12962,6 +13899,68 @@ export interface operations {
             };
         };
     };
+    listen: {
+        parameters: {
+            query?: never;
+            header?: {
+                /**
+                 * @description One range of bytes.
+                 * @example bytes=0-
+                 */
+                Range?: string;
+            };
+            path: {
+                /** @description The last part of a link's `url`. */
+                ticket: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/octet-stream": string;
+                };
+            };
+            /** @description Partial Content */
+            206: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/octet-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            /** @description The range begins after the end, which `Content-Range` names. */
+            416: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     me: {
         parameters: {
             query?: never;
@@ -14537,6 +15536,43 @@ export interface operations {
             };
         };
     };
+    s3_credentials: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["S3Credentials"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     login: {
         parameters: {
             query?: never;
@@ -15342,6 +16378,694 @@ export interface operations {
             };
         };
     };
+    buckets: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BucketList"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    create_bucket: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["NewBucket"];
+            };
+        };
+        responses: {
+            /** @description Created */
+            201: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BucketView"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    bucket: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+                /**
+                 * @description The bucket's name.
+                 * @example recordings
+                 */
+                bucket: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BucketView"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    delete_bucket: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+                /**
+                 * @description The bucket's name.
+                 * @example recordings
+                 */
+                bucket: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description No Content */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    change_bucket: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+                /**
+                 * @description The bucket's name.
+                 * @example recordings
+                 */
+                bucket: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BucketChanges"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BucketView"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    get_recording: {
+        parameters: {
+            query: {
+                /** @description The recording's name, which is its key in S3. */
+                name: string;
+                /** @description The id of a version. Default: the current one. */
+                version?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+                /**
+                 * @description The bucket's name.
+                 * @example recordings
+                 */
+                bucket: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RecordingView"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    delete_recording: {
+        parameters: {
+            query: {
+                /** @description The recording's name, which is its key in S3. */
+                name: string;
+                /** @description The id of the version or delete marker to remove for good. */
+                version?: string;
+                /** @description Whether a custodian ignores a governance retention of that version. */
+                bypass?: boolean;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+                /**
+                 * @description The bucket's name.
+                 * @example recordings
+                 */
+                bucket: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RecordingDeletion"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    recording_content: {
+        parameters: {
+            query: {
+                /** @description The recording's name, which is its key in S3. */
+                name: string;
+                /** @description The id of a version. Default: the current one. */
+                version?: string;
+                /** @description The position of the first byte. Default: 0. */
+                offset?: number;
+                /** @description The highest number of bytes to return: 1 to 1,048,576, which is the default. */
+                length?: number;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+                /**
+                 * @description The bucket's name.
+                 * @example recordings
+                 */
+                bucket: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RecordingContent"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    link_recording: {
+        parameters: {
+            query: {
+                /** @description The recording's name, which is its key in S3. */
+                name: string;
+                /** @description The id of a version. Default: the current one. */
+                version?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+                /**
+                 * @description The bucket's name.
+                 * @example recordings
+                 */
+                bucket: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Created */
+            201: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RecordingLink"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    recording_listens: {
+        parameters: {
+            query: {
+                /** @description The recording's name, which is its key in S3. */
+                name: string;
+                /** @description The id of a version. Default: the current one. */
+                version?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+                /**
+                 * @description The bucket's name.
+                 * @example recordings
+                 */
+                bucket: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ListenList"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    lock_recording: {
+        parameters: {
+            query: {
+                /** @description The recording's name, which is its key in S3. */
+                name: string;
+                /** @description The id of a version. Default: the current one. */
+                version?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+                /**
+                 * @description The bucket's name.
+                 * @example recordings
+                 */
+                bucket: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RecordingLockChange"];
+            };
+        };
+        responses: {
+            /** @description No Content */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    list_recordings: {
+        parameters: {
+            query?: {
+                /** @description Return only names that begin with this. */
+                prefix?: string;
+                /** @description Return the names that have this after the prefix, such as `/`, only as their common `prefixes`. */
+                delimiter?: string;
+                /** @description Return all versions and delete markers, also replaced ones, instead of the current versions. */
+                versions?: boolean;
+                /** @description The highest number of recordings and prefixes to return: 1 to 500, default 100. */
+                limit?: number;
+                /** @description The `next_page_token` of the previous page. All other parameters must be the same. */
+                page_token?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+                /**
+                 * @description The bucket's name.
+                 * @example recordings
+                 */
+                bucket: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RecordingList"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    put_recording: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+                /**
+                 * @description The bucket's name.
+                 * @example recordings
+                 */
+                bucket: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["NewRecording"];
+            };
+        };
+        responses: {
+            /** @description Created */
+            201: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RecordingView"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     conflicts: {
         parameters: {
             query?: {
@@ -15523,6 +17247,70 @@ export interface operations {
             404: components["responses"]["NotFound"];
             409: components["responses"]["Conflict"];
             422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    run_sql: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The format of values: `text` writes whole numbers as text, which no parser rounds, and times as RFC 3339.
+                 *     Default `number`.
+                 */
+                values?: "number" | "text";
+            };
+            header?: {
+                /** @description The consistency token of an earlier response, for `level=session`. */
+                "Holdfast-Session"?: string;
+                /** @description The registered recipient for whom the records are exported; `-` for an export that names none. */
+                "Holdfast-Recipient"?: string;
+            };
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SqlQuery"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    "Holdfast-Session"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SqlResult"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            410: components["responses"]["LostWrites"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Invalid"];
+            425: components["responses"]["Behind"];
             429: components["responses"]["TooMany"];
             500: components["responses"]["Internal"];
             503: components["responses"]["Unavailable"];
@@ -15820,7 +17608,15 @@ export interface operations {
     };
     change_table: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Whether to change nothing, and only report the records in the way under `check`. */
+                dry_run?: boolean;
+                /**
+                 * @description Whether to refuse the change with `422` if records are in its way. Without the parameter, that is done only for
+                 *     a text field that gets another type.
+                 */
+                check?: boolean;
+            };
             header?: never;
             path: {
                 /**
@@ -15899,6 +17695,14 @@ export interface operations {
                 fields?: string;
                 /** @description The format of values, as in reads of records. */
                 values?: "number" | "text";
+                /**
+                 * @description Only the changes of records that match before or after them. The grammar is that of lists; no index is needed,
+                 *     but the table's `history_days`. Its fields are added to `fields`.
+                 * @example state != "ended"
+                 */
+                filter?: string;
+                /** @description Whether each change has `old` and `new`: the record just before and after it. Needs the table's `history_days`. */
+                images?: boolean;
             };
             header?: {
                 /** @description The consistency token of the previous response, or of the read or write after which to begin. */
@@ -16078,7 +17882,8 @@ export interface operations {
         parameters: {
             query: {
                 /**
-                 * @description The names of the fields that records have in common, separated by commas. They need an index.
+                 * @description The names of the fields that records have in common, separated by commas; `fold(name)` ignores case and accents.
+                 *     They need an index.
                  * @example name,city
                  */
                 fields: string;
@@ -16133,6 +17938,161 @@ export interface operations {
             };
         };
     };
+    export_records: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Export only records that fulfil these conditions, as in a list of records. Needs no index.
+                 * @example city = "Basel"
+                 */
+                filter?: string;
+                /**
+                 * @description The names of the fields to return, separated by commas; all if absent.
+                 * @example name,city
+                 */
+                fields?: string;
+                /**
+                 * @description The format of values: `text` writes whole numbers as text, which no parser rounds, and times as RFC 3339.
+                 *     Default `number`.
+                 */
+                values?: "number" | "text";
+                /** @description The highest number of records of a page: 1 to 500, default 500. */
+                limit?: number;
+                /**
+                 * @description The `next_page_token` of the previous page, with the same `filter` and `fields`, at the same node, within a
+                 *     minute. If it is refused, begin the export again.
+                 */
+                page_token?: string;
+            };
+            header?: {
+                /** @description The consistency token of an earlier response, for `level=session`. */
+                "Holdfast-Session"?: string;
+                /** @description The registered recipient for whom the records are exported; `-` for an export that names none. */
+                "Holdfast-Recipient"?: string;
+            };
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+                /**
+                 * @description The table's name.
+                 * @example contacts
+                 */
+                table: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    "Holdfast-Session"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RecordList"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            410: components["responses"]["LostWrites"];
+            422: components["responses"]["Invalid"];
+            425: components["responses"]["Behind"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    lookup_records: {
+        parameters: {
+            query?: {
+                /** @description The consistency level: `local`, `linearizable` (default) or `session` (with `Holdfast-Session`). */
+                level?: "local" | "linearizable" | "session" | "home";
+                /**
+                 * @description The names of the fields to return, separated by commas; all if absent.
+                 * @example name,city
+                 */
+                fields?: string;
+                /**
+                 * @description The format of values: `text` writes whole numbers as text, which no parser rounds, and times as RFC 3339.
+                 *     Default `number`.
+                 */
+                values?: "number" | "text";
+            };
+            header?: {
+                /** @description The consistency token of an earlier response, for `level=session`. */
+                "Holdfast-Session"?: string;
+                /** @description The registered recipient for whom the records are exported; `-` for an export that names none. */
+                "Holdfast-Recipient"?: string;
+            };
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+                /**
+                 * @description The table's name.
+                 * @example contacts
+                 */
+                table: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["Lookup"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    "Holdfast-Session"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["LookupResult"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            410: components["responses"]["LostWrites"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Invalid"];
+            425: components["responses"]["Behind"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     query_records: {
         parameters: {
             query?: {
@@ -16155,14 +18115,18 @@ export interface operations {
                 /** @description Return only records whose keys have this prefix. */
                 prefix?: string;
                 /**
-                 * @description Return only records that fulfil these conditions: comparisons (`=`, `!=`, `<`, `<=`, `>`, `>=`) of fields with
-                 *     values, joined by `AND`. Texts may be quoted as in JSON; one that ends with `*` stands for all that begin with
-                 *     it. Needs an index, and cannot be combined with ranges of keys.
+                 * @description Return only records that fulfil these conditions: comparisons (`=`, `!=`, `<`, `<=`, `>`, `>=`, `IN`) of fields
+                 *     with values, joined by `AND`, `OR`, `NOT` and parentheses. Texts may be quoted as in JSON; one that ends with
+                 *     `*` stands for all that begin with it. `fold(name)` ignores case and accents, `phones:"+4930123"` finds a member
+                 *     of a list, and `words(name):"ann mul"` the beginnings of words. Needs an index, and cannot be combined with
+                 *     ranges of keys.
                  * @example city = "Basel" AND name = "An*"
                  */
                 filter?: string;
                 /**
-                 * @description The name of the field by which to sort, with ` desc` after it for the last ones first. Needs an index.
+                 * @description Up to four fields by which to sort, separated by commas, each with ` desc` after it for the last ones first.
+                 *     `fold(name)` ignores case and accents, and `key` may come last. Needs an index, or a filter that leaves few
+                 *     records.
                  * @example name
                  */
                 order?: string;
@@ -16212,6 +18176,93 @@ export interface operations {
             404: components["responses"]["NotFound"];
             409: components["responses"]["Conflict"];
             410: components["responses"]["LostWrites"];
+            422: components["responses"]["Invalid"];
+            425: components["responses"]["Behind"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    insert_record: {
+        parameters: {
+            query?: never;
+            header?: {
+                /**
+                 * @description The durability to wait for: `region` (default), or `remote:K` for K other regions in addition.
+                 * @example region
+                 */
+                "Holdfast-Durability"?: string;
+                /**
+                 * @description The consistency token of an earlier response. The write is ordered after everything that the token covers, in
+                 *     every region.
+                 */
+                "Holdfast-Session"?: string;
+                /**
+                 * @description A key that identifies the request. A request that is repeated with the same key is executed once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+                /**
+                 * @description `return=representation` asks for the record as the write leaves it, so that an increment tells its number.
+                 * @example return=representation
+                 */
+                Prefer?: string;
+            };
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+                /**
+                 * @description The table's name.
+                 * @example contacts
+                 */
+                table: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["PutBody"];
+            };
+        };
+        responses: {
+            /** @description Created */
+            201: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["WriteView"];
+                };
+            };
+            /** @description Durable in this region only, so far */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["WriteView"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            410: components["responses"]["LostWrites"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
             422: components["responses"]["Invalid"];
             425: components["responses"]["Behind"];
             429: components["responses"]["TooMany"];
@@ -16322,7 +18373,13 @@ export interface operations {
     };
     put_record: {
         parameters: {
-            query?: never;
+            query?: {
+                /**
+                 * @description A filter, as for lists, that the record must match. It needs no index, and stands in for `If-Match`.
+                 * @example city = "Basel"
+                 */
+                if?: string;
+            };
             header?: {
                 /**
                  * @description `*`, or quoted entity tags of which the object must have one. Required for changing or deleting an existing
@@ -16433,7 +18490,13 @@ export interface operations {
     };
     delete_record: {
         parameters: {
-            query?: never;
+            query?: {
+                /**
+                 * @description A filter, as for lists, that the record must match. It needs no index, and stands in for `If-Match`.
+                 * @example city = "Basel"
+                 */
+                if?: string;
+            };
             header?: {
                 /**
                  * @description `*`, or quoted entity tags of which the object must have one. Required for changing or deleting an existing
@@ -16585,6 +18648,15 @@ export interface operations {
         responses: {
             /** @description OK */
             200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["WriteView"];
+                };
+            };
+            /** @description Created */
+            201: {
                 headers: {
                     [name: string]: unknown;
                 };

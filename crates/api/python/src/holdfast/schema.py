@@ -530,6 +530,8 @@ class Backups(TypedDict):
     """The number of days for which the place's object lock keeps a file; none without a lock, or before the first
     backup.
     """
+    others: NotRequired[list[RegionBackups]]
+    """With `others=true`: the backups of the other regions."""
     recordings: NotRequired[RecordingBackups | None]
     region: str
     """The region."""
@@ -539,6 +541,7 @@ class Backups(TypedDict):
     """The public key that the region signs them with, in base64."""
     site: NotRequired[str | None]
     """The site of that place, as configured."""
+    test_restores: NotRequired[TestRestores | None]
     to: NotRequired[str | None]
     """The place of the backups; none if the region is not backed up."""
 
@@ -759,8 +762,16 @@ class ChangeView(TypedDict):
     """The time of the change, in Unix milliseconds."""
     id: str
     """The id of the change, the same in every region. A change that is delivered again has the same id."""
+    images_missing: NotRequired[bool | None]
+    """With `filter` or `images=true`: whether this region cannot show the record as it was at the change. Then `old`
+    and `new` are absent, the change is delivered whatever the filter, and `matches` is about `record`.
+    """
     key: str
     """The record's key."""
+    matches: NotRequired[bool | None]
+    """With `filter`: whether the record matches after the change. If not, the consumer removes it from its set."""
+    new: NotRequired[RecordView | None]
+    old: NotRequired[RecordView | None]
     record: NotRequired[RecordView | None]
     region: str
     """The region that made the change."""
@@ -773,7 +784,10 @@ class ChargeRule(TypedDict):
     """The reason, for the audit trail."""
 
 
-class CheckOperation(TypedDict):
+_CheckOperation = TypedDict("_CheckOperation", {"if": NotRequired[str | None]})
+
+
+class CheckOperation(_CheckOperation):
     """Checks the precondition and changes nothing."""
 
     if_match: NotRequired[str | None]
@@ -1098,7 +1112,10 @@ class DeadLetterView(TypedDict):
     """The tenant that owns the event, if its source gives one."""
 
 
-class DeleteOperation(TypedDict):
+_DeleteOperation = TypedDict("_DeleteOperation", {"if": NotRequired[str | None]})
+
+
+class DeleteOperation(_DeleteOperation):
     """Deletes the record."""
 
     if_match: NotRequired[str | None]
@@ -2118,6 +2135,22 @@ class Login(TypedDict):
     """The six-digit one-time code or a recovery code, for users with a second factor."""
 
 
+class Lookup(TypedDict):
+    """The keys of the records to read."""
+
+    keys: list[str]
+    """The keys, 1 to 500. One that is repeated counts once."""
+
+
+class LookupResult(TypedDict):
+    """Records as they were at one moment."""
+
+    missing: list[str]
+    """The other keys, in the order of the request."""
+    records: list[RecordView]
+    """The records, in the order of the request."""
+
+
 class LossList(TypedDict):
     """The known losses of all regions that were fenced."""
 
@@ -2580,12 +2613,14 @@ class NewTable(TypedDict):
 
     combine_reads: NotRequired[bool]
     """Whether a session's reads by key share entries of the audit log, as the records of a query do."""
+    expires_at: NotRequired[str | None]
+    """The `time` field at whose value a record is deleted. It gets an index."""
     fields: list[FieldSpec]
     """The fields of the table."""
     history_days: NotRequired[int]
     """The number of days for which earlier versions of records are kept."""
     indexes: NotRequired[list[list[str]]]
-    """Indexes, each a list of fields."""
+    """Indexes, each a list of columns: `name`, `fold(name)`, either with ` desc`, `each(phones)` or `words(name)`."""
     name: str
     """The name, unique in the tenant."""
     restored_from: NotRequired[TableSource | None]
@@ -2714,6 +2749,19 @@ class NoticesDone(TypedDict):
     """The number of notifications affected."""
 
 
+class Obstacle(TypedDict):
+    """A record that is in the way of a change of its table."""
+
+    fields: list[str]
+    """The fields of its first fault, with the names that they have after the change."""
+    key: str
+    """The record's key."""
+    reason: str
+    """The fault."""
+    same_as: NotRequired[str | None]
+    """For a unique index: the key of the first record with the same values."""
+
+
 class Offices(TypedDict):
     """The holders of offices."""
 
@@ -2791,6 +2839,8 @@ class OperationResult(TypedDict):
     """The result of an operation of a transaction."""
 
     etag: NotRequired[Etag | None]
+    key: NotRequired[str | None]
+    """The key, if it was generated."""
 
 
 class PartitionHash(TypedDict):
@@ -2846,18 +2896,30 @@ class PasswordChanged(TypedDict):
     """The weaknesses of the new password, for its user. It is in force all the same."""
 
 
-class Patch(TypedDict):
-    """The body of a PATCH of a record: at least one member is not empty."""
+_Patch = TypedDict("_Patch", {"if": NotRequired[str | None]})
 
+
+class Patch(_Patch):
+    """The body of a PATCH of a record: `set` or `increment` names a field."""
+
+    create: NotRequired[bool]
+    """Whether to create the record if it does not exist. It then gets the defaults of the other fields, and its
+    counters begin at zero.
+    """
     increment: NotRequired[dict[str, int]]
     """The counters to increment, with the amounts."""
     set: NotRequired[dict[str, Any]]
     """The fields to set."""
 
 
-class PatchOperation(TypedDict):
+_PatchOperation = TypedDict("_PatchOperation", {"if": NotRequired[str | None]})
+
+
+class PatchOperation(_PatchOperation):
     """Sets fields or increments counters."""
 
+    create: NotRequired[bool]
+    """Whether to create the record if it does not exist."""
     if_match: NotRequired[str | None]
     increment: NotRequired[dict[str, int]]
     key: str
@@ -3036,20 +3098,24 @@ class ProposalView(TypedDict):
 
 
 class PutBody(TypedDict):
-    """The body of a PUT of a record."""
+    """The body of a PUT or POST of a record."""
 
     fields: dict[str, Any]
     """Values by field name."""
 
 
-class PutOperation(TypedDict):
-    """Replaces all fields of the record. Without `if_match` or `overwrite`, it only creates the record."""
+_PutOperation = TypedDict("_PutOperation", {"if": NotRequired[str | None]})
+
+
+class PutOperation(_PutOperation):
+    """Replaces all fields of the record. Without `if_match`, `if` or `overwrite`, it only creates the record."""
 
     fields: dict[str, Any]
     """Values by field name."""
     if_match: NotRequired[str | None]
     if_none_match: NotRequired[str | None]
-    key: str
+    key: NotRequired[str | None]
+    """Without it, a new record gets a generated key, which the result has."""
     op: Literal["put"]
     overwrite: NotRequired[bool]
     """Whether to create or replace the record, whichever is needed."""
@@ -3278,6 +3344,18 @@ class RegionAuditKeys(TypedDict):
     """The keys, oldest first, as `holdfast controls export key` prints them. The last one signs."""
     region: str
     """The name of the region."""
+
+
+class RegionBackups(TypedDict):
+    """The backups of another region."""
+
+    failed: NotRequired[str | None]
+    """The reason why the latest attempt failed, if it did."""
+    last: NotRequired[LastBackup | None]
+    region: str
+    """The region."""
+    reported: bool
+    """Whether one of its nodes has reported. None does if the region is unreachable, or is not backed up."""
 
 
 class RegionEndpoints(TypedDict):
@@ -3737,6 +3815,8 @@ class RuleDetail(RuleView):
 
     description: NotRequired[str | None]
     """The rule's description."""
+    entity_fields: NotRequired[dict[str, list[str]]]
+    """The fields of events that can name a `user`, an `address`, a `host` or a `badge`, for writing an exception."""
     made_of: list[RuleSource]
     """The rules on single events that this rule is made of. Exceptions are written for these."""
     runbook: NotRequired[str | None]
@@ -3745,6 +3825,32 @@ class RuleDetail(RuleView):
     """The content of that file, if the responding node has it."""
     would_raise: list[WouldRaise]
     """The first alerts that the rule would have raised in shadow mode, at most five."""
+
+
+class RuleException(TypedDict):
+    """An exception: a Sigma filter that the responding node has loaded."""
+
+    description: NotRequired[str | None]
+    """The filter's description."""
+    file: str
+    """The file that has it."""
+    line: int
+    """The line at which it begins."""
+    narrowed: int
+    """The number of rules that it narrows."""
+    rules: NotRequired[list[str] | None]
+    """The ids or names of its rules, as written; `null` for all rules of its log source."""
+    title: str
+    """The filter's title."""
+
+
+class RuleExceptionList(TypedDict):
+    """A page of exceptions."""
+
+    exceptions: list[RuleException]
+    """The exceptions, in the order in which the node has read them."""
+    next_page_token: NotRequired[str | None]
+    """The token of the next page, for `page_token`; `null` at the end."""
 
 
 class RuleList(TypedDict):
@@ -4172,6 +4278,39 @@ class Split(TypedDict):
     """The reason."""
 
 
+class SqlColumn(TypedDict):
+    """A column of the result of a query."""
+
+    kind: str
+    """The type of its values, named as that of a field: `bool`, `int`, `float`, `text`, `bytes`, `time`, `date` or
+    `decimal`. Lists and maps are texts in JSON.
+    """
+    name: str
+    """The name that `AS` gives it, or else its field or expression."""
+
+
+class SqlQuery(TypedDict):
+    """A query in SQL."""
+
+    sql: str
+    """One `SELECT`. A table has its fields as columns, and `key`, or `_key` if a field has that name."""
+    time_zone: NotRequired[str | None]
+    """The time zone in which days begin and times without a zone are meant, such as `Europe/Berlin`. Default `UTC`."""
+    timeout_ms: NotRequired[int | None]
+    """The time after which the query is refused, in milliseconds: up to 25,000, default 20,000."""
+
+
+class SqlResult(TypedDict):
+    """The result of a query in SQL."""
+
+    columns: list[SqlColumn]
+    """The columns."""
+    rows: list[list[Any]]
+    """The rows, each with a value for each column, written as in records."""
+    truncated: bool
+    """Whether further rows were left out because the result was too large."""
+
+
 class StartClock(TypedDict):
     """A reporting deadline to start."""
 
@@ -4329,8 +4468,8 @@ class TableChanges(TypedDict):
     add_fields: NotRequired[list[FieldSpec]]
     """Fields to add. Existing records do not have them yet."""
     add_indexes: NotRequired[list[list[str]]]
-    """Indexes to add, each a list of fields. Lists of records can be filtered and sorted by them once they are
-    ready.
+    """Indexes to add, each a list of columns: `name`, `fold(name)`, either with ` desc`, `each(phones)` or
+    `words(name)`. Lists of records can be filtered and sorted by them once they are ready.
     """
     add_unique_indexes: NotRequired[list[list[str]]]
     """Indexes to add whose values are unique, or existing ones to make so."""
@@ -4342,6 +4481,8 @@ class TableChanges(TypedDict):
     """Whether a session's reads by key share entries of the audit log, as the records of a query do."""
     drop_indexes: NotRequired[list[list[str]]]
     """Indexes to drop."""
+    expires_at: NotRequired[str | None]
+    """The `time` field at whose value a record is deleted; an empty text for none. It gets an index."""
     history_days: NotRequired[int | None]
     """The number of days for which earlier versions of records are kept; 0 for none."""
     rename_fields: NotRequired[dict[str, str]]
@@ -4353,6 +4494,23 @@ class TableChanges(TypedDict):
     swap_with: NotRequired[str | None]
     """The table to exchange names with, and with them grants, references and the time of expiry. Allows no other
     change.
+    """
+
+
+class TableCheck(TypedDict):
+    """The result of comparing the records that a session may read with a change of their table."""
+
+    checked: int
+    """The number of records that were read; 0 if the change concerns none."""
+    complete: bool
+    """Whether the check reached the end of the table within its limits of time and memory."""
+    count: int
+    """The number of records that are in the way."""
+    obstacles: list[Obstacle]
+    """The first 100 of them, by key."""
+    unchecked: list[str]
+    """The fields that were not checked, because the session may not read them or the table that they refer to, or
+    because this region does not have the records.
     """
 
 
@@ -4408,9 +4566,12 @@ class TableSource(TypedDict):
 class TableView(TypedDict):
     """A table."""
 
+    check: NotRequired[TableCheck | None]
     combine_reads: bool
     """Whether a session's reads by key share entries of the audit log, as the records of a query do."""
     copied_from: NotRequired[TableSource | None]
+    expires_at: NotRequired[str | None]
+    """The `time` field at whose value a record is deleted."""
     fields: list[FieldSpec]
     """The fields of the table."""
     history_days: int
@@ -4503,6 +4664,15 @@ class Term(TypedDict):
     """The login of the person."""
     until_ms: NotRequired[int | None]
     """The end; open if absent."""
+
+
+class TestRestores(TypedDict):
+    """The test restores that the backup zone has reported for a region."""
+
+    succeeded_ms: NotRequired[int | None]
+    """The time of the last successful one, in milliseconds since 1970; `null` before the first."""
+    took_ms: NotRequired[int | None]
+    """The time that it took, in milliseconds."""
 
 
 class TicketComment(TypedDict):
@@ -4831,6 +5001,8 @@ class WriteView(TypedDict):
     repeat the write, but poll its durability.
     """
     etag: NotRequired[Etag | None]
+    key: NotRequired[str | None]
+    """The key, if it was generated."""
     record: NotRequired[RecordView | None]
 
 
