@@ -26,6 +26,9 @@ pub struct CentreOptions {
     /// Number of calls in 30 days. Default: 3000000; 30000 with --quick.
     #[arg(long, value_parser = clap::value_parser!(u32).range(30..1_000_000_000))]
     calls: Option<u32>,
+    /// The cache of each Holdfast node, in MiB. The default is that of each PostgreSQL server.
+    #[arg(long, default_value = "2048", value_parser = clap::value_parser!(u64).range(16..=1 << 20))]
+    cache_mib: u64,
     /// Number of times that each sum is computed after the first.
     #[arg(long, default_value = "5")]
     sum_runs: NonZeroUsize,
@@ -44,7 +47,7 @@ pub struct Asked<'a> {
 
 impl Asked<'_> {
     async fn stores(&self, table: Table) -> Result<Stores> {
-        Stores::start(self.binary, self.rules, self.postgres, self.home, table).await
+        Stores::start((self.binary, self.rules), self.options.cache_mib << 20, self.postgres, self.home, table).await
     }
 }
 

@@ -1,5 +1,6 @@
 //! Starts Holdfast and PostgreSQL, and fills a table of each with the same rows in the fastest way that it has.
 
+use crate::cluster::Lab;
 use crate::disk::size_bytes;
 use crate::holdfast::{self, Holdfast, HoldfastClient};
 use crate::load::{Product, rest_within};
@@ -74,8 +75,8 @@ pub struct Stores {
 
 impl Stores {
     pub async fn start(
-        binary: &Path,
-        rules: Option<&Path>,
+        (binary, rules): (&Path, Option<&Path>),
+        cache_bytes: u64,
         programs: &Path,
         home: &Path,
         table: Table,
@@ -85,7 +86,10 @@ impl Stores {
         let [ours, theirs]: [PathBuf; 2] = ["holdfast", "postgres"].map(|name| folder.path().join(name));
         let postgres = Postgres::start(programs, &theirs).await?;
         let copied = measured(&postgres, postgres.version(), &theirs, copy(&postgres, table)).await?;
-        let holdfast = Holdfast::start(holdfast::NAME, binary, &ours, 1, rules).await?;
+        let mut lab = Lab::init(binary, &ours, "eu", 3, rules)?;
+        lab.configure(&format!("[storage]\ncache_bytes = {cache_bytes}"))?;
+        lab.start().await?;
+        let holdfast = Holdfast::over(lab, 1).await?;
         let written = measured(&holdfast, holdfast::NAME.into(), &ours, transact(&holdfast, table, home)).await?;
         Ok(Self { holdfast, postgres, rows: table.rows, loads: vec![written, copied], _folder: folder })
     }

@@ -1,7 +1,8 @@
 //! Responses with JSON, with bytes, and without a body.
 
 use crate::problem::Problem;
-use crate::types::Etag;
+use crate::types::{Etag, RecordList, RecordView};
+use serde_json::Value;
 use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
@@ -13,6 +14,9 @@ use serde::Serialize;
 pub const REASON_BYTES_MAX: usize = 2 * 1024;
 /// The initial capacity of a JSON body, in bytes.
 const USUAL_BYTES: usize = 512;
+/// The usual size of a record in JSON without its key and fields, and of a field without its name and text, in bytes.
+const RECORD_BYTES: usize = 96;
+const FIELD_BYTES: usize = 20;
 /// The initial capacity for headers.
 const USUAL_HEADERS: usize = 12;
 
@@ -28,7 +32,10 @@ pub fn check_reason_size(why: Option<&String>) -> Result<(), Problem> {
 
 /// Serialises a response.
 pub fn serialised(value: &impl Serialize) -> Result<Bytes, Problem> {
-    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    serialised_into(Vec::with_capacity(USUAL_BYTES), value)
+}
+
+fn serialised_into(mut bytes: Vec<u8>, value: &impl Serialize) -> Result<Bytes, Problem> {
     serde_json::to_writer(&mut bytes, value).map_err(|error| {
         tracing::error!(%error, "a response could not be serialised");
         Problem::Internal
@@ -39,6 +46,15 @@ pub fn serialised(value: &impl Serialize) -> Result<Bytes, Problem> {
 /// Returns a JSON response.
 pub fn json(status: StatusCode, value: &impl Serialize) -> Result<Response, Problem> {
     Ok(raw(status, "application/json", serialised(value)?))
+}
+
+/// Returns a page of records as a response. Its size is estimated first, because a growing buffer is copied repeatedly.
+pub fn page(list: &RecordList) -> Result<Response, Problem> {
+    let field_bytes = |(name, value): (&String, &Value)| name.len() + value.as_str().map_or(0, str::len) + FIELD_BYTES;
+    let record_bytes =
+        |record: &RecordView| record.key.len() + record.fields.iter().map(field_bytes).sum::<usize>() + RECORD_BYTES;
+    let bytes = Vec::with_capacity(USUAL_BYTES + list.records.iter().map(record_bytes).sum::<usize>());
+    Ok(raw(StatusCode::OK, "application/json", serialised_into(bytes, list)?))
 }
 
 /// Returns a response with a body of bytes.

@@ -1,5 +1,6 @@
 //! A node's configuration: one TOML file. Unknown keys are refused. Secrets are given as paths of files.
 
+use std::ops::RangeInclusive;
 use backup::schedule::destination::BackupConfig;
 use encryption::RootSource;
 use iam::accounts::logins::Sessions;
@@ -17,6 +18,8 @@ use std::path::{Path, PathBuf};
 const NOTICE_MS_MAX: u64 = 10 * 60 * 1_000;
 /// The upper bound of `s3.link_minutes`: a week, as in S3.
 const LINK_MINUTES_MAX: u32 = 7 * 24 * 60;
+/// The range of `storage.cache_bytes`. Below it, the filters and indexes of the files would displace all rows.
+const CACHE_BYTES: RangeInclusive<usize> = 16 << 20..=1 << 40;
 const STALL_SECONDS_MAX: u32 = 3_600;
 
 /// The configuration file. Paths are relative to its folder.
@@ -62,6 +65,8 @@ pub struct Config {
     pub s3: Option<S3>,
     #[serde(default)]
     pub recordings: Recordings,
+    #[serde(default)]
+    pub storage: Storage,
     #[serde(default)]
     pub stop: Stop,
 }
@@ -291,6 +296,20 @@ pub struct Recordings {
     pub reserve_mib: Option<u32>,
 }
 
+/// The memory of the storage engine.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(deny_unknown_fields, default, expecting = "a section: [storage]")]
+pub struct Storage {
+    /// The size of the cache of decrypted and unpacked blocks, which all groups share.
+    pub cache_bytes: usize,
+}
+
+impl Default for Storage {
+    fn default() -> Self {
+        Self { cache_bytes: storage::rocks::Options::default().cache_bytes }
+    }
+}
+
 /// The behaviour when the node stops.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [stop]")]
@@ -415,6 +434,10 @@ impl Config {
         }
         if self.stop.notice_ms > NOTICE_MS_MAX {
             return Err(format!("stop.notice_ms = {}: at most {NOTICE_MS_MAX}", self.stop.notice_ms));
+        }
+        if !CACHE_BYTES.contains(&self.storage.cache_bytes) {
+            let (found, least, most) = (self.storage.cache_bytes, CACHE_BYTES.start(), CACHE_BYTES.end());
+            return Err(format!("storage.cache_bytes = {found}: between {least} and {most}"));
         }
         let detection = &self.detection;
         let has_keys = detection.syslog_udp.is_some()

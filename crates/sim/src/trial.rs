@@ -70,7 +70,7 @@ pub const TRIALS: &[Trial] = {
         model("snapshot-skips", Inside(D::SnapshotSkips), "records", &[Snapshots, Large, Deletes])
             .under(&[Fault::Sever])
             .at(1997),
-        model("erased-once", Inside(D::ErasedOnce), "removal", &[Erasures]).under(&[Fault::Sever]).at(94),
+        model("erased-once", Inside(D::ErasedOnce), "removal", &[Erasures]).under(&[Fault::Sever]).at(141),
         model("expiry-early", Inside(D::ExpiryEarly), "records", &[Expiry]).under(&[Fault::Sever]).at(88),
         Trial { load: None, ..model("page-torn", Inside(D::PageTorn), "atomicity", &[Bank]) },
         model("feed-outdated", Inside(D::FeedOutdated), "feed", &[Feed, Fields]).at(70),

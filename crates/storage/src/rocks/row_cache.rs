@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 /// The number of rows. Each key has one slot, and replaces the row that is there.
 const SLOTS: usize = 16 << 10;
 /// The largest row that is kept, in bytes of key and value.
-const ROW_BYTES_MAX: usize = 1 << 10;
+const ROW_BYTES_MAX: usize = 2 << 10;
 
 /// The cache of one keyspace.
 pub(super) struct RowCache {

@@ -15,7 +15,7 @@ use machine::compat::since;
 use machine::draft::AuditDraft;
 use machine::page::UNSORTABLE;
 use model::codec::{CodecError, decode, encode};
-use model::{Field, FieldId, Record, RegionId, VersionVector};
+use model::{Field, FieldId, Record, RegionId, Value, VersionVector};
 use replica::auth::authorize::Target;
 use replica::problems::{RETRY_AFTER, failed, internal};
 use replica::raft::batch::ProposeFailed;
@@ -299,7 +299,11 @@ pub(super) fn view(
         .visible()
         .filter_map(|(id, state)| Some((name(id)?, state.value())))
         .filter(|(_, value)| !value.is_absent())
-        .map(|(name, value)| (name.clone(), values.write(&value)))
+        .map(|(name, value)| match value {
+            // A text is the same in both forms, and may be long.
+            Value::Text(text) => (name.clone(), text.into()),
+            other => (name.clone(), values.write(&other)),
+        })
         .collect();
     let version = known.version();
     Some(RecordView { key: key.to_owned(), etag: etag::of(version), updated_ms: version.hlc.wall_ms(), fields })

@@ -108,6 +108,9 @@ impl<'a> Parser<'a> {
         }
         let name = self.column()?;
         let operator = self.operator();
+        if operator.is_none() && self.keyword("is") {
+            return Err(format!("write {0} = null or {0} != null", excerpt(name.field)));
+        }
         let needs = || format!("'{}' needs one of =, !=, <, <=, >, >=, : or IN, and a value", excerpt(name.field));
         match operator.ok_or_else(needs)? {
             Operator::Has if name.form == Form::Fold => {
@@ -199,8 +202,8 @@ impl<'a> Parser<'a> {
         if value.is_empty() {
             return Err("a value is missing".into());
         }
-        if value.starts_with('\'') {
-            return Err(format!("{} needs double quotes", excerpt(text)));
+        if let Some(advice) = likely_typo(value) {
+            return Err(format!("{}: {advice}", excerpt(value)));
         }
         self.skip(value.len());
         Ok((value != "null").then(|| value.to_owned()))
@@ -234,6 +237,19 @@ impl<'a> Parser<'a> {
 
     fn expected(&self, what: &str) -> String {
         format!("expected {what}, found '{}'", excerpt(self.rest))
+    }
+}
+
+/// Returns advice if a value without quotes is probably the syntax of another language. It would silently match nothing.
+fn likely_typo(value: &str) -> Option<&'static str> {
+    if value.starts_with(['\'', '`', '“', '”', '„', '‘', '’', '«']) {
+        Some("a text needs double quotes, the straight ones")
+    } else if value != "null" && value.eq_ignore_ascii_case("null") {
+        Some("write null in lower case, or put the text in double quotes")
+    } else if value.contains("&&") || value.contains("||") || value.ends_with(';') {
+        Some("join comparisons with AND or OR and end them with no sign, or put the text in double quotes")
+    } else {
+        None
     }
 }
 
@@ -305,6 +321,11 @@ mod tests {
             ("city = x AND", "expected the name"),
             ("name = \"*nn*\"", "only the beginning"),
             ("city = 'Basel'", "needs double quotes"),
+            ("city IN (“Basel”, “Bern”)", "“Basel”: a text needs double quotes"),
+            ("city != NULL", "null in lower case"),
+            ("city IS NOT NULL", "city != null"),
+            ("city=Basel&&age=3", "with AND or OR"),
+            ("city = Basel;", "with no sign"),
             ("lower(city) = x", "fold(FIELD)"),
             ("words(city) = x", "with a colon"),
             (long.as_str(), "at most 128"),

@@ -8,10 +8,9 @@ use api::extract::{InTable, Query, State, page_limit};
 use api::headers::{ReadHead, ReadHeaderDoc, SESSION};
 use api::openapi::parameters::{TableDoc, TenantDoc};
 use api::page::Seal;
-use api::response::{header, json};
+use api::response::{header, page};
 use api::types::{RecordList, ValueForm, Who};
 use axum::response::Response;
-use http::StatusCode;
 use model::limit::PAGE_RECORDS_MAX;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -69,7 +68,7 @@ async fn export_records(
     let wanted = Wanted { filter: query.filter.as_deref(), after: after.as_deref(), limit };
     let read = topic.export_page(&who, (&at.tenant, &at.table), &wanted, &options).await?;
     let next_page_token = read.value.more.map(|after| seal.seal(&after));
-    let mut response = json(StatusCode::OK, &RecordList { records: read.value.records, next_page_token })?;
+    let mut response = page(&RecordList { records: read.value.records, next_page_token })?;
     response.headers_mut().insert(SESSION, header(&read.token)?);
     Ok(response)
 }

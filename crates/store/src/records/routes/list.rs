@@ -8,7 +8,7 @@ use api::headers::{ReadHead, ReadHeaderDoc, SESSION};
 use api::openapi::parameters::{TableDoc, TenantDoc};
 use api::page::Seal;
 use api::problem::Problem;
-use api::response::{header, json};
+use api::response::{header, json, page};
 use api::types::{KeyRange, Level, Lookup, LookupResult, RecordList, ValueForm, Who};
 use axum::extract::FromRequestParts;
 use axum::response::Response;
@@ -133,7 +133,7 @@ async fn query_records(
     };
     let read = topic.query(&who, &at.tenant, &at.table, &range, &options).await?;
     let next_page_token = read.value.more.map(|after| seal.seal(&after));
-    let mut response = json(StatusCode::OK, &RecordList { records: read.value.records, next_page_token })?;
+    let mut response = page(&RecordList { records: read.value.records, next_page_token })?;
     response.headers_mut().insert(SESSION, header(&read.token)?);
     Ok(response)
 }
