@@ -6,6 +6,8 @@ use anyhow::{Context as _, Result};
 use api::types::{SqlQuery, SqlResult};
 use clap::Args;
 use holdfast_client::{Method, Request, encode};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 
 #[derive(Args)]
 #[command(after_help = "Examples:\n  \
@@ -16,7 +18,7 @@ pub struct Sql {
     tenant: String,
     /// One SELECT. - is standard input.
     query: String,
-    /// The time zone in which days begin, such as Europe/Berlin. Default: UTC.
+    /// The time zone in which days begin and times are printed, such as Europe/Berlin. Default: UTC.
     #[arg(long, value_name = "ZONE")]
     zone: Option<String>,
     /// The registered recipient, if the result leaves for one.
@@ -28,6 +30,7 @@ pub struct Sql {
 
 pub async fn run(Sql { tenant, query, zone, recipient, remote }: Sql) -> Result<()> {
     let sql = if query == "-" { std::io::read_to_string(std::io::stdin()).context("standard input")? } else { query };
+    let shown_zone = zone.as_deref().and_then(|name| TimeZone::get(name).ok());
     let body = SqlQuery { sql, time_zone: zone, timeout_ms: None };
     let path = format!("/v1/tenants/{}/sql?values={}", encode(&tenant), if remote.json { "number" } else { "text" });
     let prepare = |request: Request| {
@@ -38,11 +41,21 @@ pub async fn run(Sql { tenant, query, zone, recipient, remote }: Sql) -> Result<
         let names: Vec<String> = result.columns.iter().map(|column| plain(&column.name)).collect();
         let mut table = frame(names.iter().map(String::as_str));
         for row in &result.rows {
-            table.add_row(row.iter().map(|value| plain(&text(value))));
+            table.add_row(row.iter().zip(&result.columns).map(|(value, column)| {
+                let cell = plain(&text(value));
+                let zone = shown_zone.as_ref().filter(|_| column.kind == "time");
+                zone.and_then(|zone| in_zone(&cell, zone)).unwrap_or(cell)
+            }));
         }
         if result.truncated {
             eprintln!("holdfast: only the first {} rows are shown: narrow the query", result.rows.len());
         }
         table.to_string()
     })
+}
+
+/// Writes a time of RFC 3339 with the offset that a zone has then.
+fn in_zone(time: &str, zone: &TimeZone) -> Option<String> {
+    let time: Timestamp = time.parse().ok()?;
+    Some(format!("{:.3}", time.display_with_offset(zone.to_offset(time))))
 }

@@ -3,6 +3,7 @@
 //! The node decides which tables, fields and records there are, and sends them on demand ([`model::sql`]). The session
 //! has no file formats, table functions or disk, so a query reaches nothing else.
 
+mod advice;
 mod answer;
 mod columns;
 mod conditions;
@@ -10,6 +11,7 @@ mod operands;
 mod scan;
 #[cfg(test)]
 mod tests;
+mod times;
 
 use crate::{session, sql};
 use archive::ArchiveError;
@@ -26,7 +28,7 @@ use std::sync::Arc;
 pub use scan::Node;
 
 /// The scalar functions beside those of searches.
-const SCALAR: [&str; 25] = [
+const SCALAR: [&str; 24] = [
     "abs",
     "ceil",
     "floor",
@@ -51,7 +53,6 @@ const SCALAR: [&str; 25] = [
     "to_char",
     "to_unixtime",
     "from_unixtime",
-    "to_local_time",
 ];
 /// The aggregate functions beside those of searches.
 const AGGREGATE: [&str; 6] =
@@ -68,15 +69,17 @@ pub fn run(query: &Query, node: &Arc<dyn Node>) -> Result<Answer, Failure> {
     });
     answer.map_err(|error| match error {
         ArchiveError::Memory(_) => Failure::Memory,
-        other => Failure::Sql(other.to_string()),
+        other => Failure::Sql(advice::reword(other.to_string())),
     })
 }
 
 fn context(query: &Query, limits: Limits) -> Result<SessionContext, ArchiveError> {
     let mut config = session::config();
     config.options_mut().execution.time_zone = Some(query.time_zone.clone());
-    let builder = session::builder(limits, &SCALAR, &AGGREGATE)?.with_config(config);
+    let zone = Arc::new(times::Zone(query.time_zone.as_str().into()));
+    let builder = session::builder(limits, &SCALAR, &AGGREGATE)?.with_config(config).with_type_planner(zone.clone());
     let mut state = builder.with_window_functions(SessionStateDefaults::default_window_functions()).build();
+    state.register_function_rewrite(zone).map_err(|error| session::map_error(error, limits))?;
     let registered = state.register_function_rewrite(Arc::new(operands::Operands));
     registered.map_err(|error| session::map_error(error, limits))?;
     Ok(SessionContext::new_with_state(state))

@@ -88,6 +88,66 @@ fn days_begin_in_the_zone_of_the_query() {
 }
 
 #[test]
+fn every_time_is_in_the_zone_of_the_query() {
+    let midnights = [
+        "CAST(at AS TIMESTAMP)",
+        "TIMESTAMP '2026-12-18 00:00'",
+        "TIMESTAMP '2026-12-18 08:00:00' AT TIME ZONE 'Asia/Tokyo'",
+        "to_timestamp('2026-12-18 00:00')",
+        "to_timestamp('18.12.2026 00:00', '%d.%m.%Y %H:%M')",
+        "to_timestamp(1797548400)",
+        "from_unixtime(to_unixtime(DATE '2026-12-18'))",
+        "date_trunc('day', DATE '2026-12-18')",
+        "date_bin(INTERVAL '1 day', at + INTERVAL '5 hours')",
+        "DATE '2026-12-17' + INTERVAL '24 hours'",
+        "greatest(at, DATE '2026-12-18')",
+    ];
+    for time in midnights {
+        let sql = format!("SELECT {time} AS t, extract(hour FROM {time}) AS h FROM calls WHERE key = 'b'");
+        assert_eq!(rows(&sql), json!([[MIDNIGHT_MS, 0]]), "{time}");
+    }
+    for since in ["at::timestamp >= '2026-12-18'", "at >= '2026-12-18 00:00'", "at >= '2026-12-17T23:00Z'"] {
+        assert_eq!(rows(&format!("SELECT count(*) FROM calls WHERE {since}")), json!([[2]]), "{since}");
+    }
+    let parts = "SELECT at - DATE '2026-12-18' AS a, at::time AS b, to_char(at, '%F %R') FROM calls WHERE key = 'b'";
+    assert_eq!(rows(parts), json!([[0, "00:00:00", "2026-12-18 00:00"]]));
+    let days = "SELECT date_bin(INTERVAL '1 day', at), count(*) FROM calls GROUP BY 1 ORDER BY 1";
+    assert_eq!(rows(days), json!([[MIDNIGHT_MS - 86_400_000, 1], [MIDNIGHT_MS, 2]]));
+}
+
+#[test]
+fn bins_follow_the_clock_when_it_changes() {
+    let bins = [
+        ("1 day", "2026-10-25 12:00", "2026-10-25T00:00:00+02:00"),
+        ("15 minutes", "2026-10-25T02:20+02:00", "2026-10-25T02:15:00+02:00"),
+        ("15 minutes", "2026-10-25T02:20+01:00", "2026-10-25T02:15:00+01:00"),
+        ("2 hours", "2026-03-29 03:30", "2026-03-29T03:00:00+02:00"),
+    ];
+    for (stride, time, start) in bins {
+        let sql = format!("SELECT to_char(date_bin(INTERVAL '{stride}', TIMESTAMP '{time}'), '%FT%T%:z')");
+        assert_eq!(rows(&sql), json!([[start]]), "{sql}");
+    }
+}
+
+#[test]
+fn a_refusal_says_what_to_write() {
+    let mistakes = [
+        ("SELECT to_char(at, 'YYYY-MM-DD') FROM calls", "%Y-%m-%d"),
+        ("SELECT to_date('2026', 'YYYY')", "%Y-%m-%d"),
+        ("SELECT date(at) FROM calls", "CAST(x AS DATE)"),
+        ("SELECT to_local_time(at) FROM calls", "AT TIME ZONE"),
+        ("SELECT fold(key) FROM calls", "ILIKE"),
+        ("SELECT at, at::date FROM calls", "AS day"),
+        ("SELECT * FROM calls-restored", "double quotes"),
+        ("SELECT key FROM calls WHERE at > '2026-12-18 9'", "09:00:00"),
+    ];
+    for (sql, advice) in mistakes {
+        let answer = ask(&query(sql)).0;
+        assert!(matches!(&answer, Err(Failure::Sql(why)) if why.contains(advice)), "{sql}: {answer:?}");
+    }
+}
+
+#[test]
 fn the_node_gets_the_needed_columns_and_the_simple_conditions() {
     let sql =
         "SELECT count(*) FROM calls WHERE at >= DATE '2026-12-18' AND secs IN (4, 5) AND (secs > 1 OR at IS NULL)";
