@@ -21,7 +21,10 @@ followers: list[tuple[list[holdfast.Change], object]] = [([], None)]
 
 def follow(position: str) -> None:
     """Collect changes beside the commands."""
-    changes = cluster.copy().table("acme", table.name).follow(position)
+    # A copy would also move the commands to the node that the follower has found.
+    own: Any = holdfast.connect_async() if IS_ASYNC else holdfast.connect()
+    own.seconds = cluster.seconds
+    changes = own.table("acme", table.name).follow(position)
     into: list[holdfast.Change] = []
 
     async def collect() -> None:

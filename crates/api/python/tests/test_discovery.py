@@ -79,6 +79,19 @@ class Requests(unittest.TestCase):
         self.refusals["e1"] = (503, "no-quorum")
         self.assertEqual(self.write(self.cluster.copy()), "e1 e2")
 
+    def test_a_copy_begins_with_the_node_that_another_has_found(self) -> None:
+        self.names, self.refusals["e1"] = "e1 u1", (503, "no-quorum")
+        self.assertEqual([self.write(self.cluster.copy()), self.write(self.cluster.copy())], ["e1 e1? u1", "u1"])
+
+    def test_a_client_trusts_the_authorities_that_its_copy_has_learnt(self) -> None:
+        named = {**listing(1, "e1"), "authorities": ["next"]}
+        with mock.patch("holdfast.connections.Pool.trust") as trust:
+            self.enterContext(mock.patch(f"{__name__}.listing", return_value=named))
+            self.write(self.cluster.copy())
+            trust.reset_mock()
+            self.assertEqual(self.write(self.cluster), "e1")
+        trust.assert_called_with(("next",))
+
     def test_a_request_follows_its_tenant_even_in_a_known_epoch(self) -> None:
         self.write(self.cluster)
         self.names, self.refusals["e1"] = "u1", (403, "forbidden")

@@ -33,7 +33,10 @@ export declare class Cluster {
     createTable<F extends object = Fields>(tenant: string, table: Schema<"NewTable">): Promise<Table<F>>;
     /** Carries out all operations or none, and returns the result of each. */
     transact(tenant: string, operations: Schema<"OperationBody">[]): Promise<Schema<"OperationResult">[]>;
-    /** Runs a `SELECT` over a tenant's tables, and returns its rows by column name. Throws if they are too many. */
+    /**
+     * Runs a `SELECT` over a tenant's tables, and returns its rows by column name.
+     * Throws `RangeError` if they are too many, or if two columns have the same name.
+     */
     sql<Row extends object = Fields>(tenant: string, sql: string, options?: {
         timeZone?: string;
     }): Promise<Row[]>;

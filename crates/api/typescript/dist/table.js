@@ -1,6 +1,6 @@
 // A tenant's table: its records, changes and fields.
 import { HoldfastError } from "./errors.js";
-import { filterText, segment } from "./values.js";
+import { conditionText, filterText, segment } from "./values.js";
 /** The time limit of a request that may read whole tables: enough for two nodes to try. */
 export const SCAN = { timeoutMs: 60_000 };
 /** The time that a node waits for changes. */
@@ -10,7 +10,11 @@ const FOLLOW = { timeoutMs: 60_000, attemptMs: 15_000 };
 /** The number of changes that are recognised if they come again. */
 const KNOWN_MAX = 10_000;
 const PAGE_RECORDS = 500;
-const unchanged = (etag) => ({ "if-match": etag ? `"${etag}"` : "*" });
+function unchanged(etag) {
+    if (etag === "")
+        throw new RangeError("`etag` is empty: give the record's etag, or leave it out");
+    return { "if-match": etag ? `"${etag}"` : "*" };
+}
 const positionOf = ({ headers }) => headers.get("holdfast-session") ?? "";
 /** A table. Methods throw `HoldfastError` if a request is refused; writes return the new etag. */
 export class Table {
@@ -36,6 +40,8 @@ export class Table {
     }
     /** Returns the records that exist with these keys, 500 at most, all of one moment. */
     async lookup(keys) {
+        if (!Array.isArray(keys))
+            throw new TypeError("`keys` must be an array: put a single one in brackets");
         if (keys.length === 0)
             return new Map();
         const { records } = await this.#ask("POST", "/lookup", { body: { keys } });
@@ -50,23 +56,23 @@ export class Table {
         return (await this.#ask("POST", "/records", { body: { fields } })).key;
     }
     /** Gives an existing record exactly these fields. */
-    replace(key, fields, when = {}) {
-        const query = { if: filterText(when.if) };
+    async replace(key, fields, when = {}) {
+        const query = { if: conditionText(when.if) };
         return this.#write("PUT", key, { body: { fields }, query, headers: unchanged(when.etag) });
     }
     /** Sets some fields of an existing record, and adds to its counters. */
-    update(key, set, options = {}) {
-        const body = { set, increment: options.add, if: filterText(options.if) };
+    async update(key, set, options = {}) {
+        const body = { set, increment: options.add, if: conditionText(options.if) };
         return this.#write("PATCH", key, { body, headers: unchanged(options.etag) });
     }
     /** Like `update`, but creates the record if there is none. */
-    upsert(key, set, options = {}) {
+    async upsert(key, set, options = {}) {
         return this.#write("PATCH", key, {
-            body: { set, increment: options.add, if: filterText(options.if), create: true },
+            body: { set, increment: options.add, if: conditionText(options.if), create: true },
         });
     }
     async delete(key, when = {}) {
-        const sent = { query: { if: filterText(when.if) }, headers: unchanged(when.etag) };
+        const sent = { query: { if: conditionText(when.if) }, headers: unchanged(when.etag) };
         await this.#ask("DELETE", `/records/${segment(key)}`, sent);
     }
     /** Yields the records that match, up to `limit`. A filter and an order need an index; `prefix` is that of the keys. */

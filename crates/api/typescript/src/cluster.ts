@@ -82,13 +82,18 @@ export class Cluster {
     return (await this.request("POST", "/v1/tenants/{tenant}/transactions", given)).results;
   }
 
-  /** Runs a `SELECT` over a tenant's tables, and returns its rows by column name. Throws if they are too many. */
+  /**
+   * Runs a `SELECT` over a tenant's tables, and returns its rows by column name.
+   * Throws `RangeError` if they are too many, or if two columns have the same name.
+   */
   async sql<Row extends object = Fields>(tenant: string, sql: string, options?: { timeZone?: string }): Promise<Row[]> {
     type Result = { columns: { name: string }[]; rows: unknown[][]; truncated: boolean };
     const sent = { ...SCAN, body: { sql, time_zone: options?.timeZone } };
     const { columns, rows, truncated } = (await this.send<Result>("POST", `/v1/tenants/${segment(tenant)}/sql`, sent))
       .body;
     if (truncated) throw new RangeError(`the result is cut after ${rows.length} rows: narrow the query, or add LIMIT`);
+    const repeated = columns.find(({ name }, at) => columns.findIndex((other) => other.name === name) < at);
+    if (repeated) throw new RangeError(`several columns are named "${repeated.name}": give each its own name with AS`);
     return rows.map((row) => Object.fromEntries(columns.map(({ name }, at) => [name, row[at]])) as Row);
   }
 

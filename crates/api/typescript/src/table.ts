@@ -3,7 +3,7 @@
 import { HoldfastError } from "./errors.js";
 import type { Answer, Options } from "./request.js";
 import type { Schema } from "./routes.js";
-import { type Filter, filterText, segment } from "./values.js";
+import { conditionText, type Filter, filterText, segment } from "./values.js";
 
 /** The time limit of a request that may read whole tables: enough for two nodes to try. */
 export const SCAN = { timeoutMs: 60_000 };
@@ -74,7 +74,11 @@ interface Listing {
   signal?: AbortSignal;
 }
 
-const unchanged = (etag?: string) => ({ "if-match": etag ? `"${etag}"` : "*" });
+function unchanged(etag?: string) {
+  if (etag === "") throw new RangeError("`etag` is empty: give the record's etag, or leave it out");
+  return { "if-match": etag ? `"${etag}"` : "*" };
+}
+
 const positionOf = ({ headers }: Answer) => headers.get("holdfast-session") ?? "";
 
 /** A table. Methods throw `HoldfastError` if a request is refused; writes return the new etag. */
@@ -101,6 +105,7 @@ export class Table<F extends object = Fields> {
 
   /** Returns the records that exist with these keys, 500 at most, all of one moment. */
   async lookup(keys: string[]): Promise<Map<string, TableRecord<F>>> {
+    if (!Array.isArray(keys)) throw new TypeError("`keys` must be an array: put a single one in brackets");
     if (keys.length === 0) return new Map();
     const { records } = await this.#ask<{ records: TableRecord<F>[] }>("POST", "/lookup", { body: { keys } });
     return new Map(records.map((record) => [record.key, record]));
@@ -117,26 +122,26 @@ export class Table<F extends object = Fields> {
   }
 
   /** Gives an existing record exactly these fields. */
-  replace(key: string, fields: Written<F>, when: Conditions = {}): Promise<string> {
-    const query = { if: filterText(when.if) };
+  async replace(key: string, fields: Written<F>, when: Conditions = {}): Promise<string> {
+    const query = { if: conditionText(when.if) };
     return this.#write("PUT", key, { body: { fields }, query, headers: unchanged(when.etag) });
   }
 
   /** Sets some fields of an existing record, and adds to its counters. */
-  update(key: string, set: Written<F>, options: Conditions & { add?: Amounts<F> } = {}): Promise<string> {
-    const body = { set, increment: options.add, if: filterText(options.if) };
+  async update(key: string, set: Written<F>, options: Conditions & { add?: Amounts<F> } = {}): Promise<string> {
+    const body = { set, increment: options.add, if: conditionText(options.if) };
     return this.#write("PATCH", key, { body, headers: unchanged(options.etag) });
   }
 
   /** Like `update`, but creates the record if there is none. */
-  upsert(key: string, set: Written<F>, options: { add?: Amounts<F>; if?: Filter } = {}): Promise<string> {
+  async upsert(key: string, set: Written<F>, options: { add?: Amounts<F>; if?: Filter } = {}): Promise<string> {
     return this.#write("PATCH", key, {
-      body: { set, increment: options.add, if: filterText(options.if), create: true },
+      body: { set, increment: options.add, if: conditionText(options.if), create: true },
     });
   }
 
   async delete(key: string, when: Conditions = {}): Promise<void> {
-    const sent = { query: { if: filterText(when.if) }, headers: unchanged(when.etag) };
+    const sent = { query: { if: conditionText(when.if) }, headers: unchanged(when.etag) };
     await this.#ask("DELETE", `/records/${segment(key)}`, sent);
   }
 

@@ -26,9 +26,13 @@ impl Find {
         Self::default()
     }
 
-    /// Adds the condition that a field has exactly this value.
+    /// Adds the condition that a field has exactly this value, or any of an array. An empty array is refused.
     pub fn field(mut self, name: &str, value: impl Into<Value>) -> Self {
-        self.filter.push(format!("{name} = {}", literal(&value.into())));
+        let value: Value = value.into();
+        self.filter.push(match value.as_array() {
+            Some(values) => format!("{name} IN ({})", values.iter().map(literal).collect::<Vec<_>>().join(", ")),
+            None => format!("{name} = {}", literal(&value)),
+        });
         self
     }
 
@@ -158,6 +162,7 @@ mod tests {
         let find = Find::from("a > 1").field("b", "x\"*").field("c", 2).field("d", Value::Null);
         assert_eq!(find.text(), r#"a > 1 AND b = "x\"\\*" AND c = 2 AND d = null"#);
         assert_eq!(Find::from("a = 1 OR a = 2").field("b", 3).text(), "(a = 1 OR a = 2) AND b = 3");
+        assert_eq!(Find::all().field("a", vec!["x", "y*"]).text(), r#"a IN ("x", "y\\*")"#);
         assert!(Find::from(" ").filter.is_empty());
     }
 }

@@ -74,10 +74,9 @@ class AsyncCluster:
         self._pool.close()
 
     def copy(self) -> AsyncCluster:
-        """Return a client with connections and a position of its own. It knows the nodes that this one has learnt."""
+        """Return a client with connections and a position of its own. Both share what they learn of the nodes."""
         other = AsyncCluster(self.regions, self.ca, self.token, self.seconds, self.seen, self.discover, self._kind)
-        other._nodes = self._nodes.copy()
-        other._pool.trust(self._pool.authorities)
+        other._nodes = self._nodes
         return other
 
     async def login(self, login: str, password: str, code: str | None = None) -> None:
@@ -104,13 +103,19 @@ class AsyncCluster:
         return cast("list[OperationResult]", answer.body["results"])
 
     async def sql(self, tenant: str, sql: str, *, time_zone: str | None = None) -> list[dict[str, Any]]:
-        """Run a `SELECT` over a tenant's tables, and return its rows. Raise `OverflowError` if they are too many."""
+        """Run a `SELECT` over a tenant's tables, and return its rows by column name.
+
+        Raise `OverflowError` if they are too many, and `ValueError` if two columns have the same name.
+        """
         body = {"sql": sql, "time_zone": time_zone}
         result = (await self.request("POST", f"{_path(tenant)}/sql", body=body, seconds=SCAN_SECONDS)).body
         if result["truncated"]:
             message = f"the result is cut after {len(result['rows'])} rows: narrow the query, or add LIMIT"
             raise OverflowError(message)
         names = [column["name"] for column in result["columns"]]
+        if repeated := [name for name in names if names.count(name) > 1]:
+            message = f'several columns are named "{repeated[0]}": give each its own name with AS'
+            raise ValueError(message)
         return [dict(zip(names, row, strict=True)) for row in result["rows"]]
 
     async def request(
@@ -191,7 +196,7 @@ class Cluster:
         self.inner.close()
 
     def copy(self) -> Cluster:
-        """Return a client with connections and a position of its own. It knows the nodes that this one has learnt."""
+        """Return a client with connections and a position of its own. Both share what they learn of the nodes."""
         other = Cluster.__new__(Cluster)
         other.inner = self.inner.copy()
         return other

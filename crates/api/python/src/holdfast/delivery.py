@@ -88,6 +88,9 @@ class Delivery:
 
     async def _round(self) -> Answer | None:
         for region, url in self.nodes.walk():
+            # A copy may have learnt them. With an unreadable one, the earlier ones stay.
+            with contextlib.suppress(OSError, ValueError, TypeError):
+                self.pool.trust(self.nodes.authorities)
             left = self.until - time.monotonic()
             if left <= 0:
                 break
@@ -170,7 +173,6 @@ class Delivery:
                 listed: NodeList = reply.body
                 if self.nodes.learn(region, listed):
                     self.pool.close(kept=[url for _, url in self.nodes.walk()])
-                    self.pool.trust(listed["authorities"])
                 serving = {one["region"] for one in listed["nodes"]}
                 return is_forbidden and bool(serving) and listed["region"] not in serving
         return False

@@ -5,8 +5,9 @@ Nodes that the cluster names are added to those that the client was given. Regio
 
 from __future__ import annotations
 
+import threading
 import time
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -29,7 +30,7 @@ class _Region:
 
 @dataclass
 class Nodes:
-    """The addresses of all nodes, by region, the nearest one first."""
+    """The addresses of all nodes, by region, the nearest one first. The copies of a client share it, in any thread."""
 
     regions: list[_Region]
     epoch: int = 0
@@ -38,15 +39,14 @@ class Nodes:
     """The addresses that any list has had."""
     first: tuple[int, float] = (0, 0.0)
     """The place of the region that is asked first, and the time since which it is."""
+    authorities: tuple[str, ...] = ()
+    """The authorities of the last list."""
+    _lock: threading.Lock = field(default_factory=threading.Lock, repr=False, compare=False)
 
     @classmethod
     def of(cls, regions: Sequence[Sequence[str]]) -> Nodes:
         """Begin with the addresses that the client was given."""
         return cls([_Region(tuple(url.rstrip("/") for url in urls)) for urls in regions])
-
-    def copy(self) -> Nodes:
-        """Return the same nodes, for another thread."""
-        return replace(self, regions=[replace(region) for region in self.regions])
 
     def walk(self) -> Iterator[tuple[int, str]]:
         """Yield each node once, with the place of its region; also those that are learnt meanwhile."""
@@ -55,28 +55,35 @@ class Nodes:
             asked.add(node)
             yield node
 
-    def _order(self) -> Iterator[tuple[int, str]]:
-        if time.monotonic() - self.first[1] > HOME_SECONDS:
-            self.first = (0, time.monotonic())
-        places = sorted(range(len(self.regions)), key=lambda at: (self.regions[at].has_left, at != self.first[0]))
-        return ((place, url) for place in places for url in self.regions[place].urls)
+    def _order(self) -> list[tuple[int, str]]:
+        with self._lock:
+            if time.monotonic() - self.first[1] > HOME_SECONDS:
+                self.first = (0, time.monotonic())
+            places = sorted(range(len(self.regions)), key=lambda at: (self.regions[at].has_left, at != self.first[0]))
+            return [(place, url) for place in places for url in self.regions[place].urls]
 
     def prefer(self, place: int, url: str) -> None:
         """Begin the next request with the node that answered."""
-        region = self.regions[place]
-        region.urls = tuple(sorted(region.urls, key=lambda other: other != url))
-        if place != self.first[0]:
-            self.first = (place, time.monotonic())
+        with self._lock:
+            region = self.regions[place]
+            region.urls = tuple(sorted(region.urls, key=lambda other: other != url))
+            if place != self.first[0]:
+                self.first = (place, time.monotonic())
 
     def learn(self, place: int, listed: NodeList) -> bool:
         """Take the list that a node of the region at `place` has sent. Return false if it is empty or outdated.
 
         An address that the cluster has never named stays, because it may be that of a load balancer.
         """
+        with self._lock:
+            return self._learn(place, listed)
+
+    def _learn(self, place: int, listed: NodeList) -> bool:
         names = {node["url"]: node["region"] for node in listed["nodes"] if str(node["url"]).startswith("https://")}
         self.regions[place].name = self.regions[place].name or listed["region"]
         if listed["epoch"] < self.epoch or not names:
             return False
+        self.authorities = tuple(listed["authorities"])
         self.epoch, self.named = listed["epoch"], self.named.union(names)
         for url, name in names.items():
             if known := next((region for region in self.regions if url in region.urls), None):

@@ -81,7 +81,7 @@ class AsyncTable:
     """A table. Methods raise `HoldfastError` if a request is refused.
 
     Writes return the new etag. They are refused with the kind `precondition-failed` unless the record has `etag`, and
-    matches `only_if`.
+    matches `only_if`. If either is empty, they raise `ValueError`.
     """
 
     cluster: AsyncCluster
@@ -106,9 +106,10 @@ class AsyncTable:
 
     async def lookup(self, keys: Sequence[str]) -> dict[str, Record]:
         """Return the records that exist with these keys, 500 at most, all of one moment."""
-        if not keys:
+        listed = _texts("keys", keys)
+        if not listed:
             return {}
-        answer = await self.cluster.request("POST", f"{self.path}/lookup", body={"keys": list(keys)})
+        answer = await self.cluster.request("POST", f"{self.path}/lookup", body={"keys": listed})
         return {item["key"]: Record.read(item) for item in answer.body["records"]}
 
     async def create(self, key: str, fields: Mapping[str, object]) -> str:
@@ -173,7 +174,7 @@ class AsyncTable:
 
     def export(self, conditions: Filter = None, *, fields: Sequence[str] | None = None) -> AsyncIterator[Record]:
         """Return the records that match, all of one moment. It needs no index."""
-        query = {"filter": filter_text(conditions), "fields": ",".join(fields) if fields else None}
+        query = {"filter": filter_text(conditions), "fields": ",".join(_texts("fields", fields)) if fields else None}
         return self._pages("export", query, math.inf, SCAN_SECONDS)
 
     async def count(self, conditions: Filter = None) -> int:
@@ -291,10 +292,25 @@ class Table:
     drop = blocking.call(AsyncTable.drop)
 
 
+def _texts(name: str, texts: Sequence[str]) -> list[str]:
+    if isinstance(texts, str | bytes):
+        message = f"`{name}` must be a list: put a single one in brackets"
+        raise TypeError(message)
+    return list(texts)
+
+
 def _unchanged(etag: str | None) -> dict[str, str]:
+    if etag == "":
+        message = "`etag` is empty: give the record's etag, or None to write whatever it is"
+        raise ValueError(message)
     return {"if-match": f'"{etag}"' if etag else "*"}
 
 
 def _condition(only_if: Filter) -> dict[str, str]:
+    if only_if is None:
+        return {}
     text = filter_text(only_if)
-    return {"if": text} if text else {}
+    if text is None or text.isspace():
+        message = "`only_if` is empty: give a condition, or None to write without one"
+        raise ValueError(message)
+    return {"if": text}

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import json
+import math
 from base64 import b64encode
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from datetime import date
 from decimal import Decimal
 from urllib.parse import quote
 
-Value = str | int | float | bool | date | Decimal | None
-Filter = Mapping[str, Value] | str | None
-"""A text such as `city = "Basel" AND name = "An*"`, or the exact values of some fields."""
+Value = str | int | float | bool | date | Decimal | bytes | None
+Values = Value | Sequence[Value] | AbstractSet[Value]
+Filter = Mapping[str, Values] | str | None
+"""A text such as `city = "Basel" AND name = "An*"`, or exact values of fields; a list means any of them."""
 
 
 def plain(value: object) -> str:
@@ -28,6 +31,12 @@ def plain(value: object) -> str:
 
 def literal(value: Value, *, prefix: bool = False) -> str:
     """Return a value as it stands in a filter. With `prefix`, it matches the texts that begin with it."""
+    if not isinstance(value, Value):
+        message = f"a filter cannot hold a {type(value).__name__}: give a text, number, boolean, date or None"
+        raise TypeError(message)
+    if isinstance(value, float | Decimal) and not math.isfinite(value):
+        message = f"a filter cannot hold {value}: give a finite number"
+        raise ValueError(message)
     if not isinstance(value, str):
         return json.dumps(value, default=plain)
     if prefix:
@@ -36,17 +45,30 @@ def literal(value: Value, *, prefix: bool = False) -> str:
     return json.dumps(f"{value[:-1]}\\*" if value.endswith("*") else value)
 
 
-def where(conditions: Mapping[str, Value]) -> str:
-    """Return the filter for fields that have exactly these values."""
-    return " AND ".join(f"{name} = {literal(value)}" for name, value in conditions.items())
+def where(conditions: Mapping[str, Values]) -> str:
+    """Return the filter for fields that have exactly these values, or any of a list."""
+    return " AND ".join(_comparison(name, values) for name, values in conditions.items())
 
 
 def filter_text(conditions: Filter) -> str | None:
     """Return a filter as text, or `None` if it has no condition."""
-    chosen = conditions if isinstance(conditions, str) or conditions is None else where(conditions)
-    return chosen or None
+    if isinstance(conditions, Mapping):
+        return where(conditions) or None
+    if not isinstance(conditions, str | None):
+        message = f"a filter cannot be a {type(conditions).__name__}: give a text or a dict"
+        raise TypeError(message)
+    return conditions or None
 
 
 def segment(text: str) -> str:
     """Return a name or key as it stands in a path."""
     return quote(text, safe="")
+
+
+def _comparison(name: str, values: Values) -> str:
+    if isinstance(values, str | bytes) or not isinstance(values, Sequence | AbstractSet):
+        return f"{name} = {literal(values)}"
+    if not values:
+        message = f"the list for {name} is empty: give at least one value"
+        raise ValueError(message)
+    return f"{name} IN ({', '.join(map(literal, values))})"

@@ -1,0 +1,66 @@
+// Conditions, values and columns arrive whole, or the client throws. No test opens a connection.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Cluster } from "../dist/index.js";
+
+/** Returns a client that records its requests, and gets this body for each. */
+function client(body = {}) {
+  const sent = [];
+  const fetch = async (url, request) => {
+    sent.push({ query: new URL(url).searchParams, body: request.body && JSON.parse(request.body) });
+    return new Response(JSON.stringify(body), { headers: { "content-type": "application/json" } });
+  };
+  const cluster = new Cluster({ regions: [["https://e1"]], fetch });
+  return { cluster, calls: cluster.table("acme", "calls"), sent };
+}
+
+test("an empty condition stops the write", async () => {
+  const { calls, sent } = client();
+  for (const when of [{ if: "" }, { if: " " }, { if: {} }, { etag: "" }]) {
+    await assert.rejects(calls.update("c", {}, when), /is empty/);
+    await assert.rejects(calls.replace("c", {}, when), /is empty/);
+    await assert.rejects(calls.delete("c", when), /is empty/);
+  }
+  await assert.rejects(calls.upsert("c", {}, { if: "" }), /is empty/);
+  assert.deepEqual(sent, []);
+});
+
+test("a value that JSON would lose throws at any depth", async () => {
+  const { calls, sent } = client();
+  for (const value of [new Date("x"), NaN, Infinity, -Infinity, new Set([1]), new Map(), () => 1, [undefined]]) {
+    for (const at of [value, [value], { deep: { value } }]) await assert.rejects(calls.insert({ at }), TypeError);
+  }
+  await assert.rejects(calls.update("c", {}, { add: { seconds: NaN } }), /seconds: NaN/);
+  assert.deepEqual(sent, []);
+});
+
+test("other values and a condition are sent", async () => {
+  const { calls, sent } = client();
+  const set = { at: new Date(0), big: 1n, raw: [Uint8Array.of(97), Buffer.from("a")], none: null, absent: undefined };
+  await calls.update("c", set, { if: { state: "ringing" } });
+  const expected = { at: "1970-01-01T00:00:00.000Z", big: "1", raw: ["YQ==", "YQ=="], none: null };
+  assert.deepEqual(sent[0].body, { set: expected, if: 'state = "ringing"' });
+});
+
+test("a list in a filter means any of its values", async () => {
+  const { calls, sent } = client();
+  await calls.count({ queue: ["sales", "b*", null], seconds: 1n });
+  assert.equal(sent[0].query.get("filter"), String.raw`queue IN ("sales", "b\\*", null) AND seconds = 1`);
+});
+
+test("an unusable filter or list of keys throws", async () => {
+  const { calls, sent } = client();
+  for (const queue of [undefined, {}, [[1]], [undefined], NaN, new Date("x")]) {
+    await assert.rejects(calls.count({ queue }), TypeError);
+  }
+  for (const filter of [null, false, [], new Map()]) await assert.rejects(calls.count(filter), /a filter cannot/);
+  await assert.rejects(calls.count({ queue: [] }), /list for queue is empty/);
+  await assert.rejects(calls.lookup("key"), /must be an array/);
+  assert.deepEqual(sent, []);
+});
+
+test("columns of the same name throw", async () => {
+  const { cluster } = client({ columns: [{ name: "key" }, { name: "key" }], rows: [["a", "b"]], truncated: false });
+  await assert.rejects(cluster.sql("acme", "SELECT a.key, b.key FROM a, b"), /"key".* AS/);
+});
