@@ -1,14 +1,20 @@
-//! The Python client, as its example uses it: an address book goes on while a field is added.
+//! The Python client as its examples use it, and the tests of the Python and TypeScript clients that need no server.
 
-use crate::bed::{Bed, WITHIN};
+use crate::bed::{Bed, WITHIN, said, until};
+use crate::client::Client;
 use crate::people::{self, Tenant, record};
 use reqwest::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::process::Stdio;
-use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
+use std::sync::LazyLock;
+use std::time::UNIX_EPOCH;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, Lines};
+use tokio::net::TcpStream;
 use tokio::process::{ChildStdout, Command};
 
 const TABLE: &str = "/v1/tenants/acme/tables/contacts";
+const CALLS: &str = "/v1/tenants/acme/tables/call_log";
+const MARKUP: &str = "<img src=x> Mallory";
 
 /// Reads lines until one has all of these parts.
 async fn heard(lines: &mut Lines<BufReader<ChildStdout>>, parts: &[&str]) -> String {
@@ -31,11 +37,19 @@ fn the_types_are_those_of_the_document() {
 }
 
 #[test]
-fn the_client_follows_the_topology() {
+fn the_client_follows_the_topology_and_loses_no_value() {
     let mut python = std::process::Command::new("python3");
-    python.args(["-B", "../crates/api/python/tests/test_discovery.py"]).env("PYTHONPATH", "../crates/api/python/src");
-    let tested = python.output().expect("there is Python");
-    assert!(tested.status.success(), "{}", String::from_utf8_lossy(&tested.stderr));
+    python.args(["-B", "-m", "unittest", "discover", "../crates/api/python/tests"]);
+    let tested = python.env("PYTHONPATH", "../crates/api/python/src").output().expect("there is Python");
+    assert!(tested.status.success(), "{}", said(&tested));
+}
+
+#[test]
+fn the_typescript_client_loses_no_value() {
+    let mut node = std::process::Command::new("node");
+    let tested = node.args(["--test", "../crates/api/typescript/tests/values.test.js"]).output();
+    let tested = tested.expect("there is Node");
+    assert!(tested.status.success(), "{}", said(&tested));
 }
 
 #[tokio::test]
@@ -65,4 +79,107 @@ async fn an_address_book_goes_on_while_a_field_is_added() {
     acme.agent.patch(&record("acme", "person-1"), json!({"set": {"email": "anna@example.org"}})).await.is(200);
     heard(&mut lines, &["person-1 is now", "anna@example.org"]).await;
     book.kill().await.expect("the example still runs");
+}
+
+#[tokio::test]
+async fn a_wallboard_goes_on_when_a_region_is_killed() {
+    let Some(mut bed) = Bed::start("eu,us", "1").await else { return };
+    let token = create_call_log(&bed).await;
+    let (eu, us) = (bed.client("eu-1").with(&token), bed.client("us-1").with(&token));
+    write_call(&eu, "Änne Müller", "+442079460001", "ended").await;
+    write_call(&eu, MARKUP, "+442079460002", "ringing").await;
+    let ringing = format!("{CALLS}/records/442079460002");
+    until("us has the calls", async || (us.get(&ringing).await.status == 200).then_some(())).await;
+    let mut wallboard = Command::new("python3")
+        .args(["-B", "../crates/api/python/examples/wallboard.py", "0"])
+        .env("PYTHONPATH", "../crates/api/python/src")
+        .env("HOLDFAST_API", format!("{} {}", eu.base(), us.base()))
+        .env("HOLDFAST_CA", bed.path("ca.pem"))
+        .env("HOLDFAST_TOKEN", &token)
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .expect("there is Python");
+    let mut lines = BufReader::new(wallboard.stdout.take().expect("it is piped")).lines();
+    let url = heard(&mut lines, &["http://"]).await;
+    let board = url.trim_start_matches("http://");
+
+    shows(board, "/search?q=anne", "caller", json!(["Änne Müller"])).await;
+    shows(board, "/search?q=0044+20+7946+0001", "caller", json!(["Änne Müller"])).await;
+    shows(board, "/live", "caller", json!([MARKUP])).await;
+    shows(board, "/report", "minutes", json!([3.0])).await;
+    // Names reach the page only as JSON, and its script inserts them only as text.
+    let (live, page) = (fetch(board, "/live").await, fetch(board, "/").await);
+    assert!(live.contains("Content-Type: application/json"), "{live}");
+    assert!(page.contains("textContent = cell"), "{page}");
+    for unwanted in ["Mallory", "innerHTML", "outerHTML", "insertAdjacentHTML", "document.write"] {
+        assert!(!page.contains(unwanted), "{unwanted} is in:\n{page}");
+    }
+
+    bed.kill("eu-1");
+    write_call(&us, "Anne Smith", "+442079460003", "answered").await;
+    shows(board, "/search?q=anne", "caller", json!(["Anne Smith", "Änne Müller"])).await;
+    shows(board, "/search?q=%2B442079460003", "caller", json!(["Anne Smith"])).await;
+    shows(board, "/live", "caller", json!([MARKUP, "Anne Smith"])).await;
+    shows(board, "/report", "minutes", json!([4.5])).await;
+    us.patch(&ringing, json!({"set": {"state": "ended"}})).await.is(200);
+    shows(board, "/live", "caller", json!(["Anne Smith"])).await;
+    wallboard.kill().await.expect("the example still runs");
+    bed.assert_no_panic();
+}
+
+/// Creates the wallboard's table, and returns the secret of a service account once both regions can search with it.
+async fn create_call_log(bed: &Bed) -> String {
+    let acme = Tenant::create(&people::first(bed, &bed.client("eu-1")).await, "acme").await;
+    let table = json!({"name": "call_log", "history_days": 1, "fields": [
+        {"name": "at", "kind": "time"}, {"name": "caller", "kind": "text"}, {"name": "phones", "kind": "list"},
+        {"name": "queue", "kind": "text"}, {"name": "agent", "kind": "text"}, {"name": "state", "kind": "text"},
+        {"name": "seconds", "kind": "int"}],
+        "indexes": [["words(caller)"], ["each(phones)"], ["state", "at"]]});
+    acme.admin.post("/v1/tenants/acme/tables", table).await.is(201);
+    let tables = json!({"call_log": ["at", "caller", "phones", "queue", "agent", "state", "seconds"]});
+    let account = json!({"name": "acme-wallboard", "tenant": "acme", "grants": [{"role": "agent", "tables": tables}]});
+    let account = acme.admin.post("/v1/programs", account).await.is(201).json();
+    let token = account["secret"].as_str().expect("an account has a secret").to_owned();
+    for node in ["eu-1", "us-1"] {
+        let agent = bed.client(node).with(&token);
+        for filter in ["words(caller):a", "phones:a", "state%3Da"] {
+            let found = format!("{CALLS}/records?filter={filter}");
+            until("the index is ready", async || (agent.get(&found).await.status == 200).then_some(())).await;
+        }
+    }
+    token
+}
+
+/// Writes a call of 90 seconds, whose key is the phone number without its plus.
+async fn write_call(agent: &Client, caller: &str, phone: &str, state: &str) {
+    // All calls are of one day, also if the test runs over midnight.
+    static AT_MS: LazyLock<u64> = LazyLock::new(|| UNIX_EPOCH.elapsed().expect("it is after 1970").as_secs() * 1_000);
+    let (key, at_ms) = (phone.trim_start_matches('+'), *AT_MS);
+    let fields =
+        json!({"at": at_ms, "caller": caller, "phones": [phone], "queue": "sales", "state": state, "seconds": 90});
+    let put = json!({"op": "put", "table": "call_log", "key": key, "fields": fields});
+    agent.post("/v1/tenants/acme/transactions", json!({"operations": [put]})).await.is(200);
+}
+
+/// Returns a response of the wallboard, with its head.
+async fn fetch(board: &str, path: &str) -> String {
+    let mut stream = TcpStream::connect(board).await.expect("the wallboard listens");
+    let request = format!("GET {path} HTTP/1.0\r\nHost: {board}\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.expect("the wallboard reads");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("the wallboard responds with text");
+    response
+}
+
+/// Waits until the rows of a part of the wallboard have these values in a column, which are sorted as texts.
+async fn shows(board: &str, path: &str, column: &str, wanted: Value) {
+    until(&format!("{path} shows {wanted}"), async || {
+        let response = fetch(board, path).await;
+        let body: Value = serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()?;
+        let mut shown: Vec<Value> = body.as_array()?.iter().map(|row| row[column].clone()).collect();
+        shown.sort_by_key(Value::to_string);
+        (wanted.as_array() == Some(&shown)).then_some(())
+    })
+    .await;
 }
