@@ -114,8 +114,11 @@ test("a rule is found, muted, and gets an exception that the node accepts", asyn
   await page.evaluate(() => location.assign("#/rules?of=mutes"));
   await page.getByRole("row", { name: "a migration" }).getByRole("button", { name: "Lift" }).click();
   await expect(page.getByText("Nothing is muted.")).toBeVisible();
-  const loaded = () => world.ines.request("GET", "/v1/detection/exceptions");
-  await expect.poll(loaded, { intervals: [200] }).toMatchObject({ exceptions: [{ narrowed: 1, line: 1 }] });
+  async function loaded() {
+    const { exceptions } = await world.ines.request<Schema<"RuleExceptionList">>("GET", "/v1/detection/exceptions");
+    return exceptions.filter(({ file }) => file === "night.yml");
+  }
+  await expect.poll(loaded, { intervals: [200] }).toMatchObject([{ rules: ["record_deleted"], narrowed: 1, line: 1 }]);
   expect((await world.ann.try("GET", "/v1/detection/exceptions")).status()).toBe(403);
   await page.getByRole("link", { name: "Exceptions" }).click();
   await expect(page.getByRole("row", { name: "night.yml" })).toContainText(`not for night*"job ${MARKUP}`);

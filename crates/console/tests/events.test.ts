@@ -18,7 +18,10 @@ test("an event is found by words, SQL and a rule, and leads to what else its use
   await expect(page.getByLabel("Search terms")).toBeFocused();
   await page.getByLabel("Search terms").fill("vault");
   await page.keyboard.press("Enter");
-  await expect(page.getByRole("note")).toContainText("were left out: they are for the role auditor");
+  // A second note shows once another test has put a tenant into strict mode.
+  await expect(
+    page.getByRole("note").filter({ hasText: "were left out: they are for the role auditor" }),
+  ).toBeVisible();
   await page.getByText(message).click();
   await expectAccessible(page);
   await page.getByRole("link", { name: "More of user" }).click();

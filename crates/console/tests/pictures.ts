@@ -4,7 +4,7 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { expect, type Page } from "@playwright/test";
 import { card, click, settled, submitDialog, test } from "./fixtures/browser";
 import type { User } from "./fixtures/users";
-import { breakIn, CONTACTS, conflict, guesses, incidentOf, requestAccess, traffic } from "./fixtures/world";
+import { breakIn, CONTACTS, conflict, guesses, incidentOf, requestAccess, tone, traffic } from "./fixtures/world";
 
 const FOLDER = "../../docs/operate/console";
 const ROUNDS = 5;
@@ -204,7 +204,11 @@ test("records, tables and SQL", async ({ open, world }) => {
   await shoot(page, "sql", 900);
   await page.getByRole("link", { name: "Tables", exact: true }).click();
   await click(page, "New table");
+  await page.getByLabel("Name", { exact: true }).fill("callbacks");
+  await page.getByRole("textbox", { name: "Field" }).fill("phone");
   await click(page, "Another field");
+  await page.getByRole("textbox", { name: "Field" }).last().fill("attempts");
+  await page.getByLabel("Type").last().selectOption("int");
   await shoot(page, "new-table", 620);
   await click(page, "Cancel");
   await page.getByRole("link", { name: "calls", exact: true }).click();
@@ -215,6 +219,45 @@ test("records, tables and SQL", async ({ open, world }) => {
   await card(page, "Records in the way").waitFor();
   await shoot(page, "obstacles", 760);
   await shoot(await open(world.tina), "tables", 400);
+});
+
+test("recordings", async ({ open, world: { tina, ann } }) => {
+  const [bucket, name] = ["recordings", "calls/call-200.wav"];
+  await tina.request("POST", "/v1/tenants/acme/buckets", { name: bucket });
+  const recording = { name, content_type: "audio/wav", content: tone(95).toString("base64") };
+  await ann.request("POST", `/v1/tenants/acme/buckets/${bucket}/recordings`, recording);
+  const page = await open(ann, "recordings");
+  for (const name of ["calls/", "call-200.wav"]) await page.getByRole("link", { name }).click();
+  await click(page, "Play");
+  await card(page, "Who listened").getByText("acme-ann").waitFor();
+  await shoot(page, "recording", 400);
+});
+
+test("administration", async ({ open, world }) => {
+  const people = await open(world.tina, "people");
+  await people.locator("summary", { hasText: "acme-carol" }).click();
+  await shoot(people, "people", 560);
+  await people.getByRole("link", { name: "Service accounts" }).click();
+  await click(people, "New service account");
+  await people.getByLabel("Name", { exact: true }).fill("acme-wallboard");
+  for (const name of ["contacts", "only some fields", "city"])
+    await people.getByRole("checkbox", { name, exact: true }).check();
+  await shoot(people, "service-account", 760);
+
+  const rules = await open(world.ines, "rules?text=brute");
+  await shoot(rules, "rules", 420);
+  await rules.getByRole("link", { name: "SSH brute force succeeded" }).click();
+  await card(rules, "Runbook").waitFor();
+  await shoot(rules, "rule", 480);
+  await click(rules, "Write an exception");
+  await rules.getByLabel("User").fill("deploy");
+  await rules.getByLabel("Reason").fill("The pipeline tries its old keys first.");
+  await shoot(rules, "exception", 720);
+
+  const backups = await open(world.admin, "backups");
+  await click(backups, "Back up now");
+  await backups.getByText("The requested backup is written.").waitFor();
+  await shoot(backups, "backups", 740);
 });
 
 test("measures", async ({ open, world }) => {

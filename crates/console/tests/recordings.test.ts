@@ -1,19 +1,10 @@
 import { expect } from "@playwright/test";
 import type { Schema } from "../src/api/client";
 import { card, click, expectAccessible, test } from "./fixtures/browser";
+import { tone } from "./fixtures/world";
 
 const ACME = "/v1/tenants/acme";
 const BUCKET = `${ACME}/buckets/sound`;
-
-/** Returns a tone as a WAV file: one channel, 8,000 samples of one byte in a second. */
-function tone(seconds: number): Buffer {
-  const rate = 8000;
-  const samples = Buffer.from(Array.from({ length: seconds * rate }, (_, index) => 128 + 20 * Math.sin(index / 3)));
-  const head = Buffer.from("RIFF....WAVEfmt ....................data....");
-  const numbers = { 4: 36 + samples.length, 16: 16, 20: 0x10001, 24: rate, 28: rate, 32: 0x80001, 40: samples.length };
-  for (const [offset, number] of Object.entries(numbers)) head.writeUInt32LE(number, Number(offset));
-  return Buffer.concat([head, samples]);
-}
 
 test("a call's recording is played with seeking, its listener shows, and a page does not run", async ({
   open,

@@ -72,6 +72,10 @@ test("a table is made, filled, searched, edited, summed, exported, changed and d
     await expectAccessible(page);
     const line = { key: "t-1", name: "Änne Müller", at: "2026-12-18T09:00:00.000Z", visits: "3" };
     expect(JSON.parse(await download(page, "ndjson"))).toEqual(line);
+    await page.getByLabel("Search").press("Escape");
+    await expect(keys).toHaveCount(3);
+    await page.goBack();
+    await expect(keys).toHaveText(["t-1"]);
   });
 
   await test.step("edit beside somebody else, create and delete", async () => {

@@ -1,7 +1,7 @@
 // Forms and their controls. Each runs one request at a time, and shows why it failed.
 
 import type { JSX } from "preact";
-import { useId, useState } from "preact/hooks";
+import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { words } from "../lib/format";
 import { asError } from "../lib/load";
 import type { Params } from "../lib/route";
@@ -11,6 +11,11 @@ import { attempt } from "./toast";
 /** A form whose `run` gets the values by name; empty ones are `undefined`. Ctrl+Enter submits it from any field. */
 export function Form(props: Parent & { run: (values: Params, form: HTMLFormElement) => unknown; class?: string }) {
   const [state, setState] = useState<{ isBusy?: boolean; error?: Error }>({});
+  const element = useRef<HTMLFormElement>(null);
+  // The reason is the form's last child, which a long form has out of sight.
+  useLayoutEffect(() => {
+    if (state.error) element.current?.lastElementChild?.scrollIntoView({ block: "nearest" });
+  }, [state.error]);
   async function submit(event: JSX.TargetedSubmitEvent<HTMLFormElement>) {
     event.preventDefault();
     if (state.isBusy) return;
@@ -30,7 +35,7 @@ export function Form(props: Parent & { run: (values: Params, form: HTMLFormEleme
     event.currentTarget.requestSubmit();
   }
   return (
-    <form class={props.class ?? "stack"} aria-busy={state.isBusy} onSubmit={submit} onKeyDown={press}>
+    <form ref={element} class={props.class ?? "stack"} aria-busy={state.isBusy} onSubmit={submit} onKeyDown={press}>
       {props.children}
       <Failure error={state.error} />
     </form>

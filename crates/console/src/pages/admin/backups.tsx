@@ -65,7 +65,8 @@ export function Backups() {
                 state.failed && `The latest attempt failed: ${state.failed}`,
               ]}
             />
-            <Notices texts={state.concerns} />
+            {/* A notice begins with a capital, which would change the name of a setting. */}
+            <Notices texts={state.concerns.map((concern) => concern.replace(/^backup\./, "The setting $&"))} />
             <Regions state={state} />
             {state.to && (
               <div class="tiles">

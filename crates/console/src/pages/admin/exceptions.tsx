@@ -69,6 +69,8 @@ const yaml = (value: unknown) =>
     (sign) => `\\u${sign.charCodeAt(0).toString(16).padStart(4, "0")}`,
   );
 
+const yamlList = (members: unknown[] = []) => `[${members.map(yaml).join(", ")}]`;
+
 /** Returns one Sigma filter for each log source of the rule. It excepts the events that name all of the entities. */
 function filters(rule: Rule, entities: { kind: string; name: string }[], reason: string) {
   const sources = new Map<string, string[]>();
@@ -80,14 +82,14 @@ function filters(rule: Rule, entities: { kind: string; name: string }[], reason:
   const selections = entities.map(({ kind, name }, index) => {
     // In rules, `*` and `?` are wildcards.
     const literal = name.replace(/[\\*?]/g, "\\$&");
-    return `  who${index}: ${yaml(rule.entity_fields?.[kind]?.map((field) => ({ [field]: literal })))}`;
+    return `  who${index}: ${yamlList(rule.entity_fields?.[kind]?.map((field) => ({ [field]: literal })))}`;
   });
   const documents = [...sources].map(([source, rules]) => [
     `title: ${yaml(title.slice(0, TITLE_CHARACTERS_MAX).join(""))}`,
     `description: ${yaml(reason || "an exception")}`,
     `logsource: ${source}`,
     "filter:",
-    `  rules: ${yaml(rules)}`,
+    `  rules: ${yamlList(rules)}`,
     ...selections,
     "  condition: not all of who*\n",
   ]);
@@ -114,7 +116,7 @@ function Draft({ rule, entities }: { rule: Rule; entities: { kind: string; name:
     if (target instanceof HTMLInputElement) setValues({ ...values, [target.name]: target.value });
   }
   return (
-    <div class="stack" onInput={read}>
+    <div class="stack draft" onInput={read}>
       <p class="muted">
         The rule ignores the events that name all of these. So do other rules that count the same events.
       </p>

@@ -17,7 +17,7 @@ export function matches(search: string | undefined, texts: (string | null | unde
 /** A search whose words are the parameter `text`. The children are further filters. */
 export const Search = ({ params, hint, children }: Parent & { params: Params; hint: string }) => (
   <Form class="filters" run={(values) => go(here(values))}>
-    <Input label="Words" name="text" initial={params.text} placeholder={hint} data-search />
+    <Input label="Search" name="text" initial={params.text} placeholder={hint} data-search />
     {children}
     <Submit>Find</Submit>
   </Form>

@@ -90,7 +90,7 @@ function Found({ rule, done }: { rule: Detail; done: () => void }) {
             <Card title="Exceptions">
               <Exceptions
                 isShown={({ rules }) => !!rules?.some((name) => names.includes(name))}
-                empty="No exception names it."
+                empty="This rule has no exception."
               />
             </Card>
           )}
@@ -108,7 +108,7 @@ const Details = ({ rule }: { rule: Detail }) => (
       of={{
         Name: <code>{rule.name ?? rule.id}</code>,
         Id: rule.name && <code>{rule.id}</code>,
-        State: rule.status,
+        State: rule.status.replace(/^in charge/, "active"),
         Trial: rule.trial && (
           <>
             until <Time ms={rule.trial.until_ms} />, {count(rule.trial.alerts, "alert")}

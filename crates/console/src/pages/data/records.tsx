@@ -1,9 +1,10 @@
 // The list of a table's records: searched, sorted, counted and selected.
 
+import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { api, body, isProblem, type Schema } from "../../api/client";
 import { useSession } from "../../api/session";
-import { count } from "../../lib/format";
+import { count, text } from "../../lib/format";
 import { type Load, useLoad } from "../../lib/load";
 import { go, here, link, type Params } from "../../lib/route";
 import { Button, Check, Form, Input, Select, Submit } from "../../ui/form";
@@ -16,6 +17,8 @@ import { namedIndexes, places, selection, sortColumn } from "./search";
 import { display, excerpt, fieldOf, isNested, isNumeric, keyColumn, type TableView } from "./values";
 
 const PAGE_RECORDS = 50;
+/** The members of a list that a cell shows. It counts the others. */
+const MEMBERS_SHOWN = 3;
 
 interface Props {
   table: TableView;
@@ -84,6 +87,11 @@ const recordLink = (table: TableView, key: string) => link("data", { table: tabl
 
 const isBuilding = ({ error }: Load<unknown>) => isProblem(error, "conflict") && error?.message.includes("being built");
 
+/** Lists all records again after the cross in a search input has emptied it. */
+function findIfCleared({ currentTarget }: JSX.TargetedEvent<HTMLInputElement>) {
+  if (!currentTarget.value) currentTarget.form?.requestSubmit();
+}
+
 function Search({ table, params }: { table: TableView; params: Params }) {
   const example = table.fields.find(({ name }) => table.indexes.some(({ fields }) => fields[0] === name));
   const hint = example && (example.kind === "time" ? '>= "2026-12-18T00:00:00Z"' : '= "…"');
@@ -95,7 +103,7 @@ function Search({ table, params }: { table: TableView; params: Params }) {
   }
   return (
     <Form class="filters" run={find}>
-      <Input label="Search" name="q" type="search" initial={params.q} data-search />
+      <Input label="Search" name="q" type="search" initial={params.q} onSearch={findIfCleared} data-search />
       <Select label="In" name="in" options={options} initial={params.in} />
       <Input
         label="Filter"
@@ -148,6 +156,20 @@ function Sorter({ label, column, order, class: look }: Record<"label" | "column"
     <th scope="col" aria-sort={direction} class={look}>
       <a href={here({ order: next, after: null })}>{label}</a>
     </th>
+  );
+}
+
+function Value({ kind, value }: { kind: string; value: unknown }) {
+  if (!Array.isArray(value) || !value.length) return <>{excerpt(display(kind, value))}</>;
+  return (
+    <>
+      {value.slice(0, MEMBERS_SHOWN).map((member, index) => (
+        <span key={index} class="member">
+          {excerpt(text(member) || JSON.stringify(member))}
+        </span>
+      ))}
+      {value.length > MEMBERS_SHOWN && <span class="muted">and {value.length - MEMBERS_SHOWN} more</span>}
+    </>
   );
 }
 
@@ -214,7 +236,7 @@ function Rows(props: { table: TableView; records: Schema<"RecordView">[]; order?
                 </th>
                 {table.fields.map(({ name, kind }) => (
                   <td key={name} class={look(kind)}>
-                    {excerpt(display(kind, fieldOf(record.fields, name)))}
+                    <Value kind={kind} value={fieldOf(record.fields, name)} />
                   </td>
                 ))}
                 <td class="muted">

@@ -50,7 +50,7 @@ function Found(props: {
   const listens = useLoad(() => body(api.GET(`${RECORDING}/listens`, { params: address })), [address]);
   const { name, id, size, content_type, created_ms, region, lock, latest, metadata } = recording;
   return (
-    <div class="halves">
+    <div class="halves recording">
       <Card title={title} tools={bucket.object_lock && <Hold address={address} isHeld={!!lock.hold} done={reload} />}>
         <Player address={address} onListen={listens.reload} />
         <Facts

@@ -14,7 +14,7 @@ import type { TableView } from "../data/values";
 
 type Changes = Schema<"TableChanges">;
 /** The result of a dry run, with its request as JSON. */
-type Checked = { request: string; check: Schema<"TableCheck"> } | null;
+type Checked = { request: string; check: Schema<"TableCheck">; outcome: string } | null;
 
 /** A table that is being changed. */
 export interface Subject {
@@ -33,7 +33,14 @@ interface ChangeDialog {
 const concernsRecords = ({ add_fields, change_fields, add_unique_indexes, expires_at }: Changes) =>
   Boolean(add_fields ?? change_fields ?? add_unique_indexes ?? expires_at);
 
-export function showChangeDialog({ path, done }: Subject, { title, content, submit, changes }: ChangeDialog) {
+/** Returns what a change does to the records in its way. */
+function outcome({ change_fields, expires_at }: Changes, { fields }: TableView): string {
+  if (expires_at) return "The change deletes the records that have expired.";
+  const retypes = change_fields?.some(({ name, kind }) => fields.some((old) => old.name === name && old.kind !== kind));
+  return `After the change, values that break a rule stay${retypes ? ", and texts that do not fit the new type read as null" : ""}.`;
+}
+
+export function showChangeDialog({ path, table, done }: Subject, { title, content, submit, changes }: ChangeDialog) {
   const checked = new Store<Checked>(null);
   showDialog({
     title,
@@ -53,8 +60,8 @@ export function showChangeDialog({ path, done }: Subject, { title, content, subm
         const params = { path, query: { dry_run: true } };
         const { check } = await body(api.PATCH(TABLE, { params, body: wanted, signal }));
         const isClear = !check || (check.complete && !check.count && !check.unchecked.length);
-        checked.set(isClear ? null : { request, check });
-        if (!isClear) throw new Error("Nothing was changed yet.");
+        checked.set(isClear ? null : { request, check, outcome: outcome(wanted, table) });
+        if (!isClear) throw new Error("Nothing was changed. Correct the records or the change, or make it anyway.");
       }
       const query = isForced ? { check: false } : {};
       const { pending_regions } = await body(api.PATCH(TABLE, { params: { path, query }, body: wanted }));
@@ -74,8 +81,7 @@ function Obstacles({ checked, table }: { checked: Store<Checked>; table: string 
         {found > 0 && `In the way: ${number(found)} of ${count(read, "record")}. `}
         {!complete && `The table is too large to check beyond its first ${count(read, "record")}. `}
         {unchecked.length > 0 && `This session cannot check the stored values of ${unchecked.join(", ")}. `}
-        After the change, values that break a rule stay, texts that do not fit a new type read as null, and records that
-        have expired are deleted.
+        {shown.outcome}
       </p>
       {obstacles.length > 0 && (
         <Table class="obstacles" columns={["Key", "Fields", "Reason"]}>

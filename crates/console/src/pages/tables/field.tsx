@@ -40,7 +40,9 @@ function ruleTexts(field?: Field) {
 
 export function describeRules(field: Field): string {
   const rules = Object.entries(ruleTexts(field)).filter(([, value]) => value);
-  const named = rules.map(([name, value]) => `${name.replace("_", " ")} ${value.replaceAll("\n", ", ")}`);
+  const named = rules.map(
+    ([name, value]) => `${name.replace("enum", "one of").replace("_", " ")} ${value.replaceAll("\n", ", ")}`,
+  );
   return [...(field.required ? ["required"] : []), ...named].join("; ");
 }
 
@@ -83,7 +85,7 @@ export function FieldInputs({ prefix = "", field, children }: Parent & { prefix?
           {hasLength(kind) && <Input label="Greatest length" type="number" min={0} {...rule("max_length")} />}
           {kind === "text" && <Input label="Regular expression" class="mono" {...rule("pattern")} />}
           {kind === "text" && <Input label="Refers to table or bucket" {...rule("references")} />}
-          <Textarea label="Allowed values, one on a line" rows={2} {...rule("enum")} />
+          <Textarea label="Allowed values, one per line" rows={2} {...rule("enum")} />
         </div>
       </details>
     </div>

@@ -50,7 +50,7 @@ export function Settings({ subject }: { subject: Subject }) {
           History: history_days ? count(history_days, "day") : "none",
           Expiry: expires_at ? `at the time in ${expires_at}` : "never",
           Writes: strong ? "in the home region (strong)" : "in every region",
-          "Reads by key": combine_reads ? "share entries of the audit log" : "have an entry of the audit log each",
+          "Reads by key": combine_reads ? "audited together" : "audited one by one",
         }}
       />
     </Card>

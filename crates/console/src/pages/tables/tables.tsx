@@ -159,7 +159,7 @@ function Definition({ subject }: { subject: Subject }) {
     <>
       <Heading title={table}>
         <span class="grow muted">
-          in <a href={link("tables")}>all tables</a>
+          <a href={link("tables")}>All tables</a>
         </span>
         {may("record.read") && (
           <a class="button" href={link("data", { table })}>
