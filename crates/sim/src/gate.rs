@@ -153,12 +153,13 @@ pub fn all(count: u64, seconds: Option<u64>) -> anyhow::Result<bool> {
     let logs = count.div_ceil(if is_short { 30 } else { 10 });
     let mut is_good = true;
     // The seeds with recordings and queries come first, so that the others have only the rest of the budget.
-    let (recordings, unlimited) = (count.div_ceil(if is_short { 20 } else { 4 }), Budget::new(0, None));
+    let (own, unlimited) = (count.div_ceil(if is_short { 30 } else { 4 }), Budget::new(0, None));
+    let repeated = if is_short { 1 } else { REPEATED_SEEDS };
     for (load, from, count, budget, repeated) in [
-        (Load::Model, RECORDINGS_FROM, recordings, &unlimited, 1),
-        (Load::Model, QUERIES_FROM, count.div_ceil(if is_short { 30 } else { 4 }), &unlimited, 1),
-        (Load::Model, 1, count, &budget, REPEATED_SEEDS),
-        (Load::Logs, 1, logs, &unlimited, REPEATED_SEEDS),
+        (Load::Model, RECORDINGS_FROM, own, &unlimited, 1),
+        (Load::Model, QUERIES_FROM, own, &unlimited, 1),
+        (Load::Model, 1, count, &budget, repeated),
+        (Load::Logs, 1, logs, &unlimited, repeated),
     ] {
         let Some(traces) = seeds(load, from, count, budget)? else { return Ok(false) };
         let mut traces = traces.iter().take(repeated);

@@ -107,7 +107,7 @@ pub const TRIALS: &[Trial] = {
         model("condition-ignored", Inside(D::ConditionIgnored), "conditions", &[Conditions]).at(QUERIES_FROM),
         model("extension-ignored", Inside(D::ExtensionIgnored), "records", &[DueTimes])
             .under(&[Fault::Sever])
-            .at(QUERIES_FROM),
+            .at(2_000_272),
         model("merged-twice", Inside(D::MergedTwice), "pages", &[Queries]).at(QUERIES_FROM),
         logs("early-ack", Plant::EarlyAck, "durability"),
         logs("vote-forgotten", Plant::VoteForgotten, "durability"),

@@ -18,8 +18,8 @@ const CALLS: u64 = 360;
 const GAP_MS: u64 = 5 * DAY_MS / CALLS;
 /// The states of the latest calls, which have not ended.
 const LIVE: [&str; 3] = ["ringing", "answered", "answered"];
-/// The number of calls, the latest that have ended, with a recording.
-const RECORDINGS: usize = 5;
+/// The number of calls with a recording at each end of the list.
+const RECORDINGS: usize = 3;
 const SAMPLES_PER_SECOND: u32 = 8_000;
 const QUEUES: [&str; 4] = ["support", "support", "sales", "billing"];
 const AGENTS: [&str; 6] = ["amira", "ben", "chiara", "deniz", "elin", "felix"];
@@ -32,13 +32,15 @@ pub(super) async fn create(session: &Client, tenant: &str, now_ms: u64) -> Resul
     let table = json!({"name": TABLE, "history_days": 7, "fields": [
         {"name": "at", "kind": "time"}, {"name": "caller", "kind": "text"}, {"name": "phones", "kind": "list"},
         {"name": "queue", "kind": "text"}, {"name": "agent", "kind": "text"}, {"name": "state", "kind": "text"},
-        {"name": "seconds", "kind": "int"}, {"name": "recording", "kind": "text"}],
+        {"name": "seconds", "kind": "int"}, {"name": "recording", "kind": "text", "references": BUCKET}],
         "indexes": [["words(caller)"], ["fold(caller)"], ["each(phones)"], ["at"], ["queue", "at"], ["agent", "at"],
             ["state", "at"]]});
     session.post(&format!("/v1/tenants/{tenant}/tables"), &table).await?;
     let mut calls: Vec<Value> = (0..CALLS).map(|age| call(age, now_ms)).collect();
     let mut recordings = Vec::new();
-    for (tune, call) in (0..).zip(calls.iter_mut().filter(|call| call["fields"]["state"] == "ended").take(RECORDINGS)) {
+    let mut ended: Vec<&mut Value> = calls.iter_mut().filter(|call| call["fields"]["state"] == "ended").collect();
+    ended.drain(RECORDINGS..ended.len() - RECORDINGS);
+    for (tune, call) in ended.into_iter().enumerate() {
         let name = format!("calls/{}.wav", call["key"].as_str().unwrap_or_default());
         let content = model::Value::Bytes(wav(tune)).to_json();
         recordings.push(json!({"name": name, "content": content, "content_type": "audio/wav"}));
