@@ -2,13 +2,13 @@
 
 use crate::problem::Problem;
 use crate::types::{Etag, RecordList, RecordView};
-use serde_json::Value;
 use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
 use serde::Serialize;
+use serde_json::Value;
 
 /// The size limit of the member `why` of a request, in bytes.
 pub const REASON_BYTES_MAX: usize = 2 * 1024;

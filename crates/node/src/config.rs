@@ -1,6 +1,5 @@
 //! A node's configuration: one TOML file. Unknown keys are refused. Secrets are given as paths of files.
 
-use std::ops::RangeInclusive;
 use backup::schedule::destination::BackupConfig;
 use encryption::RootSource;
 use iam::accounts::logins::Sessions;
@@ -12,6 +11,7 @@ use serde::Deserialize;
 use siem::config::{ArchiveConfig, DetectionConfig};
 use siem::rules::source::RuleSource;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 /// The upper bound of `stop.notice_ms`. A service manager would not wait longer either.

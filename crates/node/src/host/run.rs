@@ -380,8 +380,7 @@ fn open_engine(prepared: &Prepared, files: &Files) -> anyhow::Result<Arc<RocksEn
     let open_files_max = open_files_max(prepared.cluster.groups);
     let cache_bytes = prepared.config.storage.cache_bytes;
     let options = Options { files: files.clone(), open_files_max, cache_bytes, ..Options::default() };
-    let engine = RocksEngine::open(data, options)
-        .map_err(|error| open_error(data, error))?;
+    let engine = RocksEngine::open(data, options).map_err(|error| open_error(data, error))?;
     if let StartMode::Kept(Found::Name(_)) = prepared.folder_state.mode {
         check_groups(data, prepared.cluster.groups, &*engine.log())?;
     }
