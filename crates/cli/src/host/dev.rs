@@ -30,6 +30,8 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// The disk space that recordings leave free.
+const RESERVE_MIB: u32 = 256;
 const NODE: &str = "eu-1";
 const TENANT: &str = "acme";
 const TABLE: &str = "contacts";
@@ -117,6 +119,8 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
     let (mut config, cluster) = Config::load(&folder.join("nodes").join(NODE).join("node.toml"))?;
     config.telemetry.log = "error".into();
     config.stop.notice_ms = 0;
+    // A tenth of the disk, the default, is not free on many workstations, and the samples have recordings.
+    config.recordings.reserve_mib.get_or_insert(RESERVE_MIB);
     let rules = Some(folder.join(stories::RULES)).filter(|rules| rules.is_dir());
     config.detection.rules = config.detection.rules.take().or(rules);
     let (_, node) =

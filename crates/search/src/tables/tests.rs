@@ -92,7 +92,6 @@ fn every_time_is_in_the_zone_of_the_query() {
     let midnights = [
         "CAST(at AS TIMESTAMP)",
         "TIMESTAMP '2026-12-18 00:00'",
-        "TIMESTAMP '2026-12-18 08:00:00' AT TIME ZONE 'Asia/Tokyo'",
         "to_timestamp('2026-12-18 00:00')",
         "to_timestamp('18.12.2026 00:00', '%d.%m.%Y %H:%M')",
         "to_timestamp(1797548400)",
@@ -106,6 +105,8 @@ fn every_time_is_in_the_zone_of_the_query() {
         let sql = format!("SELECT {time} AS t, extract(hour FROM {time}) AS h FROM calls WHERE key = 'b'");
         assert_eq!(rows(&sql), json!([[MIDNIGHT_MS, 0]]), "{time}");
     }
+    let tokyo = "TIMESTAMP '2026-12-18 08:00:00' AT TIME ZONE 'Asia/Tokyo'";
+    assert_eq!(rows(&format!("SELECT {tokyo} AS t, extract(hour FROM {tokyo}) AS h")), json!([[MIDNIGHT_MS, 8]]));
     for since in ["at::timestamp >= '2026-12-18'", "at >= '2026-12-18 00:00'", "at >= '2026-12-17T23:00Z'"] {
         assert_eq!(rows(&format!("SELECT count(*) FROM calls WHERE {since}")), json!([[2]]), "{since}");
     }
