@@ -1,5 +1,6 @@
 """Writes the same records to the table `calls` and to SQLite, and compares the answers to random queries."""
 
+# ruff: noqa: ANN001, ANN003, ANN201, ANN202, B905, D103, D401, INP001, PLR2004, RUF005, S101, S311, S608
 import http.client
 import json
 import os
@@ -18,7 +19,15 @@ VALUES = {
     "name": ["Anna", "anna", "Änne Müller", "Müller-Groß, Anne", "GROSS", "Zoë", "Ann"],
 }
 PHONES = ["+4930123", "+49301", "+41", "112"]
-ORDERS = [["queue", "at desc"], ["queue desc", "at"], ["at"], ["score", "queue desc"], ["fold(name) desc"], ["name", "at"], []]
+ORDERS = [
+    ["queue", "at desc"],
+    ["queue desc", "at"],
+    ["at"],
+    ["score", "queue desc"],
+    ["fold(name) desc"],
+    ["name", "at"],
+    [],
+]
 dice = random.Random(45)
 
 
@@ -38,17 +47,22 @@ def comparison():
     value, other, name = dice.choice(VALUES[field]), dice.choice(VALUES[field] + [None]), dice.choice(VALUES["name"])
     sign, start, phone = dice.choice(["<", "<=", ">", ">="]), name[: dice.randint(1, 4)], dice.choice(PHONES)
     member = "EXISTS (SELECT 1 FROM json_each(phones) WHERE value GLOB '{}')"
-    return dice.choice([
-        (f"{field} = {json.dumps(other)}", f"{field} IS {sql(other)}"),
-        (f"{field} IN ({json.dumps(value)}, {json.dumps(other)})", f"({field} IS {sql(value)} OR {field} IS {sql(other)})"),
-        (f"{field} {sign} {json.dumps(value)}", f"coalesce({field} {sign} {sql(value)}, 0)"),
-        (f'name = "{start}*"', f"coalesce(name GLOB '{start}*', 0)"),
-        (f'fold(name) = "{start}*"', f"coalesce(fold(name) GLOB '{fold(start)}*', 0)"),
-        (f'fold(name) = "{name}"', f"fold(name) IS '{fold(name)}'"),
-        (f'phones:"{phone}"', member.format(phone)),
-        (f'phones:"{phone}*"', member.format(phone + "*")),
-        (f'words(name):"{start}"', f"words(name) GLOB '* {fold(start).strip()}*'"),
-    ])
+    return dice.choice(
+        [
+            (f"{field} = {json.dumps(other)}", f"{field} IS {sql(other)}"),
+            (
+                f"{field} IN ({json.dumps(value)}, {json.dumps(other)})",
+                f"({field} IS {sql(value)} OR {field} IS {sql(other)})",
+            ),
+            (f"{field} {sign} {json.dumps(value)}", f"coalesce({field} {sign} {sql(value)}, 0)"),
+            (f'name = "{start}*"', f"coalesce(name GLOB '{start}*', 0)"),
+            (f'fold(name) = "{start}*"', f"coalesce(fold(name) GLOB '{fold(start)}*', 0)"),
+            (f'fold(name) = "{name}"', f"fold(name) IS '{fold(name)}'"),
+            (f'phones:"{phone}"', member.format(phone)),
+            (f'phones:"{phone}*"', member.format(phone + "*")),
+            (f'words(name):"{start}"', f"words(name) GLOB '* {fold(start).strip()}*'"),
+        ]
+    )
 
 
 def condition(depth):
@@ -79,7 +93,9 @@ def main():
     for number in range(60):
         fields = {field: dice.choice(values + [None]) for field, values in VALUES.items()}
         phones = dice.choices(PHONES, k=dice.randrange(4))
-        database.execute("INSERT INTO calls VALUES (?, ?, ?, ?, ?, ?)", [f"k{number}", *fields.values(), json.dumps(phones)])
+        database.execute(
+            "INSERT INTO calls VALUES (?, ?, ?, ?, ?, ?)", [f"k{number}", *fields.values(), json.dumps(phones)]
+        )
         operations.append({"op": "put", "table": "calls", "key": f"k{number}", "fields": {**fields, "phones": phones}})
     ask("transactions", {"operations": operations})
 

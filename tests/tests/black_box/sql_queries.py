@@ -1,5 +1,6 @@
 """Prints seeded random records, and random queries with the answers of SQLite, as JSON."""
 
+# ruff: noqa: ANN001, ANN201, D103, INP001, PLR2004, S311, S608, T201
 import json
 import random
 import sqlite3
@@ -30,17 +31,19 @@ def condition(depth=2):
         left, right = condition(depth - 1), condition(depth - 1)
         return draw.choice([f"({left} AND {right})", f"({left} OR {right})", f"({left} AND NOT ({right}))"])
     compare = draw.choice(["=", "<>", "<", "<=", ">", ">="])
-    return draw.choice([
-        f"c.queue {compare} {queue()}",
-        f"c.queue IN ({queue()}, {queue()})",
-        f"c.secs {compare} {draw.randint(0, 90)}",
-        f"{draw.randint(0, 90)} {compare} c.secs",
-        f"c.at {compare} '{time()}'",
-        f"c.at BETWEEN '2026-12-17T00:00:00Z' AND '{time()}'",
-        f"c.key {compare} 'c{draw.randint(0, 299)}'",
-        "c.agent IS NULL",
-        f"c.agent IN (SELECT key FROM agents WHERE level > {draw.randint(0, 3)})",
-    ])
+    return draw.choice(
+        [
+            f"c.queue {compare} {queue()}",
+            f"c.queue IN ({queue()}, {queue()})",
+            f"c.secs {compare} {draw.randint(0, 90)}",
+            f"{draw.randint(0, 90)} {compare} c.secs",
+            f"c.at {compare} '{time()}'",
+            f"c.at BETWEEN '2026-12-17T00:00:00Z' AND '{time()}'",
+            f"c.key {compare} 'c{draw.randint(0, 299)}'",
+            "c.agent IS NULL",
+            f"c.agent IN (SELECT key FROM agents WHERE level > {draw.randint(0, 3)})",
+        ]
+    )
 
 
 def query():
