@@ -70,7 +70,7 @@ test("a service account gets its secrets once, and stops when it is disabled", a
 });
 
 test("in strict mode a change waits for a second person, and is then repeated", async ({ open, world }) => {
-  await world.admin.request("POST", "/v1/tenants", { name: "cask" });
+  await world.admin.request("POST", "/v1/tenants", { name: "cask", continuity_class: 1 });
   const uma = await world.admin.hire("cask-uma", "Uma Reiter", { role: "tenant-admin" });
   const vic = await uma.hire("cask-vic", "Vic Amsel", { role: "tenant-admin" });
   await uma.request("PATCH", "/v1/tenants/cask/strict", { enabled: true });
