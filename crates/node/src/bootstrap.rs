@@ -7,10 +7,9 @@ use identity::token::KeyId;
 use identity::totp::TotpSecret;
 use identity::{Account, Grant, Login, Role, SessionKey};
 use keyring::Secret;
-use machine::compat::since;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
-use model::{NodeId, TenantId, UserId};
+use model::{TenantId, UserId};
 use replica::Node;
 use replica::world::SystemEntropy;
 use serde::{Deserialize, Serialize};
@@ -95,14 +94,11 @@ pub(crate) async fn set_up(node: Arc<Node>, key: SessionKey, account: Account) {
 
 /// Turns strict mode on, and then sets the cluster up. No request is served before that, since there is no session key.
 pub(crate) async fn set_up_strict(node: Arc<Node>, first: FirstState) {
-    if node.control().keys.is_empty() {
-        tracing::info!("a strict cluster is set up once all its nodes run");
-    }
     while !is_strict_or_set_up(&node) {
         // With an outdated state, this node could turn strict mode on in a cluster that was set up long ago.
         if node.confirmed_now().await.is_some()
-            && let Some(command) = towards_strict_mode(&node)
-            && let Err(error) = node.propose_control(&command).await
+            && !is_strict_or_set_up(&node)
+            && let Err(error) = node.propose_control(&enable_strict_mode(&node)).await
         {
             tracing::debug!(%error, "strict mode could not be turned on; retrying");
         }
@@ -118,24 +114,12 @@ fn is_strict_or_set_up(node: &Node) -> bool {
     control.is_strict(TenantId::PLATFORM) || !control.keys.is_empty()
 }
 
-/// Returns the next command that a new cluster needs to become strict, unless it has to wait for nodes.
-fn towards_strict_mode(node: &Node) -> Option<ControlCommand> {
-    if is_strict_or_set_up(node) {
-        return None;
-    }
-    let draft = |action: audit::Action, resource: String| AuditDraft {
+fn enable_strict_mode(node: &Node) -> ControlCommand {
+    let draft = AuditDraft {
         tenant: Some("platform".into()),
-        resource: Some(resource),
+        resource: Some("tenants/platform/strict".into()),
         node: node.local.id,
-        ..AuditDraft::new(action)
+        ..AuditDraft::new(audit::Action::StrictEnable)
     };
-    if node.control().edition >= since::STRICT_MODE {
-        let draft = draft(audit::Action::StrictEnable, "tenants/platform/strict".into());
-        return Some(ControlCommand::Strict { tenant: TenantId::PLATFORM, change: StrictChange::Enable, draft });
-    }
-    // A new group has the first edition. It takes a later one with an entry, once every node has reported it.
-    let others: Vec<NodeId> = node.cluster().nodes().map(|(_, one)| one.id).filter(|id| *id != node.local.id).collect();
-    let supported = node.clocks.edition(&others);
-    let upgrade = draft(audit::Action::ClusterUpgrade, format!("editions/{}", supported as u8 + 1));
-    (supported >= since::STRICT_MODE).then_some(ControlCommand::Audit(upgrade))
+    ControlCommand::Strict { tenant: TenantId::PLATFORM, change: StrictChange::Enable, draft }
 }

@@ -211,7 +211,10 @@ impl Node {
 
     /// Returns the newest edition (feature version) that all nodes of the region support.
     pub fn edition(&self) -> Edition {
-        self.known.with(|topology| self.clocks.edition_in(topology, Some(self.region.id), self.local.id))
+        let reported =
+            self.known.with(|topology| self.clocks.edition_in(topology, Some(self.region.id), self.local.id));
+        // A node that is down reports nothing, but it supports the cluster's edition.
+        if reported == Edition::NEWEST { reported } else { reported.max(self.control().edition) }
     }
 
     /// Returns the key that signs this region's checkpoints now. Backups stay with `audit_key`: a restore has only that.

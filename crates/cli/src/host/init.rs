@@ -110,7 +110,7 @@ fn print_strict(init: &Init, cluster: &Cluster) {
     }
     let Some((_, first)) = cluster.nodes().next() else { return };
     println!(
-        "\nThe cluster is strict, and is set up once all its nodes run.\n\
+        "\nThe cluster is strict.\n\
          The first login asks for a new password:\n  \
          holdfast login {admin} --api https://{} --ca {folder}/ca.pem\n\
          Then create a second administrator, because many changes need a second person.",

@@ -194,3 +194,18 @@ impl Machines {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_cluster_has_the_newest_edition_before_its_last_node_runs() {
+    let cluster = Arc::new(described(&[3]));
+    let mut machines =
+        Machines { cluster, network: MemoryNetwork::new(3), began: Instant::now(), lives: BTreeMap::new() };
+    for id in [1, 2] {
+        machines.begin(id, MemoryEngine::auto_sync(), Disk::New).await.unwrap();
+    }
+    for node in [machines.node(1), machines.node(2)] {
+        until("the cluster is set up", async || node.session_keys()).await;
+        assert_eq!([node.control().edition, node.edition()], [machine::compat::Edition::NEWEST; 2]);
+    }
+    machines.stop().await;
+}

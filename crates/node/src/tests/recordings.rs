@@ -7,7 +7,6 @@ use api::types::{Caller, Login, NewErasure, NewSubjectRequest, SubjectAct, Subje
 use blobs::files::{Files, Memory};
 use futures::TryStreamExt as _;
 use identity::{Account, Action, Role};
-use machine::compat::Edition;
 use machine::control::destroy::Discarded;
 use machine::control::retention::{Kept, RetentionChange};
 use machine::control::table::TableChange;
@@ -102,11 +101,7 @@ impl Exchange {
         }
         let (tenant, bucket) = (TenantId::PLATFORM, TableId::new(0));
         let mut made = Self { nodes, files, network, tenant, bucket, agents: Vec::new() };
-        until("the cluster is set up", async || {
-            let control = made.node(0).control();
-            (!control.keys.is_empty() && control.edition == Edition::NEWEST).then_some(())
-        })
-        .await;
+        until("the cluster is set up", async || made.node(0).session_keys()).await;
         let allowed_regions = (1..=regions.min(2)).map(|id| RegionId::new(id.into())).collect();
         let name = ACME.into();
         made.control(ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 1, draft: draft() }).await;

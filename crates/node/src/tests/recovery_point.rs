@@ -7,7 +7,6 @@ use api::ApiResult;
 use api::types::{Change, Durability, Durable, Operation, Precondition, Who, WriteOptions};
 use identity::Role;
 use machine::command::Condition;
-use machine::compat::Edition;
 use machine::control::ControlCommand;
 use machine::control::platform::CONTINUITY;
 use model::register::{Content, RegisterChange, kind, safeguard};
@@ -48,7 +47,6 @@ async fn create_tenant(machines: &Machines, name: &str) -> TenantId {
 impl Bolt {
     async fn start(mode: &str) -> Self {
         let machines = Machines::start(&[1, 1, 1]).await;
-        until("all are upgraded", async || (machines.node(1).control().edition == Edition::NEWEST).then_some(())).await;
         let tenant = create_tenant(&machines, BOLT).await;
         let (name, changes) = ("people".into(), vec![text_field("name")]);
         control(&machines, ControlCommand::MakeTable { tenant, name, changes, draft: draft() }).await;

@@ -6,7 +6,6 @@ use api::ApiResult;
 use api::types::{Change, ChangeList, Follow, Operation, Precondition, Read, ReadOptions, Who, WriteOptions};
 use identity::Role;
 use machine::Defect;
-use machine::compat::Edition;
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
@@ -45,11 +44,7 @@ impl Shop {
         let first = Some(account("carol", TenantId::PLATFORM, &[Role::Soc]));
         let fixture = Fixture::with_options(FixtureOptions { first, defect, ..FixtureOptions::default() }).await;
         let node = Arc::clone(&fixture.node);
-        until("the cluster is set up", async || {
-            let control = node.control();
-            (!control.keys.is_empty() && control.edition == Edition::NEWEST).then_some(())
-        })
-        .await;
+        until("the cluster is set up", async || node.session_keys()).await;
         let (name, allowed_regions) = (ACME.into(), vec![node.region.id]);
         let create = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 1, draft: draft() };
         node.propose_control(&create).await.unwrap();

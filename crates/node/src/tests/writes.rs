@@ -7,7 +7,6 @@ use api::problem::Problem;
 use api::types::{Caller, Change, Login, Patch, Precondition, ReadOptions, RecordAt, TableCheck, Who, WriteOptions};
 use identity::totp::TotpSecret;
 use identity::{Account, Role};
-use machine::compat::Edition;
 use machine::control::retention::RetentionChange;
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
@@ -100,7 +99,6 @@ async fn a_change_lists_the_records_in_its_way_only_to_those_who_may_read_them()
 async fn a_record_goes_at_its_time_unless_it_is_held_or_a_region_that_is_away_has_extended_it() {
     let machines = Machines::start(&[1, 1, 1]).await;
     let home = machines.node(1);
-    until("all are upgraded", async || (home.control().edition == Edition::NEWEST).then_some(())).await;
     let tenant = home.control().tenant(ACME).unwrap().id;
     let control = async |command: ControlCommand| {
         let done = until("the control plane responds", async || home.propose_control(&command).await.ok()).await;

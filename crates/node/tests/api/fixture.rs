@@ -205,8 +205,7 @@ impl Client {
     }
 
     async fn populate(&self) {
-        let is_current = || self.node.control().edition == machine::compat::Edition::NEWEST;
-        until(async || (is_current() && self.node.session_keys().is_some()).then_some(())).await;
+        until(async || self.node.session_keys()).await;
         let created = self.of("carol").post("/v1/tenants", json!({"name": "acme", "continuity_class": 3})).await;
         assert_eq!(created.status, 201, "{}", created.text());
         let acme = self.node.control().tenant("acme").unwrap().id;

@@ -13,6 +13,7 @@ use consensus::{Group, ProposeError};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use machine::Defect;
+use machine::compat::Edition;
 use machine::control::ControlMachine;
 use machine::entry::Entry;
 use machine::evaluate::Prepare;
@@ -296,6 +297,18 @@ impl BatchSender {
         }
     }
 
+    /// Returns the edition of the next entry: the newest that all voters have reported, or the cluster's if that is
+    /// newer. The group must have applied its whole log.
+    fn edition(&self) -> Edition {
+        let control = self.control.control();
+        // A cluster without session keys is being created, so it has no nodes of earlier releases. Waiting for all
+        // nodes to say so would refuse the first requests.
+        if self.region.is_none() && control.keys.is_empty() {
+            return Edition::NEWEST;
+        }
+        self.known.with(|topology| self.clocks.edition_in(topology, self.region, self.local)).max(control.edition)
+    }
+
     /// Executes commands as the leader: all of them, or the first ones if their effects need several entries.
     async fn propose_here(&self, commands: Vec<Bytes>) -> Response {
         self.clocks.asked().await;
@@ -308,10 +321,7 @@ impl BatchSender {
             let mut nonce = [0; 16];
             self.world.entropy.fill(&mut nonce);
             let wall_ms = self.world.clock.wall_ms();
-            // The newest edition that all voters have reported, or the cluster's if that is newer.
-            let edition = self.known.with(|topology| self.clocks.edition_in(topology, self.region, self.local));
-            let edition = edition.max(self.control.control().edition);
-            let entry = Entry { wall_ms, nonce, commands: commands.clone(), edition };
+            let entry = Entry { wall_ms, nonce, commands: commands.clone(), edition: self.edition() };
             let mut prepared = match self.machine.prepare(base, entry) {
                 Ok(prepared) => prepared,
                 Err(error) => {

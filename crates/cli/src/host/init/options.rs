@@ -71,7 +71,7 @@ pub struct Init {
     #[arg(long, conflicts_with = "rules")]
     pub(super) no_rules: bool,
     /// Begin in strict mode: access needs a second person, people need a second factor, and listeners and sinks need
-    /// TLS and authentication. The cluster is set up once all its nodes run.
+    /// TLS and authentication.
     #[arg(long)]
     pub(super) strict: bool,
     /// Print the result as JSON.
