@@ -70,9 +70,6 @@ pub struct Arguments {
     /// The least number of backups that --recovery restores from; the default is that of a day.
     #[arg(long, value_name = "COUNT", default_value_t = 21_600, requires = "recovery")]
     pub increments: usize,
-    /// Measure nothing, and only run the load from which `benches/lay-out` learns.
-    #[arg(long, conflicts_with_all = ["only", "disk", "recovery"])]
-    pub train: bool,
     /// Duration of the load while the lag of detection is measured.
     #[arg(long, default_value_t = 600.0)]
     pub lag_seconds: f64,

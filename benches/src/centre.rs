@@ -59,7 +59,7 @@ pub async fn lookups(asked: &Asked<'_>) -> Result<Lookups> {
 
 pub async fn sums(asked: &Asked<'_>) -> Result<Sums> {
     let search = asked.binary.with_file_name("holdfast-search");
-    ensure!(search.is_file(), "{}: no such program; build it with ./dev build", search.display());
+    ensure!(search.is_file(), "{}: no such program; ./dev bench --only sums builds it", search.display());
     let calls = asked.options.calls.unwrap_or(if asked.quick { 30_000 } else { 3_000_000 });
     sums::run(&asked.stores(sums::table(calls as usize)).await?, asked.options.sum_runs.get()).await
 }

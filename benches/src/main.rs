@@ -32,7 +32,6 @@ mod spin;
 mod sync;
 mod tenancy;
 mod topology;
-mod train;
 mod turn;
 mod wire;
 mod ycsb;
@@ -84,7 +83,7 @@ async fn bench(arguments: &Arguments) -> Result<()> {
     };
     anyhow::ensure!(
         binary.is_file() || arguments.only == [Part::Detection],
-        "{}: no such program; build it with ./dev build, or say --binary PATH",
+        "{}: no such program; ./dev bench builds it, or say --binary PATH",
         binary.display()
     );
     let rules = find_rules(&arguments.rules)?;
@@ -95,7 +94,6 @@ async fn bench(arguments: &Arguments) -> Result<()> {
     let home = home.context("a folder to work in")?;
     match arguments.disk {
         Some(minutes) => disk::run(&binary, home.path(), Duration::from_secs(60) * minutes).await,
-        None if arguments.train => train::run(&binary, &home.path().join("train"), &rules).await,
         None if arguments.recovery.is_empty() => parts::run(arguments, &binary, home.path(), &rules).await,
         None => recovery::run(&binary, home.path(), &arguments.recovery, arguments.increments).await,
     }

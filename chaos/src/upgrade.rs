@@ -46,6 +46,9 @@ pub struct Upgrade {
     /// Add transactions that move stock and write a unique index. The old program must have both.
     #[arg(long)]
     transfers: bool,
+    /// The old program has the same edition, so the last node too must be able to go back.
+    #[arg(long)]
+    same_edition: bool,
     /// Keep the nodes' files and logs even if all is well.
     #[arg(long)]
     keep: bool,
@@ -116,13 +119,24 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
         replace(&mut house.lab, node, version).await?;
         tokio::time::sleep(PHASE).await;
     }
-    let edition = finish(&mut house.lab, &stage.site, last, to).await?;
+    let mut of_editions = Vec::new();
+    if options.same_edition {
+        replace(&mut house.lab, last, to).await?;
+    } else {
+        of_editions.push(finish(&mut house.lab, &stage.site, last, to).await?);
+    }
     // Pages of earlier releases can show a part of a transaction.
     if let Some(bank) = &mut bank {
         bank.start_pages();
     }
     tokio::time::sleep(PHASE).await;
-    let refusal = try_going_back(&mut house.lab, last, from, to).await?;
+    if options.same_edition {
+        replace(&mut house.lab, last, from).await?;
+        tokio::time::sleep(PHASE).await;
+        replace(&mut house.lab, last, to).await?;
+    } else {
+        of_editions.push(try_going_back(&mut house.lab, last, from, to).await?);
+    }
     tokio::time::sleep(PHASE).await;
     let history = load.stop().await;
     if let Some(bank) = &mut bank {
@@ -136,7 +150,7 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
         Some(bank) => Some(bank.judge(&stage.site).await?),
         None => None,
     };
-    findings.extend(transfers.iter().flat_map(|transfers| transfers.findings.clone()).chain([edition, refusal]));
+    findings.extend(transfers.iter().flat_map(|transfers| transfers.findings.clone()).chain(of_editions));
     let repeated = history.iter().filter(|operation| operation.error.is_some()).count();
     for operation in history.iter().filter(|operation| !operation.is_ok()).take(3) {
         println!("  {:?} {:?}: {:?}", operation.outcome, operation.act, operation.error);

@@ -84,8 +84,12 @@ pub fn takeovers(from: u64, kills: u64, budget: &Budget) -> anyhow::Result<bool>
     Ok(failed.is_empty() && killed >= kills.min(budget.least) && (silent.is_empty() || killed < kills))
 }
 
-/// Tries the planted bug of this name, or `all`.
+/// Tries the planted bug of this name, or `all`; `list` only prints their names.
 pub fn plants(name: &str, seeds: usize) -> anyhow::Result<bool> {
+    if name == "list" {
+        TRIALS.iter().for_each(|trial| println!("{}", trial.name));
+        return Ok(true);
+    }
     let trials = if name == "all" { TRIALS.to_vec() } else { vec![Trial::named(name).map_err(anyhow::Error::msg)?] };
     catch(trials, seeds)
 }
@@ -146,22 +150,38 @@ fn is_caught(job: Job, output: &Output) -> bool {
     is_caught
 }
 
-/// Runs seeds, some of them twice, and the planted bugs. With `seconds` it is short: fewer seeds, and for each check
-/// one bug, which shows that the check can fail.
+/// Runs seeds, some of them twice, the walk and the planted bugs. With `seconds` it is short: fewer seeds, no walk, and
+/// for each check one bug, which shows that the check can fail.
 pub fn all(count: u64, seconds: Option<u64>) -> anyhow::Result<bool> {
+    let (is_short, mut is_good) = (seconds.is_some(), slice(0, count, seconds)?);
+    if !is_short {
+        let walk = Scenario { has_faults: false, ..Scenario::of(Script::Walk) };
+        is_good &= seeds(Load::Topology(walk), 1, 1, &Budget::new(0, None))?.is_some();
+    }
+    let mut checks = BTreeSet::new();
+    let trials = TRIALS.iter().filter(|trial| !is_short || trial.load.is_some() && checks.insert(trial.check));
+    Ok(catch(trials.copied().collect(), TRIAL_SEEDS)? && is_good)
+}
+
+/// Runs the seeds of every load that belong to one set of `count` seeds of the reference model. Sets count from 0.
+pub fn slice(number: u64, count: u64, seconds: Option<u64>) -> anyhow::Result<bool> {
     let (is_short, budget) = (seconds.is_some(), Budget::new(count.div_ceil(3), seconds));
     let logs = count.div_ceil(if is_short { 30 } else { 10 });
     let mut is_good = true;
     // The seeds with recordings and queries come first, so that the others have only the rest of the budget.
     let (own, unlimited) = (count.div_ceil(if is_short { 30 } else { 4 }), Budget::new(0, None));
     let repeated = if is_short { 1 } else { REPEATED_SEEDS };
-    for (load, from, count, budget, repeated) in [
+    for (load, first, count, budget, repeated) in [
         (Load::Model, RECORDINGS_FROM, own, &unlimited, 1),
         (Load::Model, QUERIES_FROM, own, &unlimited, 1),
         (Load::Model, 1, count, &budget, repeated),
         (Load::Logs, 1, logs, &unlimited, repeated),
     ] {
-        let Some(traces) = seeds(load, from, count, budget)? else { return Ok(false) };
+        let from = first + number * count;
+        let Some(traces) = seeds(load, from, count, budget)? else {
+            is_good = false;
+            continue;
+        };
         let mut traces = traces.iter().take(repeated);
         run_all(jobs(load, from, traces.len() as u64), |job, output| {
             let is_same = output.word("trace") == traces.next().map(String::as_str);
@@ -174,17 +194,15 @@ pub fn all(count: u64, seconds: Option<u64>) -> anyhow::Result<bool> {
             true
         })?;
     }
-    let (walk, drawn) = (Scenario { has_faults: false, ..Scenario::of(Script::Walk) }, Scenario::of(Script::Drawn));
-    let changes: Vec<(Scenario, u64, u64)> = if is_short {
-        SHORT_TOPOLOGY_SEEDS.into_iter().map(|seed| (drawn, seed, 1)).collect()
+    let changes: Vec<(u64, u64)> = if is_short {
+        SHORT_TOPOLOGY_SEEDS.into_iter().map(|seed| (seed, 1)).collect()
     } else {
         let few = logs.div_ceil(2);
-        vec![(walk, 1, 1), (drawn, 1, 2 * logs), (drawn, RECORDINGS_FROM, few), (drawn, QUERIES_FROM, few)]
+        vec![(1, 2 * logs), (RECORDINGS_FROM, few), (QUERIES_FROM, few)]
     };
-    for (scenario, from, count) in changes {
-        is_good &= seeds(Load::Topology(scenario), from, count, &Budget::new(0, None))?.is_some();
+    let drawn = Load::Topology(Scenario::of(Script::Drawn));
+    for (first, count) in changes {
+        is_good &= seeds(drawn, first + number * count, count, &unlimited)?.is_some();
     }
-    let mut checks = BTreeSet::new();
-    let trials = TRIALS.iter().filter(|trial| !is_short || trial.load.is_some() && checks.insert(trial.check));
-    Ok(catch(trials.copied().collect(), TRIAL_SEEDS)? && is_good)
+    Ok(is_good)
 }

@@ -85,7 +85,7 @@ enum Task {
     },
     /// Shows that a planted bug is caught by the check that it names.
     Plant {
-        /// The bug's name, or `all` for each of them.
+        /// The bug's name, `all` for each of them, or `list` for their names.
         name: String,
         /// The number of seeds to try at most.
         #[arg(long, default_value_t = gate::TRIAL_SEEDS)]
@@ -101,6 +101,9 @@ enum Task {
         /// entries is run, and one planted bug for each check.
         #[arg(long)]
         seconds: Option<u64>,
+        /// Runs only this set of so many seeds, counted from 0, and neither the walk nor the planted bugs.
+        #[arg(long, conflicts_with = "seconds")]
+        slice: Option<u64>,
     },
     /// Runs a real node as `holdfast start` does, with a planted bug: for `chaos model --plant`.
     #[command(hide = true)]
@@ -186,7 +189,8 @@ fn main() -> anyhow::Result<ExitCode> {
             gate::takeovers(from, kills, &Budget::new(kills / 2, seconds))?
         }
         (Some(Task::Plant { name, seeds }), _) => gate::plants(&name, seeds)?,
-        (Some(Task::Gate { seeds, seconds }), _) => gate::all(seeds, seconds)?,
+        (Some(Task::Gate { seeds, slice: Some(slice), .. }), _) => gate::slice(slice, seeds, None)?,
+        (Some(Task::Gate { seeds, seconds, .. }), _) => gate::all(seeds, seconds)?,
         (Some(Task::Start(options)), _) => host(&options).map(|()| true)?,
         (None, Some(seed)) => one(Job { seed, load, trial: arguments.plant }),
         (None, None) => anyhow::bail!("say --seed N, or `seeds`, `topology`, `plant` or `gate` (see --help)"),

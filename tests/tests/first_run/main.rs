@@ -1,6 +1,8 @@
 //! Tests `./dev` on a machine on which nothing was built yet, with substitutes for the compiler and all tools it needs.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 
+mod release;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -23,12 +25,13 @@ case "$1" in
     echo "   Compiling everything"
     if [ -e "$HOME/hang" ]; then sleep 1000 & echo $! >"$HOME/sleeper"; wait; fi
     if [ -e "$HOME/broken" ]; then echo "error: $(cat "$HOME/broken")"; exit 101; fi
-    case "$*" in *"--profile release"*) built=$CARGO_TARGET_DIR/release ;; *) built=$CARGO_TARGET_DIR/debug ;; esac
+    built=$CARGO_TARGET_DIR/${3/dev/debug}
     mkdir -p "$built"
-    for program in holdfast chaos; do
+    for program in holdfast chaos benches; do
       printf '#!/bin/bash\necho "%s ran with: $*"\n' "$program" >"$built/$program"
       chmod +x "$built/$program"
     done ;;
+  test | clippy) cat "$HOME/output" ;;
 esac
 "#;
 /// A substitute for the Rust compiler. It prints the target.
@@ -121,10 +124,10 @@ fn the_first_demo_builds_everything_and_runs_the_second_builds_nothing_twice() {
 fn the_lines_of_the_releases_readmes_build_and_find_the_program() {
     let machine = Machine::new();
     let bash = |lines: &str| {
-        let script = format!("set -e; export HOLDFAST_LAY_OUT=no\n{lines}");
+        let script = format!("set -e\n{lines}");
         said(machine.start_program("bash", &["-c", &script]).wait_with_output().unwrap())
     };
-    for (release, last) in [("259cb90", "holdfast init"), ("27d2cf5c", "./dev demo")] {
+    for (release, last) in [("259cb90", "holdfast init"), ("27d2cf5c", "./dev demo"), ("45b0837b", "./dev demo")] {
         let readme = fs::read_to_string(format!("tests/black_box/released/{release}/readme.sh")).unwrap();
         let is_wanted = |line: &&str| ["./dev ", "PATH=", last].iter().any(|begin| line.starts_with(begin));
         let (tests, lines): (Vec<&str>, Vec<&str>) =
@@ -143,7 +146,7 @@ fn the_lines_of_the_releases_readmes_build_and_find_the_program() {
 #[test]
 fn an_upgrade_goes_from_each_release_or_from_one() {
     let machine = Machine::new();
-    for release in ["259cb90", "27d2cf5c"] {
+    for release in ["259cb90", "27d2cf5c", "45b0837b"] {
         let folder = machine.path(&format!("home/.cache/holdfast/released-{release}"));
         fs::create_dir_all(&folder).unwrap();
         fs::copy(machine.path("bin/rustc"), format!("{folder}/holdfast")).unwrap();
@@ -154,11 +157,56 @@ fn an_upgrade_goes_from_each_release_or_from_one() {
         text.contains("259cb90/holdfast --keep") && text.contains("27d2cf5c/holdfast --transfers --keep"),
         "{text}"
     );
+    assert!(text.contains("45b0837b/holdfast --transfers --same-edition --keep"), "{text}");
     let (code, text) = machine.run(&["upgrade", "--keep", "--release", "27d2cf5c"]);
     assert!(code == Some(0) && text.contains("--transfers --keep\n") && !text.contains("259cb90"), "{text}");
     for wrong in [&["upgrade", "--release", "main"][..], &["upgrade", "--release"]] {
         let (code, text) = machine.run(wrong);
         assert!(code == Some(1) && text.contains("259cb90 27d2cf5c"), "{text}");
+    }
+}
+
+#[test]
+fn the_tests_of_one_crate_build_nothing_else_and_name_what_did_not_run() {
+    let machine = Machine::new();
+    fs::write(machine.path("checkout/crates/storage/Cargo.toml"), "[package]\nname = \"disks\"\n").unwrap();
+    let run = |output: &str| {
+        fs::write(machine.path("home/output"), output).unwrap();
+        machine.run(&["test", "storage", "crash"])
+    };
+    let (code, text) = run("test public ... ignored, needs data\ntest result: ok. 1 passed\n");
+    assert!(code == Some(0) && text.contains("NOT RUN") && text.ends_with("    public\n"), "{text}");
+    let calls = machine.calls();
+    assert!(calls.contains("-p disks -p features") && calls.ends_with(" crash\n"), "{calls}");
+    assert!(!calls.contains("cargo build"), "{calls}");
+    let (code, text) = run("test result: ok. 0 passed; 3 filtered out\n");
+    assert!(code == Some(1) && text.contains("no test has run"), "{text}");
+    let (code, text) = machine.run(&["test", "stroage"]);
+    assert!(code == Some(1) && text.contains("crates: storage"), "{text}");
+}
+
+#[test]
+fn a_check_builds_nothing_and_fails_on_a_warning() {
+    let machine = Machine::new();
+    for (output, expected) in [("Finished", 0), ("warning: `store` (lib) generated 1 warning", 1)] {
+        fs::write(machine.path("home/output"), output).unwrap();
+        let (code, text) = machine.run(&["check"]);
+        assert!(code == Some(expected) && !text.contains("building"), "{text}");
+    }
+}
+
+#[test]
+fn a_benchmark_builds_only_the_programs_that_it_needs() {
+    let machine = Machine::new();
+    for (options, programs) in [
+        (["--only", "detection"], "benches"),
+        (["--binary", "shipped"], "benches"),
+        (["--only", "writes"], "benches --bin holdfast"),
+        (["--only", "ycsb,sums"], "benches --bin holdfast --bin holdfast-search"),
+    ] {
+        let (code, text) = machine.run(&[&["bench", "--postgres", "here"][..], &options].concat());
+        assert!(code == Some(0) && text.contains("benches ran with"), "{text}");
+        assert!(machine.calls().ends_with(&format!("-p benches --bin {programs}\n")), "{}", machine.calls());
     }
 }
 

@@ -1,0 +1,84 @@
+//! Tests `./dev release`, with a substitute for every other command of `./dev`.
+
+use super::{Machine, said};
+use std::fs;
+
+/// A substitute for `./dev`. A command fails while the file `failing` names it, and ends the run while `stopping` does.
+const DEV: &str = r#"#!/bin/bash
+RELEASES=(old new)
+[ "$1" != release ] || HOLDFAST_CACHE=$HOME exec tests/release "${@:2}"
+echo "$*" >>"$HOME/calls"
+[ "$*" != "$(cat "$HOME/stopping")" ] || exit 143
+[ "$*" != "sim plant list" ] || echo torn
+[ "$*" != "$(cat "$HOME/failing")" ]
+"#;
+/// A substitute for cargo, which installs a node that prints its address.
+const CARGO: &str = r#"#!/bin/bash
+mkdir -p "$5/bin" "$CARGO_TARGET_DIR"
+printf '#!/bin/bash\ntrap "exit 0" TERM; echo \\"https://node; while sleep 0.05; do :; done' | tee "$5"/bin/holdfast{,-search}
+chmod +x "$5"/bin/*
+"#;
+
+fn repository() -> Machine {
+    let machine = Machine::new();
+    for folder in ["tests", "fuzz/targets", "crates/sim/src"] {
+        fs::create_dir_all(machine.path(&format!("checkout/{folder}"))).unwrap();
+    }
+    fs::copy("release", machine.path("checkout/tests/release")).unwrap();
+    for (file, text) in [
+        ("checkout/dev", DEV),
+        ("checkout/fuzz/targets/rules.rs", ""),
+        ("checkout/crates/sim/src/trial.rs", "model(\"torn\", …)"),
+        ("bin/cargo", CARGO),
+        ("home/failing", ""),
+        ("home/stopping", ""),
+    ] {
+        fs::write(machine.path(file), text).unwrap();
+    }
+    commit(&machine);
+    machine
+}
+
+fn commit(machine: &Machine) {
+    let script = "git init -q && git add . && git -c user.name=a -c user.email=a@a commit -q --allow-empty -m change";
+    let (code, text) = said(machine.start_program("sh", &["-c", script]).wait_with_output().unwrap());
+    assert_eq!(code, Some(0), "{text}");
+}
+
+/// Returns the exit code, the output with single spaces, and the commands that ran.
+fn release(machine: &Machine, arguments: &[&str]) -> (Option<i32>, String, Vec<String>) {
+    fs::write(machine.path("home/calls"), "").unwrap();
+    let (code, text) = machine.run(&[&["release"], arguments].concat());
+    (code, text.split_whitespace().collect::<Vec<_>>().join(" "), machine.calls().lines().map(str::to_owned).collect())
+}
+
+#[test]
+fn a_release_continues_within_the_step_in_which_it_stopped() {
+    let machine = repository();
+    fs::write(machine.path("home/stopping"), "soak 100 180 18").unwrap();
+    assert_eq!(release(&machine, &[]).0, Some(143));
+    let (code, text, _) = release(&machine, &["--table"]);
+    assert!(code == Some(1) && text.contains("soak open 18/20") && text.contains("install passed 1/1"), "{text}");
+    fs::write(machine.path("home/stopping"), "").unwrap();
+    let (code, text, calls) = release(&machine, &[]);
+    assert!(code == Some(0) && text.contains("soak passed 20/20") && text.contains("NOT RUN"), "{text}");
+    assert_eq!(calls, ["soak 100 180 18", "soak 100 180 19"]);
+    assert_eq!(release(&machine, &["upgrade"]).2, ["upgrade --release old", "upgrade --release new"]);
+    assert_eq!(release(&machine, &["--new", "demo"]).0, Some(1), "the other steps are open again");
+}
+
+#[test]
+fn after_a_mend_only_the_failed_part_the_lint_and_the_tests_run_again() {
+    let machine = repository();
+    fs::write(machine.path("home/failing"), "sim plant torn").unwrap();
+    let (code, text, _) = release(&machine, &[]);
+    assert!(code == Some(1) && text.contains("planted FAILED 1/2") && text.contains("soak passed"), "{text}");
+    fs::write(machine.path("home/failing"), "").unwrap();
+    fs::write(machine.path("checkout/mend"), "").unwrap();
+    let (code, text, calls) = release(&machine, &[]);
+    assert!(code == Some(1) && text.contains("commit your changes first") && calls.is_empty(), "{text}");
+    commit(&machine);
+    let (code, text, calls) = release(&machine, &[]);
+    assert_eq!(code, Some(0), "{text}");
+    assert_eq!(calls, ["lint", "test", "sim plant torn"]);
+}
