@@ -1,26 +1,27 @@
 //! The cluster that the first release stored.
 
-use super::{clients, converge, enter, now_ms, start, verify_audit_logs, visit_in_both};
+use super::{Age, clients, converge, enter, start, verify_audit_logs, visit_in_both};
 use crate::bed::{Bed, holdfast, until};
 use crate::client::Client;
 use crate::encryption::{places, write_key};
-use crate::people::record;
+use crate::people::{Codes, record};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::Path;
 
-/// A time shortly after it was written, and one until which it remembers its idempotency key.
+/// A time shortly after it was written, at which it still remembers its idempotency key.
 pub const SOON: &str = "2026-12-18 02:00:00 UTC";
-const KEY_UNTIL_MS: u64 = 1_797_638_400_000;
 const RECORDS: &str = "/v1/tenants/acme/tables/contacts/records?limit=100";
 
-pub async fn opens_whole() {
-    let Some(mut bed) = start("259cb90", 24_400).await else { return };
+pub async fn opens_whole(age: Age) {
+    let mut bed = start("259cb90", age).await;
     let file = |name: &str| std::fs::read_to_string(bed.path(name)).unwrap();
     let first: toml::Table = file("bootstrap.toml").parse().unwrap();
-    let ada = enter(&bed, "ada", first["password"].as_str().unwrap(), first["totp"].as_str()).await;
-    let tina = enter(&bed, "tina", "Better-Horse-7-Battery", file("tina").split_whitespace().last()).await;
-    let ann = clients(&bed, &enter(&bed, "ann", "Better-Horse-8-Battery", None).await);
+    let ada =
+        enter(&bed, "ada", first["password"].as_str().unwrap(), &mut first["totp"].as_str().map(Codes::new)).await;
+    let mut codes = file("tina").split_whitespace().last().map(Codes::new);
+    let tina = enter(&bed, "tina", "Better-Horse-7-Battery", &mut codes).await;
+    let ann = clients(&bed, &enter(&bed, "ann", "Better-Horse-8-Battery", &mut None).await);
     for region in clients(&bed, &tina) {
         let table = region.get("/v1/tenants/acme/tables/contacts").await.is(200).json();
         let fields = table["fields"].as_array().unwrap().iter().map(|field| json!([field["name"], field["merge"]]));
@@ -30,7 +31,7 @@ pub async fn opens_whole() {
     for region in &ann {
         has_all_records(region).await;
     }
-    if now_ms() < KEY_UNTIL_MS {
+    if age == Age::Fresh {
         let body = r#"{"fields":{"name":"Person 2","city":"Zürich","visits":2,"best":2}}"#;
         let again = ann[0].ask(Method::PUT, &record("acme", "e-2")).header("idempotency-key", "e2");
         let again = again.body("application/json", body).send().await;

@@ -2,8 +2,8 @@
 //!
 //! They run word for word, but on free ports, and with waits where a README says "a moment later".
 
-use super::{DATA, faketime, stored};
-use crate::bed::{ATTEMPTS, Bed, binary, said};
+use super::{DATA, faketime, free_addresses, stored};
+use crate::bed::{ATTEMPTS, program, said};
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use tempfile::TempDir;
@@ -20,7 +20,7 @@ struct Typed {
 
 /// Runs commands in a folder that looks like a built checkout. Returns `None` if a node found its port taken.
 fn type_in(commands: &str) -> Option<Typed> {
-    let (checkout, program) = (TempDir::new().unwrap(), binary().unwrap().canonicalize().unwrap());
+    let (checkout, program) = (TempDir::new().unwrap(), program().canonicalize().unwrap());
     let inside = |path: &str| checkout.path().join(path);
     symlink(Path::new("../cluster").canonicalize().unwrap(), inside("cluster")).unwrap();
     symlink(program.parent().unwrap(), inside("release")).unwrap();
@@ -61,17 +61,13 @@ impl Typed {
 
 #[test]
 fn the_first_release_s_readme_works() {
-    if binary().is_none() {
-        return;
-    }
     let attempt = |_| {
-        let free = Bed::described(&["--regions", "eu", "--nodes", "1"]).unwrap();
-        let (_, node) = free.cluster.node_named("eu-1").unwrap();
         let (mut commands, mut edits) = (stored("259cb90", "readme.sh"), String::new());
-        for (port, address) in (7_400..).zip([&node.link, &node.api, &node.metrics]) {
-            commands = commands.replace(&format!("127.0.0.1:{port}"), &address.to_string());
-            edits +=
-                &format!("grep -q :{port} try/cluster.toml; sed -i s/127.0.0.1:{port}/{address}/ try/cluster.toml\n");
+        // The fourth port is that of S3, which that release did not have.
+        let files = ["try/cluster.toml", "try/cluster.toml", "try/cluster.toml", "try/nodes/eu-1/node.toml"];
+        for ((port, file), address) in (7_400..).zip(files).zip(free_addresses()) {
+            commands = commands.replace(&format!("127.0.0.1:{port}"), &address);
+            edits += &format!("grep -q :{port} {file}; sed -i s/127.0.0.1:{port}/{address}/ {file}\n");
         }
         let commands = insert(&commands, &edits, "holdfast start");
         let wait = r#"shows 'Brute force' holdfast alerts list --api $API --ca try/ca.pem --token "$ADA""#;
@@ -86,9 +82,6 @@ fn the_first_release_s_readme_works() {
 
 #[test]
 fn the_second_release_s_readme_works() {
-    if binary().is_none() {
-        return;
-    }
     let commands = insert(&stored("27d2cf5c", "readme.sh"), r#"shows '"ready":true' ask $TABLE"#, "ask -G");
     let commands = insert(&commands, "shows 'Brute force' holdfast alerts list", "holdfast alerts list");
     (0..ATTEMPTS).find_map(|_| type_in(&commands)).expect("a node has started").went(
@@ -105,12 +98,18 @@ fn blocks(page: &str, language: &str) -> Vec<String> {
 }
 
 #[test]
+fn the_third_release_s_readme_works() {
+    works_as_the_third(&stored("45b0837b", "readme.sh"));
+}
+
+#[test]
 fn the_readme_works() {
-    if binary().is_none() {
-        return;
-    }
-    let commands = blocks("README.md", "sh").concat();
-    let commands = insert(&commands, "shows ready holdfast tables show acme/contacts", "holdfast records find");
+    works_as_the_third(&blocks("README.md", "sh").concat());
+}
+
+/// Runs the commands of a README whose examples are those of the third release.
+fn works_as_the_third(commands: &str) {
+    let commands = insert(commands, "shows ready holdfast tables show acme/contacts", "holdfast records find");
     let commands = insert(&commands, "shows 'Brute force' holdfast alerts list", "holdfast alerts list");
     (0..ATTEMPTS).find_map(|_| type_in(&commands)).expect("a node has started").went(
         "GET 200, PATCH 200, GET 200, PATCH 200, GET 200",
@@ -120,9 +119,6 @@ fn the_readme_works() {
 
 #[test]
 fn the_install_page_works() {
-    if binary().is_none() {
-        return;
-    }
     let page = "docs/operate/install.md";
     // Blocks for systemd need a machine of their own. `./dev package` tries that way.
     let mut commands = blocks(page, "sh");

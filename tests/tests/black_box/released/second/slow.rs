@@ -1,35 +1,27 @@
 //! The cluster that the second release stored grows, and loses its first region, with all its records.
 
-use super::{Expected, RELEASE, SOON, Tokens, differences, token};
+use super::{Expected, RELEASE, SOON};
 use crate::bed::until;
-use crate::released::{at, start, stored};
+use crate::released::expected::compare;
+use crate::released::{Age, at, start, stored};
 use reqwest::Method;
 use serde_json::json;
-use std::collections::BTreeSet;
 
-/// The variable that turns this test on. It takes as long as the same changes of a new cluster, which always run.
-const SLOW_TESTS: &str = "HOLDFAST_SLOW_TESTS";
-
+/// This takes as long as the same changes of a new cluster, which always run.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_second_release_s_cluster_grows_and_its_first_region_is_removed() {
-    if std::env::var_os(SLOW_TESTS).is_none() {
-        eprintln!("skipped: set {SLOW_TESTS}=1");
-        return;
-    }
     at(SOON, grows()).await;
 }
 
 async fn grows() {
-    let Some(bed) = start(RELEASE, 24_410).await else { return };
+    let bed = start(RELEASE, Age::Fresh).await;
     let mut expected: Expected = serde_json::from_str(&stored(RELEASE, "expected.json")).unwrap();
     expected.reads.retain_mut(|read| {
         read.r#in.retain(|region| region == "us");
         read.path.starts_with("/v1/tenants/") && !read.r#in.is_empty()
     });
-    let mut tokens = Tokens::new();
-    for login in expected.reads.iter().map(|read| read.r#as.as_str()).chain(["ada"]).collect::<BTreeSet<_>>() {
-        tokens.insert(login.to_owned(), token(&bed, &expected, login).await);
-    }
+    let tokens = expected.accounts.tokens(&bed, &expected.reads).await;
     let admin = bed.client("eu-1").with(&tokens["ada"]);
     until("the upgrade is complete", async || {
         let entries = admin.get("/v1/audit/entries?action=cluster.upgrade").await.is(200);
@@ -41,6 +33,5 @@ async fn grows() {
     admin.ask(Method::POST, "/v1/tenants/goneco/restore").send().await.is(200);
 
     let bed = crate::growth::walk(bed, &tokens["ada"]).await;
-    let differences = differences(&bed, &expected.reads, &tokens).await;
-    assert!(differences.is_empty(), "{}", differences.join("\n"));
+    compare(&bed, &expected.reads, &tokens, Age::Fresh).await;
 }

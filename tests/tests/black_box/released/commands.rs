@@ -1,0 +1,35 @@
+//! The program takes the commands and flags of the third release. Each call ends with `--help`, and does nothing.
+
+use super::stored;
+use crate::bed::{holdfast, said};
+
+/// Returns the parts of a line of `commands.txt` that the program does not know.
+fn unknown(line: &str) -> Vec<String> {
+    let (flags, command): (Vec<&str>, Vec<&str>) = line.split(' ').partition(|word| word.starts_with("--"));
+    let help = |more: &[&str]| holdfast(&[&command[..], more, &["--help"]].concat());
+    let page = help(&[]);
+    if !page.status.success() {
+        return vec![command.join(" ")];
+    }
+    let page = said(&page);
+    // An option begins its line, at most after its short form. Other lines may mention flags of other commands.
+    let options = page.lines().filter(|line| line.trim_start().starts_with('-'));
+    let listed: Vec<&str> = options.filter_map(|line| line.split(' ').find(|word| word.starts_with("--"))).collect();
+    // A renamed flag stays as an alias, which the help does not list.
+    let is_refused = |flag: &&str| said(&help(&[&format!("{flag}=1")])).contains("unexpected argument");
+    let refused = flags.into_iter().filter(|flag| !listed.contains(flag)).filter(is_refused);
+    refused.map(|flag| format!("{} {flag}", command.join(" "))).collect()
+}
+
+#[test]
+fn the_third_release_s_commands_take_each_of_their_flags() {
+    let commands = stored("45b0837b", "commands.txt");
+    assert_eq!(commands.lines().count(), 293);
+    assert_eq!(commands.lines().flat_map(unknown).collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
+fn a_lost_command_or_flag_is_found() {
+    assert_eq!(unknown("cluster shrink --api"), ["cluster shrink"]);
+    assert_eq!(unknown("cluster nodes --api --colour --json"), ["cluster nodes --colour"]);
+}
