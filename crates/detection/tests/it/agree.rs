@@ -13,7 +13,7 @@ use events::{Event, Owner, Position, RawEvent, SourceKind};
 use proptest::prelude::*;
 use random::{event, rule, rules_of};
 use serde_json::{Value, json};
-use support::{NOW_MS, data, unpacked};
+use support::{NOW_MS, decompressed, unpacked};
 
 fn raw_of(text: &str) -> RawEvent {
     let position = Some(Position { stream: "s".into(), sequence: 1 });
@@ -327,16 +327,12 @@ fn audit_events_are_read_as_normalising_reads_them() {
 }
 
 #[test]
+#[ignore = "needs HOLDFAST_TEST_DATA"]
 fn public_rules_and_events_give_what_the_naive_evaluator_says() {
-    let (Some(archive), Some(lane)) =
-        (unpacked("sigma/sigmahq-rules.tar.gz"), data("load/otrf_win_20k_mixed.ndjson.gz"))
-    else {
-        return;
-    };
+    let archive = unpacked("sigma/sigmahq-rules.tar.gz");
     let (rules, errors) = load_tree(&archive.path().join("rules"), &Pipeline::default());
     assert!(errors.is_empty(), "{errors:?}");
-    let lane = std::process::Command::new("gzip").arg("-dc").arg(lane).output().unwrap();
-    let lines = String::from_utf8(lane.stdout).unwrap();
+    let lines = decompressed("load/otrf_win_20k_mixed.ndjson.gz");
     let mut worker = rules.program().worker();
     let (mut events, mut hits) = (0, 0);
     for line in lines.lines().step_by(23) {

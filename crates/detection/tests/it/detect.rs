@@ -157,8 +157,9 @@ fn what_is_wrong_is_told_with_file_line_and_reason() {
 }
 
 #[test]
+#[ignore = "needs HOLDFAST_TEST_DATA"]
 fn the_correlation_cases_of_others_have_their_known_answers() {
-    let Some(path) = data("correlation/cases.json") else { return };
+    let path = data("correlation/cases.json");
     let cases: Vec<Value> = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
     assert_eq!(cases.len(), 27);
     for case in &cases {
@@ -228,8 +229,9 @@ const PLACEHOLDERS: [&str; 25] = [
 ];
 
 #[test]
+#[ignore = "needs HOLDFAST_TEST_DATA"]
 fn every_rule_of_the_public_archive_parses_exactly() {
-    let Some(folder) = unpacked("sigma/sigmahq-rules.tar.gz") else { return };
+    let folder = unpacked("sigma/sigmahq-rules.tar.gz");
     let (mut files, mut folders) = (Vec::new(), vec![folder.path().to_owned()]);
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).unwrap() {
@@ -264,8 +266,9 @@ fn every_rule_of_the_public_archive_parses_exactly() {
 }
 
 #[test]
+#[ignore = "needs HOLDFAST_TEST_DATA"]
 fn a_real_log_yields_its_brute_force_attacks() {
-    let Some(path) = data("loghub/Linux_2k.log") else { return };
+    let path = data("loghub/Linux_2k.log");
     let (rules, _) = load_dir(&pack());
     let text = std::fs::read_to_string(path).unwrap();
     let raws: Vec<RawEvent> = text

@@ -203,8 +203,9 @@ fn a_window_of_a_stream_that_fell_silent_is_judged() {
 }
 
 #[test]
+#[ignore = "needs HOLDFAST_TEST_DATA"]
 fn the_examples_of_the_specification_run() {
-    let Some(folder) = support::data("sigma/schema/correlation") else { return };
+    let folder = support::data("sigma/schema/correlation");
     let base = |name: &str| {
         format!("title: {name}\nname: {name}\nlogsource: {{}}\ndetection: {{s: {{rid: {name}}}, condition: s}}\n---\n")
     };

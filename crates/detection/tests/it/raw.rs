@@ -13,7 +13,7 @@ use events::normalise::normalise;
 use events::{Position, RawEvent, SourceKind};
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use support::{NOW_MS, data, pack, unpacked};
+use support::{NOW_MS, decompressed, pack, unpacked};
 
 /// One detector for each input form.
 struct Pair {
@@ -172,15 +172,11 @@ fn an_event_that_is_too_large_is_rejected_either_way() {
 }
 
 #[test]
+#[ignore = "needs HOLDFAST_TEST_DATA"]
 fn real_events_have_the_same_effects_raw_and_parsed() {
-    let (Some(archive), Some(lane)) =
-        (unpacked("sigma/sigmahq-rules.tar.gz"), data("load/otrf_win_20k_mixed.ndjson.gz"))
-    else {
-        return;
-    };
+    let archive = unpacked("sigma/sigmahq-rules.tar.gz");
     let (rules, _) = load_tree(&archive.path().join("rules"), &Pipeline::default());
-    let lane = std::process::Command::new("gzip").arg("-dc").arg(lane).output().unwrap();
-    let lines = String::from_utf8(lane.stdout).unwrap();
+    let lines = decompressed("load/otrf_win_20k_mixed.ndjson.gz");
     let mut pair = Pair::new(rules);
     for (sequence, line) in (0_u64..).zip(lines.lines().step_by(17)) {
         let position = (sequence % 3 > 0).then(|| Position { stream: "lane".into(), sequence });

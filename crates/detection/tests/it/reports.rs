@@ -262,8 +262,9 @@ fn conditions_of_correlations_are_read_whole() {
 }
 
 #[test]
+#[ignore = "needs HOLDFAST_TEST_DATA"]
 fn the_examples_of_the_specification_are_read() {
-    let Some(folder) = data("sigma/schema") else { return };
+    let folder = data("sigma/schema");
     let mut read = 0;
     for kind in ["correlation", "filter", "rules"] {
         for file in std::fs::read_dir(folder.join(kind)).unwrap() {
@@ -278,8 +279,9 @@ fn the_examples_of_the_specification_are_read() {
 }
 
 #[test]
+#[ignore = "needs HOLDFAST_TEST_DATA"]
 fn what_public_rules_are_not_supported_is_told_with_file_line_and_reason() {
-    let Some(archive) = unpacked("sigma/sigmahq-rules.tar.gz") else { return };
+    let archive = unpacked("sigma/sigmahq-rules.tar.gz");
     let mut told = BTreeMap::<String, usize>::new();
     for folder in ["unsupported", "deprecated"] {
         let (_, errors) = detection::rules::load_tree(&archive.path().join(folder), &Pipeline::default());

@@ -122,12 +122,12 @@ fn syslog_is_ocsf_also_where_it_names_nobody() {
 }
 
 #[test]
+#[ignore = "needs HOLDFAST_TEST_DATA"]
 fn every_line_of_a_server_s_real_log_is_ocsf() {
-    let path = Path::new("../../../shared/data/loghub/Linux_2k.log");
-    let Ok(text) = std::fs::read(path) else {
-        eprintln!("skipped: {} is not here", path.display());
-        return;
-    };
+    let folder = std::env::var_os("HOLDFAST_TEST_DATA").expect("HOLDFAST_TEST_DATA is set");
+    let path = Path::new(&folder).join("loghub/Linux_2k.log");
+    assert!(path.is_absolute(), "HOLDFAST_TEST_DATA must be an absolute path");
+    let text = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     check(SourceKind::Syslog, String::from_utf8_lossy(&text).lines().map(str::to_owned));
 }
 

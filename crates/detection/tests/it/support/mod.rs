@@ -8,32 +8,38 @@ use events::normalise::normalise;
 use events::{Event, Position, RawEvent, SourceKind};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 
 /// 2026-11-23 21:00:00 UTC.
 pub const NOW_MS: u64 = 1_795_467_600_000;
 
-/// Returns the path of third-party test data, if it is available.
-pub fn data(path: &str) -> Option<PathBuf> {
-    let path = Path::new("../../../shared/data").join(path);
-    if path.exists() {
-        return Some(path);
-    }
-    eprintln!("skipped: {} is not here", path.display());
-    None
+/// Returns the path of third-party test data, in the folder that `HOLDFAST_TEST_DATA` names.
+pub fn data(path: &str) -> PathBuf {
+    let folder = PathBuf::from(std::env::var_os("HOLDFAST_TEST_DATA").expect("HOLDFAST_TEST_DATA is set"));
+    assert!(folder.is_absolute(), "HOLDFAST_TEST_DATA must be an absolute path, and is {}", folder.display());
+    let path = folder.join(path);
+    assert!(path.exists(), "HOLDFAST_TEST_DATA lacks {}", path.display());
+    path
 }
 
-/// Unpacks an archive of third-party test data, if it is available.
-pub fn unpacked(path: &str) -> Option<tempfile::TempDir> {
-    let path = data(path)?;
+/// Unpacks an archive of third-party test data.
+pub fn unpacked(path: &str) -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
-    let unpacked = std::process::Command::new("tar").arg("xzf").arg(path).arg("-C").arg(folder.path()).status();
-    if unpacked.is_ok_and(|status| status.success()) {
-        return Some(folder);
-    }
-    eprintln!("skipped: tar is not here");
-    None
+    output(Command::new("tar").arg("xzf").arg(data(path)).arg("-C").arg(folder.path()));
+    folder
+}
+
+/// Returns the text of a compressed file of third-party test data.
+pub fn decompressed(path: &str) -> String {
+    output(Command::new("gzip").arg("-dc").arg(data(path)))
+}
+
+fn output(command: &mut Command) -> String {
+    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
 }
 
 pub fn pack() -> PathBuf {
