@@ -91,13 +91,10 @@ mod tests {
         assert_eq!(rules("t", &[1, 2], &[3], true).matches("counter drop").count(), 2);
     }
 
-    /// On a machine that can cut links, packets in one direction are lost and those in the other arrive. Afterwards
-    /// both arrive.
+    /// Packets in one direction are lost and those in the other arrive. Afterwards both arrive.
     #[test]
     fn a_one_way_cut_drops_one_way_and_is_removed() {
-        if can_cut().is_err() {
-            return;
-        }
+        can_cut().expect("root and nftables are needed");
         let socket = || UdpSocket::bind("127.0.0.1:0").unwrap();
         let (one, other) = (socket(), socket());
         let port = |socket: &UdpSocket| socket.local_addr().unwrap().port();

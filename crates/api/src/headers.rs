@@ -492,6 +492,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_header_is_read_without_panic(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
+            // The server refuses other bytes before they become a header.
             let Ok(value) = HeaderValue::from_bytes(&bytes) else { return Ok(()) };
             for name in [IF_MATCH, IF_NONE_MATCH, DURABILITY, IDEMPOTENCY_KEY, SESSION] {
                 let mut headers = HeaderMap::new();

@@ -4,7 +4,7 @@ import { PROVIDER } from "./fixtures/cluster";
 import { Codes } from "./fixtures/users";
 
 test("a linked approver logs in by single sign-on, enrols a second factor, and decides", async ({ open, world }) => {
-  test.skip(!PROVIDER, "there is no OpenID provider; ./dev installs one, and names it by HOLDFAST_PROVIDER");
+  expect(PROVIDER, "HOLDFAST_PROVIDER names an OpenID provider, as by ./dev console test").toBeTruthy();
   await world.admin.request("POST", "/v1/tenants", { name: "bolt" });
   const tina = await world.admin.hire("bolt-tina", "Tina Roth", { role: "tenant-admin" });
   await tina.create("bolt-dora", "Dora Kent", []);

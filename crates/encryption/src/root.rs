@@ -183,17 +183,12 @@ mod tests {
         std::fs::create_dir(path("tokens")).unwrap();
         std::fs::write(path("softhsm2.conf"), format!("directories.tokendir = {}\n", path("tokens"))).unwrap();
         let init = ["--init-token", "--free", "--label", "eu", "--so-pin", "12345678", "--pin", "1234"];
-        let Ok(made) = token(folder.path(), "softhsm2-util", &init) else {
-            eprintln!("skipped: SoftHSM is not installed");
-            return;
-        };
+        let made = token(folder.path(), "softhsm2-util", &init).expect("softhsm2 is installed, as by ./dev test");
         assert!(made.status.success(), "{made:?}");
         let key = ["--keygen", "--key-type", "GENERIC:32", "--label", "holdfast", "--usage-sign"];
         let login = ["--module", MODULE, "--token-label", "eu", "--login", "--pin", "1234"];
-        let Ok(drawn) = token(folder.path(), "pkcs11-tool", &[&login[..], &key].concat()) else {
-            eprintln!("skipped: OpenSC is not installed");
-            return;
-        };
+        let drawn = token(folder.path(), "pkcs11-tool", &[&login[..], &key].concat());
+        let drawn = drawn.expect("opensc is installed, as by ./dev test");
         assert!(drawn.status.success(), "{drawn:?}");
         let read = |pin: &str| {
             std::fs::write(path("pin"), pin).unwrap();

@@ -24,7 +24,7 @@ cto = [{ holder = "acme-carl" }]
 
 #[tokio::test]
 async fn a_joiner_gets_access_by_three_people_and_is_out_when_it_ends() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let anyone = bed.client("eu-1");
     let admin = people::first(&bed, &anyone).await;
     let Tenant { admin: runs, agent } = Tenant::create(&admin, "acme").await;

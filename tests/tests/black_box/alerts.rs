@@ -46,7 +46,7 @@ async fn a_tenants_analysts_see_its_alerts_and_nobody_elses() {
     }
     std::fs::write(folder.path().join("packs.toml"), PACKS).unwrap();
     let rules = folder.path().display().to_string();
-    let Some(bed) = Bed::start_with(&["--regions", "eu", "--nodes", "1", "--rules", &rules]).await else { return };
+    let bed = Bed::start_with(&["--regions", "eu", "--nodes", "1", "--rules", &rules]).await;
     let admin = first(&bed, &bed.client("eu-1")).await;
     let mut analysts = Vec::new();
     for tenant in ["acme", "bolt"] {

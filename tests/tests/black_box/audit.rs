@@ -14,7 +14,7 @@ async fn entries(auditor: &Client, query: &str) -> Vec<Value> {
 
 #[tokio::test]
 async fn everything_that_happened_is_in_the_log_and_verifies() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let anyone = bed.client("eu-1");
     let admin = people::first(&bed, &anyone).await;
     let acme = Tenant::create(&admin, "acme").await;
@@ -84,7 +84,7 @@ fn listed(entries: &[Value]) -> Vec<String> {
 
 #[tokio::test]
 async fn combined_reads_are_each_listed_once_although_their_node_is_killed() {
-    let Some(mut bed) = Bed::start("eu", "3").await else { return };
+    let mut bed = Bed::start("eu", "3").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let Tenant { admin: runs, agent } = Tenant::create(&admin, "acme").await;
     let auditor = people::person(&runs, "acme-otto", "acme", json!([{"role": "auditor"}])).await;
@@ -139,7 +139,7 @@ async fn combined_reads_are_each_listed_once_although_their_node_is_killed() {
 
 #[tokio::test]
 async fn an_auditor_of_a_tenant_sees_its_entries_only() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let acme = Tenant::create(&admin, "acme").await;
     let bolt = Tenant::create(&admin, "bolt").await;
@@ -161,7 +161,7 @@ async fn an_auditor_of_a_tenant_sees_its_entries_only() {
 
 #[tokio::test]
 async fn the_files_of_a_log_are_what_tile_clients_expect() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let logs = admin.get("/v1/audit/logs").await.is(200).json();
     // The largest log is chosen, because that of a group without tenants may be empty.

@@ -1,6 +1,6 @@
 //! Backups, and what comes back from them.
 
-use crate::bed::{Bed, binary, holdfast, said, until};
+use crate::bed::{Bed, holdfast, program, said, until};
 use crate::client::Client;
 use crate::people::{self, Tenant, person, record};
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ pub const RECIPIENT: &str = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexv
 pub const CONTACTS: &str = "/v1/tenants/acme/tables/contacts";
 
 /// Starts a cluster that is backed up to the folder `backups`.
-pub async fn backed_up(regions: &str, nodes: &str) -> Option<Bed> {
+pub async fn backed_up(regions: &str, nodes: &str) -> Bed {
     let configure = |bed: &Bed| {
         fs::create_dir_all(bed.path("backups")).unwrap();
         fs::write(bed.path("backup.key"), IDENTITY).unwrap();
@@ -74,7 +74,7 @@ pub fn files(folder: &Path) -> Vec<PathBuf> {
 
 #[tokio::test]
 async fn a_table_comes_back_beside_the_living_one_as_it_was_before_a_mistake() {
-    let Some(bed) = backed_up("eu", "1").await else { return };
+    let bed = backed_up("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let acme = Tenant::create(&admin, "acme").await;
     let both = json!([{"role": "tenant-admin"}, {"role": "agent"}]);
@@ -143,10 +143,8 @@ async fn a_table_comes_back_beside_the_living_one_as_it_was_before_a_mistake() {
     let whole =
         files(Path::new(&bed.path("backups"))).into_iter().find(|path| path.display().to_string().contains("whole"));
     let opened = Command::new("age").args(["-d", "-i", &key]).arg(whole.unwrap()).stderr(Stdio::null()).output();
-    match opened {
-        Ok(opened) => assert!(opened.status.success() && opened.stdout.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]), "zstd"),
-        Err(_) => eprintln!("skipped: the program age is not installed"),
-    }
+    let opened = opened.expect("age is installed, as by ./dev test");
+    assert!(opened.status.success() && opened.stdout.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]), "zstd");
     // A disk that is not mounted is not filled, and is used again once it is back.
     fs::rename(bed.path("backups"), bed.path("away")).unwrap();
     let failed = run(&bed, &admin, &["backup", "now"]);
@@ -169,7 +167,7 @@ fn first_round_of_a_zone_node(bed: &Bed, signer: &Value) -> String {
     assert!(said(&holdfast(&["check-config", &config])).contains("regions.eu: like \"main/eu\""));
     fs::write(&config, format!("{text}regions.'{cluster}/eu' = {signer}")).unwrap();
     let (output, input) = std::io::pipe().unwrap();
-    let mut start = Command::new(binary().unwrap());
+    let mut start = Command::new(program());
     let mut node =
         start.args(["start", "--config", &config]).stdout(input.try_clone().unwrap()).stderr(input).spawn().unwrap();
     drop(start);
@@ -180,7 +178,7 @@ fn first_round_of_a_zone_node(bed: &Bed, signer: &Value) -> String {
 
 #[tokio::test]
 async fn test_restores_of_the_backup_zone_are_on_record_and_a_damaged_file_is_an_incident() {
-    let Some(mut bed) = backed_up("eu", "1").await else { return };
+    let mut bed = backed_up("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let soc = person(&admin, "sam-watch", "platform", json!([{"role": "soc"}])).await;
     back_up(&bed, &admin);
@@ -221,7 +219,7 @@ async fn test_restores_of_the_backup_zone_are_on_record_and_a_damaged_file_is_an
 
 #[tokio::test]
 async fn a_restored_table_takes_the_living_one_s_place_with_its_rules_and_without_erased_records() {
-    let Some(bed) = backed_up("eu", "1").await else { return };
+    let bed = backed_up("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let acme = Tenant::create(&admin, "acme").await;
     let owner = person(&acme.admin, "olga", "acme", json!([{"role": "tenant-admin"}, {"role": "agent"}])).await;
@@ -278,7 +276,7 @@ async fn a_restored_table_takes_the_living_one_s_place_with_its_rules_and_withou
 
 #[tokio::test]
 async fn damage_blocks_only_the_moments_that_need_it_and_a_full_backup_heals_the_chain() {
-    let Some(mut bed) = backed_up("eu", "1").await else { return };
+    let mut bed = backed_up("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let acme = Tenant::create(&admin, "acme").await;
     let mut numbers = Vec::new();

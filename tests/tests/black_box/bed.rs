@@ -18,6 +18,8 @@ const PAUSE: Duration = Duration::from_millis(25);
 /// The number of attempts to start a cluster. Another process may take a port that was free a moment before; then a new
 /// cluster is created.
 pub const ATTEMPTS: usize = 5;
+/// The line of `[recordings]` that every node gets. By default, recordings need a tenth of the disk to be free.
+pub const RESERVE: &str = "reserve_mib = 64";
 
 /// Polls until `look` returns a value.
 pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
@@ -32,25 +34,17 @@ pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T
     tokio::time::timeout(WITHIN, looking).await.unwrap_or_else(|_| panic!("not within {WITHIN:?}: {what}"))
 }
 
-/// Returns the program under test; `None` if there is none.
-pub fn binary() -> Option<PathBuf> {
-    let named = std::env::var_os("HOLDFAST_BINARY").map(PathBuf::from);
-    if let Some(path) = named.as_ref().filter(|path| !path.is_file()) {
-        // A wrong path is an error, because skipping all tests would look like success.
-        panic!("HOLDFAST_BINARY is {}, where there is no program", path.display());
-    }
-    let beside = || Some(std::env::current_exe().ok()?.parent()?.parent()?.join("holdfast"));
-    let found = named.or_else(beside).filter(|path| path.exists());
-    if found.is_none() {
-        eprintln!("skipped: no program; build it, or name it by HOLDFAST_BINARY");
-    }
-    found
+/// Returns the program under test.
+pub fn program() -> PathBuf {
+    let beside = || std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("holdfast");
+    let path = std::env::var_os("HOLDFAST_BINARY").map_or_else(beside, PathBuf::from);
+    assert!(path.is_file(), "there is no program at {}: build it, or name it by HOLDFAST_BINARY", path.display());
+    path
 }
 
 /// Runs a command of the program to its end.
 pub fn holdfast(arguments: &[&str]) -> Output {
-    let binary = binary().expect("the test began with a program");
-    Command::new(binary).args(arguments).output().expect("the program can be run")
+    Command::new(program()).args(arguments).output().expect("the program can be run")
 }
 
 /// Returns the output of a command, from both streams.
@@ -96,9 +90,8 @@ impl Drop for Bed {
 }
 
 impl Bed {
-    /// Creates a cluster without starting it; `None` without a program.
-    pub fn described(arguments: &[&str]) -> Option<Self> {
-        binary()?;
+    /// Creates a cluster without starting it.
+    pub fn init(arguments: &[&str]) -> Self {
         let folder = TempDir::new().expect("there is room for a folder");
         let path = folder.path().join("cluster");
         let init = ["init", path.to_str().expect("the path is text"), "--base-port", "0", "--json"];
@@ -107,35 +100,41 @@ impl Bed {
         let made: serde_json::Value = serde_json::from_slice(&output.stdout).expect("init --json prints JSON");
         let text = |name: &str| made[name].as_str().unwrap_or_else(|| panic!("init tells no {name}")).to_owned();
         let cluster = std::fs::read_to_string(path.join("cluster.toml")).expect("init wrote a description");
-        Some(Self {
+        let bed = Self {
             folder,
             cluster: Cluster::parse(&cluster).expect("the description can be read"),
             first: First { login: text("login"), password: text("password"), totp: text("totp") },
             nodes: BTreeMap::new(),
-        })
+        };
+        for (_, node) in bed.cluster.nodes() {
+            let config = std::fs::read_to_string(bed.config(&node.name)).expect("init wrote a configuration");
+            let config = config.replacen("[s3]\n", &format!("[recordings]\n{RESERVE}\n\n[s3]\n"), 1);
+            std::fs::write(bed.config(&node.name), config).expect("a configuration can be written");
+        }
+        bed
     }
 
-    /// Starts a cluster and waits until every node is ready; `None` without a program.
-    pub async fn start(regions: &str, nodes: &str) -> Option<Self> {
+    /// Starts a cluster and waits until every node is ready.
+    pub async fn start(regions: &str, nodes: &str) -> Self {
         Self::start_with(&["--regions", regions, "--nodes", nodes]).await
     }
 
     /// Starts a cluster that `holdfast init` created with these arguments.
-    pub async fn start_with(arguments: &[&str]) -> Option<Self> {
+    pub async fn start_with(arguments: &[&str]) -> Self {
         Self::start_changed(arguments, |_| {}).await
     }
 
     /// Like [`Bed::start_with`], but calls `change` on the new cluster before the nodes start.
-    pub async fn start_changed(arguments: &[&str], change: impl Fn(&Self)) -> Option<Self> {
+    pub async fn start_changed(arguments: &[&str], change: impl Fn(&Self)) -> Self {
         for _ in 0..ATTEMPTS {
-            let mut bed = Self::described(arguments)?;
+            let mut bed = Self::init(arguments);
             change(&bed);
             let names: Vec<String> = bed.cluster.nodes().map(|(_, node)| node.name.clone()).collect();
             for name in &names {
                 bed.spawn(name, &["--first", "--bootstrap", &bed.path("bootstrap.toml")]);
             }
             if bed.all_ready(&names).await {
-                return Some(bed);
+                return bed;
             }
         }
         panic!("no cluster started in {ATTEMPTS} attempts");
@@ -178,7 +177,7 @@ impl Bed {
     /// Starts a node, which appends to its log.
     pub fn spawn(&mut self, name: &str, arguments: &[&str]) {
         let log = File::options().create(true).append(true).open(self.log(name)).expect("a log can be opened");
-        let mut command = Command::new(binary().expect("the test began with a program"));
+        let mut command = Command::new(program());
         command.args(["start", "--config", &self.config(name)]).args(arguments);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         self.nodes.insert(name.to_owned(), command.spawn().expect("the program can be started"));

@@ -41,7 +41,7 @@ async fn a_bundle_has_the_state_and_no_secret_also_of_a_node_that_is_down() {
         std::fs::write(bed.path("nodes/eu-1/marked.token"), "marked-token-of-more-than-32-bytes").unwrap();
         append(&bed.config("eu-1"), &SETTINGS.replace("PORT", &receiver.local_addr().unwrap().port().to_string()));
     };
-    let Some(mut bed) = Bed::start_changed(&["--regions", "eu", "--nodes", "1"], configure).await else { return };
+    let mut bed = Bed::start_changed(&["--regions", "eu", "--nodes", "1"], configure).await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let agent = Tenant::create(&admin, "marked").await.agent;
     agent.put(&record("marked", "marked-key"), json!({"fields": {"name": "marked value"}})).await.is(201);

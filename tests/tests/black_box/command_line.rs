@@ -1,6 +1,6 @@
 //! The command line as people use it: a stored login, prompts on a terminal, tables and records.
 
-use crate::bed::{WITHIN, binary, said};
+use crate::bed::{WITHIN, program, said};
 use crate::trial;
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt as _;
@@ -23,10 +23,10 @@ impl Drop for Shell {
 }
 
 impl Shell {
-    fn new() -> Option<Self> {
+    fn new() -> Self {
         let home = TempDir::new().unwrap();
-        let (node, dev) = trial::start(&["--keep", home.path().join("cluster").to_str().unwrap()])?;
-        Some(Self { node, dev, home })
+        let (node, dev) = trial::start(&["--keep", home.path().join("cluster").to_str().unwrap()]);
+        Self { node, dev, home }
     }
 
     fn dev(&self, pointer: &str) -> &str {
@@ -41,7 +41,7 @@ impl Shell {
     /// Runs a command without a terminal, checks its exit status, and returns its output.
     #[track_caller]
     fn run(&self, words: &str, status: i32) -> String {
-        let mut command = Command::new(binary().unwrap());
+        let mut command = Command::new(program());
         let output = command.args(words.split(' ')).env_clear().env("HOME", self.home.path()).output().unwrap();
         assert_eq!(output.status.code(), Some(status), "{words}: {}", said(&output));
         said(&output)
@@ -56,7 +56,7 @@ impl Shell {
     /// Runs a command on a terminal, and types each answer after its prompt. Returns the screen, and the success.
     async fn on_terminal(&self, words: &str, dialogue: &[(&str, &str)]) -> (String, bool) {
         let mut script = tokio::process::Command::new("script");
-        script.args(["-qec", &format!("{} {words}", binary().unwrap().display()), "/dev/null"]);
+        script.args(["-qec", &format!("{} {words}", program().display()), "/dev/null"]);
         script.env_clear().env("HOME", self.home.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = script.kill_on_drop(true).spawn().unwrap();
         let (mut keys, mut output, mut screen) =
@@ -80,7 +80,7 @@ impl Shell {
 
 #[tokio::test]
 async fn a_stored_login_is_private_and_serves_only_its_address() {
-    let Some(shell) = Shell::new() else { return };
+    let shell = Shell::new();
     let (api, ca, password) = (shell.dev("/api"), shell.dev("/ca"), shell.dev("/soc/password"));
     shell.fails("account show", "run `holdfast login USER --api");
     shell.fails(&format!("account show --api {}", api.replace("https", "http")), "HTTPS is required");
@@ -108,7 +108,7 @@ async fn a_stored_login_is_private_and_serves_only_its_address() {
 
 #[tokio::test]
 async fn only_new_spellings_ask_and_only_on_a_terminal() {
-    let Some(shell) = Shell::new() else { return };
+    let shell = Shell::new();
     let dev = shell.as_dev();
     let delete = |key: &str| format!("records delete acme/contacts {key} {dev}");
     assert!(!shell.on_terminal(&delete("c-1"), &[("[y/N] ", "")]).await.1);
@@ -126,7 +126,7 @@ async fn only_new_spellings_ask_and_only_on_a_terminal() {
 
 #[test]
 fn tables_and_records_need_no_other_program() {
-    let Some(shell) = Shell::new() else { return };
+    let shell = Shell::new();
     let dev = shell.as_dev();
     let run = |words: &str| shell.run(&format!("{words} {dev}"), 0);
     let fails = |words: &str, message| shell.fails(&format!("{words} {dev}"), message);

@@ -1,6 +1,6 @@
 //! Configuration errors: each is reported with file, line and reason, before anything is changed.
 
-use crate::bed::{Bed, binary, holdfast, said};
+use crate::bed::{Bed, holdfast, program, said};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -22,7 +22,7 @@ fn refused(bed: &Bed, file: &str, change: impl Fn(String) -> String, words: &[&s
 
 #[test]
 fn timings_that_fitted_the_defaults_of_the_first_release_are_accepted() {
-    let Some(bed) = Bed::described(&["--regions", "eu", "--nodes", "1"]) else { return };
+    let bed = Bed::init(&["--regions", "eu", "--nodes", "1"]);
     let (path, text) = (bed.config("eu-1"), std::fs::read_to_string(bed.config("eu-1")).unwrap());
     for key in ["election_min_ms = 251", "election_min_ms = 549", "election_max_ms = 351", "heartbeat_ms = 209"] {
         std::fs::write(&path, format!("{text}\n[raft]\n{key}\n")).unwrap();
@@ -33,7 +33,7 @@ fn timings_that_fitted_the_defaults_of_the_first_release_are_accepted() {
 
 #[test]
 fn wrong_configuration_names_file_line_and_reason() {
-    let Some(bed) = Bed::described(&["--regions", "eu", "--nodes", "1"]) else { return };
+    let bed = Bed::init(&["--regions", "eu", "--nodes", "1"]);
     let checked = holdfast(&["check-config", &bed.config("eu-1")]);
     assert!(checked.status.success(), "{}", said(&checked));
 
@@ -60,7 +60,7 @@ fn wrong_configuration_names_file_line_and_reason() {
 
 #[test]
 fn a_folder_without_rules_is_told() {
-    let Some(bed) = Bed::described(&["--regions", "eu", "--nodes", "1"]) else { return };
+    let bed = Bed::init(&["--regions", "eu", "--nodes", "1"]);
     let rules = bed.path("rules");
     std::fs::create_dir_all(Path::new(&rules).join("linux")).unwrap();
     let path = bed.path("nodes/eu-1/node.toml");
@@ -73,7 +73,7 @@ fn a_folder_without_rules_is_told() {
 
 #[test]
 fn wrong_rules_name_file_line_and_reason() {
-    let Some(bed) = Bed::described(&["--regions", "eu", "--nodes", "1"]) else { return };
+    let bed = Bed::init(&["--regions", "eu", "--nodes", "1"]);
     let rules = bed.path("rules");
     std::fs::create_dir(&rules).unwrap();
     std::fs::write(
@@ -90,7 +90,7 @@ fn wrong_rules_name_file_line_and_reason() {
 
 #[test]
 fn rules_that_are_refused_or_not_tested_fail_their_tests_and_correlations_are_explained() {
-    let Some(bed) = Bed::described(&["--regions", "eu", "--nodes", "1"]) else { return };
+    let bed = Bed::init(&["--regions", "eu", "--nodes", "1"]);
     let rules = bed.path("rules");
     std::fs::create_dir_all(Path::new(&rules).join("tests")).unwrap();
     let write = |name: &str, text: &str| std::fs::write(Path::new(&rules).join(name), text).unwrap();
@@ -127,7 +127,7 @@ fn rules_that_are_refused_or_not_tested_fail_their_tests_and_correlations_are_ex
 
 #[test]
 fn a_node_does_not_start_on_an_empty_disk_unasked_nor_a_cluster_in_a_used_folder() {
-    let Some(bed) = Bed::described(&["--regions", "eu", "--nodes", "1"]) else { return };
+    let bed = Bed::init(&["--regions", "eu", "--nodes", "1"]);
     let started = holdfast(&["start", "--config", &bed.config("eu-1")]);
     assert!(!started.status.success());
     assert!(said(&started).contains("--first"), "{}", said(&started));
@@ -139,7 +139,7 @@ fn a_node_does_not_start_on_an_empty_disk_unasked_nor_a_cluster_in_a_used_folder
 #[test]
 fn secrets_are_for_their_owner_only() {
     use std::os::unix::fs::PermissionsExt as _;
-    let Some(bed) = Bed::described(&["--regions", "eu", "--nodes", "1"]) else { return };
+    let bed = Bed::init(&["--regions", "eu", "--nodes", "1"]);
     for file in ["ca.key", "bootstrap.toml", "nodes/eu-1/node.key", "nodes/eu-1/api.key", "nodes/eu-1/audit.key"] {
         let mode = std::fs::metadata(bed.path(file)).unwrap().permissions().mode();
         assert_eq!(mode & 0o077, 0, "{file} has mode {mode:o}");
@@ -148,7 +148,6 @@ fn secrets_are_for_their_owner_only() {
 
 #[test]
 fn a_command_ends_without_a_word_when_its_reader_does() {
-    let Some(binary) = binary() else { return };
     let rules = "../cluster/rules";
     for arguments in [
         &["completions", "bash"][..],
@@ -157,7 +156,7 @@ fn a_command_ends_without_a_word_when_its_reader_does() {
         &["rules", "coverage", rules],
         &["rules", "explain", rules, "--rule", "ssh_login_failed"],
     ] {
-        let mut command = Command::new(&binary);
+        let mut command = Command::new(program());
         let command = command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         drop(child.stdout.take());

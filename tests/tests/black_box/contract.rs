@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 #[tokio::test]
 async fn the_document_is_served_as_it_is_committed() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let committed = include_str!("../../../crates/api/openapi.json");
     let committed: serde_json::Value = serde_json::from_str(committed).unwrap();
     let served = bed.client("eu-1").get("/v1/openapi.json").await.is(200);
@@ -18,7 +18,7 @@ async fn the_document_is_served_as_it_is_committed() {
 
 #[tokio::test]
 async fn promtool_accepts_the_metrics_after_everything_was_used() {
-    let Some(bed) = Bed::start("eu,us", "1").await else { return };
+    let bed = Bed::start("eu,us", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let tenant = Tenant::create(&admin, "acme").await;
     tenant.agent.put(&record("acme", "k"), json!({"fields": {"name": "a"}})).await.is(201);
@@ -34,10 +34,7 @@ async fn promtool_accepts_the_metrics_after_everything_was_used() {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn();
-        let Ok(mut promtool) = promtool else {
-            eprintln!("skipped: no promtool (Debian package prometheus)");
-            return;
-        };
+        let mut promtool = promtool.expect("promtool of the package prometheus is installed, as by ./dev test");
         promtool.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
         let output = promtool.wait_with_output().unwrap();
         assert!(output.status.success(), "{}", crate::bed::said(&output));
@@ -46,7 +43,7 @@ async fn promtool_accepts_the_metrics_after_everything_was_used() {
 
 #[tokio::test]
 async fn health_and_readiness_are_told_on_both_addresses_without_a_session() {
-    let Some(mut bed) = Bed::start("eu", "3").await else { return };
+    let mut bed = Bed::start("eu", "3").await;
     let client = bed.client("eu-1");
     for path in ["/healthz", "/readyz"] {
         let told = client.get(path).await.is(200).json();

@@ -27,15 +27,15 @@ impl Drop for Prometheus {
     }
 }
 
-/// Starts Prometheus with the configuration of `holdfast init`, at a shorter interval. `None` if it is not installed.
-fn start(bed: &Bed) -> Option<Prometheus> {
+/// Starts Prometheus with the configuration of `holdfast init`, at a shorter interval.
+fn start(bed: &Bed) -> Prometheus {
     let config = bed.path("prometheus.yml");
     let text = std::fs::read_to_string(&config).unwrap();
     std::fs::write(&config, text.replace("scrape_interval: 15s", "scrape_interval: 500ms")).unwrap();
     let mut command = Command::new("prometheus");
     command.args(["--config.file", &config, "--storage.tsdb.path", &bed.path("prometheus")]);
     command.args(["--web.listen-address", "127.0.0.1:0"]).stderr(File::create(bed.path("prometheus.log")).unwrap());
-    command.spawn().ok().map(Prometheus)
+    Prometheus(command.spawn().expect("prometheus is installed, as by ./dev test"))
 }
 
 /// Returns the queries of all panels, with values for Grafana's variables.
@@ -49,10 +49,8 @@ fn queries() -> Vec<String> {
 
 #[tokio::test]
 async fn prometheus_answers_every_query_of_the_dashboard() {
-    let Some(bed) = Bed::start("eu,us", "1").await else { return };
-    let Some(_prometheus) = start(&bed) else {
-        return eprintln!("skipped: no prometheus (Debian package prometheus)");
-    };
+    let bed = Bed::start("eu,us", "1").await;
+    let _prometheus = start(&bed);
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let agent = Tenant::create(&admin, "acme").await.agent;
     agent.put(&record("acme", "k"), json!({"fields": {"name": "a"}})).await.is(201);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 #[tokio::test]
 async fn failed_logins_become_an_incident_that_is_worked_on() {
-    let Some(bed) = Bed::start_with(&["--regions", "eu", "--nodes", "1", "--rules", &rules()]).await else { return };
+    let bed = Bed::start_with(&["--regions", "eu", "--nodes", "1", "--rules", &rules()]).await;
     let anyone = bed.client("eu-1");
     let admin = people::first(&bed, &anyone).await;
     for _ in 0..6 {
@@ -64,7 +64,7 @@ async fn failed_logins_become_an_incident_that_is_worked_on() {
 
 #[tokio::test]
 async fn who_probes_another_tenant_raises_an_alert() {
-    let Some(bed) = Bed::start_with(&["--regions", "eu", "--nodes", "1", "--rules", &rules()]).await else { return };
+    let bed = Bed::start_with(&["--regions", "eu", "--nodes", "1", "--rules", &rules()]).await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     Tenant::create(&admin, "acme").await;
     let bolt = Tenant::create(&admin, "bolt").await;
@@ -81,7 +81,7 @@ async fn who_probes_another_tenant_raises_an_alert() {
 
 #[tokio::test]
 async fn events_of_others_are_taken_all_or_none_and_judged() {
-    let Some(bed) = Bed::start_with(&["--regions", "eu", "--nodes", "1", "--rules", &rules()]).await else { return };
+    let bed = Bed::start_with(&["--regions", "eu", "--nodes", "1", "--rules", &rules()]).await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let send =
         async |body: String| admin.ask(Method::POST, "/v1/events").body("application/x-ndjson", body).send().await;
@@ -92,7 +92,7 @@ async fn events_of_others_are_taken_all_or_none_and_judged() {
 
 #[tokio::test]
 async fn every_node_says_how_detection_does_and_which_rules_there_are() {
-    let Some(bed) = Bed::start_with(&["--regions", "eu", "--nodes", "3", "--rules", &rules()]).await else { return };
+    let bed = Bed::start_with(&["--regions", "eu", "--nodes", "3", "--rules", &rules()]).await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let token = admin.token.clone().unwrap();
     for name in ["eu-1", "eu-2", "eu-3"] {
@@ -133,7 +133,7 @@ async fn every_node_says_how_detection_does_and_which_rules_there_are() {
 
 #[tokio::test]
 async fn a_new_rule_is_in_charge_as_soon_as_somebody_says_so() {
-    let Some(laboratory) = Laboratory::start("1").await else { return };
+    let laboratory = Laboratory::start("1").await;
     let rule = "title: The vault burns\nid: 5b0c8a4e-0d0b-4a86-9b38-0f6c1d1f2a01\nname: burns\nlevel: high\n\
                 logsource: {product: laboratory}\ndetection: {selection: {kind: burns}, condition: selection}\n";
     laboratory.write_rules("burns.yml", rule);
@@ -155,7 +155,7 @@ async fn a_new_rule_is_in_charge_as_soon_as_somebody_says_so() {
 
 #[tokio::test]
 async fn what_is_spread_over_two_regions_is_seen_in_the_first() {
-    let Some(bed) = Bed::start_with(&["--regions", "eu,us", "--nodes", "1", "--rules", &rules()]).await else { return };
+    let bed = Bed::start_with(&["--regions", "eu,us", "--nodes", "1", "--rules", &rules()]).await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     for node in ["eu-1", "us-1"] {
         for _ in 0..4 {

@@ -1,6 +1,6 @@
 //! A tenant's own directory: SCIM creates and ends accounts, and people log in at an OpenID provider.
 
-use crate::bed::{Bed, WITHIN, binary};
+use crate::bed::{Bed, WITHIN, program};
 use crate::client::{Answer, Client};
 use crate::people::{self, Codes, Tenant};
 use reqwest::{Method, Url};
@@ -23,7 +23,7 @@ fn deactivation() -> Value {
 
 #[tokio::test]
 async fn a_directory_reports_joiners_and_leavers_of_its_own_tenant_only() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let tenant = Tenant::create(&admin, "acme").await;
     admin.post("/v1/tenants", json!({"name": "bolt"})).await.is(201);
@@ -122,9 +122,8 @@ fn refused(answer: Answer, why: &str) {
 
 #[tokio::test]
 async fn people_log_in_at_the_provider_of_their_tenant() {
-    let Some(script) = std::env::var_os("HOLDFAST_PROVIDER") else {
-        return eprintln!("skipped: no OpenID provider; ./dev test installs one, and names it by HOLDFAST_PROVIDER");
-    };
+    let script =
+        std::env::var_os("HOLDFAST_PROVIDER").expect("HOLDFAST_PROVIDER names an OpenID provider, as by ./dev test");
     let mut provider = Command::new("node").arg(script).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let issuer = printed_url(provider.stdout.as_mut().unwrap()).await;
     let configure = |bed: &Bed| {
@@ -135,7 +134,7 @@ async fn people_log_in_at_the_provider_of_their_tenant() {
         std::fs::write(bed.config("eu-1"), format!("{before}\n{acme}\nclient_secret = 'secret'\n{bolt}\n")).unwrap();
         std::fs::write(bed.path("nodes/eu-1/secret"), "a secret: 100%+\n").unwrap();
     };
-    let Some(bed) = Bed::start_changed(&["--regions", "eu", "--nodes", "1"], configure).await else { return };
+    let bed = Bed::start_changed(&["--regions", "eu", "--nodes", "1"], configure).await;
     let anyone = bed.client("eu-1");
     let admin = people::first(&bed, &anyone).await;
     for name in ["acme", "bolt"] {
@@ -144,7 +143,7 @@ async fn people_log_in_at_the_provider_of_their_tenant() {
     let acme = directory(&admin, "acme").await;
     acme.post(USERS, json!({"userName": "carol"})).await.is(201);
 
-    let mut command = Command::new(binary().unwrap());
+    let mut command = Command::new(program());
     command.args(["account", "login", "--sso", "acme", "--api", anyone.base(), "--ca", &bed.path("ca.pem")]);
     let mut login = command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
     let back = browse(&printed_url(login.stderr.as_mut().unwrap()).await, "name=carol").await;

@@ -1,6 +1,6 @@
 //! `holdfast drill` against real processes.
 
-use crate::bed::{Bed, binary, said, until};
+use crate::bed::{Bed, program, said, until};
 use crate::client::Client;
 use crate::people;
 use serde_json::json;
@@ -18,7 +18,7 @@ fn drill(bed: &Bed, admin: &Client, inject: &[&str]) -> impl Future<Output = Out
          disruption = 'process_kill'\nasset = 'reports'\nregion = 'eu'\nlimit = '30s'\ninject = {inject}\nheal = {heal}"
     );
     std::fs::write(bed.path("plan.toml"), plan).unwrap();
-    let mut command = tokio::process::Command::new(binary().unwrap());
+    let mut command = tokio::process::Command::new(program());
     command.args(["drill", &bed.path("plan.toml"), "--out", &bed.path("reports"), "--ca", &bed.path("ca.pem")]);
     command.args(["--api", admin.base(), "--token", admin.token.as_deref().unwrap()]).kill_on_drop(true);
     async move { command.output().await.unwrap() }
@@ -31,7 +31,7 @@ fn healed(bed: &Bed) -> Option<&'static str> {
 
 #[tokio::test]
 async fn a_killed_leader_is_measured_and_every_fault_is_healed() {
-    let Some(mut bed) = Bed::start("eu", "3").await else { return };
+    let mut bed = Bed::start("eu", "3").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let text = std::fs::read_to_string("../cluster/bia.toml").unwrap();
     admin.put("/v1/bia", json!({"text": text})).await.is(200);
@@ -65,7 +65,7 @@ async fn a_killed_leader_is_measured_and_every_fault_is_healed() {
 #[tokio::test]
 async fn production_is_refused_by_the_command_and_by_the_node() {
     let arguments = ["--regions", "eu", "--nodes", "1", "--environment", "production"];
-    let Some(bed) = Bed::start_with(&arguments).await else { return };
+    let bed = Bed::start_with(&arguments).await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let output = drill(&bed, &admin, &["touch", &bed.path("injected")]).await;
     assert!(!output.status.success() && said(&output).contains("is a production cluster"), "{}", said(&output));
@@ -75,7 +75,7 @@ async fn production_is_refused_by_the_command_and_by_the_node() {
 
 #[tokio::test]
 async fn a_tenant_that_only_has_the_name_is_not_used() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     admin.post("/v1/tenants", json!({"name": "holdfast-drills"})).await.is(201);
     admin.ask(reqwest::Method::POST, ACCESS).send().await.is(409);

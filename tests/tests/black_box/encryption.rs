@@ -44,7 +44,7 @@ pub fn places(folder: &Path, text: &str) -> Vec<String> {
 }
 
 /// Starts a node, with a root key or without, and writes marked values everywhere they can go.
-async fn filled(is_encrypted: bool) -> Option<Bed> {
+async fn filled(is_encrypted: bool) -> Bed {
     let bed = Bed::start_changed(&["--regions", "eu", "--nodes", "1"], |bed| {
         std::fs::write(bed.path("pipeline.toml"), TOPOLOGY).unwrap();
         std::fs::write(bed.path("zq7731.log"), "{\"message\":\"zq7731 in a buffer\"}\nzq7731 is no object\n").unwrap();
@@ -56,7 +56,7 @@ async fn filled(is_encrypted: bool) -> Option<Bed> {
         let wired = format!("{text}\n[detection]\npipeline = \"{}\"\n", bed.path("pipeline.toml"));
         std::fs::write(&config, wired).unwrap();
     });
-    let bed = bed.await?;
+    let bed = bed.await;
     let anyone = bed.client("eu-1");
     let admin = people::first(&bed, &anyone).await;
     let tenant = Tenant::create(&admin, MARK).await;
@@ -81,12 +81,12 @@ async fn filled(is_encrypted: bool) -> Option<Bed> {
         (has_files && letters[0]["letter"]["code"] == "not_json").then_some(())
     })
     .await;
-    Some(bed)
+    bed
 }
 
 #[tokio::test]
 async fn a_copied_disk_shows_nothing() {
-    let Some(mut bed) = filled(true).await else { return };
+    let mut bed = filled(true).await;
     assert!(bed.plain("eu-1", "/metrics").await.unwrap().1.contains("holdfast_data_encrypted 1"));
     assert!(bed.stop("eu-1").await.success());
     assert_eq!(places(Path::new(&bed.path("nodes/eu-1/data")), MARK), [""; 0]);
@@ -96,7 +96,7 @@ async fn a_copied_disk_shows_nothing() {
 
 #[tokio::test]
 async fn without_a_root_key_the_same_search_finds_everything_and_the_node_says_so() {
-    let Some(mut bed) = filled(false).await else { return };
+    let mut bed = filled(false).await;
     assert!(bed.plain("eu-1", "/metrics").await.unwrap().1.contains("holdfast_data_encrypted 0"));
     assert!(std::fs::read_to_string(bed.log("eu-1")).unwrap().contains("the data is not encrypted"));
     assert!(bed.stop("eu-1").await.success());
@@ -121,7 +121,7 @@ pub fn write_key(path: &str, letter: char) {
 
 #[tokio::test]
 async fn wrong_and_lost_keys_are_explained_and_destroy_nothing() {
-    let Some(mut bed) = Bed::start("eu", "1").await else { return };
+    let mut bed = Bed::start("eu", "1").await;
     assert!(bed.stop("eu-1").await.success());
     let (root, store) = (bed.path("nodes/eu-1/root.key"), bed.path("nodes/eu-1/data/store-key.json"));
     let config = bed.config("eu-1");
@@ -157,7 +157,7 @@ async fn wrong_and_lost_keys_are_explained_and_destroy_nothing() {
 
 #[tokio::test]
 async fn a_root_key_is_replaced_while_the_node_runs() {
-    let Some(mut bed) = Bed::start("eu", "1").await else { return };
+    let mut bed = Bed::start("eu", "1").await;
     let root = bed.path("nodes/eu-1/root.key");
     let (old, before) = (std::fs::read(&root).unwrap(), status(&bed));
     let rotate = |more: &[&str]| holdfast(&[&["keys", "rotate", "--config", &bed.config("eu-1")], more].concat());

@@ -22,7 +22,7 @@ async fn ended(admin: &Client, id: u64) -> Value {
 
 #[tokio::test]
 async fn persons_and_tenants_leave_every_region_and_the_audit_log_holds() {
-    let Some(bed) = Bed::start("eu,us", "1").await else { return };
+    let bed = Bed::start("eu,us", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let Tenant { admin: runs, agent } = Tenant::create(&admin, "acme").await;
     let there = bed.client("us-1").with(agent.token.as_deref().unwrap());

@@ -142,7 +142,7 @@ async fn holder(laboratory: &Laboratory, alive: &[&str], duty: &str) -> String {
 #[tokio::test]
 async fn an_escalation_goes_on_when_the_node_that_calls_dies_and_each_step_comes_once() {
     let outside = Outside::start().await;
-    let Some(mut laboratory) = Laboratory::start_changed("3", |bed| outside.change(bed)).await else { return };
+    let mut laboratory = Laboratory::start_changed("3", |bed| outside.change(bed)).await;
     let policy = json!({"text": POLICY, "why": "a drill"});
     laboratory.soc.put("/v1/escalation/policy", policy.clone()).await.is(200);
     laboratory.soc.put("/v1/escalation/policy", policy).await.problem(428, "precondition-required");
@@ -184,7 +184,7 @@ async fn an_escalation_goes_on_when_the_node_that_calls_dies_and_each_step_comes
 #[tokio::test]
 async fn what_is_muted_calls_nobody_until_it_is_not() {
     let outside = Outside::start().await;
-    let Some(laboratory) = Laboratory::start_changed("1", |bed| outside.change(bed)).await else { return };
+    let laboratory = Laboratory::start_changed("1", |bed| outside.change(bed)).await;
     laboratory.soc.put("/v1/escalation/policy", json!({"text": POLICY})).await.is(200);
     let far = json!({"entity": "user:mallory", "until_ms": crate::incidents::now_ms() + 3_600_000, "why": "a drill"});
     let mute = laboratory.soc.post("/v1/mutes", far).await.is(201).json();
@@ -202,7 +202,7 @@ async fn what_is_muted_calls_nobody_until_it_is_not() {
 #[tokio::test]
 async fn those_on_call_are_reminded_of_a_duty_and_a_vital_asset_is_riskier() {
     let outside = Outside::start().await;
-    let Some(laboratory) = Laboratory::start_changed("1", |bed| outside.change(bed)).await else { return };
+    let laboratory = Laboratory::start_changed("1", |bed| outside.change(bed)).await;
     laboratory.happens("forced", "ann").await;
     let incident = laboratory.incident("ann", 1).await;
     let assets = "[[asset]]\nentity = \"user:ann\"\ncriticality = \"vital\"\n";
@@ -223,7 +223,7 @@ async fn those_on_call_are_reminded_of_a_duty_and_a_vital_asset_is_riskier() {
 #[tokio::test]
 async fn a_ticket_is_told_outside_once_for_each_revision_and_says_so() {
     let outside = Outside::start().await;
-    let Some(laboratory) = Laboratory::start_changed("1", |bed| outside.change(bed)).await else { return };
+    let laboratory = Laboratory::start_changed("1", |bed| outside.change(bed)).await;
     laboratory.happens("forced", "ann").await;
     let incident = id_of(&laboratory.incident("ann", 1).await);
     let run = |arguments: &[&str]| {
@@ -264,7 +264,7 @@ async fn a_ticket_is_told_outside_once_for_each_revision_and_says_so() {
 
 #[tokio::test]
 async fn a_policy_is_checked_applied_and_asked_from_the_command_line() {
-    let Some(laboratory) = Laboratory::start("1").await else { return };
+    let laboratory = Laboratory::start("1").await;
     let file = laboratory.bed.path("policy.toml");
     std::fs::write(&file, POLICY).expect("a policy can be written");
     let broken = laboratory.bed.path("broken.toml");

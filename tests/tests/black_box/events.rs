@@ -23,7 +23,7 @@ async fn rows(who: &Client, body: Value) -> Vec<Value> {
 
 #[tokio::test]
 async fn each_tenants_events_are_found_by_its_own_people_only() {
-    let Some(bed) = Bed::start_with(&["--regions", "eu", "--nodes", "1", "--rules", &rules()]).await else { return };
+    let bed = Bed::start_with(&["--regions", "eu", "--nodes", "1", "--rules", &rules()]).await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     for tenant in ["acme", "bolt"] {
         admin.post("/v1/tenants", json!({"name": tenant})).await.is(201);
@@ -101,9 +101,7 @@ async fn each_tenants_events_are_found_by_its_own_people_only() {
 
 #[tokio::test]
 async fn a_hunt_finds_the_alerts_that_were_raised_and_files_hold() {
-    let Some(mut bed) = Bed::start_with(&["--regions", "eu", "--nodes", "1", "--rules", &rules()]).await else {
-        return;
-    };
+    let mut bed = Bed::start_with(&["--regions", "eu", "--nodes", "1", "--rules", &rules()]).await;
     let anyone = bed.client("eu-1");
     let first = people::first(&bed, &anyone).await;
     // The platform's administrator may not search what others did on it.

@@ -27,7 +27,7 @@ fn generate(path: &str) -> String {
 fn prometheus_and_the_nodes_of_a_strict_cluster_get_the_same_token() {
     let machines = tempfile::NamedTempFile::new().unwrap();
     fs::write(&machines, "[[regions]]\nname = 'eu'\nnodes = [{ address = '192.0.2.1', port = 7400 }]").unwrap();
-    let Some(bed) = Bed::described(&["--strict", "--machines", machines.path().to_str().unwrap()]) else { return };
+    let bed = Bed::init(&["--strict", "--machines", machines.path().to_str().unwrap()]);
     let read = |name: &str| fs::read_to_string(bed.path(name)).unwrap();
     assert_eq!(read("metrics.token"), read("nodes/eu-1/metrics.token"));
     assert!(read("nodes/eu-1/node.toml").contains("\ntoken = \"metrics.token\"\n"));
@@ -43,7 +43,7 @@ async fn with_a_token_metrics_need_https_and_probes_do_not() {
         fs::write(bed.path("nodes/eu-1/metrics.token"), format!("{TOKEN}\n")).unwrap();
         configure(bed, "\n[metrics]\ntoken = 'metrics.token'\n");
     };
-    let Some(bed) = Bed::start_changed(&STRICT, protect).await else { return };
+    let bed = Bed::start_changed(&STRICT, protect).await;
     assert_eq!(bed.plain("eu-1", "/healthz").await.unwrap().0, 200);
     assert_eq!(bed.plain("eu-1", "/metrics").await.unwrap().0, 403);
     let address = bed.cluster.node_named("eu-1").unwrap().1.metrics.socket().unwrap();
@@ -60,7 +60,7 @@ async fn a_node_of_a_strict_cluster_takes_a_handover_and_not_the_private_key() {
         let recipient = generate(&bed.path("backup.key"));
         configure(bed, &format!("\n[backup]\nto = {:?}\nrecipients = [{recipient:?}]\n", bed.path("backups")));
     };
-    let Some(mut bed) = Bed::start_changed(&STRICT, back).await else { return };
+    let mut bed = Bed::start_changed(&STRICT, back).await;
     let (anyone, first, mut codes) = (bed.client("eu-1"), &bed.first, Codes::new(&bed.first.totp));
     let given = people::login(&anyone, &first.login, &first.password, Some(codes.next().await)).await;
     given.get("/v1/backups").await.is(403);

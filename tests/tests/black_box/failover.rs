@@ -34,8 +34,7 @@ async fn every_client_goes_on_while_connections_nodes_and_regions_fail() {
     let folder = TempDir::new().expect("there is room for a folder");
     let mut install = Command::new("tests/black_box/failover/install");
     install.arg("../crates/api").arg(folder.path()).kill_on_drop(true);
-    let (installed, stage) = tokio::join!(install.output(), Stage::start());
-    let Some(mut stage) = stage else { return };
+    let (installed, mut stage) = tokio::join!(install.output(), Stage::start());
     let installed = installed.expect("there is a shell");
     assert!(installed.status.success(), "{}", said(&installed));
     let urls = |nodes: &[&str]| nodes.iter().map(|node| stage.relays[*node].url.clone()).collect::<Vec<_>>().join(",");
@@ -180,8 +179,8 @@ impl Stage {
 }
 
 impl Stage {
-    async fn start() -> Option<Self> {
-        let bed = Bed::start("eu,us", "3,1").await?;
+    async fn start() -> Self {
+        let bed = Bed::start("eu,us", "3,1").await;
         let acme = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await;
         let fields = json!([{"name": "name", "kind": "text"}, {"name": "visits", "kind": "int", "merge": "counter"}]);
         for name in CLIENTS {
@@ -200,7 +199,7 @@ impl Stage {
             }
             relays.insert(node, Relay::start(agent.base()).await);
         }
-        Some(Self { bed, relays, token, visits: 0 })
+        Self { bed, relays, token, visits: 0 }
     }
 
     async fn visit(&mut self, clients: &mut Drivers) {

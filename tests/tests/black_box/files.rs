@@ -1,6 +1,6 @@
 //! Records in files: imported in parts, with bad rows, and exported with their types.
 
-use crate::bed::{Bed, binary, holdfast, said, until};
+use crate::bed::{Bed, holdfast, program, said, until};
 use crate::client::Client;
 use crate::people::{self, Tenant};
 use serde_json::json;
@@ -23,7 +23,7 @@ fn run(arguments: &[&str], remote: &[String]) -> Output {
 
 #[tokio::test]
 async fn an_import_that_was_killed_goes_on_and_names_every_bad_row_once() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let agent = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await.agent;
     let remote = remote(&bed, &agent);
     let (file, refused) = (bed.path("people.csv"), bed.path("refused.csv"));
@@ -35,7 +35,7 @@ async fn an_import_that_was_killed_goes_on_and_names_every_bad_row_once() {
     std::fs::write(&file, text).unwrap();
     let import = ["records", "import", &file, "--table", "acme/contacts", "--refused", &refused];
 
-    let mut first = Command::new(binary().expect("the test began with a program"));
+    let mut first = Command::new(program());
     let mut first = first.args(import).args(&remote).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let progress = format!("{file}.progress");
     until("the import has saved its progress", async || std::fs::exists(&progress).unwrap().then_some(())).await;
@@ -63,7 +63,7 @@ async fn an_import_that_was_killed_goes_on_and_names_every_bad_row_once() {
 
 #[tokio::test]
 async fn a_table_comes_back_from_every_format_as_it_was() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let Tenant { admin, agent } = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await;
     let kinds = ["bool", "int", "float", "text", "bytes", "time", "date", "decimal", "list", "map"];
     let fields: Vec<_> = kinds.iter().map(|kind| json!({"name": format!("a_{kind}"), "kind": kind})).collect();
@@ -97,7 +97,7 @@ async fn a_table_comes_back_from_every_format_as_it_was() {
 
 #[tokio::test]
 async fn a_row_that_only_the_cluster_can_refuse_is_named_too() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let Tenant { admin, agent } = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await;
     let fields = json!([{"name": "mail", "kind": "text"}]);
     let table = json!({"name": "members", "fields": fields, "unique_indexes": [["mail"]]});
@@ -114,7 +114,7 @@ async fn a_row_that_only_the_cluster_can_refuse_is_named_too() {
 
 #[tokio::test]
 async fn a_dry_run_writes_nothing_and_large_rows_that_refer_to_earlier_ones_are_all_written() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let Tenant { admin, agent } = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await;
     let fields = json!([{"name": "boss", "kind": "text"}, {"name": "tags", "kind": "list"}]);
     admin.post("/v1/tenants/acme/tables", json!({"name": "staff", "fields": fields})).await.is(201);

@@ -29,7 +29,7 @@ async fn one_node_grows_into_three_regions_and_the_first_one_is_removed() {
     };
     // Every node holds the home group, and a rebalance moves replicas only if there are two more.
     let arguments = ["--regions", "eu", "--nodes", "1", "--groups", "3"];
-    let Some(bed) = Bed::start_changed(&arguments, configure).await else { return };
+    let bed = Bed::start_changed(&arguments, configure).await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     walk(bed, &admin.token.unwrap()).await;
 }

@@ -26,7 +26,7 @@ async fn refused(ask: crate::client::Ask, what: &str) {
 
 #[tokio::test]
 async fn hostile_requests_get_problems_and_never_a_server_error() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let agent = Tenant::create(&admin, "acme").await.agent;
     let path = record("acme", "k");
@@ -110,7 +110,7 @@ async fn hostile_requests_get_problems_and_never_a_server_error() {
 
 #[tokio::test]
 async fn garbage_on_every_port_disturbs_nobody() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let (_, node) = bed.cluster.node_named("eu-1").unwrap();
     let noise: Vec<u8> = (0..4096_u32).map(|n| n.wrapping_mul(2_654_435_761).to_le_bytes()[3]).collect();
     for address in [&node.api, &node.metrics].map(ToString::to_string) {

@@ -30,17 +30,17 @@ pub struct Laboratory {
 }
 
 impl Laboratory {
-    pub async fn start(nodes: &str) -> Option<Self> {
+    pub async fn start(nodes: &str) -> Self {
         Self::start_changed(nodes, |_| {}).await
     }
 
-    pub async fn start_changed(nodes: &str, change: impl Fn(&Bed)) -> Option<Self> {
+    pub async fn start_changed(nodes: &str, change: impl Fn(&Bed)) -> Self {
         let rules = tempfile::TempDir::new().expect("there is room for a folder");
         std::fs::write(rules.path().join("laboratory.yml"), RULES).expect("a rule can be written");
         let path = rules.path().to_str().expect("the path is text");
-        let bed = Bed::start_changed(&["--regions", "eu", "--nodes", nodes, "--rules", path], change).await?;
+        let bed = Bed::start_changed(&["--regions", "eu", "--nodes", nodes, "--rules", path], change).await;
         let soc = people::first(&bed, &bed.client("eu-1")).await;
-        Some(Self { bed, soc, rules })
+        Self { bed, soc, rules }
     }
 
     /// Writes another file of rules.
@@ -101,7 +101,7 @@ fn change(incident: &Value, act: &str) -> String {
 
 #[tokio::test]
 async fn incidents_are_merged_split_and_parted_again() {
-    let Some(laboratory) = Laboratory::start("1").await else { return };
+    let laboratory = Laboratory::start("1").await;
     laboratory.happens("forced", "ann").await;
     laboratory.happens("wiped", "bob").await;
     let (ann, bob) = (laboratory.incident("ann", 1).await, laboratory.incident("bob", 1).await);
@@ -149,7 +149,7 @@ async fn incidents_are_merged_split_and_parted_again() {
 
 #[tokio::test]
 async fn what_is_suppressed_still_becomes_riskier() {
-    let Some(laboratory) = Laboratory::start("1").await else { return };
+    let laboratory = Laboratory::start("1").await;
     let until_ms = now_ms() + 3_600_000;
     let soc = &laboratory.soc;
     let mute = json!({"entity": "user:ann", "until_ms": until_ms, "why": "a drill"});
@@ -179,7 +179,7 @@ async fn what_is_suppressed_still_becomes_riskier() {
 
 #[tokio::test]
 async fn an_incident_with_an_open_duty_is_not_closed_and_an_update_is_not_lost() {
-    let Some(laboratory) = Laboratory::start("1").await else { return };
+    let laboratory = Laboratory::start("1").await;
     laboratory.happens("forced", "ann").await;
     let id = id_of(&laboratory.incident("ann", 1).await);
     let at = format!("/v1/incidents/{id}");
@@ -212,7 +212,7 @@ async fn an_incident_with_an_open_duty_is_not_closed_and_an_update_is_not_lost()
 
 #[tokio::test]
 async fn an_incident_is_worked_on_from_the_command_line() {
-    let Some(laboratory) = Laboratory::start("1").await else { return };
+    let laboratory = Laboratory::start("1").await;
     laboratory.happens("forced", "ann").await;
     laboratory.happens("wiped", "bob").await;
     let (ann, bob) = (laboratory.incident("ann", 1).await, laboratory.incident("bob", 1).await);

@@ -74,7 +74,7 @@ async fn probe(who: &Client, tenant: &str, seen: &str) -> Vec<(String, u16, Stri
 
 #[tokio::test]
 async fn another_tenants_names_are_not_there() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let acme = Tenant::create(&admin, "acme").await;
     let bolt = Tenant::create(&admin, "bolt").await;
@@ -136,7 +136,7 @@ async fn another_tenants_names_are_not_there() {
 
 #[tokio::test]
 async fn page_tokens_and_idempotency_keys_do_not_cross_tenants() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let acme = Tenant::create(&admin, "acme").await;
     let bolt = Tenant::create(&admin, "bolt").await;
@@ -159,7 +159,7 @@ async fn page_tokens_and_idempotency_keys_do_not_cross_tenants() {
 
 #[tokio::test]
 async fn another_tenants_people_programs_and_accesses_are_not_there() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let (acme, bolt) = (Tenant::create(&admin, "acme").await, Tenant::create(&admin, "bolt").await);
     let concept = json!({"groups": {"readers": {"owner": "acme-tina", "roles": [{"role": "reader"}]}}});

@@ -34,7 +34,7 @@ async fn erased_data_leaves_all_files_and_a_node_that_was_down_destroys_its_key_
         let text = std::fs::read_to_string(bed.config("eu-1")).unwrap();
         std::fs::write(bed.config("eu-1"), text.replace("root = \"root.key\"\n", "")).unwrap();
     };
-    let Some(mut bed) = Bed::start_changed(&["--regions", "eu", "--nodes", "3"], plain).await else { return };
+    let mut bed = Bed::start_changed(&["--regions", "eu", "--nodes", "3"], plain).await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let Tenant { admin: owner, agent } = Tenant::create(&admin, "acme").await;
     admin.ask(Method::PATCH, "/v1/retention").json(&json!({"logs": {"changes": 1}})).send().await.is(200);

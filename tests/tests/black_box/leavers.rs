@@ -14,7 +14,7 @@ const REQUEST: &str = "access request support --purpose support --why joining";
 
 #[tokio::test]
 async fn a_leaver_is_out_in_every_region_and_the_log_proves_each_step() {
-    let Some(bed) = Bed::start("eu,us", "1").await else { return };
+    let bed = Bed::start("eu,us", "1").await;
     let anyone = bed.client("eu-1");
     let admin = people::first(&bed, &anyone).await;
     let Tenant { admin: tina, agent: ann } = Tenant::create(&admin, "acme").await;
@@ -85,7 +85,7 @@ async fn a_leaver_is_out_in_every_region_and_the_log_proves_each_step() {
 
 #[test]
 fn no_password_is_sent_in_the_clear() {
-    let Some(bed) = Bed::described(&["--regions", "eu", "--nodes", "1"]) else { return };
+    let bed = Bed::init(&["--regions", "eu", "--nodes", "1"]);
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
     let (api, authority) = (format!("http://{}", listener.local_addr().unwrap()), bed.path("ca.pem"));

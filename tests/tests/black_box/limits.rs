@@ -255,7 +255,7 @@ fn is_refused(answer: &Answer) -> bool {
 
 #[tokio::test]
 async fn every_limit_of_the_document_is_the_server_s() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let tenant = Tenant::create(&admin, "acme").await;
     let soc = people::person(&admin, "sue", "platform", json!([{"role": "soc"}, {"role": "auditor"}])).await;

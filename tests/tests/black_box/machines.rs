@@ -1,6 +1,6 @@
 //! A cluster on separate machines: network namespaces, each with its own address, joined by a bridge in another one.
 
-use crate::bed::{binary, holdfast, said, until};
+use crate::bed::{holdfast, program, said, until};
 use crate::people::Codes;
 use serde_json::{Value, json};
 use std::fs;
@@ -26,14 +26,12 @@ fn ip(line: &str) {
 }
 
 impl Network {
-    /// Creates the namespaces; `None` if this machine does not allow it.
-    fn new() -> Option<Self> {
+    /// Creates the namespaces.
+    fn new() -> Self {
         let tag = format!("holdfast-{}", std::process::id());
         let made = Command::new("ip").args(["netns", "add", &format!("{tag}-bridge")]).output();
-        if !made.is_ok_and(|output| output.status.success()) {
-            eprintln!("skipped: network namespaces need root and iproute2");
-            return None;
-        }
+        let made = made.expect("iproute2 is installed, as by ./dev test");
+        assert!(made.status.success(), "network namespaces need root: {}", said(&made));
         let network = Self { tag };
         let bridge = network.name("bridge");
         ip(&format!("-n {bridge} link add bridge type bridge"));
@@ -52,7 +50,7 @@ impl Network {
             fs::create_dir_all(&files).unwrap();
             fs::write(files.join("hosts"), &names).unwrap();
         }
-        Some(network)
+        network
     }
 
     fn name(&self, host: &str) -> String {
@@ -112,8 +110,8 @@ impl Drop for Nodes {
 
 #[tokio::test]
 async fn folders_that_were_copied_to_their_machines_are_a_cluster() {
-    let Some(program) = binary() else { return };
-    let Some(network) = Network::new() else { return };
+    let program = program();
+    let network = Network::new();
     let folder = TempDir::new().unwrap();
     let path = |inside: &str| folder.path().join(inside).to_str().unwrap().to_owned();
     // Some machines are described by address, some by name. Clients use names for all.

@@ -1,7 +1,7 @@
 //! Tests of the built program from the outside: real processes on loopback, used over HTTPS and the command line.
 //!
-//! The program is `HOLDFAST_BINARY`, or `holdfast` beside the folder of this test. Without either, the tests report
-//! that they were skipped. Every test creates its own cluster, in its own folder and on free ports.
+//! The program is `HOLDFAST_BINARY`, or `holdfast` beside the folder of this test. Every test creates its own
+//! cluster, in its own folder and on free ports.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 

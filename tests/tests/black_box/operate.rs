@@ -17,7 +17,7 @@ fn cluster(bed: &Bed, who: &Client, command: &[&str]) -> Output {
 
 #[tokio::test]
 async fn a_region_that_lost_its_disk_comes_back_and_its_state_is_told_truthfully() {
-    let Some(mut bed) = Bed::start("eu,us", "1").await else { return };
+    let mut bed = Bed::start("eu,us", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let eu = Tenant::create(&admin, "acme").await.agent;
     let us = bed.client("us-1").with(eu.token.as_deref().unwrap());
@@ -63,7 +63,7 @@ async fn a_region_that_lost_its_disk_comes_back_and_its_state_is_told_truthfully
 
 #[tokio::test]
 async fn what_may_not_change_under_data_is_refused_with_its_old_value() {
-    let Some(mut bed) = Bed::start("eu", "1").await else { return };
+    let mut bed = Bed::start("eu", "1").await;
     bed.stop("eu-1").await;
     let path = bed.path("cluster.toml");
     let before = std::fs::read_to_string(&path).unwrap();
@@ -85,7 +85,7 @@ async fn what_may_not_change_under_data_is_refused_with_its_old_value() {
 
 #[test]
 fn a_check_and_a_start_judge_alike() {
-    let Some(bed) = Bed::described(&["--regions", "eu", "--nodes", "1"]) else { return };
+    let bed = Bed::init(&["--regions", "eu", "--nodes", "1"]);
     let node = bed.path("nodes/eu-1/node.toml");
     let before = std::fs::read_to_string(&node).unwrap();
     std::fs::write(bed.path("nodes/eu-1/a-file"), "").unwrap();
@@ -136,12 +136,12 @@ fn a_check_and_a_start_judge_alike() {
 
 #[tokio::test]
 async fn a_renewed_certificate_is_used_and_a_stop_is_announced() {
-    let Some(other) = Bed::described(&["--regions", "eu", "--nodes", "1"]) else { return };
+    let other = Bed::init(&["--regions", "eu", "--nodes", "1"]);
     let announce = |bed: &Bed| {
         let node = std::fs::read_to_string(bed.config("eu-1")).unwrap();
         std::fs::write(bed.config("eu-1"), format!("{node}\n[stop]\nnotice_ms = 20000\n")).unwrap();
     };
-    let Some(mut bed) = Bed::start_changed(&["--regions", "eu", "--nodes", "1"], announce).await else { return };
+    let mut bed = Bed::start_changed(&["--regions", "eu", "--nodes", "1"], announce).await;
     let (_, node) = bed.cluster.node_named("eu-1").unwrap();
     // This client trusts only the authority of another certificate for the same address. It can connect once that one
     // is in use.

@@ -1,6 +1,6 @@
 //! The pipeline of a running node, and the commands for topologies and dead letters.
 
-use crate::bed::{Bed, binary, holdfast, rules, said, until};
+use crate::bed::{Bed, holdfast, rules, said, until};
 use crate::people;
 use serde_json::{Value, json};
 
@@ -10,9 +10,6 @@ fn example(name: &str) -> String {
 
 #[test]
 fn topologies_are_checked_drawn_and_tested_from_the_command_line() {
-    if binary().is_none() {
-        return;
-    }
     for name in ["syslog.toml", "application.toml", "outbound.toml"] {
         for question in ["check", "graph", "test"] {
             let output = holdfast(&["pipeline", question, &example(name)]);
@@ -90,7 +87,7 @@ async fn the_audit_stream_goes_on_at_another_node_where_it_was() {
             std::fs::write(&config, format!("{text}\n[detection]\npipeline = \"{path}\"\n")).unwrap();
         }
     });
-    let Some(mut bed) = bed.await else { return };
+    let mut bed = bed.await;
     let nodes = ["eu-1", "eu-2", "eu-3"];
     let knock = async |bed: &Bed, node: &str| {
         bed.client(node).post("/v1/sessions", json!({"login": "mallory", "password": "Not-The-Password-1"})).await;
@@ -137,7 +134,7 @@ async fn lines_of_a_file_become_alerts_outside_and_what_does_not_parse_a_dead_le
         let wired = format!("[detection]\npipeline = \"{}\"", bed.path("pipeline.toml"));
         std::fs::write(&config, text.replace("[detection]", &wired)).unwrap();
     });
-    let Some(bed) = bed.await else { return };
+    let bed = bed.await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let alert: Value = until("an alert", async || {
         let list = admin.get("/v1/alerts").await.is(200).json();

@@ -31,7 +31,7 @@ async fn read(client: &Client, key: &str) -> serde_json::Value {
 
 #[tokio::test]
 async fn acknowledged_writes_survive_kill_and_restart() {
-    let Some(mut bed) = Bed::start("eu", "1").await else { return };
+    let mut bed = Bed::start("eu", "1").await;
     let agent = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await.agent;
     for round in 0..2 {
         let mut writers = JoinSet::new();
@@ -57,7 +57,7 @@ async fn acknowledged_writes_survive_kill_and_restart() {
 
 #[tokio::test]
 async fn a_region_goes_on_without_one_node_and_takes_it_back() {
-    let Some(mut bed) = Bed::start("eu", "3").await else { return };
+    let mut bed = Bed::start("eu", "3").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let agent = Tenant::create(&admin, "acme").await.agent;
     let on = |node: &str| bed.client(node).with(agent.token.as_deref().unwrap());
@@ -108,7 +108,7 @@ async fn a_region_goes_on_without_one_node_and_takes_it_back() {
 
 #[tokio::test]
 async fn a_node_that_is_asked_to_stop_ends_in_order() {
-    let Some(mut bed) = Bed::start("eu", "1").await else { return };
+    let mut bed = Bed::start("eu", "1").await;
     let agent = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await.agent;
     let mut writers = JoinSet::new();
     for writer in 0..4 {
@@ -131,8 +131,8 @@ async fn a_node_that_is_asked_to_stop_ends_in_order() {
 
 #[tokio::test]
 async fn a_certificate_of_another_cluster_is_refused() {
-    let Some(other) = Bed::described(&["--regions", "eu", "--nodes", "3"]) else { return };
-    let Some(mut bed) = Bed::start("eu", "3").await else { return };
+    let other = Bed::init(&["--regions", "eu", "--nodes", "3"]);
+    let mut bed = Bed::start("eu", "3").await;
     bed.kill("eu-3");
     for file in ["node.pem", "node.key"] {
         std::fs::copy(other.path(&format!("nodes/eu-3/{file}")), bed.path(&format!("nodes/eu-3/{file}"))).unwrap();

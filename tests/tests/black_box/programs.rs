@@ -7,7 +7,7 @@ use serde_json::json;
 
 #[tokio::test]
 async fn a_service_works_with_a_secret_of_its_own() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let anyone = bed.client("eu-1");
     let admin = people::first(&bed, &anyone).await;
     let Tenant { admin: runs, agent } = Tenant::create(&admin, "acme").await;

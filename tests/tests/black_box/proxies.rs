@@ -52,12 +52,12 @@ fn blocks<const N: usize>(language: &str) -> [String; N] {
     found.try_into().expect("each block of the page is tested")
 }
 
-/// Returns each proxy's program and configuration; `None` if one is not installed.
-fn configurations() -> Option<[(&'static str, String); 5]> {
-    let module = STREAM_MODULES.into_iter().find(|path| Path::new(path).exists())?;
-    let is_installed = |program: &str| command(program).arg("-v").output().is_ok();
-    if !is_installed("nginx") || !is_installed("haproxy") {
-        return None;
+/// Returns each proxy's program and configuration.
+fn configurations() -> [(&'static str, String); 5] {
+    let module = STREAM_MODULES.into_iter().find(|path| Path::new(path).exists());
+    let module = module.expect("libnginx-mod-stream is installed, as by ./dev test");
+    for program in ["nginx", "haproxy"] {
+        assert!(command(program).arg("-v").output().is_ok(), "{program} is not installed; ./dev test installs it");
     }
     let [http, forwarded, stream] = blocks::<3>("nginx");
     let [haproxy_http, haproxy_tcp] = blocks::<2>("haproxy");
@@ -66,13 +66,13 @@ fn configurations() -> Option<[(&'static str, String); 5]> {
     let main = format!("load_module {module};\ndaemon off;\nmaster_process off;\npid nginx.pid;\nevents {{}}\n");
     let folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|name| format!("{name}_temp_path {name};"));
     let in_http = |servers: &str| format!("{main}http {{\naccess_log off;\n{}\n{servers}}}\n", folders.join("\n"));
-    Some([
+    [
         ("nginx", in_http(&http)),
         ("nginx", in_http(&http.replace(line, &forwarded))),
         ("nginx", format!("{main}{stream}")),
         ("haproxy", haproxy_http),
         ("haproxy", haproxy_tcp),
-    ])
+    ]
 }
 
 /// Returns a command that also finds its program in `/usr/sbin`, which only root has in its path.
@@ -152,18 +152,15 @@ impl Proxy {
 }
 
 /// Starts a node and all proxies, and returns them with the first administrator, who connects directly.
-async fn start() -> Option<(Bed, Vec<Proxy>, Client)> {
-    let Some(configurations) = configurations() else {
-        eprintln!("skipped: no proxies (Debian's packages nginx, libnginx-mod-stream and haproxy)");
-        return None;
-    };
-    let bed = Bed::start_changed(&["--regions", "eu", "--nodes", "1"], |bed| trust(bed, TRUSTED)).await?;
+async fn start() -> (Bed, Vec<Proxy>, Client) {
+    let configurations = configurations();
+    let bed = Bed::start_changed(&["--regions", "eu", "--nodes", "1"], |bed| trust(bed, TRUSTED)).await;
     let mut proxies = Vec::new();
     for ((program, configuration), source) in configurations.iter().zip(SOURCES) {
         proxies.push(Proxy::start(&bed, program, configuration, source).await);
     }
     let admin = people::first(&bed, &bed.client(NODE)).await;
-    Some((bed, proxies, admin))
+    (bed, proxies, admin)
 }
 
 fn trust(bed: &Bed, section: &str) {
@@ -201,7 +198,7 @@ async fn is_greeted(at: SocketAddr, before: &str) -> bool {
 
 #[tokio::test]
 async fn sessions_secrets_logs_and_alerts_have_the_client_s_address_behind_every_proxy() {
-    let Some((bed, proxies, admin)) = start().await else { return };
+    let (bed, proxies, admin) = start().await;
     let entrances = entrances(&bed, &proxies);
     let auditor = people::person(&admin, "petra", "platform", json!([{"role": "auditor"}])).await;
     let program = json!({"name": "watcher", "grants": [{"role": "soc"}], "networks": [ANN]});
@@ -251,7 +248,7 @@ async fn sessions_secrets_logs_and_alerts_have_the_client_s_address_behind_every
 
 #[tokio::test]
 async fn failed_logins_lock_their_client_out_and_no_other_client_of_the_proxy() {
-    let Some((bed, proxies, admin)) = start().await else { return };
+    let (bed, proxies, admin) = start().await;
     let auditor = people::person(&admin, "petra", "platform", json!([{"role": "auditor"}])).await;
     // The address is locked only if the failures through all proxies count for it.
     let bobs: Vec<Client> = proxies.iter().map(|proxy| client(&bed, proxy.address, BOB)).collect();
@@ -279,7 +276,7 @@ async fn failed_logins_lock_their_client_out_and_no_other_client_of_the_proxy() 
 
 #[test]
 fn the_setting_of_the_page_is_accepted_and_one_that_trusts_everybody_is_not() {
-    let Some(bed) = Bed::described(&["--regions", "eu", "--nodes", "1"]) else { return };
+    let bed = Bed::init(&["--regions", "eu", "--nodes", "1"]);
     let [section] = blocks::<1>("toml");
     trust(&bed, &section);
     let accepted = holdfast(&["check-config", &bed.config(NODE)]);

@@ -54,7 +54,7 @@ fn the_typescript_client_loses_no_value() {
 
 #[tokio::test]
 async fn an_address_book_goes_on_while_a_field_is_added() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let acme = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await;
     let index = json!({"add_indexes": [["city", "name"]]});
     acme.admin.ask(Method::PATCH, TABLE).json(&index).send().await.is(200);
@@ -83,7 +83,7 @@ async fn an_address_book_goes_on_while_a_field_is_added() {
 
 #[tokio::test]
 async fn a_wallboard_goes_on_when_a_region_is_killed() {
-    let Some(mut bed) = Bed::start("eu,us", "1").await else { return };
+    let mut bed = Bed::start("eu,us", "1").await;
     let token = create_call_log(&bed).await;
     let (eu, us) = (bed.client("eu-1").with(&token), bed.client("us-1").with(&token));
     write_call(&eu, "Änne Müller", "+442079460001", "ended").await;

@@ -9,7 +9,7 @@ const TABLES: &str = "/v1/tenants/acme/tables";
 
 #[tokio::test]
 async fn random_queries_equal_those_of_sqlite() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let Tenant { admin, agent } = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await;
     let fields = [("queue", "text"), ("at", "int"), ("score", "float"), ("name", "text"), ("phones", "list")];
     let fields = fields.map(|(name, kind)| json!({"name": name, "kind": kind}));

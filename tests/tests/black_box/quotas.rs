@@ -7,7 +7,7 @@ use serde_json::json;
 
 #[tokio::test]
 async fn requests_beyond_a_quota_are_refused_until_it_is_raised() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let busy = Tenant::create(&admin, "acme").await;
     let quiet = Tenant::create(&admin, "globex").await;

@@ -4,7 +4,7 @@ mod clients;
 mod s3;
 
 use crate::backups::{back_up, backed_up, done, files, now};
-use crate::bed::{Bed, until};
+use crate::bed::{Bed, RESERVE, until};
 use crate::client::Client;
 use crate::encryption::places;
 use crate::people::{self, Tenant, person, record};
@@ -78,7 +78,7 @@ async fn three_nodes_keep_recordings_whole_private_and_on_record() {
     let impatient = |bed: &Bed| {
         configure(bed, "eu-1", |text| text.replace("[s3]\n", "[s3]\nstall_seconds = 3\n"));
     };
-    let Some(mut bed) = Bed::start_changed(&["--regions", "eu", "--nodes", "3"], impatient).await else { return };
+    let mut bed = Bed::start_changed(&["--regions", "eu", "--nodes", "3"], impatient).await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let acme = Tenant::create(&admin, "acme").await;
     create_bucket(&acme.admin, "acme").await;
@@ -158,7 +158,7 @@ async fn a_node_gets_what_it_missed(bed: &mut Bed, s3: &S3) {
 async fn full_disks_stop_only_uploads(bed: &mut Bed, s3: &S3, agent: &Client) {
     for node in ["eu-2", "eu-3"] {
         bed.kill(node);
-        configure(bed, node, |text| format!("{text}\n[recordings]\nreserve_mib = {}\n", u32::MAX));
+        configure(bed, node, |text| text.replace(RESERVE, &format!("reserve_mib = {}", u32::MAX)));
         bed.restart(node).await;
     }
     let names = || -> BTreeSet<OsString> {
@@ -176,7 +176,7 @@ async fn full_disks_stop_only_uploads(bed: &mut Bed, s3: &S3, agent: &Client) {
 
 #[tokio::test]
 async fn a_restore_brings_recordings_back_except_those_of_an_erased_person() {
-    let Some(mut bed) = backed_up("eu", "1").await else { return };
+    let mut bed = backed_up("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     admin.post("/v1/tenants", json!({"name": "acme"})).await.is(201);
     let owner = person(&admin, "acme-tina", "acme", json!([{"role": "tenant-admin"}])).await;

@@ -15,7 +15,7 @@ async fn acme(bed: &Bed) -> Tenant {
 
 #[tokio::test]
 async fn a_record_changes_only_for_who_says_what_they_saw() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let agent = acme(&bed).await.agent;
     let path = record("acme", "grace");
     let created = agent.put(&path, json!({"fields": {"name": "Grace", "city": "Bern"}})).await.is(201);
@@ -54,7 +54,7 @@ async fn a_record_changes_only_for_who_says_what_they_saw() {
 
 #[tokio::test]
 async fn what_does_not_fit_the_table_is_refused_with_every_reason() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let agent = acme(&bed).await.agent;
     let wrong = json!({"fields": {"name": 5, "visits": "many", "nothing": true}});
     let refused = agent.put(&record("acme", "k"), wrong).await.problem(422, "invalid").json();
@@ -68,7 +68,7 @@ async fn what_does_not_fit_the_table_is_refused_with_every_reason() {
 
 #[tokio::test]
 async fn a_counter_does_not_go_over_its_top() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let agent = acme(&bed).await.agent;
     let path = record("acme", "full");
     agent.put(&path, json!({"fields": {"visits": i64::MAX}})).await.is(201);
@@ -85,7 +85,7 @@ async fn a_counter_does_not_go_over_its_top() {
 
 #[tokio::test]
 async fn a_record_has_the_fields_it_was_given_in_the_form_that_is_asked_for() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let tenant = acme(&bed).await;
     let fields = json!([
         {"name": "number", "kind": "int"},
@@ -122,7 +122,7 @@ async fn a_record_has_the_fields_it_was_given_in_the_form_that_is_asked_for() {
 
 #[tokio::test]
 async fn a_request_with_a_key_happens_once() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let agent = acme(&bed).await.agent;
     let path = record("acme", "counted");
     agent.put(&path, json!({"fields": {"visits": 0}})).await.is(201);
@@ -141,7 +141,7 @@ async fn a_request_with_a_key_happens_once() {
 
 #[tokio::test]
 async fn pages_are_the_whole_list_in_order() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let agent = acme(&bed).await.agent;
     let keys: Vec<String> = (0..130).map(|number| format!("k-{number:03}")).collect();
     for chunk in keys.chunks(65) {
@@ -174,7 +174,7 @@ async fn pages_are_the_whole_list_in_order() {
 
 #[tokio::test]
 async fn a_transaction_happens_as_a_whole_or_not_at_all() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let agent = acme(&bed).await.agent;
     let put =
         |key: &str, visits: i64| json!({"op": "put", "table": "contacts", "key": key, "fields": {"visits": visits}});
@@ -195,7 +195,7 @@ async fn a_transaction_happens_as_a_whole_or_not_at_all() {
 
 #[tokio::test]
 async fn a_field_that_is_not_granted_does_not_exist() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let acme = acme(&bed).await;
     let grants = json!([{"role": "agent", "tables": {"contacts": ["name"]}}]);
     let masked: Client = people::person(&acme.admin, "acme-mia", "acme", grants).await;
@@ -220,7 +220,7 @@ async fn a_field_that_is_not_granted_does_not_exist() {
 #[tokio::test]
 async fn records_are_found_by_their_fields_while_the_table_changes() {
     const TABLE: &str = "/v1/tenants/acme/tables/contacts";
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let Tenant { admin, agent } = acme(&bed).await;
     for (key, name, city) in [("a", "Anna", "Basel"), ("b", "Bob", "Bern"), ("c", "Andrea", "Basel")] {
         agent.put(&record("acme", key), json!({"fields": {"name": name, "city": city}})).await.is(201);

@@ -37,7 +37,7 @@ async fn same(pair: &Pair, key: &str, holds: impl Fn(&Value) -> bool) -> Value {
 
 #[tokio::test]
 async fn both_regions_take_writes_and_agree() {
-    let Some(bed) = Bed::start("eu,us", "1").await else { return };
+    let bed = Bed::start("eu,us", "1").await;
     let pair = pair(&bed).await;
 
     // A session sees in one region everything that it has seen in the other.
@@ -96,7 +96,7 @@ async fn both_regions_take_writes_and_agree() {
 
 #[tokio::test]
 async fn durability_elsewhere_is_waited_for_and_told() {
-    let Some(mut bed) = Bed::start("eu,us", "1").await else { return };
+    let mut bed = Bed::start("eu,us", "1").await;
     let pair = pair(&bed).await;
     let put = async |key: &str| {
         let ask = pair.eu.ask(Method::PUT, &record("acme", key)).header("holdfast-durability", "remote:1");
@@ -137,7 +137,7 @@ async fn durability_elsewhere_is_waited_for_and_told() {
 
 #[tokio::test]
 async fn a_session_is_valid_in_every_region_and_so_is_its_end() {
-    let Some(bed) = Bed::start("eu,us", "1").await else { return };
+    let bed = Bed::start("eu,us", "1").await;
     let pair = pair(&bed).await;
     pair.us.get("/v1/me").await.is(200);
     pair.eu.ask(Method::DELETE, "/v1/sessions/current").send().await.is(204);
@@ -148,7 +148,7 @@ async fn a_session_is_valid_in_every_region_and_so_is_its_end() {
 
 #[tokio::test]
 async fn a_tenant_stays_in_its_regions() {
-    let Some(bed) = Bed::start("eu,us", "1").await else { return };
+    let bed = Bed::start("eu,us", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     admin.post("/v1/tenants", json!({"name": "pinned", "allowed_regions": ["mars"]})).await.problem(422, "invalid");
     admin.post("/v1/tenants", json!({"name": "pinned", "allowed_regions": ["eu"]})).await.is(201);

@@ -42,7 +42,7 @@ async fn bad_files_raise_an_alert_at_a_new_sink_and_a_restart_uses_the_last_good
         let wired = format!("[detection]\npipeline = \"{}\"", bed.path("pipeline.toml"));
         std::fs::write(bed.config("eu-1"), text.replace("[detection]", &wired)).unwrap();
     });
-    let Some(mut bed) = bed.await else { return };
+    let mut bed = bed.await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     write(&bed, "pipeline.toml", &format!("{TOPOLOGY}{ALARMS}"));
     write(&bed, "threats.txt", "<html>Too many requests</html>\n");

@@ -6,7 +6,7 @@ use crate::bed::{Bed, holdfast, said};
 fn a_certificate_of_another_authority_is_left_alone_or_kept() {
     // Both authorities have the same name.
     let one_node = ["--regions", "eu", "--nodes", "1"];
-    let (Some(bed), Some(other)) = (Bed::described(&one_node), Bed::described(&one_node)) else { return };
+    let (bed, other) = (Bed::init(&one_node), Bed::init(&one_node));
     let path = |bed: &Bed, file: &str| bed.path(&format!("nodes/eu-1/{file}"));
     let pair = |bed: &Bed, name: &str, ending: &str| {
         ["pem", "key"].map(|kind| std::fs::read_to_string(path(bed, &format!("{name}.{kind}{ending}"))).unwrap())

@@ -37,8 +37,7 @@ pub async fn start(bed: &mut Bed, nodes: &[&str]) {
 /// Creates a service account, whose secret outlives a restore. Returns a client of each node.
 async fn program(bed: &Bed, by: &Client, name: &str, tenant: &str, grant: Value) -> Vec<Client> {
     let new = json!({"name": name, "tenant": tenant, "grants": [grant]});
-    let create = async || Some(by.post("/v1/programs", new.clone()).await).filter(|created| created.status != 409);
-    let created = until("all nodes know each other's edition", create).await.is(201).json();
+    let created = by.post("/v1/programs", new).await.is(201).json();
     everywhere(bed, created["secret"].as_str().unwrap()).await
 }
 
@@ -135,7 +134,7 @@ impl People {
 
 #[tokio::test]
 async fn three_regions_come_back_with_nothing_missing_twice_in_a_row() {
-    let Some(mut bed) = backed_up("eu,us,ap", "1").await else { return };
+    let mut bed = backed_up("eu,us,ap", "1").await;
     let mut codes = Codes::new(&bed.first.totp);
     let mut people = People::create(&bed, &mut codes).await;
     let (mut admin, acme) = (people.admin.clone(), &people.acme.clone());
@@ -194,7 +193,7 @@ async fn three_regions_come_back_with_nothing_missing_twice_in_a_row() {
 
 #[tokio::test]
 async fn a_restore_that_is_cut_off_goes_on_and_regions_of_different_moments_do_not_mix() {
-    let Some(mut bed) = backed_up("eu,us", "1").await else { return };
+    let mut bed = backed_up("eu,us", "1").await;
     let mut codes = Codes::new(&bed.first.totp);
     let admins = administrator(&bed, &mut codes).await;
     let admin = admins[0].clone();
@@ -255,7 +254,7 @@ async fn archived_events_come_back_to_a_replaced_node_and_with_a_restore() {
     /// An archive writes files at once when it has this many events.
     const EVENTS: u64 = 50_000;
     let nodes = ["eu-1", "eu-2", "eu-3"];
-    let Some(mut bed) = backed_up("eu", "3").await else { return };
+    let mut bed = backed_up("eu", "3").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let soc = program(&bed, &admin, "collector", "platform", json!({"role": "soc"})).await;
     admin.ask(Method::PATCH, "/v1/retention").json(&json!({"logs": {"events": 1}})).send().await.is(200);

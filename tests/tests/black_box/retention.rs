@@ -24,7 +24,7 @@ async fn notes(runs: &Client) {
 
 #[tokio::test]
 async fn what_is_over_leaves_and_a_legal_hold_keeps_it() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let Tenant { admin: runs, agent } = Tenant::create(&admin, "acme").await;
     notes(&runs).await;
@@ -77,7 +77,7 @@ async fn what_is_over_leaves_and_a_legal_hold_keeps_it() {
 
 #[tokio::test]
 async fn a_region_that_was_away_too_long_gets_a_snapshot() {
-    let Some(mut bed) = Bed::start("eu,us", "1").await else { return };
+    let mut bed = Bed::start("eu,us", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let Tenant { admin: runs, agent } = Tenant::create(&admin, "acme").await;
     notes(&runs).await;

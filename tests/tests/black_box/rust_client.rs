@@ -39,7 +39,7 @@ async fn the_example_of_the_readme_works() {
         assert!(example.contains(line), "the example has no line: {line}");
     }
 
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let cluster = enter(&bed, &address(&bed, "eu-1")).await;
     let running = tokio::spawn({
         let cluster = cluster.copy();

@@ -86,9 +86,8 @@ impl Drop for Sender {
 
 #[tokio::test]
 async fn logins_from_rsyslog_and_requests_from_nginx_raise_alerts() {
-    if ![RSYSLOG, NGINX].iter().all(|program| Path::new(program).exists()) {
-        eprintln!("skipped: install rsyslog, rsyslog-elasticsearch and nginx");
-        return;
+    for program in [RSYSLOG, NGINX] {
+        assert!(Path::new(program).exists(), "{program} is not installed; ./dev test installs it");
     }
     let pack = tempfile::tempdir().unwrap();
     std::fs::copy(format!("{}/linux-ssh.yml", rules()), pack.path().join("linux-ssh.yml")).unwrap();
@@ -108,7 +107,7 @@ async fn logins_from_rsyslog_and_requests_from_nginx_raise_alerts() {
         let wired = format!("[detection]\npipeline = \"{}\"", bed.path("pipeline.toml"));
         std::fs::write(&config, text.replace("[detection]", &wired)).unwrap();
     });
-    let Some(bed) = bed.await else { return };
+    let bed = bed.await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     rsyslog(&bed, &admin, tcp, http).await;
     nginx(&bed, &admin, udp).await;

@@ -1,6 +1,6 @@
 //! Logging in and out: passwords, one-time codes, lockout, addresses.
 
-use crate::bed::{Bed, binary, said, until};
+use crate::bed::{Bed, program, said, until};
 use crate::client::Client;
 use crate::people::{self, CHOSEN, Codes, GIVEN, Tenant, login};
 use reqwest::Method;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 #[tokio::test]
 async fn passwords_codes_and_first_logins_follow_the_rules() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let anyone = bed.client("eu-1");
     let code = Codes::new(&bed.first.totp).next().await;
     let with = |code: Option<&str>| json!({"login": bed.first.login, "password": bed.first.password, "totp": code});
@@ -52,7 +52,7 @@ async fn passwords_codes_and_first_logins_follow_the_rules() {
 #[tokio::test]
 async fn a_password_like_the_one_before_is_accepted_with_a_warning() {
     const WARNING: &str = "too similar to the current one";
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let anyone = bed.client("eu-1");
     let petra = json!({"login": "petra", "person": "Petra", "password": GIVEN, "grants": [{"role": "auditor"}]});
     people::first(&bed, &anyone).await.post("/v1/users", petra).await.is(201);
@@ -77,10 +77,10 @@ async fn a_password_like_the_one_before_is_accepted_with_a_warning() {
 
 #[tokio::test]
 async fn a_recovered_administrator_is_back_with_one_code() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let home = tempfile::tempdir().unwrap();
     let run = |line: String, variables: &[(&str, &str)]| {
-        let mut command = std::process::Command::new(binary().unwrap());
+        let mut command = std::process::Command::new(program());
         command.args(line.split(' ')).env_clear().env("HOME", home.path()).envs(variables.iter().copied());
         command.output().unwrap()
     };
@@ -108,7 +108,7 @@ async fn a_recovered_administrator_is_back_with_one_code() {
 
 #[tokio::test]
 async fn a_failed_login_tells_nothing_and_ten_lock_the_account() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let anyone = bed.client("eu-1");
     let attempt = async |login: &str, password: &str| {
         anyone.post("/v1/sessions", json!({"login": login, "password": password})).await
@@ -128,7 +128,7 @@ async fn a_failed_login_tells_nothing_and_ten_lock_the_account() {
 
 #[tokio::test]
 async fn a_session_is_of_its_address_and_ends_everywhere() {
-    let Some(bed) = Bed::start("eu", "3").await else { return };
+    let bed = Bed::start("eu", "3").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let token = admin.token.clone().unwrap();
     let elsewhere = bed.client_from("eu-1", "127.0.0.2").with(&token);
@@ -154,7 +154,7 @@ async fn a_session_is_of_its_address_and_ends_everywhere() {
 
 #[tokio::test]
 async fn roles_open_what_they_are_for() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let acme = Tenant::create(&admin, "acme").await;
     let reader = people::person(&acme.admin, "acme-rita", "acme", json!([{"role": "reader"}])).await;
@@ -180,7 +180,7 @@ async fn roles_open_what_they_are_for() {
 
 #[tokio::test]
 async fn an_account_is_changed_disabled_and_enabled_again_by_others_only() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let Tenant { admin: runs, agent } = Tenant::create(&admin, "acme").await;
     let change = |who: &Client, login: &str, changes| {

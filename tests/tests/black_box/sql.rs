@@ -53,7 +53,7 @@ async fn load(acme: &Tenant, tables: &Value) {
 
 #[tokio::test]
 async fn queries_answer_as_sqlite_does_with_what_the_caller_may_see_and_within_limits() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let made = std::process::Command::new("python3").arg("tests/black_box/sql_queries.py").output().unwrap();
     assert!(made.status.success(), "{}", said(&made));
     let made: Value = serde_json::from_slice(&made.stdout).unwrap();

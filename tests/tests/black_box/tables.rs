@@ -28,7 +28,7 @@ fn why(answer: &Value) -> Vec<(String, String)> {
 
 #[tokio::test]
 async fn values_have_types_and_follow_the_rules_of_their_fields() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let Tenant { admin: runs, agent, .. } = Tenant::create(&admin, "acme").await;
     runs.post(TABLES, json!({"name": "companies", "fields": [{"name": "name", "kind": "text"}]})).await.is(201);
@@ -102,7 +102,7 @@ fn with_merge(fields: &Value) -> Value {
 
 #[tokio::test]
 async fn earlier_versions_are_there_for_tables_that_keep_them() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let Tenant { admin: runs, agent, .. } = Tenant::create(&admin, "acme").await;
     let at = format!("{TABLES}/notes/records/n");
@@ -133,7 +133,7 @@ async fn earlier_versions_are_there_for_tables_that_keep_them() {
 
 #[tokio::test]
 async fn strong_tables_are_written_in_one_region_and_stock_never_falls_below_zero() {
-    let Some(mut bed) = Bed::start("eu,us,ap", "1").await else { return };
+    let mut bed = Bed::start("eu,us,ap", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let Tenant { admin: runs, agent: eu, .. } = Tenant::create(&admin, "acme").await;
     let counter = |name: &str| json!({"name": name, "kind": "int", "merge": "counter"});
@@ -209,7 +209,7 @@ async fn strong_tables_are_written_in_one_region_and_stock_never_falls_below_zer
 
 #[tokio::test]
 async fn a_dropped_table_can_be_taken_back() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let Tenant { admin: runs, agent } = Tenant::create(&admin, "acme").await;
     let notes = || json!({"name": "notes", "fields": [{"name": "text", "kind": "text"}]});
@@ -234,7 +234,7 @@ async fn a_dropped_table_can_be_taken_back() {
 
 #[tokio::test]
 async fn a_field_changes_its_type_and_merge_rule_and_keeps_its_values() {
-    let Some(bed) = Bed::start("eu,us", "1").await else { return };
+    let bed = Bed::start("eu,us", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let Tenant { admin: runs, agent: eu } = Tenant::create(&admin, "acme").await;
     let fields = json!([{"name": "left", "kind": "int"}, {"name": "price", "kind": "int", "minimum": 0},
@@ -288,7 +288,7 @@ async fn a_field_changes_its_type_and_merge_rule_and_keeps_its_values() {
 
 #[tokio::test]
 async fn duplicates_are_listed_until_they_are_settled() {
-    let Some(bed) = Bed::start("eu", "1").await else { return };
+    let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let Tenant { admin: runs, agent } = Tenant::create(&admin, "acme").await;
     // They differ only after the part of a text that an index has.
@@ -352,7 +352,7 @@ async fn duplicates_are_listed_until_they_are_settled() {
 
 #[tokio::test]
 async fn a_copy_of_a_table_has_its_records_of_one_moment_in_all_regions() {
-    let Some(bed) = Bed::start("eu,us", "1").await else { return };
+    let bed = Bed::start("eu,us", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let Tenant { admin: runs, agent } = Tenant::create(&admin, "acme").await;
     let change = json!({"add_indexes": [["visits"]]});

@@ -104,10 +104,8 @@ fn call(bed: &Bed) -> Option<Value> {
 
 #[tokio::test]
 async fn guessing_at_kamailio_alerts_with_the_true_address_and_a_call_gives_a_record() {
-    if !Path::new(KAMAILIO).exists() || Command::new("sipp").arg("-v").output().is_err() {
-        eprintln!("skipped: no exchange (Debian's packages kamailio and sip-tester)");
-        return;
-    }
+    assert!(Path::new(KAMAILIO).exists(), "{KAMAILIO} is not installed; ./dev test installs it");
+    Command::new("sipp").arg("-v").output().expect("sipp of the package sip-tester is installed, as by ./dev test");
     let rules = rules();
     let arguments = ["--regions", "eu", "--nodes", "1", "--rules", &rules];
     let bed = Bed::start_changed(&arguments, |bed| {
@@ -118,7 +116,7 @@ async fn guessing_at_kamailio_alerts_with_the_true_address_and_a_call_gives_a_re
         let wired = format!("[detection]\npipeline = \"{}\"", bed.path("pipeline.toml"));
         std::fs::write(&config, text.replace("[detection]", &wired)).unwrap();
     });
-    let Some(bed) = bed.await else { return };
+    let bed = bed.await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let callee = free_address();
     let _callee = sipp(&bed, "answer", &format!("-i 127.0.0.1 -p {} -m 1", callee.port()));

@@ -132,7 +132,7 @@ async fn a_released_key_opens_its_node_and_is_replaced_as_documented() {
     let old = token.must(&["sh", "-c", RELEASED_SCRIPT, MODULE, PIN]);
     assert_eq!(printed(&token.ask(None)), old);
     let one_node = ["--regions", "eu", "--nodes", "1"];
-    let Some(mut bed) = Bed::start_changed(&one_node, |bed| token.configure(bed, None)).await else { return };
+    let mut bed = Bed::start_changed(&one_node, |bed| token.configure(bed, None)).await;
     assert!(std::fs::read_to_string(bed.log("eu-1")).unwrap().contains(WARNING));
     let agent = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await.agent;
     agent.put(&record("acme", "ann"), json!({"fields": {"name": "Ann"}})).await.is(201);

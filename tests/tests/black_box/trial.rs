@@ -1,6 +1,6 @@
 //! `holdfast dev`: a cluster with sample data, for trying out and for tests of other programs.
 
-use crate::bed::{binary, until};
+use crate::bed::{program, until};
 use crate::client::Client;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -8,14 +8,18 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-pub fn start(arguments: &[&str]) -> Option<(Child, Value)> {
-    let mut command = Command::new(binary()?);
+pub fn start(arguments: &[&str]) -> (Child, Value) {
+    start_by(Command::new(program()), arguments)
+}
+
+/// Like [`start`], with a command that ends by running the program.
+fn start_by(mut command: Command, arguments: &[&str]) -> (Child, Value) {
     command.args(["dev", "--port", "0", "--json"]).args(arguments).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = command.spawn().unwrap();
     let mut line = String::new();
     BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
     let told = serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"));
-    Some((child, told))
+    (child, told)
 }
 
 async fn stop(mut child: Child) {
@@ -37,7 +41,7 @@ fn record(told: &Value) -> String {
 
 #[tokio::test]
 async fn a_trial_is_filled_and_leaves_nothing() {
-    let Some((child, told)) = start(&["--samples"]) else { return };
+    let (child, told) = start(&["--samples"]);
     let client = client(&told);
     assert_eq!(client.get(&record(&told)).await.is(200).json()["fields"]["name"], "Grace");
     let change = json!({"set": {"city": "Basel"}, "increment": {"visits": 1}});
@@ -65,12 +69,47 @@ async fn a_trial_that_is_kept_goes_on() {
     let folder = tempfile::tempdir().unwrap();
     let keep = folder.path().join("kept");
     let arguments = ["--keep", keep.to_str().unwrap()];
-    let Some((child, told)) = start(&arguments) else { return };
+    let (child, told) = start(&arguments);
     let change = json!({"set": {"city": "Basel"}});
     client(&told).ask(Method::PATCH, &record(&told)).header("if-match", "*").json(&change).send().await.is(200);
     stop(child).await;
-    let (s3, (child, told)) = (told["s3"].clone(), start(&arguments).unwrap());
+    let (s3, (child, told)) = (told["s3"].clone(), start(&arguments));
     assert!(s3["endpoint"].is_string() && told["s3"] == s3, "the credentials for S3 stay");
     assert_eq!(client(&told).get(&record(&told)).await.is(200).json()["fields"]["city"], "Basel");
     stop(child).await;
+}
+
+/// Mounts a disk of 8 GiB in the folder `$0`, fills it but for 600 MiB, and runs the arguments. The disk is a sparse
+/// file whose blocks are allocated and not written, so it takes little room. A tmpfs would take all of it from memory.
+const ON_A_FULL_DISK: &str = r#"
+    PATH=$PATH:/usr/sbin:/sbin
+    truncate --size 8G "$0/image"
+    mkfs.ext4 -q -m 0 -N 4096 -O ^has_journal "$0/image" >&2
+    mkdir "$0/disk"
+    mount -o loop "$0/image" "$0/disk"
+    fallocate --length $(($(stat -f -c '%a * %S' "$0/disk") - 600 * 1024 * 1024)) "$0/disk/ballast"
+    [ $(($(stat -f -c '%b / %a' "$0/disk"))) -gt 10 ]
+    exec "$@"
+"#;
+
+#[tokio::test]
+async fn a_trial_starts_with_its_recordings_on_a_disk_of_which_less_than_a_tenth_is_free() {
+    let folder = tempfile::tempdir().unwrap();
+    let on_a_full_disk = |name: &str| {
+        let (mut command, place) = (Command::new("unshare"), folder.path().join(name));
+        std::fs::create_dir(&place).unwrap();
+        // The mount ends with the last process of its namespace.
+        command.args(["--mount", "sh", "-ec", ON_A_FULL_DISK]).arg(place);
+        command
+    };
+    let check = on_a_full_disk("check").arg("true").output();
+    let is_possible = check.as_ref().is_ok_and(|output| output.status.success());
+    assert!(is_possible, "root, a loop device, mount and e2fsprogs are needed: {check:?}");
+
+    let (mut command, keep) = (on_a_full_disk("trial"), folder.path().join("trial/disk/kept"));
+    command.arg(program());
+    // It announces itself only after it has uploaded the recordings of the samples.
+    let (child, told) = start_by(command, &["--samples", "--keep", keep.to_str().unwrap()]);
+    stop(child).await;
+    assert!(told["s3"]["endpoint"].is_string(), "{told:#}");
 }

@@ -82,7 +82,7 @@ fn sizes(tree: &Tree) -> Vec<String> {
 /// Finds unfinished code, sleeping tests, and paths fixed at build time.
 fn unfinished(tree: &Tree) -> Vec<String> {
     // The words are assembled here, so that this file does not contain them.
-    let words = [["to", "do!"], ["unimpl", "emented!"], ["db", "g!("], ["TO", "DO"], ["FIX", "ME"], ["#[ig", "nore"]];
+    let words = [["to", "do!"], ["unimpl", "emented!"], ["db", "g!("], ["TO", "DO"], ["FIX", "ME"]];
     let words = words.map(|parts| parts.concat());
     let sleep = ["thread::", "sleep"].concat();
     // Clones share a build cache, so a program may run in another clone than the one that built it.
@@ -136,6 +136,7 @@ fn dead(tree: &Tree) -> Vec<String> {
             parts[..],
             ["src", "lib.rs" | "main.rs"]
                 | ["src", "bin", ..]
+                | ["features", "lib.rs"]
                 | ["build.rs"]
                 | ["tests" | "examples" | "benches", _]
                 | ["tests" | "examples" | "benches", _, "main.rs"]

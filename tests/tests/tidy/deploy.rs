@@ -141,13 +141,10 @@ fn alerts_ask_for_metrics_that_exist() {
 #[test]
 fn alerts_are_raised_when_they_should_be() {
     for arguments in [["check", "rules", "alerts.yml"], ["test", "rules", "alerts.test.yml"]] {
-        match Command::new("promtool").args(arguments).current_dir("../deploy").output() {
-            Err(_) => return eprintln!("skipped: no promtool (Debian's package prometheus has it)"),
-            Ok(output) => {
-                let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-                assert!(output.status.success(), "{said}");
-            }
-        }
+        let output = Command::new("promtool").args(arguments).current_dir("../deploy").output();
+        let output = output.expect("promtool of the package prometheus is installed, as by ./dev test");
+        let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{said}");
     }
 }
 

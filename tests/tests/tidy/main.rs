@@ -7,10 +7,10 @@ mod code;
 mod cycles;
 mod deploy;
 mod docs;
-mod fuzz;
 mod manifests;
 mod refused;
 mod sbom;
+mod skips;
 mod tree;
 
 use tree::Tree;

@@ -180,10 +180,8 @@ mod tests {
         assert!(real.contains(&(Protocol::Tcp, tcp.local_addr().unwrap())));
         assert!(real.contains(&(Protocol::Udp, udp.local_addr().unwrap())));
         assert!(!real.contains(&(Protocol::Tcp, client.local_addr().unwrap())));
-        // The machine may lack IPv6.
-        if let Ok(six) = TcpListener::bind("[::1]:0") {
-            assert!(listening().unwrap().contains(&(Protocol::Tcp, six.local_addr().unwrap())));
-        }
+        let six = TcpListener::bind("[::1]:0").expect("the loopback interface has IPv6");
+        assert!(listening().unwrap().contains(&(Protocol::Tcp, six.local_addr().unwrap())));
     }
 
     #[test]

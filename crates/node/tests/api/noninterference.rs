@@ -88,10 +88,8 @@ fn hidden_data_changes_no_response_of_any_route() {
     assert!(has_seen(&pairs, "rita", "GET /tables/{table}/changes", "images_missing"));
     assert!(has_seen(&pairs, "rita", "POST /tables/{table}/lookup", "updated_ms"));
     assert!(has_seen(&pairs, "anton", "POST /tables/{table}/records", "generated"));
-    match archive::searcher::program() {
-        Some(_) => assert!(has_seen(&pairs, "rita", "POST /sql", "rows")),
-        None => eprintln!("SQL was only refused: holdfast-search is not built"),
-    }
+    assert!(archive::searcher::program().is_some(), "holdfast-search is not built; ./dev test builds it");
+    assert!(has_seen(&pairs, "rita", "POST /sql", "rows"));
 }
 
 #[test]

@@ -55,11 +55,8 @@ mod tests {
 
     #[test]
     fn nft_replaces_both_sets_and_keeps_the_rules() {
-        let is_possible = Command::new("unshare").args(["-n", "nft", "list", "tables"]).output();
-        if !is_possible.is_ok_and(|output| output.status.success()) {
-            eprintln!("skipped: needs root and the Debian package nftables");
-            return;
-        }
+        let trial = Command::new("unshare").args(["-n", "nft", "list", "tables"]).output();
+        assert!(trial.as_ref().is_ok_and(|output| output.status.success()), "root and nftables are needed: {trial:?}");
         let folder = tempfile::tempdir().unwrap();
         let script = |all: &[(&str, u64)]| write(BlockFormat::Nftables, &ends(all), 1_000);
         for (name, text) in [

@@ -142,6 +142,7 @@ fn after_a_crash_the_last_entry_is_there_or_its_damage_is_noticed() {
 
 #[test]
 fn a_lost_key_of_the_log_is_damage_and_not_the_end_of_the_log() {
+    // These tests run with and without encryption, and only an encrypted log has a key.
     if files().key().is_none() {
         return;
     }

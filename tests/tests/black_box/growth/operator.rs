@@ -2,7 +2,7 @@
 
 use super::load::Load;
 use crate::backups::{done, fails};
-use crate::bed::{Bed, binary, said};
+use crate::bed::{Bed, program, said};
 use crate::client::Client;
 use futures::FutureExt as _;
 use model::cluster::{Cluster, Node};
@@ -42,12 +42,12 @@ pub fn items(list: &Value) -> &[Value] {
 
 /// Returns a node with three addresses that are free.
 pub fn free_addresses() -> Node {
-    Bed::described(&["--regions", "eu", "--nodes", "1"]).unwrap().cluster.regions[0].nodes[0].clone()
+    Bed::init(&["--regions", "eu", "--nodes", "1"]).cluster.regions[0].nodes[0].clone()
 }
 
 /// Runs a command of the program; `None` if it is killed at the time limit.
 async fn run_within(limit: Duration, arguments: &[&str]) -> Option<Output> {
-    let mut command = Command::new(binary().expect("the test began with a program"));
+    let mut command = Command::new(program());
     command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
     Some(timeout(limit, command.output()).await.ok()?.expect("the program can be run"))
 }

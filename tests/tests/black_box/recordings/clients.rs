@@ -1,7 +1,7 @@
 //! boto3 and rclone with their defaults, from the variables that `holdfast dev` prints.
 
 use crate::backups::done;
-use crate::bed::binary;
+use crate::bed::program;
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -33,8 +33,7 @@ impl Drop for Trial {
 
 #[test]
 fn boto3_and_rclone_work_with_their_defaults() {
-    let Some(binary) = binary() else { return };
-    let (home, mut dev) = (TempDir::new().unwrap(), Command::new(binary));
+    let (home, mut dev) = (TempDir::new().unwrap(), Command::new(program()));
     dev.args(["dev", "--port", "0", "--keep"]).arg(home.path().join("cluster"));
     let mut trial = Trial(dev.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
     let mut lines = BufReader::new(trial.0.stdout.take().unwrap()).lines().map(Result::unwrap);

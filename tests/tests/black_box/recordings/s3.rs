@@ -88,8 +88,7 @@ pub fn refused(answer: Answer, status: u16, code: &str) {
 /// Creates the bucket `recordings`. It has versions, so that an upload responds with the id of its file.
 pub async fn create_bucket(admin: &Client, tenant: &str) {
     let (path, new) = (format!("/v1/tenants/{tenant}/buckets"), json!({"name": "recordings", "versioning": "enabled"}));
-    let create = async || Some(admin.post(&path, new.clone()).await).filter(|created| created.status != 409);
-    until("all nodes know each other's edition", create).await.is(201);
+    admin.post(&path, new).await.is(201);
 }
 
 fn connect(bed: &Bed, node: &str, from: Option<IpAddr>) -> Client {

@@ -1,0 +1,73 @@
+//! Checks that a test which does not run is never reported as passed.
+
+use crate::tree::{Tree, rust};
+use crate::{clean, finds};
+use regex::Regex;
+
+/// This file, which has to spell what it forbids.
+const HERE: &str = "tests/tests/tidy/skips.rs";
+const NEEDS_DATA: &str = r#"#[ignore = "needs HOLDFAST_TEST_DATA"]"#;
+const SLOW: &str = r#"#[ignore = "slow"]"#;
+
+/// Finds ignored tests that `./dev test` would not name, or would run although they are slow.
+fn ignored(tree: &Tree) -> Vec<String> {
+    let ignores = Regex::new(r"^#\[(cfg_attr\(.*)?\bignore\b").unwrap();
+    let mut found = Vec::new();
+    for (path, text) in rust(tree).filter(|(path, _)| *path != HERE) {
+        let (is_slow_file, mut is_slow_block) = (path.ends_with("/slow.rs") || path.contains("/slow/"), false);
+        for (number, line) in (1..).zip(text.lines()) {
+            is_slow_block = line == "mod slow {" || (is_slow_block && line != "}");
+            let (line, allowed) = (line.trim(), if is_slow_file || is_slow_block { SLOW } else { NEEDS_DATA });
+            if ignores.is_match(line) && line != allowed {
+                found.push(format!("{path}:{number}: use {SLOW} in a module `slow`, and {NEEDS_DATA} elsewhere"));
+            }
+        }
+    }
+    found
+}
+
+/// Finds the usual forms of a skip: a message that says so, a test whose first statement may return, and the skips of
+/// Playwright and unittest.
+fn skips(tree: &Tree) -> Vec<String> {
+    let forms = [
+        (".rs", r#"println!\(\s*"skipp"#),
+        (".rs", r"test(\(.*\))?\]\n(\s*#.*\n)*.*fn .*\n\s*(let [^;]* else|if [^;{]*) \{\s*return\b"),
+        (".ts", r"\btest(\.describe)?\.(skip|fixme|only)\("),
+        (".py", r"unittest\.skip|\.skipTest\("),
+    ];
+    let mut found = Vec::new();
+    for (end, form) in forms {
+        let form = Regex::new(form).unwrap();
+        for (path, text) in tree.files("", end).filter(|(path, _)| *path != HERE && !path.contains("third-party")) {
+            // A comment gives the reason for an early return that is no skip.
+            for skip in form.find_iter(text).filter(|skip| !skip.as_str().contains("//")) {
+                let number = text[..skip.end()].lines().count();
+                found.push(format!("{path}:{number}: a test that lacks something must fail, and name it"));
+            }
+        }
+    }
+    found
+}
+
+#[test]
+fn only_slow_tests_and_those_on_outside_data_are_ignored() {
+    clean(&ignored(&Tree::repository()));
+    let (block, after) = (format!("mod slow {{\n    {SLOW}\n}}"), format!("mod slow {{\n}}\n{SLOW}"));
+    finds(ignored, &[("a.rs", NEEDS_DATA), ("b/slow.rs", SLOW), ("c.rs", &block)], &[]);
+    finds(ignored, &[("a.rs", "#[ignore]"), ("b.rs", "#[cfg_attr(unix, ignore)]")], &["a.rs:1", "b.rs:1"]);
+    finds(ignored, &[("a.rs", &after), ("b/slow.rs", NEEDS_DATA)], &["a.rs:3", "slow.rs:1"]);
+}
+
+#[test]
+fn no_test_is_skipped() {
+    clean(&skips(&Tree::repository()));
+    let test = |first: &str| format!("#[tokio::test]\nasync fn a() {{\n    {first}\n}}");
+    finds(skips, &[("a.rs", &test("let Some(tool) = tool() else { return };"))], &["a.rs:3"]);
+    finds(skips, &[("a.rs", &test("if tool().is_none() {\n        return;\n    }"))], &["a.rs:4"]);
+    finds(skips, &[("a.rs", &test("// Why.\n    if is_child() {\n        return;\n    }"))], &[]);
+    finds(
+        skips,
+        &[("a.rs", r#"eprintln!("skipped: no tool");"#), ("b.ts", "test.skip(!TOOL);")],
+        &["a.rs:1", "b.ts:1"],
+    );
+}
