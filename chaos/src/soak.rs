@@ -61,10 +61,9 @@ pub async fn run(binary: &Path, options: &Soak) -> Result<bool> {
     Ok(failed.is_empty())
 }
 
-/// Looks for a bug that only threads show. The bank's sum is judged only where no snapshots are joined.
+/// Looks for a bug that only threads show.
 async fn trial(binary: &Path, options: &Soak, name: &str, check: &str) -> Result<bool> {
-    let suits = |seed: &u64| Swarm::new(*seed).has(Feature::Bank) && !Swarm::new(*seed).has(Feature::Snapshots);
-    for seed in (options.from..).filter(suits).take(TRIAL_SEEDS) {
+    for seed in (options.from..).take(TRIAL_SEEDS) {
         let report = one(binary, options, seed, Some(name)).await?;
         if let Some(what) = report.violations.iter().find_map(|line| line.strip_prefix(check)?.strip_prefix(": ")) {
             println!("planted {name}: caught by '{check}' with seed {seed}: {what}");
@@ -93,8 +92,10 @@ async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> R
     let endpoints = Arc::new(Endpoints::of(&lab, options.verbose)?);
     let swarm = Swarm::new(seed).without(Feature::Backups);
     // The first seed has recordings, because a short run may have no other.
-    let swarm = if seed % 2 == 1 && plant.is_none() { swarm.with(Feature::Recordings) } else { swarm };
-    let swarm = if swarm.has(Feature::Queries) && plant.is_none() { swarm.with(Feature::Sql) } else { swarm };
+    let swarm = if seed % 2 == 1 { swarm.with(Feature::Recordings) } else { swarm };
+    let swarm = if swarm.has(Feature::Queries) { swarm.with(Feature::Sql) } else { swarm };
+    // A trial has only the bank, so that no other check finds the bug first and ends the run.
+    let swarm = if plant.is_some() { Swarm { features: vec![Feature::Bank], ..swarm } } else { swarm };
     let played = play(&mut lab, &mut nemesis, &endpoints, swarm).await;
     let report = played.unwrap_or_else(|error| Report { violations: vec![format!("{error:#}")], ..Report::default() });
     let verdict = if report.violations.is_empty() { "ok" } else { "FAILED" };

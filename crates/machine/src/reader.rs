@@ -25,6 +25,8 @@ pub struct Reader {
     pub(super) ignores_gaps: bool,
     /// Set only by [`Defect::MergedTwice`].
     pub(super) repeats_records: bool,
+    /// Set only by [`Defect::PageTorn`].
+    pauses: bool,
 }
 
 impl DataMachine {
@@ -39,7 +41,7 @@ impl DataMachine {
         let rows = rows.iter().filter_map(|(key, row)| Some((keys::parse_chain(key)?.1, row)));
         let positions = rows.map(|(origin, row)| Ok((origin, stored(row)?))).collect::<io::Result<Positions>>()?;
         let (ignores_gaps, repeats_records) = (self.has(Defect::GapIgnored), self.has(Defect::MergedTwice));
-        Ok(Reader { space, partition, positions, ignores_gaps, repeats_records })
+        Ok(Reader { space, partition, positions, ignores_gaps, repeats_records, pauses: self.has(Defect::PageTorn) })
     }
 }
 
@@ -54,6 +56,6 @@ impl Reader {
     }
 
     pub(super) fn view(&self) -> View {
-        View::new(Arc::clone(&self.space))
+        View::new(Arc::clone(&self.space)).pausing(self.pauses)
     }
 }

@@ -30,11 +30,17 @@ pub struct View {
     pending: BTreeMap<Keyspace, Pending>,
     ranges: Vec<Range>,
     size_bytes: usize,
+    /// Set only by `Defect::PageTorn`. A pause before each of several reads lets writes come between them.
+    pauses: bool,
 }
 
 impl View {
     pub fn new(space: Arc<dyn StateStore>) -> Self {
-        Self { space, pending: BTreeMap::new(), ranges: Vec::new(), size_bytes: 0 }
+        Self { space, pending: BTreeMap::new(), ranges: Vec::new(), size_bytes: 0, pauses: false }
+    }
+
+    pub(crate) fn pausing(self, pauses: bool) -> Self {
+        Self { pauses, ..self }
     }
 
     /// Returns the value of a key, including pending writes.
@@ -48,6 +54,13 @@ impl View {
 
     /// Returns the values of several keys like [`StateStore::get_many`], including pending writes.
     pub fn get_many(&self, keyspace: Keyspace, keys: &[Vec<u8>], bytes_max: usize) -> io::Result<Vec<Option<Vec<u8>>>> {
+        if self.pauses {
+            return storage::many::sequentially(keys, bytes_max, &|key| {
+                #[expect(clippy::disallowed_methods, reason = "a planted bug that only real threads show")]
+                std::thread::sleep(std::time::Duration::from_millis(2));
+                self.get(keyspace, key)
+            });
+        }
         if self.pending.is_empty() && self.ranges.is_empty() {
             return self.space.get_many(keyspace, keys, bytes_max);
         }
