@@ -65,7 +65,16 @@ impl Lab {
         if !output.status.success() {
             bail!("holdfast init failed:\n{}", String::from_utf8_lossy(&output.stderr));
         }
-        Self::open(binary, directory, true)
+        let lab = Self::open(binary, directory, true)?;
+        for (_, node) in lab.description.nodes() {
+            let path = directory.join("nodes").join(&node.name).join("node.toml");
+            let text = std::fs::read_to_string(&path).with_context(|| format!("{}: cannot be read", path.display()))?;
+            // By default, recordings need a tenth of the disk to be free. A release without `[s3]` has no recordings,
+            // and would refuse the section.
+            let text = text.replacen("[s3]\n", "[recordings]\nreserve_mib = 64\n\n[s3]\n", 1);
+            std::fs::write(&path, text).with_context(|| format!("{}: cannot be written", path.display()))?;
+        }
+        Ok(lab)
     }
 
     /// Opens a folder that `holdfast init` created and whose nodes do not run. With `is_ours` it may be removed

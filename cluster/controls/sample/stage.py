@@ -65,6 +65,9 @@ class Cluster:
         )
         self.apis = {node["region"]: f"https://{node['api']}" for node in self.made["nodes"]}
         self.configs = {node["node"]: folder / "nodes" / node["node"] / "node.toml" for node in self.made["nodes"]}
+        # A probe uploads a recording, which by default needs a tenth of the disk to be free.
+        for config in self.configs.values():
+            config.write_text(config.read_text().replace("[s3]\n", "[recordings]\nreserve_mib = 64\n\n[s3]\n", 1))
         self.ca = folder / "ca.pem"
         tls = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=self.ca))
         self.opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), tls)

@@ -1,10 +1,11 @@
 """Uploads that are signed correctly, and wrong otherwise. The node must have a `stall_seconds` of a few seconds."""
-# ruff: noqa: ANN001, ANN201, D102, D103, INP001, PT009
+# ruff: noqa: ANN001, ANN201, D102, D103, INP001, PT009, S311
 
 import base64
 import contextlib
 import http.client
 import os
+import random
 import re
 import socket
 import ssl
@@ -21,7 +22,7 @@ ENDPOINT = urlsplit(os.environ["AWS_ENDPOINT_URL"])
 KEY = Credentials(os.environ["AWS_ACCESS_KEY_ID"], os.environ["AWS_SECRET_ACCESS_KEY"])
 TRUST = ssl.create_default_context(cafile=os.environ["AWS_CA_BUNDLE"])
 # It is long enough for every holder to have begun its file.
-BODY = os.urandom(MIB)
+BODY = random.Random(1).randbytes(MIB)
 
 
 def begin(length, headers=None, name="bad"):

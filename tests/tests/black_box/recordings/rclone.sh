@@ -10,8 +10,8 @@ remote=:s3:recordings/rclone
 
 cd "$HOME"
 mkdir -p calls/2027
-head -c 300000 /dev/urandom >"calls/2027/+41 44 ä.wav"
-head -c 70000 /dev/urandom >calls/changed.wav
+seq 1 99999 | head -c 300000 >"calls/2027/+41 44 ä.wav"
+seq 100000 199999 | head -c 70000 >calls/changed.wav
 : >calls/empty.wav
 echo gone >calls/gone.wav
 rclone sync calls $remote

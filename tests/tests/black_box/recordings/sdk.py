@@ -1,11 +1,12 @@
 """boto3 with its defaults, and the variables of `holdfast dev`."""
-# ruff: noqa: ANN001, ANN003, ANN201, D102, D103, INP001, PT009, PT027
+# ruff: noqa: ANN001, ANN003, ANN201, D102, D103, INP001, PT009, PT027, S311
 
 import datetime as dt
 import hashlib
 import http.client
 import io
 import os
+import random
 import ssl
 import tempfile
 import unittest
@@ -55,7 +56,7 @@ class Defaults(unittest.TestCase):
         self.assertIn(text, response[1])
 
     def test_an_object_comes_back_whole_in_ranges_and_as_a_copy(self):
-        body, key = os.urandom(MIB + 70_001), "one/+41 44 555 ä%2F.wav"
+        body, key = random.Random(1).randbytes(MIB + 70_001), "one/+41 44 555 ä%2F.wav"
         put = S3.put_object(Bucket=BUCKET, Key=key, Body=body, ContentType="audio/wav", Metadata={"subject": "c-9"})
         self.assertEqual(put["ETag"], f'"{hashlib.md5(body, usedforsecurity=False).hexdigest()}"')
         got = S3.get_object(Bucket=BUCKET, Key=key)
@@ -72,7 +73,7 @@ class Defaults(unittest.TestCase):
         self.assertEqual(read("one/copy"), body)
 
     def test_a_large_file_travels_in_parts(self):
-        body, back = os.urandom(17 * MIB), io.BytesIO()
+        body, back = random.Random(2).randbytes(17 * MIB), io.BytesIO()
         with tempfile.TemporaryDirectory() as folder:
             path = Path(folder, "long.wav")
             path.write_bytes(body)

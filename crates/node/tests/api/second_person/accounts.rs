@@ -5,10 +5,11 @@ use crate::fixture::{Answer, Client, PASSWORD};
 use crate::globex::{Globex, accepted, send, with_bearer};
 use identity::password::{self, Cost};
 use identity::totp::{STEP_SECONDS, TotpSecret};
-use model::entropy::Entropy as _;
 use replica::world::SystemEntropy;
 use serde_json::{Value, json};
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 /// The beginning of the names under which the search can log in at the tenant's identity provider.
@@ -146,8 +147,10 @@ impl Credentials {
 /// Returns a password that is similar to no other. It has no vowels, so that it contains no login.
 fn new_password() -> String {
     const LETTERS: &[u8] = b"bcfgjkmnpqrvwxz";
-    let mut bytes = [0; 20];
-    SystemEntropy.fill(&mut bytes);
-    let letters: String = bytes.iter().map(|byte| char::from(LETTERS[usize::from(*byte) % LETTERS.len()])).collect();
+    // Each test has its own thread, and so gets the same passwords in every run.
+    thread_local!(static COUNT: Cell<u64> = const { Cell::new(0) });
+    COUNT.set(COUNT.get() + 1);
+    let hash = |place: u8| BuildHasherDefault::<DefaultHasher>::default().hash_one((COUNT.get(), place));
+    let letters: String = (0..20).map(|place| char::from(LETTERS[hash(place) as usize % LETTERS.len()])).collect();
     format!("Q9-{letters}")
 }
