@@ -38,7 +38,7 @@ fn the_document_is_the_committed_one() {
         std::fs::write(path, &text).unwrap();
     }
     let committed = std::fs::read_to_string(path).unwrap_or_default();
-    assert!(committed == text, "the API changed: look at it, then run the test again with UPDATE_OPENAPI=1");
+    assert!(committed == text, "the API changed: if that is intended, run ./dev generate");
 }
 
 #[test]
