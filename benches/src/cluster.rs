@@ -1,10 +1,9 @@
 //! A Holdfast cluster of real processes in its own folder, created by `holdfast init` on free ports.
 
-use crate::process::{Server, signal};
+use crate::process::Server;
 use anyhow::{Context as _, Result, bail, ensure};
 use model::address::Address;
 use model::cluster::{Cluster, Node};
-use rustix::process::Signal;
 use serde::Deserialize;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -12,7 +11,6 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 const READY_WITHIN: Duration = Duration::from_secs(60);
-const STOPPED_WITHIN: Duration = Duration::from_secs(300);
 const POLL: Duration = Duration::from_millis(100);
 /// The number of partitions in the cluster.
 pub const PARTITIONS: u16 = 64;
@@ -122,20 +120,6 @@ impl Lab {
         let config = self.folder_of(&name).join("node.toml").display().to_string();
         let (arguments, log) = (["start".into(), "--config".into(), config], self.folder.join(format!("{name}.log")));
         self.servers.push(Server::start(&name, &self.binary, &arguments, &log)?);
-        Ok(())
-    }
-
-    /// Asks every node to stop, and waits until all have.
-    pub async fn stop(&mut self) -> Result<()> {
-        self.processes().into_iter().try_for_each(|id| signal(id, Signal::TERM))?;
-        let deadline = Instant::now() + STOPPED_WITHIN;
-        for server in &mut self.servers {
-            while !server.has_stopped()? {
-                ensure!(Instant::now() < deadline, "a node has not stopped within {STOPPED_WITHIN:?}");
-                tokio::time::sleep(POLL).await;
-            }
-        }
-        self.servers.clear();
         Ok(())
     }
 
