@@ -7,7 +7,8 @@ use super::counters::Counters;
 use super::dead_letters::DeadLetterQueue;
 use super::deliver::{Delivery, Destination, PAUSE_MAX, PAUSE_MIN};
 use super::disk::Disk;
-use super::queue::{self, QueuedBatch};
+use super::queue;
+use super::stream::{gather, until_stop};
 use crate::record::Record;
 use crate::sink::{Refused, Roll, Sink};
 use crate::transform::Refusal;
@@ -15,10 +16,10 @@ use archive::Entry;
 use archive::export::{self, Row};
 use events::RejectReason;
 use events::normalise::owned;
+use std::pin::pin;
 use std::sync::Arc;
-use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio_stream::StreamExt as _;
 
 /// The worker of a sink, which delivers immediately or collects events first.
 pub(super) enum Worker {
@@ -38,7 +39,7 @@ impl Worker {
         }
     }
 
-    pub(super) async fn drain_queue(&self, queue: &mut UnboundedReceiver<QueuedBatch>) {
+    pub(super) async fn drain_queue(&self, queue: &mut queue::Receiver) {
         match self {
             Self::Immediate(delivery) => delivery.drain_queue(queue).await,
             Self::Bulk(delivery) => delivery.drain_queue(queue).await,
@@ -81,63 +82,33 @@ impl BulkDelivery {
     }
 
     /// Delivers from the queue in memory. Collected events still occupy the queue, so a batch is at most half of it.
-    pub(super) async fn drain_queue(&self, queue: &mut UnboundedReceiver<QueuedBatch>) {
+    pub(super) async fn drain_queue(&self, queue: &mut queue::Receiver) {
         let Roll { events, bytes, time } = self.roll();
         let (events, bytes) = (events.min(queue::EVENTS_MAX as usize / 2), bytes.min(queue::BYTES_MAX as usize / 2));
-        while let Some(first) = queue.recv().await {
-            let deadline = Instant::now() + time;
-            let (mut batch, mut held) = (Collected::default(), Vec::new());
-            let mut next = Some(first);
-            // Collects until a limit of `roll` is reached or the queue is closed. `held` keeps each batch's
-            // acknowledgement (`branch`) and its room in the queue (`permit`) until the delivery.
-            while let Some(QueuedBatch { records, branch, permit }) = next {
-                self.add_records(records, &mut batch);
-                held.push((branch, permit));
-                next = match batch.count >= events || batch.bytes >= bytes {
-                    true => None,
-                    false => tokio::time::timeout_at(deadline, queue.recv()).await.ok().flatten(),
-                };
-            }
+        let roll = Roll { events, bytes, time };
+        let mut batches = pin!(gather(queue, time, |batch, records| self.add_records(batch, records, roll)));
+        while let Some((batch, receipts)) = batches.next().await {
             self.deliver_all(batch).await;
-            for (branch, permit) in held {
-                branch.mark_durable();
-                drop(permit);
-            }
+            receipts.into_iter().for_each(queue::Receipt::mark_durable);
         }
     }
 
     /// Delivers from the disk buffer until the pipeline stops. Events collected by then are read again after the next
     /// start.
-    pub(super) async fn drain_disk(&self, disk: &Arc<Disk>, mut stop: watch::Receiver<bool>) {
-        // After a crash of this task, reads unconfirmed records again.
-        disk.rewind();
-        let Roll { events, bytes, time } = self.roll();
-        // A pending read is kept when the time limit ends a batch: dropping it would skip the records that it read.
-        let mut next = Box::pin(disk.take());
-        loop {
-            // The deadline starts with the first read. Confirming the `last` read confirms all before it.
-            let (mut batch, mut last, mut deadline) = (Collected::default(), None, None);
-            while batch.count < events && batch.bytes < bytes {
-                let until = deadline.unwrap_or_else(Instant::now);
-                let mut taken = tokio::select! {
-                    biased;
-                    _ = stop.wait_for(|stop| *stop) => return,
-                    taken = &mut next => taken,
-                    () = tokio::time::sleep_until(until), if deadline.is_some() => break,
-                };
-                deadline.get_or_insert_with(|| Instant::now() + time);
-                self.add_records(std::mem::take(&mut taken.records), &mut batch);
-                last = Some(taken);
-                next = Box::pin(disk.take());
-            }
+    pub(super) async fn drain_disk(&self, disk: &Arc<Disk>, stop: watch::Receiver<bool>) {
+        let (roll, reads) = (self.roll(), Box::pin(disk.batches()));
+        let batches = gather(reads, roll.time, |batch, records| self.add_records(batch, records, roll));
+        let mut batches = pin!(until_stop(batches, stop));
+        while let Some((batch, reads)) = batches.next().await {
             self.deliver_all(batch).await;
-            if let Some(last) = last {
-                disk.confirm(&last).await;
+            if let Some(&last) = reads.last() {
+                disk.confirm(last).await;
             }
         }
     }
 
-    fn add_records(&self, records: Vec<Record>, batch: &mut Collected) {
+    /// Returns whether the batch has reached a size at which it is delivered.
+    fn add_records(&self, batch: &mut Collected, records: Vec<Record>, roll: Roll) -> bool {
         batch.count += records.len();
         for record in records {
             batch.bytes += record.size_bytes();
@@ -150,6 +121,7 @@ impl BulkDelivery {
                 Err(refusal) => batch.refused.push((record, refusal)),
             }
         }
+        batch.count >= roll.events || batch.bytes >= roll.bytes
     }
 
     /// Converts a record into a row. Returns `None` if the sink does not want it.

@@ -6,7 +6,7 @@ use super::deliver::{self, Delivery, Destination, Inlet};
 use super::disk::Disk;
 use super::host::NotStarted;
 use super::pump::{self, Shared};
-use super::queue::{self, QueuedBatch};
+use super::queue;
 use super::supervise::{self, Supervisor, supervised};
 use crate::buffer::BufferConfig;
 use crate::exposure;
@@ -22,9 +22,10 @@ use model::time::Clock;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tokio_stream::wrappers::ReceiverStream;
 
 /// The pause between two looks at a disk buffer that a thread still uses, and the number of looks.
 const DISK_PAUSE: Duration = Duration::from_millis(10);
@@ -154,7 +155,7 @@ impl Starter {
         &self,
         name: &Arc<str>,
         outlet: Outlet,
-        (sender, mut queue): (queue::Sender, mpsc::UnboundedReceiver<QueuedBatch>),
+        (sender, mut queue): (queue::Sender, queue::Receiver),
         buffer: Option<(BufferConfig, Arc<Disk>)>,
     ) -> RunningSink {
         let (buffer, disk) = buffer.unzip();
@@ -204,7 +205,8 @@ impl Starter {
         let (entry, reopen) = configured.unzip();
         let disk = self.open_disk(&name, entry.as_ref().and_then(|entry| entry.buffer.as_ref()))?;
         let (mut pumps, mut task) = (self.tasks(&name, disk.clone()), JoinSet::new());
-        let (out, mut batches) = source::channel();
+        let (out, batches) = source::channel();
+        let mut batches = ReceiverStream::new(batches);
         let supervisor = || Supervisor::new(&name, &pumps.counters);
         let (pumping, filling, running) = (supervisor(), supervisor(), supervisor());
         let (shared, shared_copy, name_copy) = (self.shared.clone(), self.shared.clone(), Arc::clone(&name));

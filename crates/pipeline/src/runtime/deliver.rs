@@ -1,22 +1,22 @@
 //! Delivery from a queue or disk buffer to a sink, in order. Temporary errors (`Later`, `After`, and `Aside` for one
-//! record only) are retried; permanent ones (`Never`) lead to dead letters. A queued batch has a `branch`, which
-//! acknowledges it to its source, and a `permit` for its room in the queue.
+//! record only) are retried; permanent ones (`Never`) lead to dead letters.
 
-use super::ack::Branch;
 use super::counters::Counters;
 use super::dead_letters::DeadLetterQueue;
 use super::disk::Disk;
-use super::queue::QueuedBatch;
+use super::queue;
+use super::stream::{gather, until_stop};
 use crate::record::Record;
 use crate::sink::{Notification, Refused, Sink};
 use crate::transform::Refusal;
 use crate::validate::{source_of, validate_and_show};
 use async_trait::async_trait;
 use events::{Event, RawEvent};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;
+use tokio_stream::StreamExt as _;
 
 /// The maximum number of records in one delivery.
 const RECORDS_MAX: usize = 512;
@@ -145,52 +145,24 @@ pub(super) struct Delivery {
 
 impl Delivery {
     /// Delivers from the queue in memory until it is closed. A batch is durable when the sink has taken it.
-    pub(super) async fn drain_queue(&self, queue: &mut UnboundedReceiver<QueuedBatch>) {
-        while let Some(first) = queue.recv().await {
-            let mut queued = vec![first];
-            self.fill_batch(queue, &mut queued).await;
-            let mut records = Vec::new();
-            let mut done: Vec<(Branch, _)> = Vec::new();
-            for queued in queued {
-                let QueuedBatch { records: more, branch, permit } = queued;
-                records.extend(more);
-                done.push((branch, permit));
-            }
+    pub(super) async fn drain_queue(&self, queue: &mut queue::Receiver) {
+        let linger = if matches!(self.destination, Destination::Builtin(..)) { LINGER } else { Duration::ZERO };
+        let mut batches = pin!(gather(queue, linger, |records: &mut Vec<Record>, more| {
+            records.extend(more);
+            records.len() >= RECORDS_MAX
+        }));
+        while let Some((records, receipts)) = batches.next().await {
             self.deliver_all(records).await;
-            for (branch, permit) in done {
-                branch.mark_durable();
-                drop(permit);
-            }
-        }
-    }
-
-    /// Adds queued batches until there are [`RECORDS_MAX`] records. Only a built-in sink waits for more to arrive.
-    async fn fill_batch(&self, queue: &mut UnboundedReceiver<QueuedBatch>, batches: &mut Vec<QueuedBatch>) {
-        let deadline = tokio::time::Instant::now() + LINGER;
-        let mut count = batches[0].records.len();
-        while count < RECORDS_MAX {
-            let next = match &self.destination {
-                Destination::Builtin(..) => tokio::time::timeout_at(deadline, queue.recv()).await.ok().flatten(),
-                Destination::External(..) => queue.try_recv().ok(),
-            };
-            let Some(queued) = next else { return };
-            count += queued.records.len();
-            batches.push(queued);
+            receipts.into_iter().for_each(queue::Receipt::mark_durable);
         }
     }
 
     /// Delivers from the disk buffer until the pipeline stops. The remaining records stay on disk.
-    pub(super) async fn drain_disk(&self, disk: &Arc<Disk>, mut stop: watch::Receiver<bool>) {
-        // After a crash of this task, reads unconfirmed records again.
-        disk.rewind();
-        loop {
-            let mut taken = tokio::select! {
-                biased;
-                taken = disk.take() => taken,
-                _ = stop.wait_for(|stop| *stop) => return,
-            };
-            self.deliver_all(std::mem::take(&mut taken.records)).await;
-            disk.confirm(&taken).await;
+    pub(super) async fn drain_disk(&self, disk: &Arc<Disk>, stop: watch::Receiver<bool>) {
+        let mut batches = pin!(until_stop(disk.batches(), stop));
+        while let Some((records, until)) = batches.next().await {
+            self.deliver_all(records).await;
+            disk.confirm(until).await;
         }
     }
 
@@ -236,11 +208,10 @@ impl Delivery {
 }
 
 /// Moves batches from a queue to a disk buffer. A batch is durable when it is written.
-pub(super) async fn to_disk(queue: &mut UnboundedReceiver<QueuedBatch>, disk: &Arc<Disk>) {
-    while let Some(QueuedBatch { records, branch, permit }) = queue.recv().await {
+pub(super) async fn to_disk(queue: &mut queue::Receiver, disk: &Arc<Disk>) {
+    while let Some((records, receipt)) = queue.next().await {
         if disk.append(&records).await {
-            branch.mark_durable();
+            receipt.mark_durable();
         }
-        drop(permit);
     }
 }

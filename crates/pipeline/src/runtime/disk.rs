@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
+use tokio_stream::{Stream, StreamExt as _};
 
 /// The pause after an I/O error.
 const DISK_PAUSE: Duration = Duration::from_secs(1);
@@ -36,11 +37,12 @@ pub(super) struct Disk {
     freed: Notify,
 }
 
-/// Records read from the buffer. Confirming them confirms all sequence numbers less than `until`.
-pub(super) struct Taken {
-    pub(super) records: Vec<Record>,
-    until: u64,
-}
+/// The sequence number after a batch that was read. Confirming it confirms all earlier records.
+#[derive(Clone, Copy)]
+pub(super) struct Until(u64);
+
+/// Records read from the buffer.
+type Taken = (Vec<Record>, Until);
 
 /// Converts the error of a disk operation whose thread ended because the process stops.
 fn stopped(_: tokio::task::JoinError) -> io::Error {
@@ -125,8 +127,15 @@ impl Disk {
         true
     }
 
+    /// Returns the endless stream of batches from the first unconfirmed record on, so that a task that has crashed reads
+    /// its records again. The stream keeps a read that the consumer stops waiting for: dropping it would skip records.
+    pub(super) fn batches(self: &Arc<Self>) -> impl Stream<Item = Taken> + Send + use<> {
+        self.rewind();
+        futures::stream::repeat(Arc::clone(self)).then(|disk| async move { disk.take().await })
+    }
+
     /// Waits for records and returns some. Reports damaged parts as dead letters.
-    pub(super) async fn take(self: &Arc<Self>) -> Taken {
+    async fn take(self: &Arc<Self>) -> Taken {
         loop {
             let appended = self.appended.notified();
             match self.try_take().await {
@@ -142,16 +151,16 @@ impl Disk {
 
     async fn try_take(self: &Arc<Self>) -> io::Result<Option<Taken>> {
         let disk = Arc::clone(self);
-        let (taken, damage) = tokio::task::spawn_blocking(move || disk.read()).await.map_err(stopped)??;
+        let ((records, until), damage) = tokio::task::spawn_blocking(move || disk.read()).await.map_err(stopped)??;
         self.report_damage(damage).await;
-        if !taken.records.is_empty() {
-            self.taken_until.store(taken.until, Ordering::Relaxed);
-            return Ok(Some(taken));
+        if !records.is_empty() {
+            self.taken_until.store(until.0, Ordering::Relaxed);
+            return Ok(Some((records, until)));
         }
         // Skipped damage is confirmed, so that it is not reported again; but not past records that a sink still collects.
         let is_collected = self.has_unconfirmed_before(self.taken_until.load(Ordering::Relaxed));
-        if !is_collected && self.has_unconfirmed_before(taken.until) {
-            self.confirm(&taken).await;
+        if !is_collected && self.has_unconfirmed_before(until.0) {
+            self.confirm(until).await;
         }
         Ok(None)
     }
@@ -184,7 +193,7 @@ impl Disk {
                 }
             }
         }
-        Ok((Taken { records, until: buffer.read_until() }, damage))
+        Ok(((records, Until(buffer.read_until())), damage))
     }
 
     async fn report_damage(&self, damage: Vec<Refusal>) {
@@ -195,8 +204,8 @@ impl Disk {
     }
 
     /// Confirms records that were processed.
-    pub(super) async fn confirm(self: &Arc<Self>, taken: &Taken) {
-        let (disk, until) = (Arc::clone(self), taken.until);
+    pub(super) async fn confirm(self: &Arc<Self>, Until(until): Until) {
+        let disk = Arc::clone(self);
         let done = tokio::task::spawn_blocking(move || {
             let mut buffer = disk.buffer.lock();
             let done = until.checked_sub(1).map_or(Ok(()), |last| buffer.confirm(last));
@@ -241,10 +250,10 @@ mod tests {
         let disk = Disk::open(&"lake".into(), (&path, &files), &config, Arc::default(), letters).unwrap();
         let event = RawEvent { source: SourceKind::Ndjson, received_ms: 0, position: None, bytes: "{}".into() };
         assert!(disk.append(&[event.into()]).await);
-        let taken = disk.take().await;
+        let (_, until) = disk.take().await;
         assert!(disk.try_take().await.unwrap().is_none());
         assert_eq!(disk.buffer.lock().waiting(), 1);
-        disk.confirm(&taken).await;
+        disk.confirm(until).await;
         assert_eq!(disk.buffer.lock().waiting(), 0);
     }
 }

@@ -3,6 +3,7 @@
 //! Start at [`Pipeline::start`]. `pump` passes each batch of a source through all transforms and into a bounded `queue`
 //! for each sink, from which `deliver` or `bulk` sends it. A full queue blocks the source; nothing is dropped. A batch
 //! is acknowledged (`ack`) when each of its sinks has taken it or has it on `disk`. `supervise` restarts failed tasks.
+//! Each task reads its channel, queue or disk buffer as a `stream`.
 //! [`Pipeline::reload`] stops and starts only the `components` that have changed.
 
 mod ack;
@@ -17,6 +18,7 @@ mod host;
 mod monitor;
 mod pump;
 mod queue;
+mod stream;
 mod supervise;
 
 pub use background::Witness;

@@ -9,6 +9,7 @@ use super::dead_letters::DeadLetterQueue;
 use super::deliver::Inlet;
 use super::disk::Disk;
 use super::queue;
+use super::stream::until_stop;
 use crate::dead::DeadLetter;
 use crate::plan::{Entry, Plan, Processed};
 use crate::record::Record;
@@ -20,9 +21,12 @@ use arc_swap::ArcSwapOption;
 use events::SourceKind;
 use events::{RawEvent, Reject};
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt as _};
 
 /// The pause before a lost batch is read from disk again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -99,6 +103,22 @@ impl Shared {
         }
     }
 
+    /// Returns a source's batches as records, each batch after its rejects have become dead letters.
+    fn accept(
+        &self,
+        source: &Arc<str>,
+        batches: &mut ReceiverStream<Batch>,
+    ) -> impl Stream<Item = (Vec<Record>, Option<oneshot::Sender<()>>)> + Send {
+        let counters = self.metrics.of(source);
+        batches.then(move |Batch { events, rejects, done }| {
+            counters.receive((events.len() + rejects.len()) as u64);
+            async move {
+                self.append_rejects(source, rejects).await;
+                (self.records(source, events), done)
+            }
+        })
+    }
+
     /// Converts events into records that belong to the source's tenant, or to the one that an audit entry names.
     fn records(&self, source: &str, events: Vec<RawEvent>) -> Vec<Record> {
         let tenant = self.routes.load_full().and_then(|routes| routes.tenants.get(source).cloned());
@@ -117,26 +137,21 @@ impl Shared {
 }
 
 /// Passes a source's batches directly to the queues. Returns when the source ends.
-pub(super) async fn direct(shared: &Shared, source: &Arc<str>, batches: &mut mpsc::Receiver<Batch>) {
+pub(super) async fn direct(shared: &Shared, source: &Arc<str>, batches: &mut ReceiverStream<Batch>) {
     let (entry, counters) = (Entry::From(Arc::clone(source)), shared.metrics.of(source));
-    while let Some(Batch { events, rejects, done }) = batches.recv().await {
-        let count = events.len() as u64;
-        counters.receive(count + rejects.len() as u64);
-        shared.append_rejects(source, rejects).await;
-        let started = tokio::time::Instant::now();
-        shared.run(&entry, shared.records(source, events), done).await;
+    let mut batches = pin!(shared.accept(source, batches));
+    while let Some((records, done)) = batches.next().await {
+        let (count, started) = (records.len() as u64, tokio::time::Instant::now());
+        shared.run(&entry, records, done).await;
         counters.wait(started.elapsed());
         counters.send(count);
     }
 }
 
 /// Writes a source's batches to its disk buffer and acknowledges them; `append` fails only if the pipeline stops.
-pub(super) async fn to_disk(shared: &Shared, source: &Arc<str>, batches: &mut mpsc::Receiver<Batch>, disk: &Arc<Disk>) {
-    let counters = shared.metrics.of(source);
-    while let Some(Batch { events, rejects, done }) = batches.recv().await {
-        counters.receive((events.len() + rejects.len()) as u64);
-        shared.append_rejects(source, rejects).await;
-        let records = shared.records(source, events);
+pub(super) async fn to_disk(shared: &Shared, source: &Arc<str>, batches: &mut ReceiverStream<Batch>, disk: &Arc<Disk>) {
+    let mut batches = pin!(shared.accept(source, batches));
+    while let Some((records, done)) = batches.next().await {
         if disk.append(&records).await
             && let Some(done) = done
         {
@@ -148,22 +163,16 @@ pub(super) async fn to_disk(shared: &Shared, source: &Arc<str>, batches: &mut mp
 
 /// Passes records from the disk buffer to the queues until the pipeline stops. Takes one batch at a time, because the
 /// buffer is confirmed in order.
-pub(super) async fn from_disk(shared: &Shared, source: &Arc<str>, disk: &Arc<Disk>, mut stop: watch::Receiver<bool>) {
+pub(super) async fn from_disk(shared: &Shared, source: &Arc<str>, disk: &Arc<Disk>, stop: watch::Receiver<bool>) {
     let (entry, counters) = (Entry::From(Arc::clone(source)), shared.metrics.of(source));
-    // After a crash of this task, reads unconfirmed records again.
-    disk.rewind();
-    loop {
-        let taken = tokio::select! {
-            biased;
-            _ = stop.wait_for(|stop| *stop) => return,
-            taken = disk.take() => taken,
-        };
+    let mut batches = pin!(until_stop(disk.batches(), stop));
+    while let Some((records, until)) = batches.next().await {
         let (done, acked) = oneshot::channel();
-        let count = taken.records.len() as u64;
-        shared.run(&entry, taken.records.clone(), Some(done)).await;
+        let count = records.len() as u64;
+        shared.run(&entry, records, Some(done)).await;
         if acked.await.is_ok() {
             counters.send(count);
-            disk.confirm(&taken).await;
+            disk.confirm(until).await;
         } else {
             disk.rewind();
             tokio::time::sleep(RETRY_PAUSE).await;

@@ -5,21 +5,31 @@ use super::counters::Counters;
 use crate::record::Record;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio_stream::wrappers::UnboundedReceiverStream;
 
 /// The maximum number of events in a queue.
 pub const EVENTS_MAX: u32 = 8_192;
 /// The maximum size of all events in a queue, in bytes.
 pub const BYTES_MAX: u32 = 16 * 1024 * 1024;
 
-/// A queued batch: records for one sink, with the branch to acknowledge.
-pub(super) struct QueuedBatch {
-    pub(super) records: Vec<Record>,
-    pub(super) branch: Branch,
-    pub(super) permit: Permit,
+/// The receiving end of a queue: batches of records for one sink.
+pub(super) type Receiver = UnboundedReceiverStream<(Vec<Record>, Receipt)>;
+
+/// The acknowledgement of a queued batch, and its room in the queue. Dropping it loses the batch.
+pub(super) struct Receipt {
+    branch: Branch,
+    _permit: Permit,
+}
+
+impl Receipt {
+    /// Acknowledges the batch and releases its room.
+    pub(super) fn mark_durable(self) {
+        self.branch.mark_durable();
+    }
 }
 
 /// The capacity that a queued batch occupies, released on drop.
-pub(super) struct Permit {
+struct Permit {
     _events: OwnedSemaphorePermit,
     _bytes: OwnedSemaphorePermit,
     counters: Arc<Counters>,
@@ -36,7 +46,7 @@ impl Drop for Permit {
 /// The sending end of a queue.
 #[derive(Clone)]
 pub(super) struct Sender {
-    out: mpsc::UnboundedSender<QueuedBatch>,
+    out: mpsc::UnboundedSender<(Vec<Record>, Receipt)>,
     events: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
     counters: Arc<Counters>,
@@ -47,7 +57,7 @@ pub(super) struct Sender {
 pub(super) struct Closed;
 
 /// Creates the queue in front of a sink.
-pub(super) fn queue(counters: &Arc<Counters>) -> (Sender, mpsc::UnboundedReceiver<QueuedBatch>) {
+pub(super) fn queue(counters: &Arc<Counters>) -> (Sender, Receiver) {
     // The channel itself is unbounded: the semaphores limit it.
     let (out, receiver) = mpsc::unbounded_channel();
     let sender = Sender {
@@ -56,7 +66,7 @@ pub(super) fn queue(counters: &Arc<Counters>) -> (Sender, mpsc::UnboundedReceive
         bytes: Arc::new(Semaphore::new(BYTES_MAX as usize)),
         counters: Arc::clone(counters),
     };
-    (sender, receiver)
+    (sender, receiver.into())
 }
 
 impl Sender {
@@ -75,7 +85,7 @@ impl Sender {
         self.counters.hold(events, bytes);
         let counters = Arc::clone(&self.counters);
         let permit = Permit { _events: events_permit, _bytes: bytes_permit, counters, events, bytes };
-        self.out.send(QueuedBatch { records, branch, permit }).map_err(|_| Closed)
+        self.out.send((records, Receipt { branch, _permit: permit })).map_err(|_| Closed)
     }
 }
 
@@ -85,6 +95,7 @@ mod tests {
     use super::*;
     use events::SourceKind;
     use futures::FutureExt as _;
+    use tokio_stream::StreamExt as _;
 
     fn records(count: usize, bytes: usize) -> Vec<Record> {
         let raw = vec![b'x'; bytes].into();
@@ -104,7 +115,7 @@ mod tests {
             send().now_or_never().map_or_else(|| (), |sent| sent.unwrap());
             assert!(send().now_or_never().is_none(), "the queue is full");
             assert!(counters.read().buffered_events >= count as u64);
-            drop((from.recv().await, from.try_recv().ok()));
+            drop((from.next().await, from.next().now_or_never()));
             assert!(send().now_or_never().is_some(), "there is room again");
         }
     }
@@ -114,6 +125,6 @@ mod tests {
         let (sender, mut from) = queue(&Arc::default());
         let branch = Branch::of(&BatchAck::new(None));
         sender.send(records(EVENTS_MAX as usize + 1, 0), branch).await.unwrap();
-        assert_eq!(from.recv().await.unwrap().records.len(), EVENTS_MAX as usize + 1);
+        assert_eq!(from.next().await.unwrap().0.len(), EVENTS_MAX as usize + 1);
     }
 }

@@ -1,0 +1,97 @@
+//! Adapters for the streams between sources, disk buffers and sinks.
+//!
+//! An item is a batch of records and its receipt, with which the consumer acknowledges the batch once it is durable. An
+//! adapter never acknowledges, and reads only while it is polled, so a slow consumer holds the producer back.
+
+use crate::record::Record;
+use futures::FutureExt as _;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::coop::unconstrained;
+use tokio::time::{Instant, timeout_at};
+use tokio_stream::{Stream, StreamExt as _};
+
+/// Joins batches until `add` returns that the result is full, `linger` has passed since the first, or `input` ends.
+/// Unlike `chunks_timeout`, this can count records and bytes, and needs no timer if `linger` is zero.
+pub(super) fn gather<Joined: Default + Send, Receipt: Send>(
+    input: impl Stream<Item = (Vec<Record>, Receipt)> + Send + Unpin,
+    linger: Duration,
+    add: impl Fn(&mut Joined, Vec<Record>) -> bool + Send,
+) -> impl Stream<Item = (Joined, Vec<Receipt>)> + Send {
+    futures::stream::unfold((input.fuse(), add), move |(mut input, add)| async move {
+        let mut next = Some(input.next().await?);
+        let (mut joined, mut receipts, deadline) = (Joined::default(), Vec::new(), Instant::now() + linger);
+        while let Some((records, receipt)) = next {
+            receipts.push(receipt);
+            next = match add(&mut joined, records) {
+                true => None,
+                // A channel looks empty to a task that has used up its budget, which would cut the result short.
+                false if linger.is_zero() => unconstrained(input.next()).now_or_never().flatten(),
+                false => timeout_at(deadline, input.next()).await.ok().flatten(),
+            };
+        }
+        Some(((joined, receipts), (input, add)))
+    })
+}
+
+/// Ends `input` once `stop` is set, even if an item is ready.
+pub(super) fn until_stop<T>(
+    input: impl Stream<Item = T> + Send,
+    mut stop: watch::Receiver<bool>,
+) -> impl Stream<Item = T> + Send {
+    futures::StreamExt::take_until(input, async move { stop.wait_for(|stop| *stop).await.is_ok() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::pin::pin;
+    use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+    use tokio_stream::wrappers::UnboundedReceiverStream;
+
+    const LINGER: Duration = Duration::from_millis(50);
+
+    /// Returns a sender of batches, and their receipts in groups of at most `count_max`.
+    fn groups(
+        count_max: usize,
+        linger: Duration,
+    ) -> (UnboundedSender<(Vec<Record>, usize)>, impl Stream<Item = Vec<usize>> + Send) {
+        let (out, input) = unbounded_channel();
+        let add = move |count: &mut usize, _: Vec<Record>| {
+            *count += 1;
+            *count >= count_max
+        };
+        (out, gather(UnboundedReceiverStream::new(input), linger, add).map(|(_, receipts)| receipts))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn batches_are_joined_until_the_size_the_time_or_the_end() {
+        let ((out, groups), started) = (groups(2, LINGER), Instant::now());
+        let mut groups = pin!(groups);
+        (0..3).for_each(|number| out.send((Vec::new(), number)).unwrap());
+        assert_eq!((groups.next().await, started.elapsed()), (Some(vec![0, 1]), Duration::ZERO));
+        assert_eq!((groups.next().await, started.elapsed()), (Some(vec![2]), LINGER));
+        out.send((Vec::new(), 3)).unwrap();
+        drop(out);
+        assert_eq!((groups.next().await, started.elapsed()), (Some(vec![3]), LINGER));
+        assert_eq!(groups.next().await, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn without_a_linger_all_queued_batches_are_joined_at_once() {
+        let (out, groups) = groups(1_000, Duration::ZERO);
+        (0..500).for_each(|number| out.send((Vec::new(), number)).unwrap());
+        assert_eq!(pin!(groups).next().now_or_never(), Some(Some((0..500).collect())));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stop_passes_on_no_batches_that_are_being_joined() {
+        let ((out, groups), stop) = (groups(2, LINGER), watch::Sender::new(false));
+        let mut groups = pin!(until_stop(groups, stop.subscribe()));
+        out.send((Vec::new(), 0)).unwrap();
+        assert_eq!(groups.next().now_or_never(), None);
+        out.send((Vec::new(), 1)).unwrap();
+        stop.send_replace(true);
+        assert_eq!(groups.next().await, None);
+    }
+}
