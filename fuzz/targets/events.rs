@@ -2,8 +2,8 @@
 //! does.
 #![no_main]
 
-use events::normalise::normalise;
 use detection::rules::{RuleSet, load_texts};
+use events::normalise::normalise;
 use events::{RawEvent, SourceKind};
 use libfuzzer_sys::fuzz_target;
 use std::sync::LazyLock;

@@ -1,11 +1,16 @@
 //! Checks manifests against the table in `docs/ARCHITECTURE.md`: which crates may depend on each other, and which crate
-//! alone may use an external dependency.
+//! alone may use an external dependency. Also finds dependencies that nothing uses.
 
 use crate::tree::{Tree, shipped};
 use crate::{clean, finds};
 use std::collections::{BTreeMap, BTreeSet};
 
 const TABLE: &str = "docs/ARCHITECTURE.md";
+const KINDS: [&str; 3] = ["dependencies", "dev-dependencies", "build-dependencies"];
+/// The package without code, whose dependencies only select features.
+const FEATURES: &str = "tests/features/Cargo.toml";
+/// Dependencies whose library has another name.
+const LIBRARIES: [(&str, &str); 2] = [("client", "holdfast_client"), ("md-5", "md5")];
 
 /// A crate's row in the table.
 struct Row {
@@ -77,7 +82,7 @@ fn versions(tree: &Tree) -> Vec<String> {
     let mut found = Vec::new();
     for (path, text) in tree.files("", "/Cargo.toml").filter(|(path, _)| !path.contains("third-party")) {
         let manifest: toml::Table = text.parse().unwrap_or_default();
-        for table in ["dependencies", "dev-dependencies", "build-dependencies"] {
+        for table in KINDS {
             let Some(entries) = manifest.get(table).and_then(toml::Value::as_table) else { continue };
             let inherits = |value: &toml::Value| value.get("workspace").and_then(toml::Value::as_bool) == Some(true);
             for name in entries.iter().filter(|(_, value)| !inherits(value)).map(|(name, _)| name) {
@@ -86,6 +91,44 @@ fn versions(tree: &Tree) -> Vec<String> {
         }
     }
     found
+}
+
+/// Finds entries of the root manifest that no member has, and entries of a package that its code does not name.
+fn unused(tree: &Tree) -> Vec<String> {
+    let root: toml::Table = tree.get("Cargo.toml").unwrap_or_default().parse().unwrap_or_default();
+    let workspace = root.get("workspace").and_then(toml::Value::as_table);
+    let mut unclaimed = workspace.map(|workspace| names(workspace, "dependencies")).unwrap_or_default();
+    let mut found = Vec::new();
+    for (path, text) in tree.files("", "/Cargo.toml").filter(|(path, _)| !path.contains("third-party")) {
+        let manifest: toml::Table = text.parse().unwrap_or_default();
+        let code = code_of(tree, path.trim_end_matches("Cargo.toml"));
+        for name in KINDS.iter().flat_map(|kind| names(&manifest, kind)) {
+            let library = LIBRARIES.iter().find(|(entry, _)| *entry == name);
+            let library = library.map_or_else(|| name.replace('-', "_"), |(_, library)| (*library).to_owned());
+            if path != FEATURES && !code.iter().any(|text| uses(text, &library)) {
+                found.push(format!("{path}: remove {name}, or write `use {library} as _;` with the reason for it"));
+            }
+            unclaimed.remove(&name);
+        }
+    }
+    found.extend(unclaimed.iter().map(|name| format!("Cargo.toml: no member uses {name}")));
+    found
+}
+
+/// Returns the code in a package's folder, and the files that it includes from the root by `#[path = "../…"]`.
+fn code_of<'a>(tree: &'a Tree, folder: &'a str) -> Vec<&'a str> {
+    let own = || tree.files(folder, ".rs").map(|(_, text)| text);
+    let paths = own().flat_map(str::lines).filter_map(|line| line.strip_prefix("#[path = \"")?.strip_suffix("\"]"));
+    own().chain(paths.filter_map(|path| tree.get(path.trim_start_matches("../")))).collect()
+}
+
+/// Whether code has a path that begins with a library's name, or imports the library itself.
+fn uses(text: &str, library: &str) -> bool {
+    text.match_indices(library).any(|(at, _)| {
+        let (before, after) = (&text[..at], &text[at + library.len()..]);
+        let is_first = !before.trim_end_matches("::").ends_with(|last: char| last.is_alphanumeric() || last == '_');
+        is_first && (after.starts_with("::") || after.starts_with(" as _;"))
+    })
 }
 
 /// Checks that only the program `holdfast` starts a multi-threaded runtime. Everything else runs on the runtime it is
@@ -104,6 +147,19 @@ fn crates_depend_on_what_the_table_allows() {
 #[test]
 fn versions_are_in_the_root_manifest() {
     clean(&versions(&Tree::repository()));
+}
+
+#[test]
+fn every_dependency_is_used() {
+    clean(&unused(&Tree::repository()));
+    let root = ("Cargo.toml", "[workspace.dependencies]\nserde-json = \"1\"");
+    let member = ("crates/a/Cargo.toml", "[dev-dependencies]\nserde-json.workspace = true");
+    let tree = |code| [root, member, ("crates/a/src/lib.rs", code), ("crates/b/b.rs", "use serde_json::Value;")];
+    finds(unused, &tree("serde_json::json!(1)"), &[]);
+    finds(unused, &tree("use serde_json as _;"), &[]);
+    finds(unused, &tree("#[path = \"../../../crates/b/b.rs\"]"), &[]);
+    finds(unused, &tree("use crate::serde_json::A;\nuse my_serde_json::B;"), &["remove serde-json"]);
+    finds(unused, &[root], &["no member uses serde-json"]);
 }
 
 #[test]
