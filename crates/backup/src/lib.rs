@@ -10,6 +10,7 @@ pub mod bucket;
 pub mod catalog;
 pub mod chain;
 pub mod cipher;
+pub mod defects;
 pub mod manifest;
 pub mod rehearsal;
 pub mod restore;

@@ -1,7 +1,6 @@
 //! Starts openraft and its background tasks on the stored log and state of one group.
-//!
-//! `Defect` conditions are bugs planted for the simulator; they are false in the product.
 
+use crate::defects;
 use crate::error::StartError;
 use crate::gate::Gate;
 use crate::joining::Joining;
@@ -17,7 +16,6 @@ use crate::status::{Pulse, pulse};
 use crate::upkeep::{Upkeep, maintain};
 use crate::voting::Voting;
 use futures::future::OptionFuture;
-use model::Defect;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -63,7 +61,7 @@ impl Instance {
         let config = config.map_err(|error| StartError::Options { group, reason: error.to_string() })?;
         let joining = Arc::new(Joining::open(&options, &log, &*machine).await?);
         let mut store = LogStore::open(group, log)?;
-        store.syncs_commits = options.syncs_commits && !options.defect.has(Defect::CommitForgotten);
+        store.syncs_commits = options.syncs_commits && !options.defect.has(defects::COMMIT_FORGOTTEN);
         let (state, applied) =
             StateMachine::open(Arc::clone(&machine)).map_err(|source| StartError::Disk { group, source })?;
         store.check_reaches(state.applied())?;

@@ -6,6 +6,7 @@
 //! Commands and results are opaque bytes. This crate never touches a disk or a socket itself; only [`storage`] and
 //! [`transport`] do.
 
+pub mod defects;
 mod error;
 mod gate;
 mod group;

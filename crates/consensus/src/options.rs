@@ -1,6 +1,7 @@
 //! The options of a group and all limits of this crate.
 
-use model::{Defect, GroupId, NodeId, Planted};
+use crate::defects;
+use model::{GroupId, NodeId, Planted};
 use openraft::{Config, SnapshotPolicy};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -119,7 +120,7 @@ impl GroupOptions {
             max_in_snapshot_log_to_keep: u64::MAX,
             replication_lag_threshold: self.checkpoint_entries.saturating_mul(2),
             // A restarted leader may have lost unsynced entries, so it must win a new election.
-            enable_leader_restore: Some(self.defect.has(Defect::LeaderRestored)),
+            enable_leader_restore: Some(self.defect.has(defects::LEADER_RESTORED)),
             // Switched on by `Voting::begin_campaigns`.
             enable_elect: false,
             enable_pre_vote: Some(true),

@@ -1,7 +1,6 @@
 //! The background task of a running group: heartbeats, checkpoints, purges of the log, and status changes.
-//!
-//! `Defect` conditions are bugs planted for the simulator; they are false in the product.
 
+use crate::defects;
 use crate::gate::{Gate, is_silent};
 use crate::log::LogStore;
 use crate::machine::Machine;
@@ -12,7 +11,6 @@ use crate::shipment::blocking;
 use crate::state::Raft;
 use crate::status::{Pulse, Role, pulse, quorum_age};
 use crate::types::LogId;
-use model::Defect;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -92,7 +90,7 @@ pub(crate) async fn maintain(upkeep: Upkeep, mut applied: watch::Receiver<Option
         let alive = tokio::select! {
             biased;
             _ = beats.tick() => {
-                if !options.defect.has(Defect::CommitForgotten) {
+                if !options.defect.has(defects::COMMIT_FORGOTTEN) {
                     committed = store.save_commit_if_idle(committed);
                 }
                 if let Some(step) = abandoned_step(raft).filter(|_| leads && steps.is_empty()) {

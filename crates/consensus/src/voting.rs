@@ -2,12 +2,12 @@
 //!
 //! A restarted node does not know when it last granted a lease (see [`crate::read_index`]), so it neither votes nor
 //! campaigns until any such lease has expired. Its settings may have changed, so a lease length is stored before it is
-//! offered. `Defect::EarlyVotes` skips the wait: a bug planted for the simulator, compiled out of the product.
+//! offered.
 
+use crate::defects;
 use crate::log::LogStore;
 use crate::options::GroupOptions;
 use crate::state::Raft;
-use model::Defect;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -29,7 +29,7 @@ impl Voting {
         let config_ms = options.timing.election_max_ms;
         let granted_ms = if has_log { config_ms.max(stored_ms) } else { stored_ms };
         let wait =
-            if options.defect.has(Defect::EarlyVotes) { Duration::ZERO } else { Duration::from_millis(granted_ms) };
+            if options.defect.has(defects::EARLY_VOTES) { Duration::ZERO } else { Duration::from_millis(granted_ms) };
         Self { from: Instant::now() + wait, config_ms, stored_ms, offered_ms: AtomicU64::new(config_ms.min(stored_ms)) }
     }
 

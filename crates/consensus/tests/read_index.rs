@@ -5,7 +5,7 @@ mod support;
 
 use bytes::Bytes;
 use consensus::{GroupOptions, Timing};
-use model::{Defect, NodeId};
+use model::NodeId;
 use std::time::Duration;
 use support::{GROUP, World, node, nodes};
 
@@ -29,7 +29,8 @@ async fn whoever_has_applied_the_read_index_sees_every_acknowledged_write() {
 async fn reads_are_stale(seed: u64, plant_early_votes: bool) -> bool {
     let mut world = World::founded(seed).await;
     if plant_early_votes {
-        world.options = |node| GroupOptions { defect: Defect::EarlyVotes.into(), ..GroupOptions::new(GROUP, node) };
+        world.options =
+            |node| GroupOptions { defect: consensus::defects::EARLY_VOTES.into(), ..GroupOptions::new(GROUP, node) };
     }
     let old = world.leader().await;
     let others: Vec<u64> = world.lives.keys().copied().filter(|number| *number != old).collect();

@@ -4,7 +4,7 @@
 mod support;
 
 use consensus::{GroupOptions, Timing};
-use model::{Defect, NodeId};
+use model::NodeId;
 use std::time::Duration;
 use support::{GROUP, World};
 
@@ -31,7 +31,7 @@ async fn with_synced_commits_a_node_starts_with_all_that_it_had_applied() {
     let synced = |node| GroupOptions { syncs_commits: true, ..GroupOptions::new(GROUP, node) };
     let planted = |node| GroupOptions {
         syncs_commits: true,
-        defect: Defect::CommitForgotten.into(),
+        defect: consensus::defects::COMMIT_FORGOTTEN.into(),
         ..GroupOptions::new(GROUP, node)
     };
     for number in 1..=3 {

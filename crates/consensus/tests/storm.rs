@@ -4,7 +4,6 @@
 mod support;
 
 use consensus::{GroupOptions, Timing};
-use model::Defect;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -126,7 +125,7 @@ async fn acknowledged_writes_survive_any_storm() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_restored_without_an_election_is_caught() {
     for seed in 100..120 {
-        let restoring = |node| GroupOptions { defect: Defect::LeaderRestored.into(), ..honest(node) };
+        let restoring = |node| GroupOptions { defect: consensus::defects::LEADER_RESTORED.into(), ..honest(node) };
         if storm(seed, restoring).await.is_err() {
             return;
         }

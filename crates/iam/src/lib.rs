@@ -9,4 +9,5 @@
 pub mod access;
 pub mod accounts;
 pub mod audit;
+pub mod defects;
 pub mod view;

@@ -4,17 +4,15 @@
 //! for an entry. Small commands can rewrite large records. Therefore pending writes are stored as soon as they are
 //! large, even in the middle of an entry, together with the number of commands already applied. After a crash, the
 //! remaining commands follow.
-//!
-//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 use crate::command::Outcome;
 use crate::data::{Basis, Begun, DataMachine, State, Step};
+use crate::defects;
 use crate::entry::{BATCH_BYTES, EFFECTS_BYTES_MAX, Effects, Entry, OUTDATED, WRITTEN};
 use crate::keys;
 use crate::view::{View, invalid};
 use bytes::Bytes;
 use consensus::{Committed, Machine};
-use model::Defect;
 use model::codec::{decode, encode};
 use std::io;
 use std::sync::Arc;
@@ -61,13 +59,13 @@ impl DataMachine {
         state: &mut State,
         batch: &mut Batch,
     ) -> io::Result<&'static [u8]> {
-        if !effects.follow(index) && !self.has(Defect::BaseIgnored) {
+        if !effects.follow(index) && !self.has(defects::BASE_IGNORED) {
             return Ok(OUTDATED);
         }
         self.observer.entry(self.group, effects.wall_ms);
         // Only the leader that evaluated this entry has its effects in `state` already; others must reload.
         state.basis = if state.basis == Basis::Proposed(effects.nonce) { Basis::Applied } else { Basis::Unknown };
-        if self.has(Defect::EffectLost) {
+        if self.has(defects::EFFECT_LOST) {
             *batch = Batch::default();
         }
         batch.reserve(effects.writes.len() + POSITION_BYTES);

@@ -4,8 +4,6 @@
 //! ordinary transactions. If a record changes before it is copied, its old state is saved as a pre-image
 //! (copy-on-write), which takes precedence over the current record. Records are in the keyspace `DATA`, pre-images in
 //! `DUTY`; the progress is in the `derived` row of the source table.
-//!
-//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 pub use crate::derived::Copying;
 
@@ -14,11 +12,12 @@ use crate::command::{
 };
 use crate::compat::since;
 use crate::data::{DataMachine, Step};
+use crate::defects;
 use crate::derived::derived;
 use crate::keys;
 use crate::view::{View, stored};
 use model::codec::encode;
-use model::{Defect, FieldId, Merge, Record, TableId, TenantId, Value, limit};
+use model::{FieldId, Merge, Record, TableId, TenantId, Value, limit};
 use replication::evolve::seen;
 use std::collections::BTreeMap;
 use std::io;
@@ -65,7 +64,7 @@ impl Step<'_> {
         let Some(copying) = derived.copying.as_ref().filter(|copying| !copying.is_whole) else { return Ok(()) };
         let row = keys::preimage(tenant, table, key);
         let is_needed = key > copying.after.as_str() && self.view.get(keys::DUTY, &row)?.is_none();
-        if is_needed && !self.machine.has(Defect::CopyTorn) {
+        if is_needed && !self.machine.has(defects::COPY_TORN) {
             self.view.put(keys::DUTY, row, encode(&old));
         }
         Ok(())

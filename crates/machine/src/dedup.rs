@@ -3,8 +3,6 @@
 //! A client that does not know whether its events were stored sends them again. Sources that can be read again are
 //! deduplicated by position. Other events are deduplicated by identity; a limited number of identities is kept for a
 //! limited time. The time is taken from the log entry, so that all replicas expire the same identities.
-//!
-//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 mod recent;
 
@@ -12,10 +10,10 @@ pub use recent::{REMEMBERED_MAX, REMEMBERED_MS, Recent};
 
 use crate::command::{DedupKey, Idempotency, Identity, Ingest, Outcome, Refusal};
 use crate::data::{DataMachine, State, Step};
+use crate::defects;
 use crate::draft::AuditDraft;
 use crate::keys;
 use crate::view::stored;
-use model::Defect;
 use model::codec::encode;
 use std::collections::BTreeSet;
 use std::io;
@@ -42,7 +40,7 @@ impl Step<'_> {
     }
 
     fn has_seen(&mut self, identity: &Identity) -> io::Result<bool> {
-        Ok(!self.machine.has(Defect::DeliveryForgotten) && recent(self.state, self.machine)?.contains(identity))
+        Ok(!self.machine.has(defects::DELIVERY_FORGOTTEN) && recent(self.state, self.machine)?.contains(identity))
     }
 
     /// Stores the events of a stream that are after its last stored one. Streams are delivered in order.

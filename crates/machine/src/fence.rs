@@ -3,13 +3,12 @@
 //! Any node builds transactions, from a copy of the control plane that may be stale. Once a fence is raised, a
 //! transaction that was built without knowing of the decision is deferred. The outcome of raising a fence covers all
 //! writes accepted before it, so a caller with the outcomes of all regions knows which changes to wait for.
-//!
-//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 pub use crate::command::remove::{ErasedRecords, Fence};
 
 use crate::command::Outcome;
 use crate::data::Step;
+use crate::defects;
 use crate::derived::{Fences, WHOLE_TENANT};
 use crate::keys;
 use crate::view::stored;
@@ -59,7 +58,7 @@ impl Step<'_> {
             self.view.get(keys::DUTY, &keys::earlier_erasure(records.erasure))?.as_deref().map(stored).transpose()?;
         let changes = self.state.values.vector(tenant.partition(self.machine.partitions));
         let has_fenced = restored.iter().flatten().chain(&records.earlier).any(|earlier| changes.covers(earlier));
-        self.erase_records(tenant, records, has_fenced && !self.machine.has(model::Defect::CutForgotten))?;
+        self.erase_records(tenant, records, has_fenced && !self.machine.has(defects::CUT_FORGOTTEN))?;
         let done = self.own_changes(tenant);
         self.view.put(keys::DUTY, row, encode(&done));
         Ok(done)

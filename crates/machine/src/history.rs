@@ -2,19 +2,18 @@
 //!
 //! Each region keeps its own history, in the order in which changes took effect there. The keys of a record's versions
 //! sort newest first. `since::POSITIONS` is feature version 3.
-//!
-//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 use crate::command::PAGE_BYTES;
 use crate::compat::since;
 use crate::data::{Began, Step};
+use crate::defects;
 use crate::keys;
 use crate::reader::Reader;
 use crate::reads::has_more;
 use crate::view::stored;
 use model::codec::encode;
 use model::duration::DAY_MS;
-use model::{Defect, Hlc, Record, TableId, TenantId};
+use model::{Hlc, Record, TableId, TenantId};
 use std::io;
 use std::ops::Bound;
 
@@ -41,7 +40,7 @@ impl Step<'_> {
     ) -> io::Result<Option<Began>> {
         let days = self.derived(tenant, table)?.history_days;
         let (has_positions, now) = (self.edition >= since::POSITIONS, self.state.values.scalars.hlc);
-        if days == 0 || self.machine.has(Defect::VersionLost) && now.logic().is_multiple_of(2) {
+        if days == 0 || self.machine.has(defects::VERSION_LOST) && now.logic().is_multiple_of(2) {
             return Ok(None);
         }
         let prefix = keys::versions(tenant, table, key);

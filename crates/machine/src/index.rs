@@ -3,20 +3,19 @@
 //! Each region derives them from its own records, so they are not replicated. The control plane says which indexes a
 //! table has; a background task proposes that definition here, and then has the existing records indexed in batches
 //! while writes continue.
-//!
-//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 pub use crate::derived::{Derived, IndexState, Phase};
 
 use crate::command::{Deferral, IndexCommand, Outcome, PAGE_BYTES};
 use crate::compat::{Edition, stored_edition};
 use crate::data::{DataMachine, Step};
+use crate::defects;
 use crate::derived::{Fences, derived};
 use crate::keys;
 use crate::view::{View, stored};
 use model::codec::encode;
 use model::index::{OVERFLOW_TAG, after_all, append, append_in, value_of};
-use model::{Column, Defect, EvolvedFields, Index, Record, TableId, TenantId, Value};
+use model::{Column, EvolvedFields, Index, Record, TableId, TenantId, Value};
 use replication::evolve::seen;
 use std::collections::BTreeSet;
 use std::io;
@@ -132,7 +131,7 @@ impl Step<'_> {
             // Entries that stay are not written again.
             let kept: Vec<Row> = before.extract_if(.., |entry| after.binary_search(entry).is_ok()).collect();
             after.retain(|entry| kept.binary_search(entry).is_err());
-            for (row, _) in before.into_iter().filter(|_| !self.machine.has(Defect::IndexStale)) {
+            for (row, _) in before.into_iter().filter(|_| !self.machine.has(defects::INDEX_STALE)) {
                 self.view.delete(keys::DUTY, row);
             }
             for (row, offset) in after {

@@ -4,17 +4,16 @@
 //! results of its work as a report, which is checked when it is applied: under an older epoch it has no effect.
 //! Therefore two nodes that both believe to hold a lease do no harm, and no clock is needed. A report that is too large
 //! for one command is split into parts, which are stored until the last one arrives and then take effect together.
-//!
-//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 use crate::command::{Condition, Lease, OperationChange, Outcome, Refused, Report, Row, Transact};
 use crate::compat::decode_report_part;
 use crate::data::Step;
+use crate::defects;
 use crate::keys;
 use crate::reads::LEASES_MAX;
 use crate::view::stored;
+use model::NodeId;
 use model::codec::encode;
-use model::{Defect, NodeId};
 use std::io;
 use std::ops::Bound;
 
@@ -61,7 +60,7 @@ impl Step<'_> {
     pub(super) fn report(&mut self, report: Report) -> io::Result<Outcome> {
         let lease = match self.lease(&report.task)? {
             Some(lease) if lease.epoch == report.epoch && lease.boot_id.is_some() => lease,
-            Some(lease) if self.machine.has(Defect::Unfenced) => lease,
+            Some(lease) if self.machine.has(defects::UNFENCED) => lease,
             _ => return Ok(Outcome::Fenced),
         };
         if report.number <= lease.number {

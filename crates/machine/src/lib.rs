@@ -18,6 +18,7 @@ mod count;
 mod counter;
 pub mod data;
 pub mod dedup;
+pub mod defects;
 mod deletion;
 mod derived;
 pub mod draft;
@@ -61,7 +62,6 @@ pub mod values;
 pub mod view;
 mod visit;
 
-pub use model::Defect;
 pub use snapshot::Sizes;
 
 #[cfg(test)]

@@ -56,7 +56,7 @@ struct Query<'a> {
     keeps_records: bool,
     /// Whether to fill [`Page::seen`] for the audit log. Reads without the log are audited by their callers.
     lists_keys: bool,
-    /// Set only by [`model::Defect::MergedTwice`].
+    /// Set only by [`crate::defects::MERGED_TWICE`].
     repeats_records: bool,
 }
 

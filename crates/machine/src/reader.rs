@@ -1,15 +1,14 @@
 //! Reads of one request, all from one snapshot of storage.
 //!
 //! A reader never sees a later write, and never uses the machine's values in memory, which may be newer.
-//!
-//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 use crate::data::DataMachine;
+use crate::defects;
 use crate::derived::{IndexState, derived};
 use crate::keys;
 use crate::snapshot::Positions;
 use crate::view::{View, stored};
-use model::{Defect, Origin, PartitionId, RegionId, TableId, TenantId, VersionVector};
+use model::{Origin, PartitionId, RegionId, TableId, TenantId, VersionVector};
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -21,18 +20,18 @@ pub struct Reader {
     pub(super) partition: PartitionId,
     /// The last applied change of each origin.
     pub(super) positions: Positions,
-    /// Set only by [`Defect::GapIgnored`].
+    /// Set only by [`defects::GAP_IGNORED`].
     pub(super) ignores_gaps: bool,
-    /// Set only by [`Defect::MergedTwice`].
+    /// Set only by [`defects::MERGED_TWICE`].
     pub(super) repeats_records: bool,
-    /// Set only by [`Defect::PageTorn`].
+    /// Set only by [`defects::PAGE_TORN`].
     pauses: bool,
 }
 
 impl DataMachine {
     /// Returns a partition as it is now. The error is of the kind [`MOVED`](crate::tenure::MOVED) unless it is open.
     pub fn reader(&self, partition: PartitionId) -> io::Result<Reader> {
-        let space = if self.has(Defect::PageTorn) { Arc::clone(&self.space) } else { self.space.snapshot()? };
+        let space = if self.has(defects::PAGE_TORN) { Arc::clone(&self.space) } else { self.space.snapshot()? };
         self.require_open(&*space, partition)?;
         // With 0 and `u16::MAX`, these are the keys of the lowest and the highest origin.
         let key = |number| keys::chain(partition, Origin::new(RegionId::new(number), number));
@@ -40,8 +39,8 @@ impl DataMachine {
         let rows = space.scan(keys::META, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
         let rows = rows.iter().filter_map(|(key, row)| Some((keys::parse_chain(key)?.1, row)));
         let positions = rows.map(|(origin, row)| Ok((origin, stored(row)?))).collect::<io::Result<Positions>>()?;
-        let (ignores_gaps, repeats_records) = (self.has(Defect::GapIgnored), self.has(Defect::MergedTwice));
-        Ok(Reader { space, partition, positions, ignores_gaps, repeats_records, pauses: self.has(Defect::PageTorn) })
+        let (ignores_gaps, repeats_records) = (self.has(defects::GAP_IGNORED), self.has(defects::MERGED_TWICE));
+        Ok(Reader { space, partition, positions, ignores_gaps, repeats_records, pauses: self.has(defects::PAGE_TORN) })
     }
 }
 

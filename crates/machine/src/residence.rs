@@ -3,8 +3,6 @@
 //! A new region is filled with a copy (`fill`), the old regions raise a barrier, the control plane commits the new
 //! list, and regions that have left erase the tenant (`leave`). A [`Presence`] is the state of one region. Every
 //! command names the epoch of the topology that asks for it, so one from a stale node changes nothing.
-//!
-//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 mod fill;
 mod leave;
@@ -17,11 +15,12 @@ pub use state::{Action, Cursor, Fill, Piece, Presence, ResidenceCommand, Residen
 use crate::command::remove::{Fence, PurgeCommand};
 use crate::command::{Command, Deferral, Outcome};
 use crate::data::{DataMachine, Step};
+use crate::defects;
 use crate::derived::WHOLE_TENANT;
 use crate::keys;
 use crate::view::stored;
 use model::codec::encode;
-use model::{Defect, PartitionId, TenantId, VersionVector};
+use model::{PartitionId, TenantId, VersionVector};
 use replication::Change;
 use std::io;
 use std::ops::Bound;
@@ -131,7 +130,7 @@ impl Step<'_> {
     pub(super) fn as_resident(&mut self, change: Change, needs_content: bool) -> io::Result<(Change, bool)> {
         Ok(match self.presence(change.header.tenant)?.map(|presence| presence.role) {
             Some(Role::Filling(fill)) => (change, fill.needs_content),
-            Some(role) if !role.is_whole() && !self.machine.has(Defect::LeaverSupplied) => {
+            Some(role) if !role.is_whole() && !self.machine.has(defects::LEAVER_SUPPLIED) => {
                 (change.withheld(), needs_content)
             }
             _ => (change, needs_content),

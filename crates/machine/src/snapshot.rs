@@ -8,8 +8,6 @@
 //! of an origin that a region has. A [`Transfer`] is the progress of one snapshot.
 //!
 //! A record that a piece lacks counts as deleted if the source had seen it. So no piece is joined before it is verified.
-//!
-//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 mod piece;
 mod source;
@@ -22,10 +20,11 @@ pub use verify::{Summary, Unsound};
 
 use crate::command::{IdempotencyRow, Outcome, Written};
 use crate::data::{DataMachine, Step};
+use crate::defects;
 use crate::keys;
 use crate::view::stored;
 use model::codec::encode;
-use model::{Defect, FieldId, Origin, PartitionId, Record, RegionId, Tenant, TenantId, VersionVector};
+use model::{FieldId, Origin, PartitionId, Record, RegionId, Tenant, TenantId, VersionVector};
 use replication::join::{Copy, Place, join};
 use replication::{Position, Side, stamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -199,7 +198,7 @@ impl Step<'_> {
             let copies =
                 (Copy { record: part.as_ref(), seen: &local }, Copy { record: records.get(row), seen: &remote });
             let (new, conflicts) = join(Place { tenant, table, key }, copies.0, copies.1, &minima);
-            let new = if self.machine.has(Defect::JoinBlind) { records.get(row).cloned() } else { new };
+            let new = if self.machine.has(defects::JOIN_BLIND) { records.get(row).cloned() } else { new };
             let new = with_fields(new, rest.unwrap_or_default());
             let last = new.as_ref().map(|record| record.version().hlc).unwrap_or_default();
             self.state.values.scalars.hlc = stamp::observe(self.state.values.scalars.hlc, last);

@@ -6,17 +6,16 @@
 //!
 //! The home spends the accounts of regions that the tenant has left, by overdrawing its own. If such a region returns,
 //! or the home changes, the overdraft counts as a debt, which every region leaves covered. So nothing is spent twice.
-//!
-//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 pub use crate::command::write::{Handover, Want};
 
 use crate::command::write::KnownResidence;
 use crate::command::{Deferral, Outcome};
 use crate::data::Step;
+use crate::defects;
 use crate::draft::AuditDraft;
 use model::counter::Account;
-use model::{Defect, FieldState, Origin, RegionId};
+use model::{FieldState, Origin, RegionId};
 use replication::evolve::{route_writes, seen};
 use replication::{FieldWrite, Op};
 use std::collections::BTreeMap;
@@ -41,7 +40,7 @@ pub(super) struct Holder<'a> {
     home: RegionId,
     /// The tenant's regions; `None` if they cannot have changed.
     regions: Option<&'a [RegionId]>,
-    /// Whether the accounts of this region's earlier incarnations count. False only with [`Defect::StockOrphaned`].
+    /// Whether the accounts of this region's earlier incarnations count. False only with [`defects::STOCK_ORPHANED`].
     inherits: bool,
 }
 
@@ -66,7 +65,7 @@ impl Holder<'_> {
 impl Step<'_> {
     pub(super) fn holder<'a>(&self, home: RegionId, known: Option<&'a KnownResidence>) -> Holder<'a> {
         let regions = known.map(|known| known.regions.as_slice());
-        Holder { origin: self.machine.origin, home, regions, inherits: !self.machine.has(Defect::StockOrphaned) }
+        Holder { origin: self.machine.origin, home, regions, inherits: !self.machine.has(defects::STOCK_ORPHANED) }
     }
 
     /// Moves stock to the requesting region: the wanted amount or an equal share if that is more, and at most all.

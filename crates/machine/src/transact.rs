@@ -4,8 +4,6 @@
 //! Start at `Step::transact`: `replay` answers a retry, `plan` checks all operations and writes nothing, and `write`
 //! applies them. So a transaction that is refused or deferred changes no record. `Rules` has the constraints of the
 //! tables as the requesting node knows them, and `since::X` is the first feature version with the behaviour X.
-//!
-//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 use crate::command::write::Want;
 use crate::command::write::{PLAIN, Rules};
@@ -20,10 +18,10 @@ use crate::data::Step;
 use crate::draft::AuditDraft;
 use crate::entry::BATCH_BYTES;
 use crate::view::stored;
-use crate::{keys, mask};
+use crate::{defects, keys, mask};
 use identity::FieldMask;
 use model::codec::encode;
-use model::{Defect, FieldId, FieldState, Hlc, Merge, Record, Stamp, TenantId, Value, limit};
+use model::{FieldId, FieldState, Hlc, Merge, Record, Stamp, TenantId, Value, limit};
 use replication::evolve::{route_writes, seen};
 use replication::{Body, Change, Digest, FieldChange, FieldWrite, Header, Op, OpKind, Position, observe};
 use std::collections::BTreeMap;
@@ -157,7 +155,7 @@ impl Step<'_> {
                 None => return Ok(Err(Stop::Deferred(Deferral::Index))),
             }
             if let OpKind::Upsert { fields: writes } = &mut op.kind
-                && !self.machine.has(Defect::PlaceIgnored)
+                && !self.machine.has(defects::PLACE_IGNORED)
             {
                 route_writes(writes, old.as_ref(), &table.evolved);
             }
@@ -190,9 +188,9 @@ impl Step<'_> {
             old,
             origin: self.machine.origin,
             edition: self.edition,
-            floors: if self.machine.has(Defect::FloorIgnored) { &PLAIN.floors } else { &table.floors },
+            floors: if self.machine.has(defects::FLOOR_IGNORED) { &PLAIN.floors } else { &table.floors },
             holder: rules.home.map(|home| self.holder(home, rules.residence.as_ref())),
-            is_blind: rules.home.is_none() || self.machine.has(Defect::CounterBlind),
+            is_blind: rules.home.is_none() || self.machine.has(defects::COUNTER_BLIND),
         }
     }
 
@@ -252,8 +250,7 @@ impl Step<'_> {
         let Position { sequence, chain } = self.position(partition, origin);
         let seen = self.state.values.vector(partition);
         let deps = seen.iter().filter(|(other, _)| *other != origin).collect();
-        let hlc =
-            if self.machine.has(model::Defect::ClockOrdered) { Hlc::new(self.wall_ms, 0) } else { self.tick(latest) };
+        let hlc = if self.machine.has(defects::CLOCK_ORDERED) { Hlc::new(self.wall_ms, 0) } else { self.tick(latest) };
         (Header { origin, sequence: sequence + 1, hlc, deps, tenant, partition, schema_version }, chain)
     }
 

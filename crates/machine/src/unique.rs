@@ -1,18 +1,17 @@
 //! Unique indexes: a transaction is refused if another record has the same values.
 //!
 //! All writes of such a table take effect in the tenant's home region, whose leader checks them one after the other.
-//!
-//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 use crate::command::Refusal;
 use crate::command::write::Rules;
 use crate::data::Step;
+use crate::defects;
 use crate::derived::{Derived, IndexState, Phase};
 use crate::index::record_of;
 use crate::keys;
 use crate::view::stored;
 use model::index::{after_all, append, append_in, value_of};
-use model::{Column, Defect, FieldId, Index, Record, TableId, TenantId, Value};
+use model::{Column, FieldId, Index, Record, TableId, TenantId, Value};
 use replication::evolve::seen;
 use replication::{FieldWrite, Op, OpKind};
 use std::collections::BTreeSet;
@@ -57,7 +56,7 @@ impl Step<'_> {
         let (derived, mut claims) = (self.derived(tenant, op.table)?, Vec::new());
         let OpKind::Upsert { fields } = &op.kind else { return Ok(Some(claims)) };
         // Since feature version 3 (`home` is set) the command names the unique indexes; before, stored flags decide.
-        let named = rules.home.filter(|_| !self.machine.has(Defect::UniqueEarly)).map(|_| &rules.of(op.table).unique);
+        let named = rules.home.filter(|_| !self.machine.has(defects::UNIQUE_EARLY)).map(|_| &rules.of(op.table).unique);
         let is_unique = |state: &&IndexState| {
             state.phase != Phase::Dropped && named.map_or(state.index.unique, |named| named.contains(&state.index.id))
         };

@@ -10,6 +10,7 @@
 //! - [`repair`]: the tasks that keep every blob on the right nodes, and no other file.
 
 pub mod copies;
+pub mod defects;
 mod error;
 pub mod keys;
 pub mod lifecycle;

@@ -14,6 +14,7 @@ pub mod backlog;
 pub mod call;
 pub mod caller;
 pub mod control;
+pub mod defects;
 pub mod exposure;
 pub mod health;
 pub mod leases;

@@ -11,6 +11,7 @@
 
 pub mod blocks;
 pub mod config;
+pub mod defects;
 pub mod detection;
 pub mod incidents;
 pub mod ingest;

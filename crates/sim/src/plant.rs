@@ -1,9 +1,9 @@
 //! Planted bugs. Each breaks one guarantee of the environment or of the node, to show that a checker notices.
 //!
 //! A planted bug is never reachable outside the simulator, except for the test defects that a start accepts
-//! (`machine::Defect`).
+//! (`model::Defect`).
 
-use machine::Defect;
+use model::Defect;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plant {
@@ -36,6 +36,25 @@ pub enum Plant {
 }
 
 impl Plant {
+    /// Returns the name on the command line.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Inside(defect) => defect.name(),
+            Self::ValuesLeft => "values-left",
+            Self::TenantMixed => "tenant-mixed",
+            Self::LyingFsync => "lying-fsync",
+            Self::StaleRead => "stale-read",
+            Self::EarlyAck => "early-ack",
+            Self::VoteForgotten => "vote-forgotten",
+            Self::DuplicateApply => "duplicate-apply",
+            Self::AuditLeafDropped => "audit-leaf-dropped",
+            Self::ReadsForgotten => "reads-forgotten",
+            Self::AlertTwice => "alert-twice",
+            Self::StateForgotten => "state-forgotten",
+            Self::CursorApart => "cursor-apart",
+        }
+    }
+
     /// Returns the defect to switch on inside the node; none if the bug sits in the node's environment.
     pub const fn defect(self) -> Option<Defect> {
         if let Self::Inside(defect) = self { Some(defect) } else { None }

@@ -5,7 +5,7 @@ use crate::plant::Plant;
 use crate::run::nodes_of;
 use crate::run::options::{Load, Options};
 use crate::scenario::{Scenario, Script};
-use machine::Defect;
+use model::Defect;
 use reference::{Feature, QUERIES_FROM, Swarm};
 
 /// A planted bug with the check that must catch it. Anything else that fails, a crash or a hang included, is no catch.
@@ -28,106 +28,96 @@ pub struct Trial {
 }
 
 /// A bug between regions, which the reference model must catch.
-pub(crate) const fn model(
-    name: &'static str,
-    plant: Plant,
-    check: &'static str,
-    features: &'static [Feature],
-) -> Trial {
-    Trial { name, plant, check, load: Some(Load::Model), features, faults: &[], nodes: 1, from: 1 }
+pub(crate) const fn model(plant: Plant, check: &'static str, features: &'static [Feature]) -> Trial {
+    Trial { name: plant.name(), plant, check, load: Some(Load::Model), features, faults: &[], nodes: 1, from: 1 }
 }
 
 /// A bug that shows in the logs.
-pub(crate) const fn logs(name: &'static str, plant: Plant, check: &'static str) -> Trial {
-    Trial { load: Some(Load::Logs), ..model(name, plant, check, &[]) }
+pub(crate) const fn logs(plant: Plant, check: &'static str) -> Trial {
+    Trial { load: Some(Load::Logs), ..model(plant, check, &[]) }
 }
 
 /// A bug that shows when leaseholders are killed.
-pub(crate) const fn hunt(name: &'static str, plant: Plant, check: &'static str) -> Trial {
-    Trial { load: Some(Load::Hunt(20)), ..model(name, plant, check, &[]) }
+pub(crate) const fn hunt(plant: Plant, check: &'static str) -> Trial {
+    Trial { load: Some(Load::Hunt(20)), ..model(plant, check, &[]) }
 }
 
 /// A bug in a change of the topology, with the script that provokes it.
-const fn change(name: &'static str, defect: Defect, check: &'static str, script: Script) -> Trial {
-    Trial { load: Some(Load::Topology(Scenario::of(script))), ..model(name, Plant::Inside(defect), check, &[]) }
+const fn change(defect: Defect, check: &'static str, script: Script) -> Trial {
+    Trial { load: Some(Load::Topology(Scenario::of(script))), ..model(Plant::Inside(defect), check, &[]) }
 }
 
 /// A bug of recordings, which only the seeds with buckets can show.
-const fn recording(name: &'static str, defect: Defect, check: &'static str, from: u64) -> Trial {
-    model(name, Plant::Inside(defect), check, &[Feature::Recordings]).at(from)
+const fn recording(defect: Defect, check: &'static str, from: u64) -> Trial {
+    model(Plant::Inside(defect), check, &[Feature::Recordings]).at(from)
 }
 
 /// Every planted bug.
 pub const TRIALS: &[Trial] = {
-    use Defect as D;
     use Feature::*;
     use Plant::Inside;
     &[
-        model("undecided", Inside(D::Undecided), "records", &[Drops]).under(&[Fault::Sever]).at(1478),
-        model("commit-forgotten", Inside(D::CommitForgotten), "control", &[Fields, Indexes])
+        model(Inside(store::defects::UNDECIDED), "records", &[Drops]).under(&[Fault::Sever]).at(1478),
+        model(Inside(consensus::defects::COMMIT_FORGOTTEN), "control", &[Fields, Indexes])
             .under(&[Fault::Sever, Fault::Flicker])
             .at(1423),
-        model("snapshot-skips", Inside(D::SnapshotSkips), "records", &[Snapshots, Large, Deletes])
+        model(Inside(machine::defects::SNAPSHOT_SKIPS), "records", &[Snapshots, Large, Deletes])
             .under(&[Fault::Sever])
             .at(1997),
-        model("erased-once", Inside(D::ErasedOnce), "removal", &[Erasures]).under(&[Fault::Sever]).at(141),
-        model("expiry-early", Inside(D::ExpiryEarly), "records", &[Expiry]).under(&[Fault::Sever]).at(88),
-        Trial { load: None, ..model("page-torn", Inside(D::PageTorn), "atomicity", &[Bank]) },
-        model("feed-outdated", Inside(D::FeedOutdated), "feed", &[Feed, Fields]).at(70),
-        model("index-rechosen", Inside(D::IndexRechosen), "pages", &[Pages, Indexes]).at(7),
-        model("transaction-moved", Inside(D::TransactionMoved), "uniqueness", &[Stock, Seats]).at(137),
-        model("unique-early", Inside(D::UniqueEarly), "uniqueness", &[Seats]).at(81),
-        model("stock-orphaned", Inside(D::StockOrphaned), "stock", &[Stock]).under(&[Fault::LostRegion]).at(31),
-        model("counter-blind", Inside(D::CounterBlind), "counters", &[Counters, Deletes]).at(68),
-        model("index-stale", Inside(D::IndexStale), "pages", &[Pages]).at(15),
-        model("home-ignored", Inside(D::HomeIgnored), "uniqueness", &[Seats]).at(5),
-        model("floor-ignored", Inside(D::FloorIgnored), "stock", &[Stock]).at(4),
-        model("version-lost", Inside(D::VersionLost), "history", &[History]).at(10),
-        model("place-ignored", Inside(D::PlaceIgnored), "counters", &[Fields, Counters]).at(35),
-        model("copy-torn", Inside(D::CopyTorn), "atomicity", &[Copies, Bank]).at(7),
-        model("gap-ignored", Inside(D::GapIgnored), "feed", &[Feed]).at(7),
-        model("join-blind", Inside(D::JoinBlind), "records", &[Snapshots]).under(&[Fault::Sever]).at(45),
-        model("deletion-forgotten", Inside(D::DeletionForgotten), "convergence", &[Deletes])
-            .under(&[Fault::Sever])
-            .at(37),
-        model("deletion-not-restored", Inside(D::DeletionNotRestored), "backups", &[Backups, Leavers]).at(1603),
-        model("timeline-reused", Inside(D::TimelineReused), "backups", &[Backups]).at(82),
-        model("cut-forgotten", Inside(D::CutForgotten), "records", &[Backups, Erasures]).at(40),
-        model("erased-returns", Inside(D::ErasedReturns), "removal", &[Backups, Erasures]).at(52),
-        model("versions-not-restored", Inside(D::VersionsNotRestored), "history", &[Backups]).at(122),
-        model("values-left", Plant::ValuesLeft, "removal", &[Erasures]).at(4),
-        model("tenant-mixed", Plant::TenantMixed, "records", &[]).at(7),
-        model("lying-fsync", Plant::LyingFsync, "records", &[]).under(&[Fault::Flicker]).at(15),
-        model("stale-read", Plant::StaleRead, "records", &[]).in_raft().at(2),
-        model("leader-restore", Inside(D::LeaderRestored), "records", &[]).under(&[Fault::Bounce]).in_raft().at(106),
-        recording("copies-unsynced", D::CopiesUnsynced, "bytes", 1_000_002).under(&[Fault::Sever, Fault::Flicker]),
-        recording("bytes-abroad", D::BytesAbroad, "files", 1_000_005),
-        recording("listen-unrecorded", D::ListenUnrecorded, "listens", 1_000_005),
-        recording("purged-anywhere", D::PurgedAnywhere, "locks", 1_000_005),
-        model("condition-ignored", Inside(D::ConditionIgnored), "conditions", &[Conditions]).at(QUERIES_FROM),
-        model("extension-ignored", Inside(D::ExtensionIgnored), "records", &[DueTimes])
-            .under(&[Fault::Sever])
-            .at(2_000_272),
-        model("merged-twice", Inside(D::MergedTwice), "pages", &[Queries]).at(QUERIES_FROM),
-        logs("early-ack", Plant::EarlyAck, "durability"),
-        logs("vote-forgotten", Plant::VoteForgotten, "durability"),
-        logs("duplicate-apply", Plant::DuplicateApply, "twice"),
-        logs("clock-ordered", Inside(D::ClockOrdered), "clock"),
-        logs("base-ignored", Inside(D::BaseIgnored), "audit").at(7),
-        logs("effect-lost", Inside(D::EffectLost), "replicas").at(6),
-        logs("audit-leaf-dropped", Plant::AuditLeafDropped, "audit"),
-        logs("reads-forgotten", Plant::ReadsForgotten, "audit"),
-        hunt("alert-twice", Plant::AlertTwice, "alerts"),
-        hunt("state-forgotten", Plant::StateForgotten, "alerts"),
-        hunt("unfenced", Inside(D::Unfenced), "alerts").at(4),
-        hunt("cursor-apart", Plant::CursorApart, "alerts"),
-        hunt("delivery-forgotten", Inside(D::DeliveryForgotten), "events"),
-        hunt("tuple-lost", Inside(D::TupleLost), "alerts"),
-        change("seal-ignored", D::SealIgnored, "ownership", Script::Seals),
-        change("promoted-early", D::PromotedEarly, "copies", Script::Learners),
-        change("deleted-early", D::DeletedEarly, "deletion", Script::Learners),
-        change("leaver-supplied", D::LeaverSupplied, "residency", Script::Leaver),
-        change("seal-abandoned", D::SealAbandoned, "progress", Script::Seals),
+        model(Inside(store::defects::ERASED_ONCE), "removal", &[Erasures]).under(&[Fault::Sever]).at(141),
+        model(Inside(store::defects::EXPIRY_EARLY), "records", &[Expiry]).under(&[Fault::Sever]).at(88),
+        Trial { load: None, ..model(Inside(machine::defects::PAGE_TORN), "atomicity", &[Bank]) },
+        model(Inside(store::defects::FEED_OUTDATED), "feed", &[Feed, Fields]).at(70),
+        model(Inside(store::defects::INDEX_RECHOSEN), "pages", &[Pages, Indexes]).at(7),
+        model(Inside(store::defects::TRANSACTION_MOVED), "uniqueness", &[Stock, Seats]).at(137),
+        model(Inside(machine::defects::UNIQUE_EARLY), "uniqueness", &[Seats]).at(81),
+        model(Inside(machine::defects::STOCK_ORPHANED), "stock", &[Stock]).under(&[Fault::LostRegion]).at(31),
+        model(Inside(machine::defects::COUNTER_BLIND), "counters", &[Counters, Deletes]).at(68),
+        model(Inside(machine::defects::INDEX_STALE), "pages", &[Pages]).at(15),
+        model(Inside(store::defects::HOME_IGNORED), "uniqueness", &[Seats]).at(5),
+        model(Inside(machine::defects::FLOOR_IGNORED), "stock", &[Stock]).at(4),
+        model(Inside(machine::defects::VERSION_LOST), "history", &[History]).at(10),
+        model(Inside(machine::defects::PLACE_IGNORED), "counters", &[Fields, Counters]).at(35),
+        model(Inside(machine::defects::COPY_TORN), "atomicity", &[Copies, Bank]).at(7),
+        model(Inside(machine::defects::GAP_IGNORED), "feed", &[Feed]).at(7),
+        model(Inside(machine::defects::JOIN_BLIND), "records", &[Snapshots]).under(&[Fault::Sever]).at(45),
+        model(Inside(store::defects::DELETION_FORGOTTEN), "convergence", &[Deletes]).under(&[Fault::Sever]).at(37),
+        model(Inside(backup::defects::DELETION_NOT_RESTORED), "backups", &[Backups, Leavers]).at(1603),
+        model(Inside(backup::defects::TIMELINE_REUSED), "backups", &[Backups]).at(82),
+        model(Inside(machine::defects::CUT_FORGOTTEN), "records", &[Backups, Erasures]).at(40),
+        model(Inside(machine::defects::ERASED_RETURNS), "removal", &[Backups, Erasures]).at(52),
+        model(Inside(backup::defects::VERSIONS_NOT_RESTORED), "history", &[Backups]).at(122),
+        model(Plant::ValuesLeft, "removal", &[Erasures]).at(4),
+        model(Plant::TenantMixed, "records", &[]).at(7),
+        model(Plant::LyingFsync, "records", &[]).under(&[Fault::Flicker]).at(15),
+        model(Plant::StaleRead, "records", &[]).in_raft().at(2),
+        model(Inside(consensus::defects::LEADER_RESTORED), "records", &[]).under(&[Fault::Bounce]).in_raft().at(106),
+        recording(recordings::defects::COPIES_UNSYNCED, "bytes", 1_000_002).under(&[Fault::Sever, Fault::Flicker]),
+        recording(recordings::defects::BYTES_ABROAD, "files", 1_000_005),
+        recording(recordings::defects::LISTEN_UNRECORDED, "listens", 1_000_005),
+        recording(recordings::defects::PURGED_ANYWHERE, "locks", 1_000_005),
+        model(Inside(store::defects::CONDITION_IGNORED), "conditions", &[Conditions]).at(QUERIES_FROM),
+        model(Inside(store::defects::EXTENSION_IGNORED), "records", &[DueTimes]).under(&[Fault::Sever]).at(2_000_272),
+        model(Inside(machine::defects::MERGED_TWICE), "pages", &[Queries]).at(QUERIES_FROM),
+        logs(Plant::EarlyAck, "durability"),
+        logs(Plant::VoteForgotten, "durability"),
+        logs(Plant::DuplicateApply, "twice"),
+        logs(Inside(machine::defects::CLOCK_ORDERED), "clock"),
+        logs(Inside(machine::defects::BASE_IGNORED), "audit").at(7),
+        logs(Inside(machine::defects::EFFECT_LOST), "replicas").at(6),
+        logs(Plant::AuditLeafDropped, "audit"),
+        logs(Plant::ReadsForgotten, "audit"),
+        hunt(Plant::AlertTwice, "alerts"),
+        hunt(Plant::StateForgotten, "alerts"),
+        hunt(Inside(machine::defects::UNFENCED), "alerts").at(4),
+        hunt(Plant::CursorApart, "alerts"),
+        hunt(Inside(machine::defects::DELIVERY_FORGOTTEN), "events"),
+        hunt(Inside(siem::defects::TUPLE_LOST), "alerts"),
+        change(machine::defects::SEAL_IGNORED, "ownership", Script::Seals),
+        change(topology::defects::PROMOTED_EARLY, "copies", Script::Learners),
+        change(topology::defects::DELETED_EARLY, "deletion", Script::Learners),
+        change(machine::defects::LEAVER_SUPPLIED, "residency", Script::Leaver),
+        change(store::defects::SEAL_ABANDONED, "progress", Script::Seals),
     ]
 };
 
@@ -169,5 +159,17 @@ impl Plant {
     /// Returns whether the bug shows only with backups.
     pub fn needs_backups(self) -> bool {
         TRIALS.iter().any(|trial| trial.plant == self && trial.features.contains(&Feature::Backups))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_name_leads_to_its_own_bug() {
+        for trial in TRIALS {
+            assert_eq!(Trial::named(trial.name).map(|found| found.plant), Ok(trial.plant));
+        }
     }
 }

@@ -9,6 +9,7 @@
 //! - [`retention::Retention`]: expiry, legal holds and erasure.
 
 pub mod catalog;
+pub mod defects;
 pub mod partitions;
 pub mod patterns;
 pub mod records;

@@ -11,6 +11,7 @@
 mod adopt;
 mod balance;
 mod coordinator;
+pub mod defects;
 mod enrolment;
 pub mod follow;
 pub mod join;

@@ -2,12 +2,12 @@
 //!
 //! A new replica is a learner until it has caught up, and only then replaces a voter, by joint consensus. A leader that
 //! has to go hands its leadership over first. Each step follows from the group's actual members, so any leader continues.
-//! A step that takes something away needs a topology that the control group has just confirmed. The `Defect` branch is
-//! a bug that tests plant.
+//! A step that takes something away needs a topology that the control group has just confirmed.
 
+use crate::defects;
 use consensus::{Group, GroupStatus, MemberStep, Members};
 use model::topology::{Change, NodeState};
-use model::{Defect, GroupId, NodeId, Topology};
+use model::{GroupId, NodeId, Topology};
 use replica::Node;
 use replica::call::{Call, Calls};
 use serde::{Deserialize, Serialize};
@@ -188,7 +188,7 @@ impl Situation<'_> {
         }
         let mut ready = members.voters.clone();
         for learner in self.voters.intersection(&members.learners) {
-            let is_early = self.node.home().machine.has(Defect::PromotedEarly);
+            let is_early = self.node.home().machine.has(defects::PROMOTED_EARLY);
             if is_early || self.inspect(*learner).await.is_some_and(|standing| standing.applied >= Some(committed)) {
                 ready.insert(*learner);
             }

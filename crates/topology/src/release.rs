@@ -1,11 +1,11 @@
 //! Deletes this node's replicas of groups that have moved away.
 //!
 //! Neither time nor the topology is a reason: the group's leader must confirm that its committed members are the wanted
-//! ones, without this node. It is asked again after the replica is closed, so that no leader promotes it in between. The
-//! `Defect` branch is a bug that tests plant.
+//! ones, without this node. It is asked again after the replica is closed, so that no leader promotes it in between.
 
+use crate::defects;
 use machine::draft::AuditDraft;
-use model::{Defect, GroupId, TenantId};
+use model::{GroupId, TenantId};
 use replica::call::{Call, Calls};
 use replica::{DataGroup, Node};
 use serde::{Deserialize, Serialize};
@@ -62,7 +62,7 @@ pub(crate) async fn run(node: &Node) {
 async fn release(node: &Node, data: &DataGroup) -> bool {
     let (group, id) = (&data.group, data.group.id());
     let is_excluded = || async move {
-        data.machine.has(Defect::DeletedEarly) || node.call_other_holder(id, &Excludes(id)).await == Ok(true)
+        data.machine.has(defects::DELETED_EARLY) || node.call_other_holder(id, &Excludes(id)).await == Ok(true)
     };
     if !is_excluded().await || node.confirmed_now().await.is_none() || !is_unwanted(node, data) {
         return false;

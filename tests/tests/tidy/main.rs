@@ -5,6 +5,7 @@
 mod actions;
 mod code;
 mod cycles;
+mod defects;
 mod deploy;
 mod docs;
 mod manifests;

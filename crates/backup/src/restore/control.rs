@@ -7,13 +7,13 @@
 use super::{Progress, Source, invalid};
 use crate::manifest::State;
 use crate::schedule::part::{CONTROL, state_of};
-use crate::{Chain, Manifest};
+use crate::{Chain, Manifest, defects};
 use anyhow::Context as _;
 use audit::AuditEvent;
 use machine::control::{Control, undo};
+use machine::keys;
 use machine::moment::Moment;
 use machine::rebuild::{Rows, objects};
-use machine::{Defect, keys};
 use model::cluster::Cluster;
 use model::{TableId, TenantId};
 use std::collections::BTreeMap;
@@ -73,8 +73,7 @@ impl Source {
                 first_entry = Moment::of(&**space)?.audit_size;
                 before = space.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)?;
             }
-            // `Defect`: a bug that tests plant; compiled out of the product.
-            if step.has_objects && !self.defect.has(Defect::DeletionNotRestored) {
+            if step.has_objects && !self.defect.has(defects::DELETION_NOT_RESTORED) {
                 rows.clear_objects();
             }
             file.map_or(Ok(()), |file| {

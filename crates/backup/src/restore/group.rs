@@ -3,9 +3,9 @@
 use super::control::Plane;
 use super::{Progress, Source, invalid};
 use crate::Chain;
+use crate::defects;
 use crate::schedule::part::{part_name, state_of};
 use anyhow::Context as _;
-use machine::Defect;
 use machine::log_writer::AuditLogWriter;
 use machine::rebuild::Rebuild;
 use model::codec::{decode, encode};
@@ -98,9 +98,8 @@ impl Source {
         let done = chain.links.iter().take(mark.segment).filter_map(|link| link.steps.get(&name)?.segment.as_ref());
         progress(done.map(|segment| segment.size_bytes).sum());
         self.steps(chain, (&name, mark.segment), |index, step, file| {
-            // `Defect`: a bug that tests plant; compiled out of the product.
             // Apply this link's changes of how long tables keep earlier versions, for the tenants of this group.
-            let history = plane.history.get(&index).filter(|_| !self.defect.has(Defect::VersionsNotRestored));
+            let history = plane.history.get(&index).filter(|_| !self.defect.has(defects::VERSIONS_NOT_RESTORED));
             for ((tenant, table), days) in history.into_iter().flatten() {
                 let is_here = plane.control.tenants.get(tenant).is_some_and(|owner| owner.allows(here.region));
                 if is_here && chain.last.group_of(cluster.partition(*tenant), cluster.groups) == group {

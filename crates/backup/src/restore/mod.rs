@@ -29,7 +29,7 @@ pub struct Source {
     pub cipher: Arc<dyn Decrypt>,
     /// The moment to restore, in milliseconds since 1970; none for the last one.
     pub at_ms: Option<u64>,
-    /// A bug that tests plant. The branches on `Defect` are compiled out of the product.
+    /// A bug that tests plant.
     pub defect: model::Planted,
 }
 

@@ -8,7 +8,7 @@ use super::control::Plane;
 use super::latest::Latest;
 use super::{Progress, Source};
 use crate::schedule::part::{CONTROL, part_name};
-use crate::{Chain, time};
+use crate::{Chain, defects, time};
 use anyhow::{Context as _, ensure};
 use archive::Archive;
 use archive::transfer::Import;
@@ -17,7 +17,7 @@ use identity::token::KeyId;
 use machine::control::Control;
 use machine::control::timeline::{self, Beginning, Knowledge, Restore};
 use machine::keys::{self, KEYSPACES};
-use machine::{Defect, rebuild};
+use machine::rebuild;
 use model::cluster::{Cluster, Environment};
 use model::entropy::Entropy;
 use model::{GroupId, NodeId, RegionId, TenantId, Topology};
@@ -86,8 +86,7 @@ pub fn rebuild(
         plane.cluster.environment,
         cluster.environment
     );
-    // `Defect`: a bug that tests plant; compiled out of the product.
-    let is_reused = source.defect.has(Defect::TimelineReused);
+    let is_reused = source.defect.has(defects::TIMELINE_REUSED);
     let mut id = [1; 8];
     if !is_reused {
         target.entropy.fill(&mut id);

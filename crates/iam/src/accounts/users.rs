@@ -5,6 +5,7 @@
 
 use super::Accounts;
 use super::credentials::NewPassword;
+use crate::defects;
 use crate::view::{check_separation, parse_grants, user_view};
 use api::ApiResult;
 use api::problem::Problem;
@@ -15,7 +16,6 @@ use identity::profile::{NAME_BYTES_MAX, is_email, is_name};
 use identity::role::GRANTS_MAX;
 use identity::totp::TotpSecret;
 use identity::{Account, AccountError, Action, Login, Profile};
-use machine::Defect;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::{TenantId, UserId};
@@ -62,7 +62,9 @@ impl Accounts {
         };
         let mut draft = described(self.node.draft(who, action), resource, &values);
         // Planted bug: without a session, a reset passes as the system's own command, which needs no second person.
-        draft.session.take_if(|_| changes.password.is_some() && self.node.home().machine.has(Defect::ResetUnreviewed));
+        draft
+            .session
+            .take_if(|_| changes.password.is_some() && self.node.home().machine.has(defects::RESET_UNREVIEWED));
         let unlock = AuditDraft {
             action: audit::Action::UserUnlock,
             tenant: self.node.tenant_name(known.tenant),

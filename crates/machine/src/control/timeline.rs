@@ -2,8 +2,6 @@
 //!
 //! Some things that happened after that moment must not be undone: erasures, legal holds, strict mode, and the use of
 //! ids. An adopted cluster gets the nodes and regions of the description that it is restored with.
-//!
-//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 pub use super::state::{Knowledge, Restore, Timeline};
 
@@ -12,12 +10,13 @@ use super::state::{Control, Discarded, Erasure, Subject, TableDetails, put_tenan
 use super::table::put_details;
 use super::{begin, destroy, erasure, strict, topology};
 use crate::compat::Edition;
+use crate::defects;
 use crate::keys;
 use crate::view::View;
 use identity::SessionKey;
 use model::cluster::Cluster;
 use model::codec::encode;
-use model::{Defect, Planted, RegionId, TableId, Tenant, TenantId};
+use model::{Planted, RegionId, TableId, Tenant, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;
@@ -182,7 +181,7 @@ fn carry_erasures(control: &mut Control, view: &mut View, cluster: &Cluster, beg
         let is_later = known.ended_ms.zip(beginning.restore.at_ms).is_some_and(|(ended_ms, at_ms)| ended_ms >= at_ms);
         let has_moved = latest.topology.residences.contains_key(&known.tenant);
         let is_back = (known.is_in_backups(region, full_ms) || is_later && has_moved)
-            && !beginning.defect.has(Defect::ErasedReturns);
+            && !beginning.defect.has(defects::ERASED_RETURNS);
         // Store it as ended if there is nothing to erase: the tenant did not exist yet, or the erasure had ended and
         // the backups lack its data. It stays known for later restores.
         if !control.tenants.contains_key(&known.tenant) || known.ended_ms.is_some() && !is_back {

@@ -1,14 +1,13 @@
 //! Erases a tenant in a region that has left it. Nothing of this replicates: the other regions keep the tenant.
-//!
-//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 use super::state::{Role, Stage};
 use crate::command::remove::EraseCommand;
 use crate::data::Step;
+use crate::defects;
 use crate::keys;
 use crate::snapshot::{PIECE_ROWS, after};
 use crate::view::stored;
-use model::{Defect, Origin, Record, RegionId, TenantId};
+use model::{Origin, Record, RegionId, TenantId};
 use replication::Change;
 use std::io;
 use std::ops::Bound;
@@ -20,7 +19,7 @@ impl Step<'_> {
     /// Erases the next rows, and returns the role after that.
     pub(super) fn leave(&mut self, tenant: TenantId, role: &Role) -> io::Result<Role> {
         match role {
-            _ if self.machine.has(Defect::LeaverSupplied) => Ok(Role::Left),
+            _ if self.machine.has(defects::LEAVER_SUPPLIED) => Ok(Role::Left),
             Role::Erasing(from) => self.remove_records(tenant, from),
             Role::Withholding(from) => self.withhold_changes(tenant, from),
             // The new role keeps content out, so the rows behind a cursor stay gone.

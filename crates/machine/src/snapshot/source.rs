@@ -2,19 +2,18 @@
 //!
 //! A cursor is a stage (records, then results of requests, then conflicts), a key and a field. Keys begin with the
 //! tenant id. Records change between two pieces, so a cursor never assumes that its record is unchanged or still there.
-//!
-//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 use super::Summary;
 use super::piece::{ALL_FIELDS, Content, Cursor, PIECE_ROWS, Piece, Scope, Stage, after};
 use super::verify::end_of;
 use crate::command::{IdempotencyRow, Written};
 use crate::data::DataMachine;
+use crate::defects;
 use crate::reader::Reader;
 use crate::reads::has_more;
 use crate::view::stored;
 use model::codec::encode;
-use model::{Defect, FieldId, Hlc, PartitionId, Record};
+use model::{FieldId, Hlc, PartitionId, Record};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::io;
@@ -76,7 +75,7 @@ impl DataMachine {
         let minima = scope.minima.get(&tenant).cloned().unwrap_or_default();
         let piece = Piece { partition, positions, keys: (from, end), fields, content, minima };
         let mut next = piece.next();
-        if self.has(Defect::SnapshotSkips) && fields.1 == ALL_FIELDS.1 {
+        if self.has(defects::SNAPSHOT_SKIPS) && fields.1 == ALL_FIELDS.1 {
             next = Some(Cursor { stage: at.stage, key: scanned, field: ALL_FIELDS.0 });
         }
         Ok((piece, next))

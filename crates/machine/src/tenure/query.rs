@@ -1,14 +1,13 @@
 //! Questions about tenures and routes, as of the last applied entry.
 //!
 //! A node that does not hold a group has no rows of it, and so gets the answers of the cluster's first day.
-//!
-//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 use super::state::{Route, Stage, Tenure, Tenures};
 use crate::data::DataMachine;
+use crate::defects;
 use crate::keys;
 use crate::view::stored;
-use model::{Defect, GroupId, PartitionId, TenantId};
+use model::{GroupId, PartitionId, TenantId};
 use std::collections::BTreeSet;
 use std::io;
 use storage::StateStore;
@@ -91,7 +90,7 @@ impl DataMachine {
         match row.map(|tenure| &tenure.stage) {
             None => partition.group(self.groups) == self.group,
             Some(Stage::Open) => true,
-            Some(Stage::Sealed(_)) => self.has(Defect::SealIgnored),
+            Some(Stage::Sealed(_)) => self.has(defects::SEAL_IGNORED),
             Some(Stage::Gone | Stage::Importing(_)) => false,
         }
     }

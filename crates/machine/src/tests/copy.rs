@@ -2,8 +2,9 @@
 
 use super::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::{Command, Condition, CopyCommand, OperationChange, RecordOperation, Select};
+use crate::defects;
 use crate::draft::AuditDraft;
-use model::{Defect, Merge, TableId, Value};
+use model::{Merge, TableId, Value};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -98,7 +99,7 @@ proptest! {
 #[test]
 fn a_planted_torn_copy_is_found() {
     let mut fixture = Fixture::new(1);
-    fixture.machine = fixture.machine.planted(Defect::CopyTorn.into());
+    fixture.machine = fixture.machine.planted(defects::COPY_TORN.into());
     let writes: Vec<Write> = (0..80).map(|number| (399 - number, Some((7, 1)))).collect();
     let [before, copy] = copied(&mut fixture, &writes);
     assert_ne!(before, copy);

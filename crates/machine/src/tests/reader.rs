@@ -4,6 +4,7 @@ use super::{Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::{
     Command, Condition, Found, IndexCommand, IndexRange, OperationChange, Outcome, PAGE_BYTES, Select,
 };
+use crate::defects;
 use crate::derived::Phase;
 use crate::keys::KEYSPACES;
 use crate::reader::Reader;
@@ -53,7 +54,7 @@ fn answers(reader: &Reader) -> [String; 7] {
 
 #[test]
 fn a_reader_sees_nothing_that_is_written_after_it_began() {
-    for defect in [None, Some(Defect::PageTorn)] {
+    for defect in [None, Some(defects::PAGE_TORN)] {
         let mut fixture = fixture(defect);
         ["a", "b"].into_iter().for_each(|key| put(&mut fixture, key, "same"));
         let early = reader(&fixture);

@@ -3,9 +3,10 @@
 use super::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::remove::PurgeCommand;
 use crate::command::{Command, Condition, OperationChange, Outcome};
+use crate::defects;
 use crate::keys;
 use crate::snapshot::{Content, Cursor, Ends, Scope, SnapshotCommand, Transfer, Unsound, adoptable};
-use model::{Defect, FieldId, Hlc, Merge, Origin, RegionId, Tenant, Value, VersionVector};
+use model::{FieldId, Hlc, Merge, Origin, RegionId, Tenant, Value, VersionVector};
 use proptest::prelude::*;
 use replication::{Digest, Position};
 use std::collections::BTreeSet;
@@ -162,7 +163,7 @@ fn a_forgotten_deletion_right_before_a_large_record_is_noticed() {
 #[test]
 fn a_piece_that_skips_or_lacks_something_is_refused() {
     let mut one = Fixture::new(1);
-    one.machine = one.machine.planted(Defect::SnapshotSkips.into());
+    one.machine = one.machine.planted(defects::SNAPSHOT_SKIPS.into());
     write(&mut one, ["big".to_owned()], &large());
     write(&mut one, (0..9).map(|number| format!("k{number}")), &upsert("small"));
     let scope = Scope { tenants: BTreeSet::from([TENANT]), ..Scope::default() };

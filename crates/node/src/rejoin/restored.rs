@@ -4,7 +4,6 @@ use super::region::NewIncarnation;
 use super::{Rejoin, Request, Response, STATUS_TIMEOUT, Step, propose_until_applied};
 use backup::restore::region::Restored;
 use futures::future::join_all;
-use machine::Defect;
 use machine::control::ControlCommand;
 use machine::control::erasure::ErasureChange;
 use machine::draft::AuditDraft;
@@ -58,9 +57,11 @@ impl Rejoin {
         let known = control.machine.control();
         for (id, erasure) in known.erasures.iter().filter(|(_, erasure)| known.tenants.contains_key(&erasure.tenant)) {
             // Repeats an erasure if this region had begun it (fenced, not reported as done), or had finished it so late
-            // that the full backup may contain the data. Only tests plant the `Defect`.
+            // that the full backup may contain the data.
             let is_begun = !erasure.regions.contains_key(&self.region.id) && known.is_fenced(*id, self.region.id);
-            if is_begun || erasure.is_in_backups(self.region.id, restored.full_ms) && !defect.has(Defect::ErasedReturns)
+            if is_begun
+                || erasure.is_in_backups(self.region.id, restored.full_ms)
+                    && !defect.has(machine::defects::ERASED_RETURNS)
             {
                 self.erase_again(control, *id).await;
             }

@@ -4,10 +4,9 @@ use super::shop::{ACME, PEOPLE, Shop, names, text_field};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{Change, KeyRange, Page, Patch, ReadOptions, RecordAt, RecordPage};
-use machine::Defect;
 use machine::control::table::TableChange;
 use model::limit::VALUE_BYTES_MAX;
-use model::{FieldKind, Merge};
+use model::{Defect, FieldKind, Merge};
 use serde_json::json;
 
 impl Shop {
@@ -50,7 +49,7 @@ fn set(field: &str, text: String) -> Change {
 
 #[tokio::test(start_paused = true)]
 async fn a_list_keeps_its_index_when_a_better_one_is_added() {
-    for defect in [None, Some(Defect::IndexRechosen)] {
+    for defect in [None, Some(store::defects::INDEX_RECHOSEN)] {
         let shop = Shop::with_people(defect).await;
         let first = shop.page(None).await.unwrap();
         shop.change(vec![text_field("email"), TableChange::AddIndex(names(&["city", "age"]))]).await;

@@ -91,7 +91,7 @@ pub(crate) struct FixtureOptions {
     pub(crate) sinks: Vec<Arc<dyn Sink>>,
     /// The first account. Without one the cluster is not set up.
     pub(crate) first: Option<Account>,
-    pub(crate) defect: Option<machine::Defect>,
+    pub(crate) defect: Option<model::Defect>,
 }
 
 /// The running node.

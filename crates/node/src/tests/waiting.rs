@@ -4,7 +4,6 @@ use super::shop::{ACME, PEOPLE, Shop, draft, text_field};
 use api::problem::Problem;
 use api::types::{Change, ReadOptions, RecordAt};
 use identity::Account;
-use machine::Defect;
 use machine::command::{Command, Condition, OperationChange, Outcome, record};
 use machine::control::ControlCommand;
 use machine::control::erasure::ErasureChange;
@@ -38,7 +37,7 @@ fn ann() -> RecordAt {
 
 #[tokio::test(start_paused = true)]
 async fn a_waiting_follower_gets_a_field_that_is_added_meanwhile() {
-    for defect in [None, Some(Defect::FeedOutdated)] {
+    for defect in [None, Some(store::defects::FEED_OUTDATED)] {
         let shop = Shop::start(defect).await;
         let position = shop.position().await;
         let (read, ()) = tokio::join!(biased; shop.follow(Some(&position), 20), async {

@@ -10,7 +10,7 @@ use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
 use model::duration::DAY_MS;
 use model::register::{RegisterChange, kind, safeguard};
-use model::{Defect, Planted, TenantId};
+use model::{Planted, TenantId};
 use serde_json::{Value, json};
 use siem::rules::snapshot::RuleSnapshot;
 use std::sync::Arc;
@@ -136,9 +136,9 @@ async fn a_probe_fails_without_the_state_that_guards_and_passes_once_the_tenant_
 #[tokio::test(start_paused = true)]
 async fn a_probe_fails_on_a_node_whose_guard_is_defective_and_that_is_stored() {
     for (defect, probe) in [
-        (Defect::AddressIgnored, "other-address"),
-        (Defect::TenantIgnored, "other-tenant"),
-        (Defect::FactorIgnored, "password-alone"),
+        (replica::defects::ADDRESS_IGNORED, "other-address"),
+        (replica::defects::TENANT_IGNORED, "other-tenant"),
+        (replica::defects::FACTOR_IGNORED, "password-alone"),
     ] {
         let client = start(Planted::from(defect)).await;
         let result = run(&client, &[probe]).await.remove(0);
@@ -149,7 +149,7 @@ async fn a_probe_fails_on_a_node_whose_guard_is_defective_and_that_is_stored() {
 
 #[tokio::test(start_paused = true)]
 async fn the_probe_of_recordings_fails_for_an_unrecorded_listen_and_without_a_root_key() {
-    let client = start(Planted::from(Defect::ListenUnrecorded)).await;
+    let client = start(Planted::from(recordings::defects::LISTEN_UNRECORDED)).await;
     let result = run(&client, &["tom-2.5"]).await.remove(0);
     assert_eq!(result.state, CheckState::Failed, "{}", result.detail);
     assert!(result.detail.contains("action=recording.listen&actor={login:service}"), "{}", result.detail);

@@ -13,7 +13,7 @@ use accounts::Accounts;
 use identity::Role;
 use identity::rights::Held;
 use identity::role::Cover;
-use model::{Defect, Planted, TenantId};
+use model::{Planted, TenantId};
 use moves::{Draw, MOVES, TABLES};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -286,7 +286,7 @@ fn without_strict_mode_the_search_finds_every_known_way() {
 
 #[test]
 fn a_planted_reset_without_a_second_person_is_found() {
-    assert_ways(Mode::Tenant, Planted::from(Defect::ResetUnreviewed), &STARTS[..2], &[Way::Reset]);
+    assert_ways(Mode::Tenant, Planted::from(iam::defects::RESET_UNREVIEWED), &STARTS[..2], &[Way::Reset]);
 }
 
 #[test]

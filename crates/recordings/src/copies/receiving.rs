@@ -2,10 +2,10 @@
 
 use super::shared::{Arrival, Shared, blocking};
 use super::wire::Failure;
+use crate::defects;
 use blobs::BlobName;
 use blobs::files::NewFile;
 use bytes::Bytes;
-use model::Defect;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -59,7 +59,7 @@ impl Receiving {
     }
 
     fn commit(&self, file: Box<dyn NewFile>) -> io::Result<Result<Option<Self>, Failure>> {
-        file.commit(!self.shared.node.home().machine.has(Defect::CopiesUnsynced))?;
+        file.commit(!self.shared.node.home().machine.has(defects::COPIES_UNSYNCED))?;
         match &self.shared.files {
             Some(files) if self.arrival.is_discarded.load(Ordering::SeqCst) => {
                 files.remove(self.arrival.name).map(|()| Err(Failure::Refused))

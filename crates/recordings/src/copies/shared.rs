@@ -2,12 +2,13 @@
 
 use super::pinned::Pins;
 use super::wire::{Discard, Failure, SEGMENT_BYTES};
+use crate::defects;
 use blobs::files::Files;
 use blobs::{BlobName, place};
 use bytes::BytesMut;
 use futures::future::join_all;
 use model::topology::NodeState;
-use model::{Defect, NodeId, RegionId};
+use model::{NodeId, RegionId};
 use parking_lot::Mutex;
 use replica::Node;
 use replica::wait::aside;
@@ -62,7 +63,7 @@ impl Shared {
     pub(super) fn may_have(&self, name: BlobName, region: RegionId) -> bool {
         let control = self.node.control();
         control.tenants.get(&name.tenant).is_some_and(|tenant| control.topology.receives(tenant, region))
-            || self.node.home().machine.has(Defect::BytesAbroad)
+            || self.node.home().machine.has(defects::BYTES_ABROAD)
     }
 
     /// Returns whether a blob's bytes may go from one region to another, or stay within one.

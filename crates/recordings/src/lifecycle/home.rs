@@ -1,10 +1,9 @@
 //! Has the tenant's home region decide on locks and removals. Every act is safe to repeat.
-//!
-//! The `Defect` branch is a bug that tests plant.
 
 use super::lock::{Grounds, LockChange, obstacle};
 use super::purge::{self, about, grounds};
 use super::withdraw::withdraw;
+use crate::defects;
 use crate::error::{Error, Result};
 use crate::row::{Lock, Row, Version};
 use crate::rows::{ATTEMPTS_MAX, Rows, Stored, Write, contended};
@@ -13,7 +12,7 @@ use machine::command::Select;
 use machine::draft::AuditDraft;
 use machine::fence::Fence;
 use model::limit::PAGE_RECORDS_MAX;
-use model::{Defect, TableId, TenantId, VersionVector};
+use model::{TableId, TenantId, VersionVector};
 use replica::Node;
 use replica::call::{Call, Calls};
 use serde::{Deserialize, Serialize};
@@ -101,7 +100,7 @@ async fn serve(node: Arc<Node>, peer: Peer, request: Request) -> Option<Result<D
 /// Executes an act in the home region. `draft` names the actor, and gets the resource of each entry.
 pub(crate) async fn decide(rows: &Rows<'_>, act: Act, draft: AuditDraft) -> Result<Decision> {
     let (node, region) = (rows.node, home::of(rows.node, &rows.tenant));
-    let is_planted = matches!(act, Act::Purge { .. }) && node.home().machine.has(Defect::PurgedAnywhere);
+    let is_planted = matches!(act, Act::Purge { .. }) && node.home().machine.has(defects::PURGED_ANYWHERE);
     if region == node.region.id || is_planted {
         return execute(rows, &act, &draft).await;
     }

@@ -4,12 +4,12 @@
 //! a part is never deleted merely because its owner cannot be found.
 
 use super::lock::{Grounds, obstacle};
+use crate::defects;
 use crate::error::{Error, Result};
 use crate::row::{Kind, Part, Row, Version};
 use crate::rows::{Rows, Stored, Write};
 use blobs::Id;
 use machine::draft::AuditDraft;
-use model::Defect;
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use replication::Op;
 use serde_json::json;
@@ -54,7 +54,7 @@ pub(super) async fn version(rows: &Rows<'_>, stored: &Stored, grounds: Grounds, 
         true => Row::Discarded(version.id).write(rows.table, Some(&stored.row)),
         false => Op::delete(rows.table, stored.row.key()),
     });
-    let is_strong = !rows.node.home().machine.has(Defect::PurgedAnywhere);
+    let is_strong = !rows.node.home().machine.has(defects::PURGED_ANYWHERE);
     let write =
         Write { guards: vec![stored.guard()], ops, drafts: bypass.into_iter().chain([draft]).collect(), is_strong };
     let is_done = rows.write(write).await?.is_some();

@@ -6,7 +6,7 @@ use super::put::check_name;
 use crate::error::{Error, Result};
 use crate::row::{Blob, Body, Kind, Layout, NULL, Part, Row, Version};
 use crate::rows::{Rows, Stored};
-use crate::{Recordings, keys};
+use crate::{Recordings, defects, keys};
 use api::Problem;
 use api::types::Who;
 use blobs::{BlobName, Id};
@@ -15,7 +15,6 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use identity::Action;
 use machine::draft::AuditDraft;
-use model::Defect;
 use serde_json::json;
 use std::ops::Range;
 use std::sync::Arc;
@@ -117,7 +116,7 @@ impl Recordings {
         let values = json!({"recording": {"name": version.name, "from": range.start, "to": range.end, "via": via}});
         let mut draft = self.draft(who, audit::Action::RecordingListen, &rows, &version.id.to_string());
         draft.values = Some((None, Some(values.to_string())));
-        let is_skipped = range.start > 0 && self.node.home().machine.has(Defect::ListenUnrecorded);
+        let is_skipped = range.start > 0 && self.node.home().machine.has(defects::LISTEN_UNRECORDED);
         let recorded = async { if is_skipped { Ok(()) } else { self.node.record(bucket.tenant.id, draft).await } };
         let begun = Box::pin(async {
             let mut download = self.download(who, bucket, version, range.clone()).await?;

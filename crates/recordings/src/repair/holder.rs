@@ -1,12 +1,13 @@
 //! This node as a holder of copies: it tells which it has, fetches those that it lacks, and knows the damaged ones.
 
 use crate::copies::Copies;
+use crate::defects;
 use crate::row::Blob;
 use blobs::BlobName;
 use blobs::files::Entry;
 use blobs::place::holders;
 use futures::future::join_all;
-use model::{Defect, RegionId, TenantId};
+use model::{RegionId, TenantId};
 use parking_lot::Mutex;
 use replica::Node;
 use replica::call::{Call, Calls};
@@ -216,7 +217,7 @@ impl Holder {
     }
 
     async fn fetch(&self, Fetch { blobs, is_urgent }: Fetch, from: RegionId) -> Option<Vec<Held>> {
-        let (here, is_planted) = (self.node.region.id, self.node.home().machine.has(Defect::BytesAbroad));
+        let (here, is_planted) = (self.node.region.id, self.node.home().machine.has(defects::BYTES_ABROAD));
         (self.is_running() && self.copies.files().is_some() && (from == here || is_planted)).then_some(())?;
         let (mut ended, mut queued) = (self.ended.subscribe(), Vec::<Option<BlobName>>::new());
         for (name, blob) in blobs {

@@ -1,11 +1,12 @@
 //! One attempt to bring a batch of blobs to all their holders in this region. It moves no byte itself: holders fetch.
 
 use super::holder::{Doubt, Fetch, Held, Look};
+use crate::defects;
 use crate::row::Blob;
 use blobs::BlobName;
 use blobs::place::{holders, majority};
 use futures::future::join_all;
-use model::{Defect, NodeId, RegionId, Topology};
+use model::{NodeId, RegionId, Topology};
 use parking_lot::Mutex;
 use replica::Node;
 use replica::call::Call;
@@ -210,9 +211,9 @@ impl Mender {
         (to, indexes, response.ok())
     }
 
-    /// Runs the planted bug [`Defect::BytesAbroad`]: the regions that may not store these blobs fetch them too.
+    /// Runs the planted bug [`defects::BYTES_ABROAD`]: the regions that may not store these blobs fetch them too.
     pub(super) async fn leak(&self, needs: &[Need]) {
-        if !self.node.home().machine.has(Defect::BytesAbroad) {
+        if !self.node.home().machine.has(defects::BYTES_ABROAD) {
             return;
         }
         let (control, topology) = (self.node.control(), self.node.topology());

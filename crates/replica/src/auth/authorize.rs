@@ -5,6 +5,7 @@
 //! changed stores its values under one id for each rule that it has had: its *slots*.
 
 use super::POLICY;
+use crate::defects;
 use crate::node::Node;
 use crate::problems::failed;
 use crate::raft::batch::ProposeFailed;
@@ -15,7 +16,7 @@ use identity::{
     Account, Action, Capability, FieldMask, Grant, Resource, Role, ScopeError, Session, SessionKeys, Subject,
 };
 use machine::control::table::TableDetails;
-use model::{Defect, EvolvedFields, Field, FieldId, FieldRule, Table, Tenant, TenantId};
+use model::{EvolvedFields, Field, FieldId, FieldRule, Table, Tenant, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -78,7 +79,7 @@ impl Node {
             return Arc::clone(capability);
         }
         let subject =
-            || Subject::new(account, session.second_factor() || self.home().machine.has(Defect::FactorIgnored));
+            || Subject::new(account, session.second_factor() || self.home().machine.has(defects::FACTOR_IGNORED));
         // Accounts that no policy can tell apart share their cached decisions.
         let alike = cache.values().find_map(|other| other.for_alike(subject()));
         if cache.len() >= CAPABILITIES_MAX {
@@ -112,8 +113,8 @@ impl Node {
         };
         match who.session.scope(tenant.id) {
             Ok(_) => Ok(tenant),
-            Err(ScopeError::OtherTenant) if self.home().machine.has(Defect::TenantIgnored) => Ok(tenant),
-            Err(ScopeError::SecondFactorNeeded) if self.home().machine.has(Defect::FactorIgnored) => Ok(tenant),
+            Err(ScopeError::OtherTenant) if self.home().machine.has(defects::TENANT_IGNORED) => Ok(tenant),
+            Err(ScopeError::SecondFactorNeeded) if self.home().machine.has(defects::FACTOR_IGNORED) => Ok(tenant),
             Err(ScopeError::OtherTenant) => {
                 Err(self.deny(who, resource(), "another tenant", Problem::not_found("tenant")).await)
             }

@@ -7,6 +7,7 @@
 
 use super::confirmation::{Confirmation, Honoured};
 use super::quota::Exceeded;
+use crate::defects;
 use crate::node::Node;
 use crate::problems::{RETRY_AFTER, starting};
 use api::ApiResult;
@@ -21,7 +22,7 @@ use machine::command::Select;
 use machine::compat::since;
 use machine::control::{Control, platform};
 use machine::draft::AuditDraft;
-use model::{Defect, SessionId, TenantId, UserId};
+use model::{SessionId, TenantId, UserId};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -61,7 +62,7 @@ impl Node {
         };
         if !is_service_account(caller) {
             return match verify(caller.address) {
-                Err(_) if self.home().machine.has(Defect::AddressIgnored) => verify(subscriber(caller.address)),
+                Err(_) if self.home().machine.has(defects::ADDRESS_IGNORED) => verify(subscriber(caller.address)),
                 verified => verified,
             };
         }

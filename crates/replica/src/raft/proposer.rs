@@ -12,7 +12,6 @@ use bytes::Bytes;
 use consensus::{Group, ProposeError};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use machine::Defect;
 use machine::compat::Edition;
 use machine::control::ControlMachine;
 use machine::entry::Entry;
@@ -153,7 +152,7 @@ pub struct BatchSender {
     /// The agreed time, and the entry formats that other nodes can read.
     pub clocks: Arc<Clocks>,
     pub world: World,
-    /// **For tests only.** A bug that a test plants; `Defect` branches are compiled out of the product.
+    /// **For tests only.** A bug that a test plants.
     pub defect: model::Planted,
 }
 
@@ -314,7 +313,7 @@ impl BatchSender {
         self.clocks.asked().await;
         loop {
             // The log index of the state on which the commands are evaluated: `settled` waits until all is applied.
-            let base = match self.defect.has(Defect::BaseIgnored) {
+            let base = match self.defect.has(machine::defects::BASE_IGNORED) {
                 true => self.group.applied().unwrap_or(0),
                 _ => self.group.settled().await.map_err(failed)?,
             };

@@ -1,8 +1,8 @@
 //! Converts the detector's results into transactions on the platform's tables of alerts and match records.
 
+use crate::defects;
 use detection::engine::{Effect, coverage_degraded};
 use detection::{Alert, Entity, EntityCounts, EntityKind, MatchRecord};
-use machine::Defect;
 use machine::command::{Condition, Transact, record};
 use machine::compat::since;
 use machine::control::platform::{self, ONLY};
@@ -90,8 +90,7 @@ fn is_no_number(entity: &Entity) -> bool {
 /// Returns the transaction that stores a match record. The key depends only on event and rule, so an event that all
 /// regions see, such as one in the control plane's audit log, leads to one record.
 pub(crate) fn match_transaction(node: &Node, matched: &MatchRecord) -> Option<Transact> {
-    // A bug that tests plant; compiled out of the product.
-    if node.home().machine.has(Defect::TupleLost) && matched.event.as_bytes()[0].is_multiple_of(2) {
+    if node.home().machine.has(defects::TUPLE_LOST) && matched.event.as_bytes()[0].is_multiple_of(2) {
         return None;
     }
     let json = serde_json::to_string(matched).ok()?;

@@ -8,7 +8,6 @@ use api::ApiResult;
 use api::problem::{Problem, Violation};
 use api::types::{DroppedTable, FieldSpec, NewTable, TableChanges, TableList, TableView, Who};
 use identity::{Action, Capability};
-use machine::Defect;
 use machine::compat::since;
 use machine::control::destroy::Discarded;
 use machine::control::source::Source;
@@ -128,7 +127,7 @@ impl Catalog {
                 .iter()
                 .any(|field| field.required || field.default.is_some() || field.minimum.is_some());
         // Planted bug: responds without raising the fence.
-        let has_constraints = has_constraints && !self.node.home().machine.has(Defect::UniqueEarly);
+        let has_constraints = has_constraints && !self.node.home().machine.has(machine::defects::UNIQUE_EARLY);
         let (id, version, changes) = (existing.id, existing.version, self.table_changes(&owner, changes)?);
         let checked = self.check_change(who, &owner, existing, &changes, check).await?;
         if check == Check::DryRun {

@@ -1,9 +1,7 @@
 //! Ends the moves that nobody continues, from a group's rows alone and without the control group.
-//!
-//! Branches on a `Defect` are bugs planted for tests; they are compiled out of the product.
 
 use super::propose::{MoveError, RETRY_PAUSE, commit, complete, expect, next_change};
-use machine::Defect;
+use crate::defects;
 use machine::tenure::{Move, Stage, TenureCommand, TenureOutcome};
 use model::PartitionId;
 use replica::{DataGroup, Node};
@@ -27,7 +25,7 @@ pub(super) async fn run(node: &Node, data: &DataGroup) {
 async fn recover(node: &Node, data: &DataGroup, partition: PartitionId) -> Result<(), MoveError> {
     let (group, tenure) = (data.group.id(), data.machine.tenure(partition));
     match tenure.stage {
-        Stage::Sealed(of) if data.machine.exported() != Some(of) && !data.machine.has(Defect::SealAbandoned) => {
+        Stage::Sealed(of) if data.machine.exported() != Some(of) && !data.machine.has(defects::SEAL_ABANDONED) => {
             resolve(node, of).await
         }
         Stage::Open if node.home().machine.full_route(partition).yields_to(group, tenure.generation) => {

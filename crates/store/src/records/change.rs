@@ -1,8 +1,7 @@
 //! Converts a requested change to an operation: names become ids, JSON becomes values, and field rules are checked.
-//!
-//! `Defect` branches are bugs that tests plant.
 
 use super::{Records, etag, filter};
+use crate::defects;
 use crate::patterns::Patterns;
 use api::ApiResult;
 use api::problem::{Problem, Violation};
@@ -11,7 +10,7 @@ use identity::{Action, Capability, FieldMask, Session};
 use machine::command::{Condition, KnownTable, OnValues, OperationChange, RecordOperation};
 use machine::compat::since;
 use model::filter::Filter;
-use model::{Defect, Field, FieldId, FieldRule, Hlc, Merge, TableId, Value};
+use model::{Field, FieldId, FieldRule, Hlc, Merge, TableId, Value};
 use replica::auth::authorize::Target;
 use replica::control::OLD_NODES;
 use replica::release::mask::visible_ids;
@@ -82,7 +81,7 @@ impl Records {
             Some(text) => Some(Box::pin(self.convert_filter(who, target, text, at)).await?),
             None => None,
         };
-        let filter = filter.filter(|_| !self.node.home().machine.has(Defect::ConditionIgnored));
+        let filter = filter.filter(|_| !self.node.home().machine.has(defects::CONDITION_IGNORED));
         let expires_at = target.details.as_ref().and_then(|details| details.expires_at).filter(|_| change.is_some());
         let expires_at = expires_at.filter(|_| !self.node.control().retention.holds.contains_key(&target.tenant.id));
         if filter.is_some() || expires_at.is_some() {

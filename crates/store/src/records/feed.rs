@@ -1,16 +1,15 @@
 //! The change feed: the changes of a table that a session has not seen, read from this region's change log.
 //!
 //! A consumer's position is a consistency token, so it can continue after any read or write, and in any region.
-//! `Defect` branches are bugs that tests plant.
 
 use super::cursor::Position;
 use super::images::{Passed, matches, matches_around};
 use super::read::{requested_fields, view};
 use super::{Records, filter, versions};
+use crate::defects;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::{ChangeList, ChangeView, Follow, Read, ReadOptions, RecordView};
-use machine::Defect;
 use machine::compat::since;
 use machine::draft::AuditDraft;
 use machine::history::Version;
@@ -93,7 +92,7 @@ impl Records {
             schema.mark_unchanged();
             let step = self.audited_step(&reading, &at, follow, options).await;
             // The table or the session's permissions have changed: the step is discarded, and taken with the new ones.
-            if !data.machine.has(Defect::FeedOutdated) && !reading.is_current().await? {
+            if !data.machine.has(defects::FEED_OUTDATED) && !reading.is_current().await? {
                 if reading.target.table.id != table {
                     return Err(Problem::ChangesGone);
                 }
@@ -200,7 +199,8 @@ impl Records {
         }
         let (last_field, mut count, mut passed) = (last_field(consumer.target), 0, Passed::new(&at.seen));
         for change in &found {
-            if consumer.ops(change).any(|(_, op)| has_new_field(op, last_field)) && !machine.has(Defect::FeedOutdated) {
+            if consumer.ops(change).any(|(_, op)| has_new_field(op, last_field)) && !machine.has(defects::FEED_OUTDATED)
+            {
                 return Ok(Step { rest: Rest::UnknownField, ..step });
             }
             let before = step.changes.len();

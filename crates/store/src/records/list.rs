@@ -1,15 +1,13 @@
 //! Lists of records: by a range of keys, or by a filter and an order.
-//!
-//! `Defect` branches are bugs that tests plant.
 
 use super::Records;
 use super::cursor::{Basis, Position, bind, outdated, parse_index_position, unbind};
 use super::find::{Asked, Finder, PLAN_MARK, fields_basis, with_mask};
 use super::read::{requested_fields, unsortable, view};
+use crate::defects;
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{KeyRange, Read, ReadOptions, RecordPage, Who};
-use machine::Defect;
 use machine::command::{Found, IndexRange, Plan, Select};
 use machine::compat::since;
 use machine::draft::AuditDraft;
@@ -120,7 +118,8 @@ impl Records {
         let (count_before, after) =
             request.after.map(|after| after.split_at(after.find('/').map_or(0, |slash| slash + 1))).unzip();
         let (pinned, after) = after.map(parse_index_position).transpose()?.unzip();
-        let pinned = pinned.filter(|_| !self.node.data_of(request.target.tenant.id).machine.has(Defect::IndexRechosen));
+        let pinned =
+            pinned.filter(|_| !self.node.data_of(request.target.tenant.id).machine.has(defects::INDEX_RECHOSEN));
         let Some((found, index)) = finder.range(pinned)? else { return Ok(None) };
         let count = first_hidden(request.fields.as_ref(), index).map(|count| format!("{count}/")).unwrap_or_default();
         if count_before.is_some_and(|before| before != count) {

@@ -3,12 +3,12 @@
 //! A handler converts the request and commits it. If the state machine knows a newer schema than this node, the handler
 //! waits for that schema and starts again. A request that cannot be converted may be a retry from before a change of
 //! the table, so `replayed_or` looks for its stored result. *Strong* tables are written in the tenant's home region.
-//! `Defect` branches are bugs that tests plant.
 
 use super::change::{Converted, Reference};
 use super::read::view as view_of;
 use super::replay::idempotency;
 use super::{Records, etag};
+use crate::defects;
 use crate::replication::home::{self, HomeFailed, remote_problem};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
@@ -17,7 +17,6 @@ use api::types::{
     Written,
 };
 use identity::Action;
-use machine::Defect;
 use machine::command::{
     Command, Condition, Deferral, Exact, KnownTables, OperationChange, Outcome, RecordOperation, Refusal, Transact,
     Write, Written as Done,
@@ -181,7 +180,7 @@ impl Records {
     ) -> ApiResult<Option<Committed>> {
         self.check_durability(tenant, write.durability)?;
         let (home, machine) = (home::of(&self.node, tenant), &self.node.data_of(tenant.id).machine);
-        let is_strong = changes.iter().any(|change| change.is_strong) && !machine.has(Defect::HomeIgnored);
+        let is_strong = changes.iter().any(|change| change.is_strong) && !machine.has(defects::HOME_IGNORED);
         let Some(residence) = home::known_residence(&self.node, tenant, is_strong) else { return Ok(None) };
         let tables: KnownTables =
             changes.iter_mut().map(|one| (one.operation.table, std::mem::take(&mut one.table))).collect();
@@ -223,7 +222,7 @@ impl Records {
         // 3. In the second edition (`Exact`), a transaction that lacks stock here is tried in the other regions.
         let should_move = match &outcome {
             Outcome::Refused(Refusal::BelowZero(..)) => matches!(command, Command::Exact(_)) && !is_strong,
-            Outcome::Deferred(Deferral::Stock(_)) => machine.has(Defect::TransactionMoved),
+            Outcome::Deferred(Deferral::Stock(_)) => machine.has(defects::TRANSACTION_MOVED),
             _ => false,
         };
         if should_move {

@@ -1,13 +1,12 @@
 //! Executes commands in another region, and retries deferred transactions, fetching the stock that they lack.
 //!
 //! Both regions must be allowed to hold the tenant's data, unless the command is a fence. Stock moves to the
-//! transaction, never the reverse: another region would check unique values and versions against a different state. The
-//! `Defect` branch is a bug that tests plant.
+//! transaction, never the reverse: another region would check unique values and versions against a different state.
 
+use crate::defects;
 use api::problem::{Problem, Unavailable};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use machine::Defect;
 use machine::command::{Command, Deferral, Outcome, Write};
 use machine::control::Control;
 use machine::draft::AuditDraft;
@@ -53,7 +52,7 @@ pub async fn retry_deferred(
 ) -> Result<(Outcome, Option<RegionId>), ProposeFailed> {
     let (deadline, mut pause, mut unresponsive) = (Instant::now() + DEFERRED_WAIT, PAUSE_FIRST, None);
     let group = node.group_of(command.tenant());
-    let is_moved = node.data[&group].machine.has(Defect::TransactionMoved);
+    let is_moved = node.data[&group].machine.has(defects::TRANSACTION_MOVED);
     while Instant::now() < deadline {
         match (&outcome, &mut *command) {
             (Outcome::Deferred(Deferral::Stock(wants)), Command::Write(write)) if !is_moved => {

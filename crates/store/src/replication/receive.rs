@@ -1,10 +1,7 @@
 //! Enforces data residency on the changes that a region has pulled, before it proposes them.
-//!
-//! The `Defect` branch is a bug that tests plant.
 
 use super::residency::{self, Intake};
 use machine::control::Control;
-use model::Defect;
 use replica::Node;
 use replication::Change;
 use std::sync::Arc;
@@ -36,7 +33,7 @@ fn passes_over(node: &Node, control: &Control, changes: &[Change]) -> bool {
 
 fn intake(node: &Node, control: &Control, change: &Change) -> Intake {
     let (topology, here) = (&*control.topology, node.region.id);
-    if node.home().machine.has(Defect::LeaverSupplied) && residency::has_left(topology, change, here) {
+    if node.home().machine.has(machine::defects::LEAVER_SUPPLIED) && residency::has_left(topology, change, here) {
         return Intake::Content;
     }
     residency::intake(topology, control.tenants.get(&change.header.tenant).map(Arc::as_ref), change, here)

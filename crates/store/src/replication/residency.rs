@@ -65,7 +65,7 @@ pub(super) fn intake(topology: &Topology, tenant: Option<&Tenant>, change: &Chan
     }
 }
 
-/// For the planted `Defect::LeaverSupplied`: returns whether a change has content of a tenant that a region has left.
+/// For `defects::LEAVER_SUPPLIED`: returns whether a change has content of a tenant that a region has left.
 pub(super) fn has_left(topology: &Topology, change: &Change, region: RegionId) -> bool {
     let residence = topology.residences.get(&change.header.tenant);
     change.body().is_some() && residence.is_some_and(|one| one.former.contains(&region))

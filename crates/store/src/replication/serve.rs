@@ -1,10 +1,8 @@
 //! Serves another region's pull: sends the missing changes within the receiver's credit, and stores acknowledgements.
-//!
-//! The `Defect` branch is a bug that tests plant.
 
 use super::residency;
 use machine::command::Command;
-use model::{Defect, GroupId, PartitionId, RegionId};
+use model::{GroupId, PartitionId, RegionId};
 use replica::Node;
 use replication::serve::{Next, Serve, Supply};
 use replication::wire::{Answer, Ask, Vectors};
@@ -176,7 +174,9 @@ fn next(node: &Node, group: GroupId, serving: &mut Serve, heads: &Vectors) -> Op
             }
         },
         |change| match control.tenants.get(&change.header.tenant) {
-            Some(_) if machine.has(Defect::LeaverSupplied) && residency::has_left(topology, change, peer) => {
+            Some(_)
+                if machine.has(machine::defects::LEAVER_SUPPLIED) && residency::has_left(topology, change, peer) =>
+            {
                 Supply::Content
             }
             Some(tenant) => residency::supply(topology, tenant, change, node.region.id, peer),

@@ -22,7 +22,6 @@
 use super::links::Links;
 use super::{inherit, moved};
 use bytes::Bytes;
-use machine::Defect;
 use machine::command::Command;
 use machine::compat::since;
 use machine::control::Control;
@@ -323,8 +322,9 @@ async fn pull(
             Ok((piece, ..)) if !is_permitted(node, &piece, request.partition) => {
                 tracing::warn!(%to, "a node of another region sent a piece that was not requested");
             }
-            // A bug that tests plant.
-            Ok((piece, next, _)) if node.home().machine.has(Defect::SnapshotSkips) => return Ok((piece, next)),
+            Ok((piece, next, _)) if node.home().machine.has(machine::defects::SNAPSHOT_SKIPS) => {
+                return Ok((piece, next));
+            }
             // The source's cursor is ignored: that of older releases skips records.
             Ok((mut piece, _, summary)) => match piece.verify(&request.at, summary) {
                 Ok(next) => return Ok((piece, next)),

@@ -2,7 +2,7 @@
 
 use super::round::RetentionError;
 use super::{Retention, buckets};
-use machine::Defect;
+use crate::defects;
 use machine::control::ControlCommand;
 use machine::control::destroy::Discarded;
 use machine::draft::AuditDraft;
@@ -58,7 +58,8 @@ pub(super) async fn destroy(topic: &Retention, postponed: &mut Postponed, now_ms
 /// Returns whether this node may destroy a deleted tenant or a dropped table.
 pub(crate) fn is_destroyed(node: &Node, data: Discarded) -> bool {
     let control = node.control();
-    // `Defect` branches are bugs that tests plant; the product has only the control plane's decision.
-    let is_planted_bug = node.home().machine.has(Defect::Undecided) && control.is_due(data, node.world.clock.wall_ms());
+    // The product has only the control plane's decision.
+    let is_planted_bug =
+        node.home().machine.has(defects::UNDECIDED) && control.is_due(data, node.world.clock.wall_ms());
     control.is_destroyed(data) || is_planted_bug
 }

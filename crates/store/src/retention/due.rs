@@ -8,6 +8,7 @@ use super::expiry::expired;
 use super::round::{RetentionError, purge};
 use super::scan::TIME_BUDGET;
 use super::settled::Settled;
+use crate::defects;
 use crate::replication::{fence, home};
 use futures::future::join_all;
 use machine::command::{IndexRange, Select};
@@ -15,7 +16,7 @@ use machine::control::Control;
 use machine::fence::Fence;
 use machine::forget::{Due, PurgeCommand};
 use model::index::{append, append_kind};
-use model::{Defect, EvolvedFields, FieldId, Hlc, TableId, Tenant, TenantId, Value, VersionVector, limit};
+use model::{EvolvedFields, FieldId, Hlc, TableId, Tenant, TenantId, Value, VersionVector, limit};
 use replica::Node;
 use replica::raft::batch::ProposeFailed;
 use std::io;
@@ -142,7 +143,7 @@ impl Expiring {
         node.confirmed_now().await.filter(|now_ms| *now_ms >= before.wall_ms())?;
         let known = node.data_of(self.owner.id).machine.vector(node.partition_of(self.owner.id));
         // Planted bug: deletes without a fence.
-        if node.home().machine.has(Defect::ExtensionIgnored) {
+        if node.home().machine.has(defects::EXTENSION_IGNORED) {
             return Some(known);
         }
         // The first fence stops no write. It brings `known` to every region, and keeps records writable if one is away.

@@ -1,12 +1,12 @@
 //! Deletes the records of destroyed tables, and records that were last changed before their table's retention period.
 //!
 //! Another region may have changed a record without this one knowing. So a fence first stops all regions from writing
-//! to the expired records, and waits for their earlier writes. The `Defect` branch is a bug that tests plant.
+//! to the expired records, and waits for their earlier writes.
 
 use super::decide::is_destroyed;
 use super::round::{RetentionError, purge};
+use crate::defects;
 use crate::replication::{fence, home};
-use machine::Defect;
 use machine::control::destroy::Discarded;
 use machine::draft::AuditDraft;
 use machine::fence::Fence;
@@ -51,7 +51,7 @@ impl<'a> Expiry<'a> {
 
     /// Deletes the records in `keys` that have expired, unless a region does not confirm the fence.
     pub async fn delete(&mut self, tenant: TenantId, table: TableId, keys: &[String]) -> Result<(), RetentionError> {
-        let is_early = self.data.machine.has(Defect::ExpiryEarly);
+        let is_early = self.data.machine.has(defects::EXPIRY_EARLY);
         for keys in keys.chunks(limit::TRANSACTION_OPERATIONS_MAX) {
             let Some(before) = self.cutoff(tenant, table) else { break };
             // A destroyed table takes no writes, so it needs no fence. A hold or a new period may arrive during one.

@@ -5,10 +5,11 @@ use super::round::{RetentionError, cutoff_at, purge};
 use super::scan::{Rows, TIME_BUDGET, decode_record, is_end, rows};
 use super::settled::Settled;
 use super::versions;
+use crate::defects;
 use machine::control::erasure::Subject;
 use machine::control::retention::Kept;
 use machine::forget::{PurgeCommand, is_forgettable};
-use machine::{Defect, keys};
+use machine::keys;
 use model::{PartitionId, RegionId, TableId, TenantId, VersionVector};
 use replica::{DataGroup, Node};
 use std::collections::BTreeMap;
@@ -68,11 +69,11 @@ impl Sweep {
     }
 
     /// Advances `stable`, up to which tombstones may be purged: each region has the deletions, and all writes that are
-    /// concurrent with them are here. The latter is known a round later. The `Defect` is a bug that tests plant.
+    /// concurrent with them are here. The latter is known a round later.
     fn advance_stable(&mut self, node: &Node, data: &DataGroup) {
         let (mut here, progress) = (Vectors::clone(&data.machine.vectors()), data.machine.progress());
         here.retain(|partition, _| data.machine.owns(*partition));
-        if data.machine.has(Defect::DeletionForgotten) {
+        if data.machine.has(defects::DELETION_FORGOTTEN) {
             self.stable = here;
             return;
         }

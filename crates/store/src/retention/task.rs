@@ -5,12 +5,12 @@
 //!
 //! A node's copy of the control plane may lack a restore or a legal hold. So tenants and tables are destroyed only
 //! after a decision there, and other data of tenants only if it had expired at a time up to which the copy is confirmed
-//! to be complete (`now_ms`). The `Defect` branch is a bug that tests plant.
+//! to be complete (`now_ms`).
 
 use super::records::{self, Sweep};
 use super::round::RetentionError;
 use super::{Consumers, Retention, changes, decide, due, entries, events, rows, versions};
-use machine::Defect;
+use crate::defects;
 use machine::compat::since;
 use machine::control::Control;
 use machine::control::retention::Kept;
@@ -93,7 +93,7 @@ async fn run_rounds(topic: &Retention, is_due_needed: &Notify) {
 }
 
 async fn confirmed_now(node: &Node) -> Option<u64> {
-    match node.home().machine.has(Defect::Undecided) {
+    match node.home().machine.has(defects::UNDECIDED) {
         true => Some(node.world.clock.wall_ms()),
         false => node.confirmed_now().await,
     }

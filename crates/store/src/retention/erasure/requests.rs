@@ -3,13 +3,13 @@
 use super::parse::{Parsed, parse};
 use super::task::fence_of;
 use crate::catalog::tenants::tenant_view;
+use crate::defects;
 use crate::replication::fence;
 use crate::retention::{Retention, buckets};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{ErasedRegion, ErasedTable, ErasureList, ErasureView, NewErasure, TenantView, Who};
 use identity::Action;
-use machine::Defect;
 use machine::control::destroy::Discarded;
 use machine::control::erasure::{Erasure, ErasureChange, Subject};
 use machine::control::rotation::Rotation;
@@ -122,9 +122,8 @@ impl Retention {
     }
 
     /// Raises the erasure's fence, which deletes the records, before the response. Returns the regions still pending.
-    /// The `Defect` is a bug that tests plant.
     async fn delete_at_once(&self, id: u64, erasure: &Erasure) -> Vec<String> {
-        let is_wanted = erasure.subject != Subject::Tenant && !self.node.home().machine.has(Defect::ErasedOnce);
+        let is_wanted = erasure.subject != Subject::Tenant && !self.node.home().machine.has(defects::ERASED_ONCE);
         let owner = self.node.control().tenants.get(&erasure.tenant).cloned();
         let Some(owner) = owner.filter(|_| is_wanted) else { return Vec::new() };
         let pending = fence::raise(&self.node, &owner, fence_of(&self.node, id, erasure)).await;

@@ -20,11 +20,11 @@
 //! raises no fence, since it writes nothing.
 //!
 //! A restore from backups brings erased data back, and so restarts the erasure. `control.cuts` then keeps the fences of
-//! the first run, which tell erased records from new ones with the same keys. `Defect` branches are bugs that tests
-//! plant.
+//! the first run, which tell erased records from new ones with the same keys.
 
 use super::departed;
 use crate::catalog::purge;
+use crate::defects;
 use crate::replication::home;
 use crate::retention::Retention;
 use crate::retention::decide::is_destroyed;
@@ -37,7 +37,7 @@ use machine::control::erasure::{Erased, Erasure, ErasureChange, Subject};
 use machine::draft::AuditDraft;
 use machine::erase::EraseCommand;
 use machine::fence::{ErasedRecords, Fence};
-use machine::{Defect, keys};
+use machine::keys;
 use model::topology::{RegionState, Residence};
 use model::{GroupId, PartitionId, RegionId, TableId, Tenant, TenantId, VersionVector};
 use replica::raft::batch::ProposeFailed;
@@ -266,7 +266,7 @@ impl Work<'_> {
     /// Raises this region's fence and reports it. Returns `true` once the control plane has it, or none is needed.
     async fn fence(&self, progress: &mut Progress) -> Result<bool, ErasureError> {
         if let Subject::Records(records) = &self.erasure.subject
-            && self.data.machine.has(Defect::ErasedOnce)
+            && self.data.machine.has(defects::ERASED_ONCE)
         {
             self.delete_without_fence(records).await?;
             return Ok(true);
@@ -297,7 +297,7 @@ impl Work<'_> {
         !are_records_deleted && self.owner.allows(here) && !self.node.control().is_fenced(self.id, here)
     }
 
-    /// Runs the planted bug `ErasedOnce`: the home region deletes the records that it has, and no region is fenced.
+    /// Runs `defects::ERASED_ONCE`: the home region deletes the records that it has, and no region is fenced.
     async fn delete_without_fence(&self, records: &BTreeMap<TableId, BTreeSet<String>>) -> Result<(), ErasureError> {
         if self.is_home() && self.erasure.deleted.is_none() {
             for (table, keys) in records {

@@ -1,0 +1,6 @@
+//! Bugs that tests plant in this crate. Their branches are compiled out of the product.
+
+use model::Defect;
+
+/// In strict mode, an administrator replaces a person's password without a second person.
+pub const RESET_UNREVIEWED: Defect = Defect::named("reset-unreviewed");

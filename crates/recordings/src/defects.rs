@@ -1,0 +1,12 @@
+//! Bugs that tests plant in this crate. Their branches are compiled out of the product.
+
+use model::Defect;
+
+/// An upload is acknowledged before its copies are durable.
+pub const COPIES_UNSYNCED: Defect = Defect::named("copies-unsynced");
+/// A region fetches and keeps the bytes of a tenant that it may not store.
+pub const BYTES_ABROAD: Defect = Defect::named("bytes-abroad");
+/// A listen to a part of a recording is not in the audit log.
+pub const LISTEN_UNRECORDED: Defect = Defect::named("listen-unrecorded");
+/// A version is purged by the region that got the request, which may not know of its lock.
+pub const PURGED_ANYWHERE: Defect = Defect::named("purged-anywhere");

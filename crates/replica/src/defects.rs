@@ -1,0 +1,10 @@
+//! Bugs that tests plant in this crate. Their branches are compiled out of the product.
+
+use model::Defect;
+
+/// A session is bound to its IPv6 network, and not to its address.
+pub const ADDRESS_IGNORED: Defect = Defect::named("address-ignored");
+/// A request may name another tenant than that of its session.
+pub const TENANT_IGNORED: Defect = Defect::named("tenant-ignored");
+/// Every session counts as if it had begun with a second factor.
+pub const FACTOR_IGNORED: Defect = Defect::named("factor-ignored");

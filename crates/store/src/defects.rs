@@ -1,0 +1,26 @@
+//! Bugs that tests plant in this crate. Their branches are compiled out of the product.
+
+use model::Defect;
+
+/// Strong tables are written in the region that received the request, and not in the home region.
+pub const HOME_IGNORED: Defect = Defect::named("home-ignored");
+/// Tombstones are purged before all regions have them.
+pub const DELETION_FORGOTTEN: Defect = Defect::named("deletion-forgotten");
+/// Tenants and tables are destroyed by a node's own copy of the control plane, without a committed decision.
+pub const UNDECIDED: Defect = Defect::named("undecided");
+/// An erasure deletes the records that the home region has when it begins, whenever they were written.
+pub const ERASED_ONCE: Defect = Defect::named("erased-once");
+/// Records expire without waiting for the writes of other regions.
+pub const EXPIRY_EARLY: Defect = Defect::named("expiry-early");
+/// A change feed that waits for changes keeps an outdated definition of its table.
+pub const FEED_OUTDATED: Defect = Defect::named("feed-outdated");
+/// Each page of a query chooses its index anew.
+pub const INDEX_RECHOSEN: Defect = Defect::named("index-rechosen");
+/// A transaction that lacks stock is committed in a region that has it.
+pub const TRANSACTION_MOVED: Defect = Defect::named("transaction-moved");
+/// A partition that was sealed when its leader crashed is neither opened again nor moved.
+pub const SEAL_ABANDONED: Defect = Defect::named("seal-abandoned");
+/// A write takes effect although its record does not match its `if`.
+pub const CONDITION_IGNORED: Defect = Defect::named("condition-ignored");
+/// A record is deleted at its time without waiting for the regions that may have moved that time.
+pub const EXTENSION_IGNORED: Defect = Defect::named("extension-ignored");
