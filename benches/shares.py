@@ -8,7 +8,7 @@ from collections import Counter
 # A sample belongs to the first part that names one of its frames.
 PARTS: list[tuple[str, str]] = [
     ("reading events for detection and the archive", r"detection::|incidents::|archive::|parquet|arrow"),
-    ("state machines: evaluating and writing", r"machine::evaluate|machine::apply|consensus::state"),
+    ("state machines: evaluating and writing", r"machine::log::evaluate|machine::log::apply|consensus::state"),
     ("writing and syncing the log", r"storage::rocks::log"),
     ("links between nodes", r"quinn|transport::"),
     ("openraft", r"openraft::|consensus::"),

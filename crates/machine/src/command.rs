@@ -4,9 +4,12 @@
 
 mod guarded;
 mod outcome;
+pub(crate) mod partition;
 pub(crate) mod remove;
 mod report;
+pub(crate) mod residence;
 mod search;
+pub(crate) mod snapshot;
 pub(crate) mod write;
 
 pub use guarded::{Guard, Guarded};
@@ -19,11 +22,11 @@ pub use write::{
 };
 
 use crate::draft::AuditDraft;
-use crate::snapshot::SnapshotCommand;
 use model::{EvolvedFields, FieldId, Index, Merge, NodeId, PartitionId, RegionId, TableId, TenantId, VersionVector};
 use remove::{Fence, PurgeCommand};
 use replication::Change;
 use serde::{Deserialize, Serialize};
+use snapshot::SnapshotCommand;
 use std::collections::{BTreeMap, BTreeSet};
 use write::Handover;
 
@@ -85,9 +88,9 @@ pub enum Command {
     /// Hands stock (units of a bounded counter) to another region. Since edition 3.
     Handover(Handover),
     /// A step of moving a partition to another group. Since edition 3.
-    Tenure(crate::tenure::TenureCommand),
+    Tenure(partition::TenureCommand),
     /// A step of changing the regions of a tenant. Since edition 3.
-    Residence(crate::residence::ResidenceCommand),
+    Residence(residence::ResidenceCommand),
     /// Rows of a bucket. Since edition 3.
     Guarded(Guarded),
 }
@@ -235,7 +238,7 @@ pub enum Select {
     },
     /// Records in the order of an index.
     Index(IndexRange),
-    /// A selection for a caller with a [field mask](crate::mask). Since edition 3.
+    /// A selection for a caller with a [field mask](crate::records::mask). Since edition 3.
     Masked(Box<Select>, BTreeSet<FieldId>),
     /// Records that fulfil a filter. Since edition 3.
     Search(Box<Search>),

@@ -45,11 +45,11 @@ mod user_tests;
 
 use crate::compat::{Edition, edition, needs_marker, since, stored_edition};
 use crate::draft::AuditDraft;
-use crate::entry::{EFFECTS_BYTES_MAX, Effects, Entry, OUTDATED, WRITTEN};
-use crate::evaluate::{Prepare, Prepared};
 use crate::keys;
-use crate::known_topology::KnownTopology;
-use crate::log_writer::AuditLogWriter;
+use crate::log::entry::{EFFECTS_BYTES_MAX, Effects, Entry, OUTDATED, WRITTEN};
+use crate::log::evaluate::{Prepare, Prepared};
+use crate::state::known_topology::KnownTopology;
+use crate::state::log_writer::AuditLogWriter;
 use crate::view::{View, invalid};
 use admission::Admitted;
 use arc_swap::ArcSwap;

@@ -6,17 +6,18 @@
 //!
 //! Start at `Step::execute`, which dispatches each command; other modules add their methods to `Step`.
 
+use crate::command::snapshot::Sizes;
 use crate::command::write::Rules;
 use crate::command::{Command, Outcome, Refusal};
 use crate::compat::{Edition, since};
-use crate::dedup::Recent;
-use crate::derived::{Derived, Fences};
 use crate::draft::AuditDraft;
-use crate::log_writer::AuditLogWriter;
-use crate::tenure::Tenures;
-use crate::values::{Applied, ProgressOfRegions, Values, Vectors};
+use crate::keys;
+use crate::state::derived::{Derived, Fences};
+use crate::state::log_writer::AuditLogWriter;
+use crate::state::ownership::Tenures;
+use crate::state::recent::Recent;
+use crate::state::values::{Applied, ProgressOfRegions, Values, Vectors};
 use crate::view::{View, stored};
-use crate::{Sizes, keys};
 use arc_swap::ArcSwap;
 use model::codec::encode;
 use model::{Defect, GroupId, Hlc, Origin, PartitionId, Planted, Record, TableId, TenantId, VersionVector};

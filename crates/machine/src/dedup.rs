@@ -4,9 +4,7 @@
 //! deduplicated by position. Other events are deduplicated by identity; a limited number of identities is kept for a
 //! limited time. The time is taken from the log entry, so that all replicas expire the same identities.
 
-mod recent;
-
-pub use recent::{REMEMBERED_MAX, REMEMBERED_MS, Recent};
+pub use crate::state::recent::{REMEMBERED_MAX, REMEMBERED_MS, Recent};
 
 use crate::command::{DedupKey, Idempotency, Identity, Ingest, Outcome, Refusal};
 use crate::data::{DataMachine, State, Step};

@@ -1,5 +1,7 @@
 //! Audit drafts: a request handler fills one in, and the state machine appends it to the audit log at commit.
 
+pub(crate) mod grant;
+
 use model::{NodeId, SessionId};
 use serde::{Deserialize, Serialize};
 

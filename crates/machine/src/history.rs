@@ -3,13 +3,16 @@
 //! Each region keeps its own history, in the order in which changes took effect there. The keys of a record's versions
 //! sort newest first. `since::POSITIONS` is feature version 3.
 
+mod deletion;
+pub mod images;
+
 use crate::command::PAGE_BYTES;
 use crate::compat::since;
 use crate::data::{Began, Step};
 use crate::defects;
 use crate::keys;
-use crate::reader::Reader;
-use crate::reads::has_more;
+use crate::reads::internal::has_more;
+use crate::reads::reader::Reader;
 use crate::view::stored;
 use model::codec::encode;
 use model::duration::DAY_MS;

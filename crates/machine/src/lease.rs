@@ -10,7 +10,7 @@ use crate::compat::decode_report_part;
 use crate::data::Step;
 use crate::defects;
 use crate::keys;
-use crate::reads::LEASES_MAX;
+use crate::reads::internal::LEASES_MAX;
 use crate::view::stored;
 use model::NodeId;
 use model::codec::encode;

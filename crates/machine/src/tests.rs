@@ -14,13 +14,13 @@ mod guarded;
 mod images;
 mod index;
 mod lease;
+mod partitions;
 mod read_audit;
 mod reader;
 mod rebuild;
 mod residence;
 mod snapshot;
 mod stock;
-mod tenure;
 mod variant;
 
 use crate::command::{
@@ -29,10 +29,10 @@ use crate::command::{
 use crate::compat::Edition;
 use crate::data::{DataMachine, Observer};
 use crate::draft::AuditDraft;
-use crate::entry::Entry;
-use crate::evaluate::{Prepare as _, Prepared};
 use crate::keys::{self, KEYSPACES};
-use crate::log_writer::AuditLogWriter;
+use crate::log::entry::Entry;
+use crate::log::evaluate::{Prepare as _, Prepared};
+use crate::state::log_writer::AuditLogWriter;
 use audit::AuditEvent;
 use bytes::Bytes;
 use consensus::{Committed, Machine as _};

@@ -30,7 +30,7 @@ pub struct View {
     pending: BTreeMap<Keyspace, Pending>,
     ranges: Vec<Range>,
     size_bytes: usize,
-    /// Set only by `Defect::PageTorn`. A pause before each of several reads lets writes come between them.
+    /// Set only by `defects::PAGE_TORN`. A pause before each of several reads lets writes come between them.
     pauses: bool,
 }
 

@@ -117,7 +117,7 @@ impl Query {
             _ if node.place(self.tenant) != place => Err(MOVING.into()),
             Ok(found) => Ok(found),
             Err(error) if error.kind() == ErrorKind::NotFound => Err("the bucket is not ready in this region".into()),
-            Err(error) if error.kind() == machine::tenure::MOVED => Err(MOVING.into()),
+            Err(error) if error.kind() == machine::partitions::MOVED => Err(MOVING.into()),
             Err(error) => Err(internal("the rows of a bucket cannot be read", &error).to_string()),
         }
     }

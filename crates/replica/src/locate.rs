@@ -3,7 +3,7 @@
 use crate::call::{Call, send};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use machine::known_topology::KnownTopology;
+use machine::state::known_topology::KnownTopology;
 use model::{GroupId, NodeId, RegionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

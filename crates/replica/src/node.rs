@@ -23,7 +23,7 @@ use machine::compat::Edition;
 use machine::control::{Control, ControlCommand, ControlMachine, ControlOutcome};
 use machine::data::DataMachine;
 use machine::draft::AuditDraft;
-use machine::known_topology::KnownTopology;
+use machine::state::known_topology::KnownTopology;
 use model::cluster::{Cluster, Node as NodeConfig};
 use model::codec::{decode, encode, encode_sized};
 use model::{GroupId, NodeId, TenantId};

@@ -23,7 +23,7 @@ use blobs::BlobName;
 use blobs::files::Memory;
 use consensus::{Group, Timing};
 use keyring::SigningKey;
-use machine::known_topology::KnownTopology;
+use machine::state::known_topology::KnownTopology;
 use model::cluster::Cluster;
 use model::{GroupId, NodeId, Topology};
 use node::{Running, Settings, Start, Topics, start};

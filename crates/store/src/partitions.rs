@@ -1,7 +1,7 @@
 //! Moves partitions between the groups of this region until each is where the topology wants it.
 //!
 //! The leader of a partition's group copies and hands it over (`mover`), and any leader ends what another has left
-//! unfinished (`recover`). [`machine::tenure`] has the protocol, which is safe whatever these tasks do.
+//! unfinished (`recover`). [`machine::partitions`] has the protocol, which is safe whatever these tasks do.
 
 mod durable;
 mod mover;

@@ -1,6 +1,6 @@
 //! Fetches the topology from peers, for a node that was away so long that it refuses the present leader as a stranger.
 
-use machine::known_topology::KnownTopology;
+use machine::state::known_topology::KnownTopology;
 use model::{NodeId, Topology};
 use replica::Node;
 use replica::call::{Call, Calls, send};

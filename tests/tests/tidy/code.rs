@@ -181,7 +181,7 @@ fn comments(tree: &Tree) -> Vec<String> {
 /// Finds code that names an edition instead of a behaviour. Only the formats of entries and of the handshake need to.
 fn editions(tree: &Tree) -> Vec<String> {
     let is_allowed =
-        |path: &str| ["/compat.rs", "machine/src/entry.rs", "raft/clocks.rs"].iter().any(|end| path.ends_with(end));
+        |path: &str| ["/compat.rs", "machine/src/log/entry.rs", "raft/clocks.rs"].iter().any(|end| path.ends_with(end));
     let names = |text: &str| ["First", "Second", "Third"].iter().any(|name| text.contains(&format!("Edition::{name}")));
     let found = shipped(tree).filter(|(path, text)| !is_allowed(path) && names(text));
     found.map(|(path, _)| format!("{path}: compare with a name in machine::compat::since")).collect()

@@ -1,4 +1,4 @@
-//! Checks that the files of a crate do not import each other in a cycle.
+//! Checks that the files of a crate do not import each other in a cycle, and neither do the folders of `machine`.
 //!
 //! A file imports another if its code names a path into it. A re-exported name counts for the file that defines it.
 //! Declarations of modules, `pub use`, comments and tests import nothing.
@@ -95,7 +95,8 @@ fn resolve<'a>(modules: &BTreeMap<Path, Module<'a>>, from: &[String], path: &[St
     Some(modules.get(&at)?.file)
 }
 
-fn cycles(tree: &Tree) -> Vec<String> {
+/// Returns the files that each file imports.
+fn imports(tree: &Tree) -> BTreeMap<&str, BTreeSet<&str>> {
     let mut modules = BTreeMap::new();
     for (file, text) in shipped(tree) {
         let Some((package, inside)) = file.split_once("/src/") else { continue };
@@ -110,7 +111,27 @@ fn cycles(tree: &Tree) -> Vec<String> {
         let files = module.imports.iter().filter_map(|path| resolve(&modules, name, path, 0));
         (module.file, files.filter(|file| *file != module.file).collect())
     });
-    let imports: BTreeMap<&str, BTreeSet<&str>> = imports.collect();
+    imports.collect()
+}
+
+fn cycles(tree: &Tree) -> Vec<String> {
+    cycles_in(&imports(tree))
+}
+
+/// Finds cycles among the top modules of `machine`, each with the files of its folder.
+fn folder_cycles(tree: &Tree) -> Vec<String> {
+    fn top(file: &str) -> Option<&str> {
+        file.strip_prefix("crates/machine/src/")?.split(['/', '.']).next()
+    }
+    let mut folders: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for (file, imported) in imports(tree) {
+        let Some(folder) = top(file) else { continue };
+        folders.entry(folder).or_default().extend(imported.into_iter().filter_map(top).filter(|to| *to != folder));
+    }
+    cycles_in(&folders)
+}
+
+fn cycles_in(imports: &BTreeMap<&str, BTreeSet<&str>>) -> Vec<String> {
     let reached = imports.iter().map(|(file, direct)| {
         let (mut reached, mut next) = (BTreeSet::new(), Vec::from_iter(direct.iter().copied()));
         while let Some(file) = next.pop() {
@@ -131,6 +152,18 @@ fn cycles(tree: &Tree) -> Vec<String> {
 #[test]
 fn imports_inside_a_crate_run_one_way() {
     clean(&cycles(&Tree::repository()));
+}
+
+#[test]
+fn the_folders_of_machine_form_layers() {
+    clean(&folder_cycles(&Tree::repository()));
+    let files = [
+        ("crates/machine/src/a.rs", "mod c;"),
+        ("crates/machine/src/a/c.rs", "use crate::b::B;"),
+        ("crates/machine/src/b.rs", "use crate::a::A;"),
+    ];
+    finds(cycles, &files, &[]);
+    finds(folder_cycles, &files, &["a, b import each other"]);
 }
 
 #[test]

@@ -8,10 +8,12 @@ use crate::blob::list::ListWriter;
 use crate::manifest::{Lists, Part, Partition, State};
 use crate::segment::Segment;
 use crate::{SegmentWriter, Store};
+use machine::backups::dump::{self, Moment};
+use machine::backups::rebuild;
 use machine::control::erasure::Subject;
 use machine::control::undo;
-use machine::moment::{self, Moment};
-use machine::{keys, rebuild, tenure};
+use machine::keys;
+use machine::partitions;
 use model::{GroupId, Origin, PartitionId, RegionId, VersionVector};
 use replica::Node;
 use serde::{Deserialize, Serialize};
@@ -58,7 +60,7 @@ impl Source {
             data.machine.moment(&moment_of(&before))?
         };
         let owned = match node.is_adopted() {
-            true => tenure::owned_in(&*space, group, node.shape.partitions, node.shape.groups)?,
+            true => partitions::owned_in(&*space, group, node.shape.partitions, node.shape.groups)?,
             false => BTreeSet::new(),
         };
         check_held(node, group, deletions)?;
@@ -139,7 +141,7 @@ impl PartWriter<'_> {
             let mut out = self.create_segment(&name)?;
             self.write_description(source, &mut out)?;
             blobs.whole = self.with_list(source, &name, keys::DATA, &mut out, |emit| {
-                moment::whole(&*source.space, source.is_control(), emit)
+                dump::whole(&*source.space, source.is_control(), emit)
             })?;
             whole = Some(out.finish()?);
         }
@@ -197,7 +199,7 @@ impl PartWriter<'_> {
             rebuild::objects(&*source.space, |row| out.push(row))?;
         }
         let list = self.with_list(source, &part_name(source.group), keys::CHANGE, &mut out, |emit| {
-            moment::news(&*source.space, (&before, &now), self.node.region.origin(), emit)
+            dump::news(&*source.space, (&before, &now), self.node.region.origin(), emit)
         })?;
         if source.is_control() {
             undo::news(&*source.space, before.audit_size..now.audit_size, |row| out.push(row))?;

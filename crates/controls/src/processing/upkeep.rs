@@ -7,7 +7,7 @@ use machine::control::destroy::Discarded;
 use machine::control::platform::{DELIVERIES, PROCESSING};
 use machine::control::transfer::SECURITY_EVENTS;
 use machine::draft::AuditDraft;
-use machine::forget::{Expired, PurgeCommand};
+use machine::retention::forget::{Expired, PurgeCommand};
 use model::duration::DAY_MS;
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::{Hlc, TableId, TenantId};

@@ -13,7 +13,7 @@ use machine::command::{Command, Condition, RecordOperation};
 use machine::control::erasure::Subject;
 use machine::control::platform::ASSESSMENTS;
 use machine::draft::AuditDraft;
-use machine::forget::{Expired, PurgeCommand};
+use machine::retention::forget::{Expired, PurgeCommand};
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::{Hlc, TenantId};
 use replica::Node;

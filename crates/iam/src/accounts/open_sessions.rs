@@ -10,7 +10,7 @@ use machine::command::{Command, Condition, Select};
 use machine::compat::since;
 use machine::control::{Control, platform};
 use machine::draft::AuditDraft;
-use machine::forget::{Expired, PurgeCommand};
+use machine::retention::forget::{Expired, PurgeCommand};
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::{Hlc, RegionId, SessionId, TenantId, UserId};
 use replica::Node;

@@ -9,7 +9,7 @@ use audit::{AuditEvent, Hash, tile};
 use bytes::Bytes;
 use futures::future::join_all;
 use identity::Action;
-use machine::page::PAGE_BYTES;
+use machine::reads::page::PAGE_BYTES;
 use model::{GroupId, TenantId};
 use replica::audit_log::holder::{Freshness, unreadable};
 use replica::audit_log::reads;

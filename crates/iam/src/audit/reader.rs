@@ -6,7 +6,7 @@ use audit::proof::{self, Span};
 use audit::{AuditEvent, Checkpoint, Hash};
 use futures::FutureExt as _;
 use keyring::SigningKey;
-use machine::log_writer::first_entry;
+use machine::state::log_writer::first_entry;
 use model::GroupId;
 use replica::Node;
 use replica::audit_log::holder::{Freshness, GroupLog, Head, catch_up, unreached, unreadable};

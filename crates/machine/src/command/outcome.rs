@@ -41,8 +41,8 @@ pub enum Outcome {
     Handed(VersionVector, bool),
     /// Nothing was done, because the group does not have the command's partition.
     Moved,
-    Tenure(crate::tenure::TenureOutcome),
-    Residence(crate::residence::ResidenceOutcome),
+    Tenure(super::partition::TenureOutcome),
+    Residence(super::residence::ResidenceOutcome),
 }
 
 /// Transactions of a report that were refused.

@@ -1,4 +1,5 @@
-//! The commands that stop writes to data (fences, see [`crate::fence`]) and purge it (see [`crate::forget`]).
+//! The commands that stop writes to data (fences, see [`crate::retention::fence`]) and purge it (see
+//! [`crate::retention::forget`]).
 
 use crate::draft::AuditDraft;
 use model::{EvolvedFields, FieldId, Hlc, NodeId, Origin, PartitionId, TableId, TenantId, VersionVector};

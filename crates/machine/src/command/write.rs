@@ -215,7 +215,7 @@ pub enum Condition {
     BeAt(Vec<Stamp>),
     /// The record does not exist, or has none of these versions.
     NotBeAt(Vec<Stamp>),
-    /// The record is new, and the state machine [generates its key](crate::generated). Since edition 3.
+    /// The record is new, and the state machine [generates its key](crate::records::generated). Since edition 3.
     NewKey,
     /// Another condition, with conditions on the record's values. Since edition 3.
     OnValues(Box<OnValues>),

@@ -5,8 +5,7 @@
 
 pub use super::state::AccessBook;
 
-use super::ControlOutcome;
-use super::state::Control;
+use super::state::{Control, ControlOutcome};
 use crate::draft::AuditDraft;
 use crate::keys;
 use crate::view::View;

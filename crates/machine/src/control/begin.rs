@@ -1,7 +1,7 @@
 //! Bootstrapping the cluster, and new incarnations of regions that lost their disks.
 
-use super::state::Control;
-use super::{ControlOutcome, user};
+use super::state::{Control, ControlOutcome};
+use super::user;
 use crate::keys;
 use crate::view::View;
 use identity::{Account, SessionKey};

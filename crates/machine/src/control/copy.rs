@@ -1,13 +1,13 @@
 //! Copies of tables: a new table stays hidden until it has all records.
 
-use super::state::{Control, Source, TableDetails, put_tenant};
+use super::state::{Control, ControlOutcome, Source, TableDetails, put_tenant};
 use super::table::{is_taken, next_id, put_details};
-use super::{ControlOutcome, register, source};
+use super::{register, source};
 use crate::compat::since;
 use crate::view::View;
 use model::{Table, TableId, Tenant, TenantId};
 
-/// Creates the hidden target table of a copy. A background task then copies the records ([`crate::copy`]).
+/// Creates the hidden target table of a copy. A background task then copies the records ([`crate::records::copy`]).
 pub(super) fn begin(
     control: &mut Control,
     view: &mut View,

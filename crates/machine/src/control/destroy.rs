@@ -6,9 +6,8 @@
 
 pub use super::state::Discarded;
 
-use super::ControlOutcome;
 use super::retention::RetentionChange;
-use super::state::{Control, Kept};
+use super::state::{Control, ControlOutcome, Kept};
 use crate::keys;
 use crate::view::View;
 use model::TenantId;

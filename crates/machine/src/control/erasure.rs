@@ -7,9 +7,9 @@
 pub use super::state::{Cut, Erased, ErasedRecordings, Erasure, Subject};
 
 use super::retention::{self, RetentionChange};
-use super::state::{Control, Discarded, Kept, TableDetails, put_tenant};
+use super::state::{Control, ControlOutcome, Discarded, Kept, TableDetails, put_tenant};
 use super::table::put_details;
-use super::{ControlOutcome, access, user};
+use super::{access, user};
 use crate::keys;
 use crate::view::{View, stored};
 use identity::Profile;

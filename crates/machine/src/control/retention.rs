@@ -2,8 +2,7 @@
 
 pub use super::state::{Kept, Retention};
 
-use super::ControlOutcome;
-use super::state::Control;
+use super::state::{Control, ControlOutcome};
 use crate::keys;
 use crate::view::{View, stored};
 use model::codec::encode;

@@ -3,9 +3,9 @@
 pub use super::state::Source;
 
 use super::retention::{self, RetentionChange};
-use super::state::{Control, TableDetails, put_tenant};
+use super::state::{Control, ControlOutcome, TableDetails, put_tenant};
 use super::table::{self, TableChange, put_details};
-use super::{ControlOutcome, access, register, user};
+use super::{access, register, user};
 use crate::keys;
 use crate::view::View;
 use identity::{Account, Grant};

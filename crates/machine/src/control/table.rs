@@ -3,8 +3,7 @@
 
 pub use super::state::TableDetails;
 
-use super::ControlOutcome;
-use super::state::{Control, Discarded, put_tenant};
+use super::state::{Control, ControlOutcome, Discarded, put_tenant};
 use crate::keys;
 use crate::view::{View, stored};
 use model::bucket::{self, BucketSettings};

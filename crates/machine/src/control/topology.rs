@@ -1,7 +1,7 @@
 //! Stores the topology. Its next version is computed elsewhere, and takes effect only directly after the present one.
 
-use super::state::put_tenant;
-use super::{Control, ControlOutcome, erasure, platform};
+use super::state::{Control, ControlOutcome, put_tenant};
+use super::{erasure, platform};
 use crate::compat::{Edition, since};
 use crate::keys;
 use crate::view::View;

@@ -3,8 +3,9 @@
 //! The rows are in the keyspace `change`. The key is the index of the change's first audit log entry, followed by the
 //! object's key; the value is a [`Before`].
 
+use crate::backups::dump;
+use crate::keys;
 use crate::view::stored;
-use crate::{keys, moment};
 use model::codec::encode;
 use std::collections::BTreeSet;
 use std::io;
@@ -35,7 +36,7 @@ pub(super) fn log(
     let objects = batch.writes().filter(|(keyspace, key, _)| *keyspace == keys::DATA && is_undone(key));
     let objects: BTreeSet<Vec<u8>> = objects.map(|(_, key, _)| key.to_vec()).collect();
     if is_erasure {
-        return moment::rows(space, keys::CHANGE, Bound::Unbounded, Bound::Unbounded, |row, _| {
+        return dump::rows(space, keys::CHANGE, Bound::Unbounded, Bound::Unbounded, |row, _| {
             if objects.contains(&row[NUMBER_BYTES..]) {
                 batch.delete(keys::CHANGE, row);
             }
@@ -61,7 +62,7 @@ pub fn news(
     mut emit: impl FnMut(Write<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
     let (from, to) = (keys::number(entries.start), keys::number(entries.end));
-    moment::rows(space, keys::CHANGE, Bound::Included(&from), Bound::Excluded(&to), |key, value| {
+    dump::rows(space, keys::CHANGE, Bound::Included(&from), Bound::Excluded(&to), |key, value| {
         emit((keys::CHANGE, key, Update::Put(value)))
     })
 }

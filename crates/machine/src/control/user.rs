@@ -1,7 +1,6 @@
 //! Accounts and their profiles: creating and changing them.
 
-use super::ControlOutcome;
-use super::state::Control;
+use super::state::{Control, ControlOutcome};
 use crate::keys;
 use crate::view::View;
 use identity::{Account, Profile};

@@ -7,9 +7,9 @@ use crate::command::{
 };
 use crate::compat::Edition;
 use crate::draft::AuditDraft;
-use crate::entry::{BATCH_BYTES, Effects};
 use crate::keys::{self, KEYSPACES};
-use crate::page::ENTRY_BYTES;
+use crate::log::entry::{BATCH_BYTES, Effects};
+use crate::reads::page::ENTRY_BYTES;
 use model::codec::encode;
 use model::{FieldId, FieldState, Merge, Record, Stamp, Value, limit};
 use storage::{Batch, Engine as _, MemoryEngine, StateStore};

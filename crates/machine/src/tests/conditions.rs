@@ -5,7 +5,7 @@ use super::{CITY, COUNT, Fixture, NAME, TABLE, TENANT, text};
 use crate::command::remove::{Due, Expired, Fence, PurgeCommand};
 use crate::command::{Command, Condition, Deferral, Idempotency, OnValues, OperationChange, Outcome, Refusal, Write};
 use crate::draft::AuditDraft;
-use crate::generated;
+use crate::records::generated;
 use model::filter::{Filter, Test};
 use model::index::Compare;
 use model::{Column, FieldId, Hlc, Merge, Value, VersionVector};

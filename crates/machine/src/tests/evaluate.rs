@@ -6,10 +6,10 @@ use crate::command::{Command, Condition, OperationChange, Outcome, Read, Select}
 use crate::compat::Edition;
 use crate::control::{ControlCommand, ControlMachine, ControlOutcome};
 use crate::draft::AuditDraft;
-use crate::entry::{Effects, Entry};
-use crate::evaluate::Prepare as _;
 use crate::keys::{self, KEYSPACES};
-use crate::log_writer::AuditLogWriter;
+use crate::log::entry::{Effects, Entry};
+use crate::log::evaluate::Prepare as _;
+use crate::state::log_writer::AuditLogWriter;
 use bytes::Bytes;
 use consensus::{Committed, Machine as _};
 use model::codec::{decode, encode};
@@ -113,9 +113,9 @@ fn effects_after_another_entry_change_nothing_and_are_evaluated_again() {
         fixture.write(&first.entry, true).unwrap();
         let answer = fixture.write(&late.entry, true).unwrap();
         assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(101)));
-        assert_ne!(answer, crate::entry::WRITTEN);
+        assert_ne!(answer, crate::log::entry::WRITTEN);
     }
-    assert_eq!(late.outcomes(crate::entry::OUTDATED), None, "nobody sees what was read");
+    assert_eq!(late.outcomes(crate::log::entry::OUTDATED), None, "nobody sees what was read");
     let Outcome::Written(_) = old.one(add("a", 10)) else { panic!("it is written now") };
     assert_eq!(old.value(TENANT, "a", COUNT), Some(Value::Int(111)));
     assert_eq!(old.leaves().len(), 3);

@@ -2,9 +2,9 @@
 
 use super::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::{Command, Condition, IndexCommand, OperationChange, Outcome};
-use crate::forget::PurgeCommand;
 use crate::history::Version;
 use crate::keys;
+use crate::retention::forget::PurgeCommand;
 use model::{EvolvedFields, FieldId, Hlc, Merge, Value, VersionVector};
 use std::ops::Bound;
 

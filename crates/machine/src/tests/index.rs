@@ -2,10 +2,10 @@
 
 use super::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::{Command, Condition as Needs, IndexCommand, IndexRange, OperationChange, Outcome, Read, Select};
-use crate::derived::{IndexState, Phase};
 use crate::draft::AuditDraft;
-use crate::index::entries;
 use crate::keys;
+use crate::records::index::entries;
+use crate::state::derived::{IndexState, Phase};
 use model::codec::decode;
 use model::index::{Compare, Condition, after_all, append};
 use model::{FieldId, Index, Merge, Record, Value};

@@ -5,9 +5,9 @@ use crate::command::{
     Command, Condition, Found, IndexCommand, IndexRange, OperationChange, Outcome, PAGE_BYTES, Select,
 };
 use crate::defects;
-use crate::derived::Phase;
 use crate::keys::KEYSPACES;
-use crate::reader::Reader;
+use crate::reads::reader::Reader;
+use crate::state::derived::Phase;
 use model::limit::VALUE_BYTES_MAX;
 use model::{Defect, Hlc, Index, Merge, VersionVector};
 use storage::{Engine as _, MemoryEngine};

@@ -1,13 +1,13 @@
 //! Tests of backups: whatever regions write and exchange, the state that is rebuilt is the one that was backed up.
 
 use super::{COUNT, Fixture, NAME, TENANT, cluster, text, transact};
+use crate::backups::dump::{self, Moment};
+use crate::backups::rebuild::Rebuild;
 use crate::command::remove::PurgeCommand;
 use crate::command::{Command, Condition, OperationChange};
 use crate::draft::AuditDraft;
 use crate::keys::{self, KEYSPACES};
-use crate::log_writer::{AuditLogWriter, first_entry};
-use crate::moment::{self, Moment};
-use crate::rebuild::Rebuild;
+use crate::state::log_writer::{AuditLogWriter, first_entry};
 use model::codec::{decode, encode};
 use model::{GroupId, Hlc, Merge, Origin, RegionId};
 use proptest::prelude::*;
@@ -62,11 +62,11 @@ fn back_up(fixture: &Fixture, before: Option<&Moment>) -> Backup {
     };
     let Some(before) = before else {
         let frozen = space.frozen().unwrap();
-        moment::whole(&*frozen, false, keep).unwrap();
+        dump::whole(&*frozen, false, keep).unwrap();
         return (rows, Moment::of(&*frozen).unwrap());
     };
     let now = fixture.machine.moment(before).unwrap();
-    moment::news(&*space, (before, &now), HERE, keep).unwrap();
+    dump::news(&*space, (before, &now), HERE, keep).unwrap();
     (rows, now)
 }
 

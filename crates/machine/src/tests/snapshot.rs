@@ -5,7 +5,7 @@ use crate::command::remove::PurgeCommand;
 use crate::command::{Command, Condition, OperationChange, Outcome};
 use crate::defects;
 use crate::keys;
-use crate::snapshot::{Content, Cursor, Ends, Scope, SnapshotCommand, Transfer, Unsound, adoptable};
+use crate::snapshots::{Content, Cursor, Ends, Scope, SnapshotCommand, Transfer, Unsound, adoptable};
 use model::{FieldId, Hlc, Merge, Origin, RegionId, Tenant, Value, VersionVector};
 use proptest::prelude::*;
 use replication::{Digest, Position};

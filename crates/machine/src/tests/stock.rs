@@ -3,7 +3,7 @@
 use super::{COUNT, Fixture, TABLE, TENANT, transact};
 use crate::command::{Command, Condition, Deferral, KnownTable, OperationChange, Outcome, Refusal, Write};
 use crate::draft::AuditDraft;
-use crate::stock::{Handover, Want};
+use crate::records::stock::{Handover, Want};
 use model::evolve::Slot;
 use model::{Evolved, FieldId, FieldKind, Merge, RegionId, Value};
 use proptest::prelude::*;

@@ -17,11 +17,11 @@ use crate::control::rotation::RotationChange;
 use crate::control::source::Source;
 use crate::control::table::TableChange;
 use crate::control::{ControlCommand, ControlOutcome};
-use crate::derived::Phase;
 use crate::draft::AuditDraft;
-use crate::residence::{Action, Presence, ResidenceCommand, ResidenceOutcome, Role};
-use crate::snapshot::SnapshotCommand;
-use crate::tenure::{self, Move, TenureCommand, TenureOutcome};
+use crate::partitions::{self, Move, TenureCommand, TenureOutcome};
+use crate::regions::residence::{Action, Presence, ResidenceCommand, ResidenceOutcome, Role};
+use crate::snapshots::SnapshotCommand;
+use crate::state::derived::Phase;
 use identity::Profile;
 use identity::access::{Access, AccessPolicy, AccessRequest, Act, LogKind, Stage};
 use identity::strict::{Proposal, ProposalStage, Scope, StrictChange};
@@ -371,7 +371,10 @@ fn variants_of_moves_keep_their_numbers() {
         TenureOutcome::Differs,
     ];
     assert_eq!(outcomes.map(number), [0, 1, 2, 3, 4, 5, 6]);
-    assert_eq!([tenure::Stage::Gone, tenure::Stage::Open, tenure::Stage::Sealed(of)].map(number), [0, 2, 3]);
+    assert_eq!(
+        [partitions::Stage::Gone, partitions::Stage::Open, partitions::Stage::Sealed(of)].map(number),
+        [0, 2, 3]
+    );
     let actions = [
         Action::Begin,
         Action::Confirm(VersionVector::new()),

@@ -11,7 +11,7 @@ use crate::keys::data_keys::{self, blocking};
 use crate::start::Running;
 use anyhow::Context as _;
 use encryption::{Files, key_file};
-use machine::known_topology::KnownTopology;
+use machine::state::known_topology::KnownTopology;
 use model::cluster::Cluster;
 use model::entropy::Entropy;
 use model::time::Clock;

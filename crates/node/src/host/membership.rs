@@ -2,7 +2,7 @@
 
 use super::metrics_server::MetricsServer;
 use machine::compat::since;
-use machine::known_topology::KnownTopology;
+use machine::state::known_topology::KnownTopology;
 use model::cluster::Cluster;
 use model::topology::{Change, NodeState, RegionState};
 use model::{GroupId, NodeId};

@@ -22,7 +22,7 @@ use backup::schedule::Events;
 use consensus::Timing;
 use encryption::Files;
 use iam::access::{reminders, uses};
-use machine::known_topology::KnownTopology;
+use machine::state::known_topology::KnownTopology;
 use model::GroupId;
 use model::cluster::Cluster;
 use model::entropy::Entropy;

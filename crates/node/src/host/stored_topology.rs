@@ -8,7 +8,7 @@ use crate::config::Config;
 use crate::keys::data_keys::blocking;
 use anyhow::{Context as _, ensure};
 use encryption::key_file::replace_secret;
-use machine::known_topology::KnownTopology;
+use machine::state::known_topology::KnownTopology;
 use model::address::Address;
 use model::cluster::Cluster;
 use model::codec::{decode, encode};

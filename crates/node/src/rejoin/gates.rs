@@ -1,7 +1,7 @@
 //! Filters the Raft messages of other nodes by group. A node that lost its log opens each group's gate step by step.
 
 use consensus::Group;
-use machine::known_topology::KnownTopology;
+use machine::state::known_topology::KnownTopology;
 use model::{GroupId, RegionId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

@@ -7,7 +7,7 @@ use backup::restore::region::Restored;
 use consensus::{StartError, Timing};
 use identity::{Account, SessionKey};
 use keyring::SigningKey;
-use machine::known_topology::KnownTopology;
+use machine::state::known_topology::KnownTopology;
 use model::cluster::{Cluster, Region};
 use replica::ControlGroup;
 use replica::audit_log::journal::Journals;

@@ -8,7 +8,7 @@ use identity::Role;
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
-use machine::index::Phase;
+use machine::records::index::Phase;
 use model::{Defect, FieldKind, Index, Merge, Table, TenantId};
 use replica::Node;
 use serde_json::Value;

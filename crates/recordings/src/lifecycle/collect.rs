@@ -13,7 +13,7 @@ use blobs::Id;
 use machine::control::erasure::{ErasedRecordings, Erasure, ErasureChange, Subject};
 use machine::control::{Control, ControlCommand};
 use machine::draft::AuditDraft;
-use machine::snapshot::Transfer;
+use machine::snapshots::Transfer;
 use model::duration::{DAY_MS, MINUTE_MS};
 use model::{TableId, TenantId};
 use parking_lot::Mutex;

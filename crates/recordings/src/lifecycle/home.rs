@@ -10,7 +10,7 @@ use crate::rows::{ATTEMPTS_MAX, Rows, Stored, Write, contended};
 use blobs::Id;
 use machine::command::Select;
 use machine::draft::AuditDraft;
-use machine::fence::Fence;
+use machine::retention::fence::Fence;
 use model::limit::PAGE_RECORDS_MAX;
 use model::{TableId, TenantId, VersionVector};
 use replica::Node;

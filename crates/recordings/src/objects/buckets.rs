@@ -11,7 +11,7 @@ use machine::compat::since;
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
-use machine::fence::Fence;
+use machine::retention::fence::Fence;
 use model::bucket::{self, BucketSettings};
 use model::{Table, TableId, Tenant};
 use replica::audit_log::record::described;

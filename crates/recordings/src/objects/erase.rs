@@ -7,7 +7,7 @@ use crate::row::Row;
 use crate::rows::Rows;
 use api::ApiResult;
 use machine::draft::AuditDraft;
-use machine::fence::Fence;
+use machine::retention::fence::Fence;
 use model::{TableId, Tenant};
 use std::sync::Arc;
 use store::replication::fence;

@@ -12,7 +12,7 @@ use blobs::{BlobName, Id};
 use futures::FutureExt as _;
 use machine::command::Select;
 use machine::control::Control;
-use machine::residence::{Fill, Role};
+use machine::regions::residence::{Fill, Role};
 use model::{GroupId, PartitionId, RegionId, TenantId, VersionVector};
 use parking_lot::Mutex;
 use replica::Node;

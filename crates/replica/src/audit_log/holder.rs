@@ -11,7 +11,7 @@ use crate::problems::{RETRY_AFTER, internal};
 use crate::wait::until;
 use api::problem::{Problem, Unavailable};
 use consensus::Group;
-use machine::log_writer::first_entry;
+use machine::state::log_writer::first_entry;
 use model::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::io;

@@ -8,7 +8,7 @@ use crate::world::World;
 use bytes::Bytes;
 use machine::compat::Edition;
 use machine::compat::since;
-use machine::known_topology::KnownTopology;
+use machine::state::known_topology::KnownTopology;
 use model::NodeId;
 use model::codec::{decode, encode};
 use model::time::Clock;

@@ -4,7 +4,7 @@ use super::metrics::Metrics;
 use crate::raft::log_clock::LogClock;
 use machine::command::Refusal;
 use machine::data::Observer;
-use machine::known_topology::KnownTopology;
+use machine::state::known_topology::KnownTopology;
 use model::time::Clock;
 use model::{GroupId, Hlc, Origin};
 use std::sync::Arc;

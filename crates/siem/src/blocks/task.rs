@@ -14,7 +14,7 @@ use machine::command::{Command, RecordOperation, Transact};
 use machine::compat::since;
 use machine::control::platform::{ALERTS, BLOCKS, ONLY};
 use machine::draft::AuditDraft;
-use machine::forget::{Expired, PurgeCommand};
+use machine::retention::forget::{Expired, PurgeCommand};
 use model::duration::{HOUR_MS, MINUTE_MS};
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::{Hlc, TenantId};

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use detection::{Position, RawEvent, SourceKind};
 use machine::control::platform::{self, ONLY};
 use machine::keys;
-use machine::log_writer::first_entry;
+use machine::state::log_writer::first_entry;
 use model::{GroupId, Origin, PartitionId, RegionId, TenantId, Topology, Value};
 use pipeline::transform::enrich::Addresses;
 use replica::Node;

@@ -5,7 +5,7 @@
 use super::evidence::Findings;
 use crate::world::{World, groups_of};
 use consensus::{Group, GroupStatus, Members, Role};
-use machine::tenure::Stage;
+use machine::partitions::Stage;
 use model::{GroupId, NodeId, PartitionId, RegionId, Topology};
 use replica::Node;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

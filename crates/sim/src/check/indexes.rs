@@ -2,8 +2,8 @@
 
 use super::evidence::{Findings, rows};
 use crate::world::World;
-use machine::index::{Phase, entries};
 use machine::keys;
+use machine::records::index::{Phase, entries};
 use model::Record;
 use model::codec::decode;
 use replica::Node;
@@ -41,7 +41,7 @@ pub fn they_hold_what_records_hold(world: &World, findings: &mut Findings) {
                 let start = keys::record(*tenant, *table, "");
                 for (key, row) in records.iter().filter(|(key, _)| key.starts_with(&start)) {
                     let Ok(record) = decode::<Record>(row) else { continue };
-                    let of = |state: &machine::index::IndexState| {
+                    let of = |state: &machine::records::index::IndexState| {
                         entries(*tenant, *table, &state.index, keys::record_key(key), &seen(&record, &derived.evolved))
                     };
                     expected.extend(derived.indexes.iter().flat_map(of).map(|(row, place)| (row, place.to_vec())));

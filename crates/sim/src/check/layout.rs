@@ -2,7 +2,7 @@
 
 use crate::world::{World, groups_of};
 use consensus::Group;
-use machine::tenure::Stage;
+use machine::partitions::Stage;
 use model::{PartitionId, Topology};
 use replica::Node;
 use std::collections::BTreeSet;

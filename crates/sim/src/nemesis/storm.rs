@@ -2,7 +2,7 @@
 
 use super::{Fault, Nemesis, others};
 use crate::world::{World, groups_of};
-use machine::tenure::Stage;
+use machine::partitions::Stage;
 use model::topology::{COPIES, Change, NodeState};
 use model::{GroupId, NodeId, Topology};
 use reference::topology::Faults;

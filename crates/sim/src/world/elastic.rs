@@ -2,7 +2,7 @@
 
 use super::{Machine, World};
 use crate::logging;
-use machine::known_topology::KnownTopology;
+use machine::state::known_topology::KnownTopology;
 use model::{NodeId, Topology};
 use replica::Node;
 use std::sync::Arc;

@@ -14,7 +14,7 @@ use machine::compat::since;
 use machine::control::Control;
 use machine::control::table::{TableChange, TableDetails};
 use machine::draft::AuditDraft;
-use machine::reader::Reader;
+use machine::reads::reader::Reader;
 use model::{Field, FieldId, Table, TableId, Tenant, limit};
 use replica::auth::authorize::Target;
 use replica::control::OLD_NODES;
@@ -160,7 +160,7 @@ impl Catalog {
         let data = self.node.data_of(owner.id);
         reach(data, data.group.read_index().await.ok_or_else(|| failed(ProposeFailed::NoLeader))?).await?;
         let problem = |error: io::Error| match error.kind() {
-            machine::tenure::MOVED => failed(ProposeFailed::Moved),
+            machine::partitions::MOVED => failed(ProposeFailed::Moved),
             _ => internal("the records cannot be checked", &error),
         };
         let reader = data.machine.reader(self.node.partition_of(owner.id)).map_err(problem)?;

@@ -6,7 +6,7 @@
 use machine::command::{Command, IndexCommand, Outcome};
 use machine::compat::since;
 use machine::control::table::TableDetails;
-use machine::index::{Derived, IndexState, Phase};
+use machine::records::index::{Derived, IndexState, Phase};
 use model::{GroupId, PartitionId, Table, TableId, TenantId};
 use replica::raft::batch::ProposeFailed;
 use replica::{DataGroup, Node};

@@ -2,8 +2,8 @@
 
 use machine::command::Command;
 use machine::draft::AuditDraft;
-use machine::forget::{Expired, PurgeCommand};
 use machine::keys;
+use machine::retention::forget::{Expired, PurgeCommand};
 use model::codec::decode;
 use model::{Hlc, Record, TableId, TenantId, limit};
 use replica::raft::batch::ProposeFailed;

@@ -12,7 +12,7 @@ use machine::compat::since;
 use machine::control::erasure::{Erasure, Subject};
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
-use machine::fence::Fence;
+use machine::retention::fence::Fence;
 use model::{Table, Tenant};
 use replica::control::OLD_NODES;
 use replica::problems::{failed, internal};

@@ -5,7 +5,7 @@ use super::propose::{MoveError, RETRY_PAUSE, commit, complete, expect, next_chan
 use crate::replication::share::throttled;
 use futures::future::select_all;
 use machine::data::DataMachine;
-use machine::tenure::{Export, Move, TenureCommand, TenureOutcome};
+use machine::partitions::{Export, Move, TenureCommand, TenureOutcome};
 use model::{GroupId, NodeId, PartitionId};
 use replica::call::{Call, Calls};
 use replica::wait::aside;

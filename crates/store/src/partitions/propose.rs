@@ -1,7 +1,7 @@
 //! The proposals and the waiting that the mover and the recovery share.
 
 use machine::command::{Command, Outcome};
-use machine::tenure::{Move, TenureCommand, TenureOutcome};
+use machine::partitions::{Move, TenureCommand, TenureOutcome};
 use model::GroupId;
 use replica::raft::batch::ProposeFailed;
 use replica::{DataGroup, Node};

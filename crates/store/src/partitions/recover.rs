@@ -2,7 +2,7 @@
 
 use super::propose::{MoveError, RETRY_PAUSE, commit, complete, expect, next_change};
 use crate::defects;
-use machine::tenure::{Move, Stage, TenureCommand, TenureOutcome};
+use machine::partitions::{Move, Stage, TenureCommand, TenureOutcome};
 use model::PartitionId;
 use replica::{DataGroup, Node};
 

@@ -6,7 +6,7 @@ use api::ApiResult;
 use api::types::{ConflictList, ConflictView, Page, ValueForm, Who};
 use identity::{Action, Capability};
 use machine::draft::AuditDraft;
-use machine::page::PAGE_BYTES;
+use machine::reads::page::PAGE_BYTES;
 use model::codec::encode;
 use model::{FieldId, Stamp, Tenant};
 use replica::problems::internal;

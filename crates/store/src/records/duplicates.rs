@@ -6,7 +6,7 @@ use super::find::{check_pinned, fields_basis};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{Duplicate, DuplicateList, Page};
-use machine::index::{IndexState, Phase};
+use machine::records::index::{IndexState, Phase};
 use model::column::ColumnName;
 use model::{Column, Index, Value};
 use replica::auth::authorize::Target;

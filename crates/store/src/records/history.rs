@@ -12,8 +12,8 @@ use api::types::{KeyRange, Page, Read, ReadOptions, RecordCount, RecordView, Ver
 use machine::command::{Command, IndexRange, Search};
 use machine::draft::AuditDraft;
 use machine::history::Version;
-use machine::index::{IndexState, Phase};
-use machine::reader::Reader;
+use machine::reads::reader::Reader;
+use machine::records::index::{IndexState, Phase};
 use model::codec::encode;
 use model::filter::Filter;
 use model::{FieldId, Hlc, Record, TenantId};
@@ -42,7 +42,7 @@ impl Records {
     pub(super) fn reader(&self, tenant: TenantId) -> ApiResult<Reader> {
         let reader = self.node.data_of(tenant).machine.reader(self.node.partition_of(tenant));
         reader.map_err(|error| match error.kind() {
-            machine::tenure::MOVED => replica::problems::failed(replica::raft::batch::ProposeFailed::Moved),
+            machine::partitions::MOVED => replica::problems::failed(replica::raft::batch::ProposeFailed::Moved),
             _ => internal("the state cannot be read", &error),
         })
     }

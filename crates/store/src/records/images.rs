@@ -2,8 +2,8 @@
 //!
 //! A filter drops a change only if that is certain to be safe. In every doubt the change is delivered.
 
-use machine::images::Images;
-use machine::reader::Reader;
+use machine::history::images::Images;
+use machine::reads::reader::Reader;
 use model::filter::Filter;
 use model::{Origin, Record, Stamp, VersionVector};
 use replica::auth::authorize::Target;

@@ -11,7 +11,7 @@ use api::types::{KeyRange, Read, ReadOptions, RecordPage, Who};
 use machine::command::{Found, IndexRange, Plan, Select};
 use machine::compat::since;
 use machine::draft::AuditDraft;
-use machine::mask::first_hidden;
+use machine::records::mask::first_hidden;
 use model::{FieldId, Record};
 use replica::auth::authorize::Target;
 use replica::control::OLD_NODES;

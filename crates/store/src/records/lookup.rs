@@ -8,7 +8,7 @@ use api::problem::Problem;
 use api::types::{LookupResult, Read, ReadOptions, RecordView, Who};
 use machine::command::Select;
 use machine::compat::since;
-use machine::page::LOOKUP_BYTES_MAX;
+use machine::reads::page::LOOKUP_BYTES_MAX;
 use model::Record;
 use replica::control::OLD_NODES;
 use replica::release::mask::visible_ids;

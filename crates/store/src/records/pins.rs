@@ -4,7 +4,7 @@
 use super::standing::Standing;
 use api::ApiResult;
 use api::problem::Problem;
-use machine::reader::Reader;
+use machine::reads::reader::Reader;
 use model::TenantId;
 use model::filter::Filter;
 use parking_lot::Mutex;

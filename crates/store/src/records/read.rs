@@ -13,7 +13,7 @@ use api::types::{
 use machine::command::{Command, Found, Outcome, Read as ReadCommand, Refusal, Select};
 use machine::compat::since;
 use machine::draft::AuditDraft;
-use machine::page::UNSORTABLE;
+use machine::reads::page::UNSORTABLE;
 use model::codec::{CodecError, decode, encode};
 use model::{Field, FieldId, Record, RegionId, Value, VersionVector};
 use replica::auth::authorize::Target;
@@ -209,7 +209,7 @@ impl Records {
         let found = found.map_err(|error| match error.kind() {
             std::io::ErrorKind::NotFound => Problem::conflict("the required index has just been dropped"),
             UNSORTABLE => unsortable(),
-            machine::tenure::MOVED => failed(replica::raft::batch::ProposeFailed::Moved),
+            machine::partitions::MOVED => failed(replica::raft::batch::ProposeFailed::Moved),
             _ => internal("a local read failed", &error),
         })?;
         let draft = with_results(draft, target, &select, &found);

@@ -5,7 +5,7 @@ use api::ApiResult;
 use api::types::Who;
 use machine::compat::since;
 use machine::draft::AuditDraft;
-use machine::reader::Reader;
+use machine::reads::reader::Reader;
 use model::Tenant;
 use replica::auth::authorize::Target;
 use replica::problems::internal;

@@ -1,7 +1,7 @@
 //! Selects the versions of a record that a session sees. A change of hidden fields begins no version for it.
 
 use machine::history::Version;
-use machine::reader::Reader;
+use machine::reads::reader::Reader;
 use model::{FieldId, Hlc, Stamp, Value};
 use replica::auth::authorize::Target;
 use replica::release::mask::masked;

@@ -23,7 +23,7 @@ use machine::command::{
 };
 use machine::control::table::names;
 use machine::draft::AuditDraft;
-use machine::generated;
+use machine::records::generated;
 use model::{FieldId, Record, RegionId, Tenant, limit};
 use replica::problems::{RETRY_AFTER, failed, internal};
 use replica::release::Gate;

@@ -5,7 +5,7 @@ use super::home::{self, HomeFailed};
 use futures::future::join_all;
 use machine::command::{Command, Outcome};
 use machine::compat::since;
-use machine::fence::Fence;
+use machine::retention::fence::Fence;
 use model::{RegionId, Tenant, TenantId, VersionVector};
 use replica::Node;
 use replica::call::{Call, Calls};

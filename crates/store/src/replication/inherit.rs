@@ -9,7 +9,7 @@ use super::links::Links;
 use bytes::Bytes;
 use machine::command::Command;
 use machine::draft::AuditDraft;
-use machine::snapshot::{Ends, Positions, end_for};
+use machine::snapshots::{Ends, Positions, end_for};
 use model::codec::{decode, encode};
 use model::{Origin, PartitionId, RegionId, Tenant, VersionVector};
 use replica::Node;

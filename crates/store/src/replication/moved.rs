@@ -3,7 +3,7 @@
 //! A snapshot has the tenants that both regions store. It proves nothing about a tenant that one of them has gained or
 //! left since it began, and its source's own changes may concern a tenant that the source has left.
 
-use machine::snapshot::{Positions, Transfer};
+use machine::snapshots::{Positions, Transfer};
 use model::{Origin, RegionId, Tenant, Topology, VersionVector};
 use std::collections::BTreeMap;
 

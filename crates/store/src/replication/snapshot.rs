@@ -25,7 +25,7 @@ use bytes::Bytes;
 use machine::command::Command;
 use machine::compat::since;
 use machine::control::Control;
-use machine::snapshot::{
+use machine::snapshots::{
     Cursor, Ends, Piece, Positions, Scope, SnapshotCommand, Summary, Transfer, Unsound, adoptable,
 };
 use model::codec::{decode, encode};

@@ -1,6 +1,6 @@
 //! Carries the pieces of a tenant from a region that serves it to one that copies it. Both check that it may go there.
 
-use machine::residence::{Cursor, Piece};
+use machine::regions::residence::{Cursor, Piece};
 use model::{Tenant, TenantId, VersionVector};
 use replica::Node;
 use replica::call::Call;

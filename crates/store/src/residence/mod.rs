@@ -10,7 +10,7 @@ mod task;
 pub use report::{Inspect, Order, Report, State};
 pub use task::run;
 
-use machine::residence::{Presence, Role};
+use machine::regions::residence::{Presence, Role};
 use model::TenantId;
 use replica::Node;
 use replica::call::Calls;

@@ -1,8 +1,8 @@
 //! Tells any node how far this region is with a tenant. A report has nothing of the tenant's data, not even a key.
 
 use machine::command::{Command, Outcome};
-use machine::index::Phase;
-use machine::residence::{Action, Presence, ResidenceCommand, ResidenceOutcome, Role};
+use machine::records::index::Phase;
+use machine::regions::residence::{Action, Presence, ResidenceCommand, ResidenceOutcome, Role};
 use model::{TenantId, VersionVector};
 use replica::Node;
 use replica::call::Call;

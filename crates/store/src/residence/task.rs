@@ -6,7 +6,7 @@ use super::copy;
 use super::report::{Inspect, State, has_indexes};
 use crate::replication::share::throttled;
 use machine::command::{Command, Outcome};
-use machine::residence::{Action, Fill, Presence, ResidenceCommand, ResidenceOutcome, Role};
+use machine::regions::residence::{Action, Fill, Presence, ResidenceCommand, ResidenceOutcome, Role};
 use model::topology::Residence;
 use model::{Tenant, TenantId, VersionVector};
 use replica::Node;

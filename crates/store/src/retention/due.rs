@@ -13,8 +13,8 @@ use crate::replication::{fence, home};
 use futures::future::join_all;
 use machine::command::{IndexRange, Select};
 use machine::control::Control;
-use machine::fence::Fence;
-use machine::forget::{Due, PurgeCommand};
+use machine::retention::fence::Fence;
+use machine::retention::forget::{Due, PurgeCommand};
 use model::index::{append, append_kind};
 use model::{EvolvedFields, FieldId, Hlc, TableId, Tenant, TenantId, Value, VersionVector, limit};
 use replica::Node;
@@ -47,7 +47,7 @@ pub(super) async fn run(node: &Node) {
                     // The partition's next group deletes them, or this one once its index is ready.
                     Ok(()) | Err(RetentionError::Refused(ProposeFailed::Moved)) => {}
                     Err(RetentionError::Disk(error))
-                        if [machine::tenure::MOVED, io::ErrorKind::NotFound].contains(&error.kind()) => {}
+                        if [machine::partitions::MOVED, io::ErrorKind::NotFound].contains(&error.kind()) => {}
                     Err(error) => tracing::warn!(%error, "records that are due could not be deleted; retrying"),
                 }
             }

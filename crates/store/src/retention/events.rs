@@ -4,7 +4,7 @@ use super::Consumers;
 use super::round::{RetentionError, cutoff};
 use machine::compat::since;
 use machine::control::retention::Kept;
-use machine::forget::PurgeCommand;
+use machine::retention::forget::PurgeCommand;
 use replica::{DataGroup, Node};
 use std::io;
 

@@ -2,7 +2,7 @@
 
 use machine::command::Command;
 use machine::control::retention::Kept;
-use machine::forget::PurgeCommand;
+use machine::retention::forget::PurgeCommand;
 use model::{Hlc, PartitionId};
 use replica::raft::batch::ProposeFailed;
 use replica::{DataGroup, Node};

@@ -4,7 +4,7 @@ use super::records::Sweep;
 use super::round::{RetentionError, cutoff_at, purge};
 use super::settled::Settled;
 use machine::control::retention::Kept;
-use machine::forget::PurgeCommand;
+use machine::retention::forget::PurgeCommand;
 use model::TenantId;
 use replica::{DataGroup, Node};
 use std::time::Duration;

@@ -83,7 +83,7 @@ async fn run_rounds(topic: &Retention, is_due_needed: &Notify) {
             match round(node, consumers, data, sweeps.entry(*group).or_default(), now_ms).await {
                 // The partition's next group purges it.
                 Ok(()) | Err(RetentionError::Refused(ProposeFailed::Moved)) => {}
-                Err(RetentionError::Disk(error)) if error.kind() == machine::tenure::MOVED => {}
+                Err(RetentionError::Disk(error)) if error.kind() == machine::partitions::MOVED => {}
                 Err(error) => {
                     tracing::warn!(group = group.name(), %error, "expired data could not be purged; retrying")
                 }

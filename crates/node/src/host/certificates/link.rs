@@ -3,7 +3,7 @@
 use super::files::{Files, admission};
 use crate::config::Config;
 use anyhow::Context;
-use machine::known_topology::KnownTopology;
+use machine::state::known_topology::KnownTopology;
 use model::Topology;
 use model::time::Clock;
 use model::topology::{CertificateUse, Root};

@@ -4,7 +4,7 @@ use super::rows::{self, Source};
 use crate::records::slots::Slot;
 use api::ApiResult;
 use api::problem::Problem;
-use machine::reader::Reader;
+use machine::reads::reader::Reader;
 use model::sql::{self, Answer, Failure, Query, Request};
 use parking_lot::Mutex;
 use replica::problems::internal;

@@ -6,8 +6,8 @@
 use crate::records::{filter, find};
 use api::ApiResult;
 use machine::control::register::restriction_id;
-use machine::index::{IndexState, Phase};
-use machine::reader::Reader;
+use machine::reads::reader::Reader;
+use machine::records::index::{IndexState, Phase};
 use model::cells::Rows;
 use model::codec::decode;
 use model::column::Form;

@@ -3,7 +3,7 @@
 use super::task::{ErasureError, Work};
 use super::values::{Matcher, find, removal};
 use machine::command::Command;
-use machine::forget::PurgeCommand;
+use machine::retention::forget::PurgeCommand;
 use model::GroupId;
 use replica::Node;
 use replica::call::{Call, Calls};

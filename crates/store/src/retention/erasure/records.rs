@@ -2,9 +2,9 @@
 
 use super::task::{ErasureError, Work};
 use machine::command::Command;
-use machine::erase::EraseCommand;
-use machine::forget::PurgeCommand;
 use machine::keys;
+use machine::retention::erase::EraseCommand;
+use machine::retention::forget::PurgeCommand;
 use model::codec::decode;
 use model::{FieldState, Hlc, Record, Stamp, TableId, VersionVector};
 use replication::Conflict;
@@ -106,7 +106,7 @@ impl Work<'_> {
         };
         self.purge_rows(self.tenant_range(keys::CONFLICT), |_, row| is_erased_conflict(row)).await?;
         let responses = self.tenant_range(keys::IDEMPOTENCY);
-        self.purge_rows(responses, |key, _| Ok(key.ends_with(machine::forget::RECORDS))).await
+        self.purge_rows(responses, |key, _| Ok(key.ends_with(machine::retention::forget::RECORDS))).await
     }
 
     async fn purge_rows(

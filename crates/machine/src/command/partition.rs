@@ -1,0 +1,81 @@
+//! The commands that move a partition, and their outcomes. Each may be repeated.
+
+use bytes::Bytes;
+use model::{GroupId, Hlc, Origin, PartitionId, RegionId, VersionVector};
+use replication::Position;
+use replication::convergence::Sum;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// One attempt to move a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    pub partition: PartitionId,
+    pub from: GroupId,
+    pub to: GroupId,
+    /// The generation that the partition has after the move: higher than any that either group has known.
+    pub generation: u64,
+    /// The number that the target has given to the attempt. A higher one ends all earlier attempts.
+    pub attempt: u64,
+}
+
+/// New variants go last.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum TenureCommand {
+    /// To the target: discards an earlier import, and begins a new attempt.
+    Begin {
+        partition: PartitionId,
+        from: GroupId,
+        /// The generation of the source's tenure.
+        generation: u64,
+        /// The epoch of the topology that asks for the move.
+        epoch: u64,
+    },
+    /// To the target: the next piece of an encoded batch of writes, which takes effect with its last piece.
+    Import { of: Move, sequence: u64, bytes: Bytes, is_last: bool },
+    /// To the source: stops serving.
+    Seal(Move),
+    /// To the target: begins to serve, if its records are those of the source.
+    Open(Move, Closing),
+    /// To the target: ends an attempt for good, unless it has opened.
+    Abort(Move),
+    /// To the source, after an abort: serves again.
+    Unseal(Move),
+    /// To the source, after the target has opened: deletes the rows.
+    Release(Move),
+    /// To the home group: this group has had the partition in this generation.
+    Route { partition: PartitionId, group: GroupId, generation: u64 },
+}
+
+/// The state of a sealed partition beside its imported rows.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Closing {
+    /// The number of pieces.
+    pub(crate) pieces: u64,
+    /// The sum of the records' hashes.
+    pub(crate) sum: Sum,
+    pub(crate) hlc: Hlc,
+    pub(crate) positions: BTreeMap<Origin, Position>,
+    pub(crate) joined: Option<VersionVector>,
+    /// The encoded progress of snapshots from other regions.
+    pub(crate) transfers: BTreeMap<RegionId, Vec<u8>>,
+    pub(crate) progress: BTreeMap<RegionId, VersionVector>,
+}
+
+/// New variants go last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TenureOutcome {
+    /// The command has taken effect, now or earlier.
+    Done,
+    Begun(Move),
+    /// The piece is stored. The number is the size of the target's audit log, which grows while it serves clients.
+    Imported(u64),
+    /// The target has opened the partition, now or earlier.
+    Opened,
+    /// The target will never open this attempt.
+    Aborted,
+    /// The command does not fit the present tenure. Nothing was done.
+    Refused,
+    /// The imported records are not those of the source. Nothing was done.
+    Differs,
+}

@@ -1,0 +1,46 @@
+//! Audit log entries for granted and revoked roles, so that changes of privileges are always visible.
+
+use crate::draft::AuditDraft;
+use identity::Account;
+use std::collections::BTreeSet;
+
+/// Returns an audit draft for all roles that an account gained, and one for all that it lost. They are recorded in
+/// addition to the draft of the change itself.
+pub(crate) fn drafts(before: Option<&Account>, after: &Account, operation: &AuditDraft) -> Vec<AuditDraft> {
+    let roles = |account: &Account| account.grants.iter().map(|grant| grant.role.name()).collect::<BTreeSet<_>>();
+    let (old, new) = (before.map(roles).unwrap_or_default(), roles(after));
+    let draft = |action, fields| AuditDraft { action, fields, values: None, ..operation.clone() };
+    let names =
+        |of: &BTreeSet<&str>, without: &BTreeSet<&str>| of.difference(without).map(|&name| name.into()).collect();
+    [(audit::Action::RoleGrant, names(&new, &old)), (audit::Action::RoleRevoke, names(&old, &new))]
+        .into_iter()
+        .filter(|(_, fields): &(_, Vec<String>)| !fields.is_empty())
+        .map(|(action, fields)| draft(action, fields))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::account;
+    use identity::Role;
+
+    #[test]
+    fn what_was_gained_and_what_was_lost_is_told_and_nothing_else() {
+        let operation = AuditDraft { resource: Some("users/ann".into()), ..AuditDraft::new(audit::Action::UserCreate) };
+        let said = |before: Option<&Account>, after: &Account| {
+            let drafts = drafts(before, after, &operation);
+            assert!(drafts.iter().all(|draft| draft.resource == operation.resource && draft.values.is_none()));
+            drafts.into_iter().map(|draft| (draft.action, draft.fields.join(","))).collect::<Vec<_>>()
+        };
+        let of = |action, fields: &str| (action, fields.to_owned());
+        let (reader, both) = (account(&[Role::Reader]), account(&[Role::Soc, Role::Reader]));
+        assert_eq!(said(None, &both), [of(audit::Action::RoleGrant, "reader,soc")]);
+        assert_eq!(said(Some(&reader), &both), [of(audit::Action::RoleGrant, "soc")]);
+        assert_eq!(
+            said(Some(&both), &account(&[Role::Agent])),
+            [of(audit::Action::RoleGrant, "agent"), of(audit::Action::RoleRevoke, "reader,soc")]
+        );
+        assert_eq!(said(Some(&both), &both), []);
+    }
+}

@@ -1,0 +1,134 @@
+//! Images of changes: the record just before and just after each change in this region, for tables that keep versions.
+//!
+//! Each operation leaves a note that names two versions. The stamps in the versions would not do: a change of another
+//! region takes effect long after its stamp, one that loses leaves none, and erasures leave gaps between versions.
+//! Notes have no values, so erasure and retention need not know them. They are purged with the change log.
+
+use crate::compat::since;
+use crate::data::{Began, Step};
+use crate::history::Version;
+use crate::history::deletion::key_of;
+use crate::keys;
+use crate::reads::page::PAGE_BYTES;
+use crate::reads::reader::Reader;
+use crate::view::stored;
+use model::codec::encode;
+use model::{FieldState, Hlc, Origin, PartitionId, Record, Stamp, TenantId, VersionVector};
+use replication::{Change, Header, Op, Writer};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::ops::Bound;
+
+/// The size at which [`Reader::changes_between`] gives up, in bytes.
+const BETWEEN_BYTES_MAX: usize = 4 * PAGE_BYTES;
+
+/// The record before and after an operation, each `None` if it did not exist.
+#[derive(Debug)]
+pub struct Images {
+    pub old: Option<Version>,
+    pub new: Option<Version>,
+    /// The changes that had taken effect in this region before it.
+    pub applied: VersionVector,
+    /// The stored size of both, in bytes.
+    pub size_bytes: usize,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Note {
+    old: Option<Pointer>,
+    new: Option<Pointer>,
+    applied: VersionVector,
+}
+
+/// Names a version. The digest shows if its row has another state: after a time without history, or a tenant's move.
+#[derive(Serialize, Deserialize)]
+struct Pointer {
+    began: Hlc,
+    digest: [u8; 8],
+}
+
+impl Pointer {
+    fn to(began: Hlc, record: &Record) -> Option<Self> {
+        record.exists().then(|| Self { began, digest: digest(record) })
+    }
+}
+
+/// Identifies the state that readers see. A register's stamp identifies its value, which is left out.
+fn digest(record: &Record) -> [u8; 8] {
+    let merged = |state: &FieldState| (!matches!(state, FieldState::Register { .. })).then(|| state.value());
+    let fields: Vec<_> = record.visible().map(|(id, state)| (id, state.stamp(), merged(state))).collect();
+    *blake3::hash(&encode(&fields)).as_bytes().first_chunk().expect("a hash has 32 bytes")
+}
+
+fn note_key(partition: PartitionId, change: Stamp, op: &Op) -> Vec<u8> {
+    [key_of(partition, change, op).as_slice(), b"v"].concat()
+}
+
+impl Step<'_> {
+    /// Writes the note of an operation that has turned `old` into `new`.
+    pub(crate) fn note_images(
+        &mut self,
+        writer: Writer<'_>,
+        op: &Op,
+        old: Option<&Record>,
+        new: &Record,
+        began: Began,
+    ) {
+        let (stamp, partition) = (writer.stamp, writer.tenant.partition(self.machine.partitions));
+        // A snapshot may have brought the effects of this change and of later ones already.
+        let is_joined =
+            self.state.values.joined.get(&partition).is_some_and(|far| stamp.sequence <= far.get(stamp.origin));
+        if self.edition < since::IMAGES || is_joined || op.is_handover() {
+            return;
+        }
+        let note = Note {
+            old: old.and_then(|old| Pointer::to(began.old, old)),
+            new: Pointer::to(began.new, new),
+            applied: self.state.values.vector(partition),
+        };
+        self.view.put(keys::DUTY, note_key(partition, stamp, op), encode(&note));
+    }
+}
+
+impl Reader {
+    /// Returns the images of an operation of a change, or `None` if this region lacks one of them.
+    pub fn images(&self, change: &Header, op: &Op) -> io::Result<Option<Images>> {
+        let Some(row) = self.space.get(keys::DUTY, &note_key(self.partition, change.stamp(), op))? else {
+            return Ok(None);
+        };
+        let Note { old, new, applied } = stored(&row)?;
+        let mut images = Images { old: None, new: None, applied, size_bytes: 0 };
+        for (pointer, image) in [(old, &mut images.old), (new, &mut images.new)] {
+            let Some(pointer) = pointer else { continue };
+            let Some((record, size_bytes)) = self.pointed_at(change.tenant, op, &pointer)? else { return Ok(None) };
+            *image = Some((pointer.began, record));
+            images.size_bytes += size_bytes;
+        }
+        Ok(Some(images))
+    }
+
+    /// Returns an origin's changes after `after` up to `last`, or `None` if some are not here or they are too large.
+    pub fn changes_between(&self, origin: Origin, after: u64, last: u64) -> io::Result<Option<Vec<Change>>> {
+        let (from, to) = (keys::change(self.partition, origin, after), keys::change(self.partition, origin, last));
+        let (from, to) = (Bound::Excluded(from.as_slice()), Bound::Included(to.as_slice()));
+        let count = usize::try_from(last.saturating_sub(after)).unwrap_or(usize::MAX);
+        let rows = self.space.scan_within(keys::CHANGE, from, to, false, count, BETWEEN_BYTES_MAX)?;
+        if rows.len() < count {
+            return Ok(None);
+        }
+        rows.iter().map(|(_, row)| stored(row)).collect::<io::Result<Vec<Change>>>().map(Some)
+    }
+
+    /// Returns a version with its stored size. A record that has not changed since history began is its own version.
+    fn pointed_at(&self, tenant: TenantId, op: &Op, pointer: &Pointer) -> io::Result<Option<(Record, usize)>> {
+        let version = keys::version(&keys::versions(tenant, op.table, &op.key), pointer.began);
+        for (keyspace, key) in [(keys::HISTORY, version), (keys::DATA, keys::record(tenant, op.table, &op.key))] {
+            let Some(row) = self.space.get(keyspace, &key)? else { continue };
+            let record: Record = stored(&row)?;
+            if digest(&record) == pointer.digest {
+                return Ok(Some((record, row.len())));
+            }
+        }
+        Ok(None)
+    }
+}

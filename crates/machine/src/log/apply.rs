@@ -1,0 +1,178 @@
+//! Applying log entries: writing the effects that a leader has evaluated, or executing commands.
+//!
+//! Every replica executes commands that come from a leader of the first release, and those whose effects are too large
+//! for an entry. Small commands can rewrite large records. Therefore pending writes are stored as soon as they are
+//! large, even in the middle of an entry, together with the number of commands already applied. After a crash, the
+//! remaining commands follow.
+
+use crate::command::Outcome;
+use crate::data::{Basis, Begun, DataMachine, State, Step};
+use crate::defects;
+use crate::keys;
+use crate::log::entry::{BATCH_BYTES, EFFECTS_BYTES_MAX, Effects, Entry, OUTDATED, WRITTEN};
+use crate::view::{View, invalid};
+use bytes::Bytes;
+use consensus::{Committed, Machine};
+use model::codec::{decode, encode};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use storage::{Batch, StateStore};
+
+/// The memory reserved for the row with the applied position, in bytes.
+const POSITION_BYTES: usize = 256;
+
+impl State {
+    /// Adds the scalars and the state of the audit log writer to the pending writes.
+    pub(crate) fn save(&self, view: &mut View) {
+        view.put(keys::META, keys::META_SCALARS, encode(&self.values.scalars));
+        self.log_writer.save(view);
+    }
+}
+
+impl Step<'_> {
+    /// Writes the pending batch if it is large. The current command must be repeatable: after a crash it is executed
+    /// again. During an evaluation, returns an error of the kind `FileTooLarge` instead.
+    pub(crate) fn flush_if_large(&mut self) -> io::Result<()> {
+        let Some(position) = self.position else {
+            let is_large = self.view.size_bytes() > EFFECTS_BYTES_MAX;
+            return if is_large { Err(io::ErrorKind::FileTooLarge.into()) } else { Ok(()) };
+        };
+        if self.view.size_bytes() < BATCH_BYTES {
+            return Ok(());
+        }
+        self.state.begun = self.begun;
+        self.view.put(keys::META, keys::META_BEGUN, encode(&self.begun));
+        self.view.put(keys::META, keys::META_POSITION, position());
+        self.state.save(self.view);
+        self.machine.write(self.view.take_batch())
+    }
+}
+
+impl DataMachine {
+    /// Adds the effects of an entry to a batch. Returns [`WRITTEN`], or [`OUTDATED`] if another entry was applied after
+    /// the one on which they were evaluated.
+    fn append_effects(
+        &self,
+        effects: &Effects<'_>,
+        index: u64,
+        state: &mut State,
+        batch: &mut Batch,
+    ) -> io::Result<&'static [u8]> {
+        if !effects.follow(index) && !self.has(defects::BASE_IGNORED) {
+            return Ok(OUTDATED);
+        }
+        self.observer.entry(self.group, effects.wall_ms);
+        // Only the leader that evaluated this entry has its effects in `state` already; others must reload.
+        state.basis = if state.basis == Basis::Proposed(effects.nonce) { Basis::Applied } else { Basis::Unknown };
+        if self.has(defects::EFFECT_LOST) {
+            *batch = Batch::default();
+        }
+        batch.reserve(effects.writes.len() + POSITION_BYTES);
+        batch.append(&effects.writes)?;
+        Ok(WRITTEN)
+    }
+
+    /// Executes the commands of an entry and replaces `batch`, which must be empty, by their writes. Returns the
+    /// encoded outcomes, or nothing if no caller on this node waits for them.
+    fn execute_entry(
+        &self,
+        committed: &Committed<'_>,
+        position: &dyn Fn() -> Vec<u8>,
+        state: &mut State,
+        batch: &mut Batch,
+    ) -> io::Result<Bytes> {
+        let Committed { index, is_awaited, .. } = *committed;
+        let entry = Entry::decode(committed.command).map_err(invalid)?;
+        self.refresh(state)?;
+        // If execution fails, `state` is ahead of the store and must be reloaded.
+        state.basis = Basis::Unknown;
+        state.log_writer.begin_replayed(entry.nonce);
+        self.observer.entry(self.group, entry.wall_ms);
+        // `begun` counts the commands of this entry that an early flush stored before a crash; they are skipped.
+        let done = if state.begun.index == index { state.begun.commands } else { 0 };
+        let mut view = View::new(Arc::clone(&self.space));
+        let mut step = Step {
+            machine: self,
+            state,
+            view: &mut view,
+            wall_ms: entry.wall_ms,
+            edition: entry.edition,
+            begun: Begun { index, commands: done },
+            position: Some(position),
+            is_awaited,
+            read_bytes: 0,
+        };
+        let mut outcomes: Vec<Bytes> = Vec::new();
+        for command in entry.commands.iter().skip(usize::try_from(done).unwrap_or(usize::MAX)) {
+            // A command that cannot be decoded changes nothing, which is the same in every replica.
+            let outcome = decode(command).map_or(Ok(Outcome::Malformed), |command| step.execute(command))?;
+            if is_awaited {
+                outcomes.push(encode(&outcome).into());
+            }
+            step.begun.commands += 1;
+            step.flush_if_large()?;
+        }
+        if step.state.begun != Begun::default() {
+            step.state.begun = Begun::default();
+            step.view.delete(keys::META, keys::META_BEGUN);
+        }
+        state.basis = Basis::Applied;
+        state.save(&mut view);
+        *batch = view.take_batch();
+        Ok(if is_awaited { encode(&outcomes).into() } else { Bytes::new() })
+    }
+}
+
+impl Machine for DataMachine {
+    /// `position(n)` encodes the Raft position after the first `n` entries; every batch stores one.
+    fn apply(&self, commands: &[Committed<'_>], position: &dyn Fn(usize) -> Vec<u8>) -> io::Result<Vec<Bytes>> {
+        let mut state = self.state.lock();
+        self.applying.store(commands.last().map_or(0, |last| last.index), SeqCst);
+        let mut batch = Batch::default();
+        let mut results = Vec::with_capacity(commands.len());
+        for (committed, done) in commands.iter().zip(0..) {
+            let effects = Effects::decode(committed.command)?;
+            // Flush before executing commands, which read from the store. Flush large batches too: effects may be far
+            // larger than their compressed entries.
+            if (effects.is_none() && !batch.is_empty()) || batch.as_bytes().len() >= BATCH_BYTES {
+                batch.put(keys::META, keys::META_POSITION, position(done));
+                self.write(std::mem::take(&mut batch))?;
+            }
+            results.push(match effects {
+                Some(effects) => {
+                    Bytes::from_static(self.append_effects(&effects, committed.index, &mut state, &mut batch)?)
+                }
+                None => self.execute_entry(committed, &|| position(done), &mut state, &mut batch)?,
+            });
+        }
+        batch.put(keys::META, keys::META_POSITION, position(commands.len()));
+        self.write(batch)?;
+        drop(state);
+        self.changed.send_modify(|count| *count += 1);
+        Ok(results)
+    }
+
+    fn position(&self) -> io::Result<Option<Vec<u8>>> {
+        self.space.get(keys::META, keys::META_POSITION)
+    }
+
+    fn last_change(&self) -> Option<u64> {
+        Some(self.last_change.load(SeqCst)).filter(|index| *index > 0)
+    }
+
+    fn space(&self) -> Arc<dyn StateStore> {
+        Arc::clone(&self.space)
+    }
+
+    fn reloaded(&self) -> io::Result<()> {
+        let mut state = self.state.lock();
+        state.basis = Basis::Unknown;
+        self.last_change.store(0, SeqCst);
+        self.load_applied()?;
+        drop(state);
+        self.assigned.send_modify(|count| *count += 1);
+        self.changed.send_modify(|count| *count += 1);
+        Ok(())
+    }
+}

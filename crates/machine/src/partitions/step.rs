@@ -1,0 +1,348 @@
+//! Executes the commands that move a partition, and keeps all other commands away from partitions that are not open.
+
+use crate::command::partition::{Closing, Move, TenureCommand, TenureOutcome};
+use crate::command::remove::{EraseCommand, PurgeCommand};
+use crate::command::snapshot::SnapshotCommand;
+use crate::command::{Command, IndexCommand, Outcome};
+use crate::data::Step;
+use crate::keys;
+use crate::state::ownership::{Import, Route, Stage, Tenure};
+use crate::state::rows::{self, Owner, Range, owner_of};
+use crate::view::stored;
+use model::codec::{decode, encode};
+use model::{GroupId, PartitionId, Record, RegionId, TenantId, VersionVector};
+use replication::convergence::{self, Sum};
+use replication::stamp;
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+use storage::batch::{Update, Write};
+use storage::{Batch, Keyspace};
+
+impl Step<'_> {
+    pub(crate) fn owns_partition(&self, partition: PartitionId) -> bool {
+        self.machine.is_open(partition, self.state.values.tenures.rows.get(&partition))
+    }
+
+    /// Returns whether a row is of an open partition, or of none.
+    pub(crate) fn owns_row(&self, keyspace: Keyspace, key: &[u8]) -> bool {
+        let partition = owner_of(keyspace, key).and_then(|owner| owner.partition(self.machine.partitions));
+        partition.is_none_or(|partition| self.owns_partition(partition))
+    }
+
+    /// Returns whether the partitions of a command are open. Commands that may span partitions check each part later.
+    pub(crate) fn owns_subject(&self, command: &Command) -> bool {
+        let owns = |tenant: TenantId| self.owns_partition(tenant.partition(self.machine.partitions));
+        match command {
+            Command::Transact(_)
+            | Command::Read(_)
+            | Command::Exact(_)
+            | Command::Write(_)
+            | Command::Fence(..)
+            | Command::Handover(_)
+            | Command::Guarded(_)
+            | Command::Residence(_) => owns(command.tenant()),
+            Command::Index(command) => owns(indexed(command)),
+            Command::Copy(copy) => owns(copy.tenant),
+            Command::Snapshot(SnapshotCommand::Join { piece, .. }) => self.owns_partition(piece.partition),
+            Command::Snapshot(SnapshotCommand::Adopt { partition, .. }) => self.owns_partition(*partition),
+            Command::Purge(purge) => match purge {
+                PurgeCommand::Changes(upto) => upto.iter().all(|(partition, ..)| self.owns_partition(*partition)),
+                PurgeCommand::Deletions { partition, .. } => self.owns_partition(*partition),
+                PurgeCommand::Conflicts(tenant, _) | PurgeCommand::Erase(EraseCommand::Tenant(tenant)) => owns(*tenant),
+                PurgeCommand::Records(expired) | PurgeCommand::Expire(expired) => owns(expired.tenant),
+                PurgeCommand::Due(expired, _) => owns(expired.tenant),
+                PurgeCommand::Erase(EraseCommand::Remains(rows)) => {
+                    rows.iter().all(|key| self.owns_row(keys::DATA, key))
+                }
+                PurgeCommand::Erase(EraseCommand::Rows(rows)) => {
+                    rows.iter().all(|(keyspace, key)| self.owns_row(Keyspace(*keyspace), key))
+                }
+                PurgeCommand::Needs { .. }
+                | PurgeCommand::Events(_)
+                | PurgeCommand::Requests(_)
+                | PurgeCommand::Versions(_)
+                | PurgeCommand::Entries(..) => true,
+            },
+            // Reports write only to the platform's tenant, which never moves.
+            Command::Audit(_)
+            | Command::ReadAudits(_)
+            | Command::Foreign { .. }
+            | Command::Progress { .. }
+            | Command::Ingest(_)
+            | Command::Assign { .. }
+            | Command::Claim { .. }
+            | Command::Report(_)
+            | Command::Tenure(_) => true,
+        }
+    }
+
+    pub(crate) fn tenure(&mut self, command: TenureCommand) -> io::Result<Outcome> {
+        Ok(Outcome::Tenure(match command {
+            TenureCommand::Begin { partition, from, generation, epoch } => {
+                self.begin_import(partition, from, generation, epoch)
+            }
+            TenureCommand::Import { of, sequence, bytes, is_last } => {
+                self.import_piece(of, sequence, &bytes, is_last)?
+            }
+            TenureCommand::Seal(of) => self.seal_partition(of),
+            TenureCommand::Open(of, closing) => self.open_partition(of, closing)?,
+            TenureCommand::Abort(of) => self.abort_import(of),
+            TenureCommand::Unseal(of) => self.unseal_partition(of),
+            TenureCommand::Release(of) => self.release_partition(of)?,
+            TenureCommand::Route { partition, group, generation } => self.put_route(partition, group, generation),
+        }))
+    }
+
+    fn tenure_of(&self, partition: PartitionId) -> Tenure {
+        self.state.values.tenures.tenure(partition, self.machine.group, self.machine.groups)
+    }
+
+    fn put_tenure(&mut self, partition: PartitionId, tenure: Tenure) {
+        self.view.put(keys::META, keys::tenure(partition), encode(&tenure));
+        Arc::make_mut(&mut self.state.values.tenures).rows.insert(partition, tenure);
+    }
+
+    fn begin_import(&mut self, partition: PartitionId, from: GroupId, generation: u64, epoch: u64) -> TenureOutcome {
+        let old = self.tenure_of(partition);
+        match &old.stage {
+            Stage::Open | Stage::Sealed(_) => return TenureOutcome::Refused,
+            Stage::Importing(earlier) => self.discard_import(earlier),
+            Stage::Gone => {}
+        }
+        let (generation, attempt) = (generation.max(old.generation) + 1, old.attempt + 1);
+        let of = Move { partition, from, to: self.machine.group, generation, attempt };
+        let stage = Stage::Importing(Import { of, epoch, next: 0, tenants: BTreeSet::new() });
+        self.put_tenure(partition, Tenure { attempt, stage, ..old });
+        TenureOutcome::Begun(of)
+    }
+
+    fn import_piece(&mut self, of: Move, sequence: u64, bytes: &[u8], is_last: bool) -> io::Result<TenureOutcome> {
+        let Tenure { generation, attempt, stage: Stage::Importing(mut import) } = self.tenure_of(of.partition) else {
+            return Ok(TenureOutcome::Refused);
+        };
+        if import.of != of || sequence > import.next {
+            return Ok(TenureOutcome::Refused);
+        }
+        if sequence == import.next {
+            if !is_last {
+                self.view.put(keys::DUTY, keys::import_piece(of.partition, sequence), bytes);
+            } else if !self.import_batch(&mut import, bytes)? {
+                return Ok(TenureOutcome::Refused);
+            }
+            import.next += 1;
+            self.put_tenure(of.partition, Tenure { generation, attempt, stage: Stage::Importing(import) });
+        }
+        Ok(TenureOutcome::Imported(self.state.log_writer.head().0))
+    }
+
+    /// Writes the batch that ends with this piece. Returns false, and writes nothing, if it is not sound.
+    fn import_batch(&mut self, import: &mut Import, last: &[u8]) -> io::Result<bool> {
+        let (partition, partitions) = (import.of.partition, self.machine.partitions);
+        let (keyspace, from, to) = pieces(partition);
+        let earlier = self.view.scan(keyspace, Bound::Included(&from), Bound::Excluded(&to), usize::MAX)?;
+        let bytes: Vec<&[u8]> = earlier.iter().map(|(_, piece)| piece.as_slice()).chain([last]).collect();
+        let Ok(batch) = Batch::decode(bytes.concat()) else { return Ok(false) };
+        let checked = batch.writes().map(|write| check(write, partition, partitions));
+        let Some(checked) = checked.collect::<Option<Vec<_>>>() else { return Ok(false) };
+        earlier.into_iter().for_each(|(key, _)| self.view.delete(keyspace, key));
+        for ((keyspace, key, update), (owner, sum)) in batch.writes().zip(checked) {
+            if let Owner::Tenant(tenant) = owner {
+                import.tenants.insert(tenant);
+            }
+            if keyspace == keys::DATA {
+                let (tenant, table, name) = keys::parse_record(key);
+                let old = convergence::row_sum(tenant, table, name, self.load(tenant, table, name)?.as_ref());
+                self.add_to_bucket(partition, convergence::bucket(tenant, table, name), sum.minus(old))?;
+            }
+            match update {
+                Update::Put(value) if owner == Owner::Shared => self.import_erasure(key, value)?,
+                _ if owner == Owner::Shared => {}
+                Update::Put(value) => self.view.put(keyspace, key, value),
+                Update::Delete => self.view.delete(keyspace, key),
+                Update::DeleteTo(to) => self.view.delete_range(keyspace, key.to_vec(), to.to_vec()),
+            }
+        }
+        Ok(true)
+    }
+
+    /// Merges a row of an erasure. It may be an older copy of one that this group has for another partition.
+    fn import_erasure(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
+        match self.view.get(keys::DUTY, key)? {
+            None => self.view.put(keys::DUTY, key, value),
+            Some(known) if key.starts_with(b"Z") => {
+                let mut fences: Vec<VersionVector> = stored(&known)?;
+                let mut imported: Vec<VersionVector> = decode(value).unwrap_or_default();
+                imported.retain(|fence| !fences.contains(fence));
+                fences.extend(imported);
+                self.view.put(keys::DUTY, key, encode(&fences));
+            }
+            Some(_) => {}
+        }
+        Ok(())
+    }
+
+    fn open_partition(&mut self, of: Move, closing: Closing) -> io::Result<TenureOutcome> {
+        let (partition, old) = (of.partition, self.tenure_of(of.partition));
+        if old.generation >= of.generation {
+            return Ok(TenureOutcome::Opened);
+        }
+        if !matches!(&old.stage, Stage::Importing(import) if import.of == of && import.next == closing.pieces) {
+            return Ok(TenureOutcome::Refused);
+        }
+        let (keyspace, from, to) = rows::buckets(partition);
+        let buckets = self.view.scan(keyspace, Bound::Included(&from), Bound::Excluded(&to), convergence::BUCKETS)?;
+        let sums = buckets.into_iter().filter_map(|(_, sum)| sum.try_into().ok()).map(Sum::from_bytes);
+        if sums.fold(Sum::ZERO, Sum::plus) != closing.sum {
+            return Ok(TenureOutcome::Differs);
+        }
+        let values = &mut self.state.values;
+        values.scalars.hlc = stamp::observe(values.scalars.hlc, closing.hlc);
+        for (origin, position) in closing.positions {
+            self.view.put(keys::META, keys::chain(partition, origin), encode(&position));
+            values.positions.entry(partition).or_default().insert(origin, position);
+        }
+        if let Some(joined) = closing.joined {
+            self.view.put(keys::META, keys::joined(partition), encode(&joined));
+            values.joined.insert(partition, joined);
+        }
+        for (region, transfer) in closing.transfers {
+            self.view.put(keys::META, keys::transfer(partition, region), transfer);
+        }
+        for (region, vector) in closing.progress {
+            let known = values.progress.entry(region).or_default();
+            known.insert(partition, vector);
+            self.view.put(keys::META, keys::progress(region), encode(known));
+        }
+        self.put_tenure(partition, Tenure { generation: of.generation, stage: Stage::Open, ..old });
+        self.clear_caches(partition);
+        Ok(TenureOutcome::Opened)
+    }
+
+    fn abort_import(&mut self, of: Move) -> TenureOutcome {
+        let mut tenure = self.tenure_of(of.partition);
+        // The partition may have moved on since; its generation here never falls.
+        if tenure.generation >= of.generation {
+            return TenureOutcome::Opened;
+        }
+        if let Stage::Importing(import) = &tenure.stage
+            && import.of.attempt <= of.attempt
+        {
+            self.discard_import(import);
+            tenure.stage = Stage::Gone;
+        }
+        tenure.attempt = tenure.attempt.max(of.attempt);
+        self.put_tenure(of.partition, tenure);
+        TenureOutcome::Aborted
+    }
+
+    fn discard_import(&mut self, import: &Import) {
+        let of_tenants = import.tenants.iter().flat_map(|tenant| rows::of_tenant(*tenant));
+        self.delete_partition(import.of.partition, of_tenants.chain([pieces(import.of.partition)]).collect());
+    }
+
+    fn seal_partition(&mut self, of: Move) -> TenureOutcome {
+        let old = self.tenure_of(of.partition);
+        let may_move = of.from == self.machine.group
+            && of.to != of.from
+            && of.generation > old.generation
+            && of.partition != TenantId::PLATFORM.partition(self.machine.partitions);
+        match old.stage {
+            Stage::Sealed(known) if known == of => TenureOutcome::Done,
+            Stage::Open if may_move => {
+                self.put_tenure(of.partition, Tenure { stage: Stage::Sealed(of), ..old });
+                TenureOutcome::Done
+            }
+            _ => TenureOutcome::Refused,
+        }
+    }
+
+    fn unseal_partition(&mut self, of: Move) -> TenureOutcome {
+        let old = self.tenure_of(of.partition);
+        if old.stage != Stage::Sealed(of) {
+            return TenureOutcome::Refused;
+        }
+        self.put_tenure(of.partition, Tenure { stage: Stage::Open, ..old });
+        TenureOutcome::Done
+    }
+
+    fn release_partition(&mut self, of: Move) -> io::Result<TenureOutcome> {
+        let (partition, old) = (of.partition, self.tenure_of(of.partition));
+        if old.stage != Stage::Sealed(of) {
+            return Ok(if old.generation >= of.generation { TenureOutcome::Done } else { TenureOutcome::Refused });
+        }
+        // The seal was applied before the target opened, so no write of the partition is pending.
+        let of_tenants = rows::of_tenants_in(&*self.machine.space, partition, self.machine.partitions)?;
+        self.delete_partition(partition, of_tenants);
+        let values = &mut self.state.values;
+        for origin in values.positions.remove(&partition).unwrap_or_default().into_keys() {
+            self.view.delete(keys::META, keys::chain(partition, origin));
+        }
+        if values.joined.remove(&partition).is_some() {
+            self.view.delete(keys::META, keys::joined(partition));
+        }
+        for (region, known) in &mut values.progress {
+            if known.remove(&partition).is_some() {
+                self.view.put(keys::META, keys::progress(*region), encode(known));
+            }
+        }
+        let key = |region| keys::transfer(partition, RegionId::new(region));
+        let (from, to) = (key(0), key(u16::MAX));
+        for (key, _) in self.view.scan(keys::META, Bound::Included(&from), Bound::Included(&to), usize::MAX)? {
+            self.view.delete(keys::META, key);
+        }
+        self.put_tenure(partition, Tenure { generation: of.generation, stage: Stage::Gone, ..old });
+        Ok(TenureOutcome::Done)
+    }
+
+    /// Deletes some ranges, and those that the partition's own number names.
+    fn delete_partition(&mut self, partition: PartitionId, ranges: Vec<Range>) {
+        let all = ranges.into_iter().chain(rows::of_partition(partition)).chain([rows::buckets(partition)]);
+        all.for_each(|(keyspace, from, to)| self.view.delete_range(keyspace, from, to));
+        self.clear_caches(partition);
+    }
+
+    fn clear_caches(&mut self, partition: PartitionId) {
+        let partitions = self.machine.partitions;
+        self.state.sums.retain(|(of, _), _| *of != partition);
+        self.state.derived.retain(|(tenant, _), _| tenant.partition(partitions) != partition);
+        self.state.fences.retain(|(tenant, _), _| tenant.partition(partitions) != partition);
+    }
+
+    fn put_route(&mut self, partition: PartitionId, group: GroupId, generation: u64) -> TenureOutcome {
+        let old = self.state.values.tenures.route(partition, self.machine.groups);
+        if old.yields_to(group, generation) {
+            let former = old.former.into_iter().chain([old.group]).filter(|former| *former != group).collect();
+            let route = Route { group, generation, former };
+            self.view.put(keys::META, keys::route(partition), encode(&route));
+            Arc::make_mut(&mut self.state.values.tenures).routes.insert(partition, route);
+        }
+        TenureOutcome::Done
+    }
+}
+
+fn indexed(command: &IndexCommand) -> TenantId {
+    match command {
+        IndexCommand::Define { tenant, .. } | IndexCommand::Build { tenant, .. } => *tenant,
+        IndexCommand::Versioned(_, command) => indexed(command),
+    }
+}
+
+/// Returns the range of the pieces of a batch whose last piece has not arrived.
+fn pieces(partition: PartitionId) -> Range {
+    (keys::DUTY, keys::import_piece(partition, 0), keys::import_piece(partition, u64::MAX))
+}
+
+/// Returns the owner of an imported row, and its hash if it is a record. Returns `None` if it must not be written.
+fn check((keyspace, key, update): Write<'_>, partition: PartitionId, partitions: u16) -> Option<(Owner, Sum)> {
+    let owner = owner_of(keyspace, key).filter(|owner| owner.moves_with(partition, partitions))?;
+    match update {
+        Update::DeleteTo(_) if keyspace == keys::DATA => None,
+        Update::Put(value) if keyspace == keys::DATA => {
+            let ((tenant, table, name), record) = (keys::parse_record(key), decode::<Record>(value).ok()?);
+            Some((owner, convergence::row_sum(tenant, table, name, Some(&record))))
+        }
+        _ => Some((owner, Sum::ZERO)),
+    }
+}

@@ -1,0 +1,114 @@
+//! Counting records. With an index range and no further conditions, only the index is read.
+
+use crate::command::{IndexRange, PAGE_BYTES, Search};
+use crate::keys;
+use crate::reads::merge::Merge;
+use crate::reads::reader::Reader;
+use crate::records::index::record_of;
+use crate::records::mask;
+use crate::view::stored;
+use model::filter::Filter;
+use model::index::after_all;
+use model::{FieldId, Record, TableId, TenantId};
+use replication::evolve::seen;
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Bound;
+
+/// The number of rows that are read at once. Between them, the caller may end the count.
+const ROWS_AT_ONCE: usize = 10_000;
+/// The size of records in bytes after which the caller may end the count too.
+const BYTES_AT_ONCE: usize = 16 * PAGE_BYTES;
+
+impl IndexRange {
+    /// Returns whether a stored record fulfils all conditions.
+    pub(crate) fn holds(&self, record: &Record) -> bool {
+        let record = seen(record, &self.evolved);
+        self.conditions.iter().all(|condition| condition.holds(&record))
+    }
+}
+
+impl Search {
+    /// Returns whether a stored record fulfils the filter.
+    pub(crate) fn holds(&self, record: &Record) -> bool {
+        self.filter == Filter::EVERYTHING || self.filter.holds(&seen(record, &self.evolved))
+    }
+}
+
+impl Reader {
+    /// Counts the existing records of a table or of an index range that pass a [field mask](crate::records::mask).
+    /// Returns `None` if `may_continue` ended the count.
+    pub fn count(
+        &self,
+        tenant: TenantId,
+        table: TableId,
+        range: Option<&IndexRange>,
+        fields: Option<&BTreeSet<FieldId>>,
+        may_continue: impl Fn() -> bool,
+    ) -> io::Result<Option<u64>> {
+        let view = self.view();
+        let (keyspace, first, end) = match range {
+            None => (keys::DATA, keys::record(tenant, table, ""), keys::table_end(tenant, table)),
+            Some(range) => {
+                let start = keys::index_entries(tenant, table, range.index);
+                let end = match &range.to {
+                    Some(to) => [&start[..], to].concat(),
+                    None => after_all(start.clone()).unwrap_or_default(),
+                };
+                (keys::DUTY, [&start[..], &range.from].concat(), end)
+            }
+        };
+        let (mut count, mut rows, mut size_bytes) = (0, 0, 0);
+        for row in view.rows(keyspace, Bound::Included(&first), Bound::Excluded(&end), ROWS_AT_ONCE) {
+            let (row, value) = row?;
+            let is_match = match range {
+                None => {
+                    let record: Record = stored(&value)?;
+                    record.exists() && mask::passes(fields, &record)
+                }
+                Some(range) if range.conditions.is_empty() && fields.is_none() => true,
+                Some(range) => {
+                    let key = record_of(&row, &value).unwrap_or_default();
+                    let (record, record_bytes) = self.record(tenant, table, key)?.unzip();
+                    size_bytes += record_bytes.unwrap_or(0);
+                    record.is_some_and(|record| range.holds(&record) && mask::passes(fields, &record))
+                }
+            };
+            count += u64::from(is_match);
+            (rows, size_bytes) = (rows + 1, size_bytes + value.len());
+            if rows >= ROWS_AT_ONCE || size_bytes >= BYTES_AT_ONCE {
+                if !may_continue() {
+                    return Ok(None);
+                }
+                (rows, size_bytes) = (0, 0);
+            }
+        }
+        Ok(Some(count))
+    }
+
+    /// Counts the matching records in the spans of a search, like [`Reader::count`].
+    pub fn count_found(
+        &self,
+        tenant: TenantId,
+        table: TableId,
+        search: &Search,
+        fields: Option<&BTreeSet<FieldId>>,
+        may_continue: impl Fn() -> bool,
+    ) -> io::Result<Option<u64>> {
+        let view = self.view();
+        // The order does not matter, so hidden columns need no sorting.
+        let merge = Merge::open(&view, (tenant, table), search.plan.spans(), None, false)?;
+        let mut count = 0;
+        for entry in merge.entries(&view, ROWS_AT_ONCE) {
+            let entry = entry?;
+            let found = self.record(tenant, table, record_of(&entry.0, &entry.1).unwrap_or_default())?;
+            count += u64::from(found.is_some_and(|(record, _)| {
+                search.holds(&record) && mask::passes(fields, &record) && merge.is_first(&entry, &record)
+            }));
+            if !may_continue() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(count))
+    }
+}

@@ -1,0 +1,61 @@
+//! Reads of one request, all from one snapshot of storage.
+//!
+//! A reader never sees a later write, and never uses the machine's values in memory, which may be newer.
+
+use crate::command::snapshot::Positions;
+use crate::data::DataMachine;
+use crate::defects;
+use crate::keys;
+use crate::state::derived::{IndexState, derived};
+use crate::view::{View, stored};
+use model::{Origin, PartitionId, RegionId, TableId, TenantId, VersionVector};
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+use storage::StateStore;
+
+/// A partition at one moment. The engine keeps replaced rows for it, so it must not live while its request waits.
+pub struct Reader {
+    pub(crate) space: Arc<dyn StateStore>,
+    pub(crate) partition: PartitionId,
+    /// The last applied change of each origin.
+    pub(crate) positions: Positions,
+    /// Set only by [`defects::GAP_IGNORED`].
+    pub(crate) ignores_gaps: bool,
+    /// Set only by [`defects::MERGED_TWICE`].
+    pub(crate) repeats_records: bool,
+    /// Set only by [`defects::PAGE_TORN`].
+    pauses: bool,
+}
+
+impl DataMachine {
+    /// Returns a partition as it is now. The error is of the kind [`MOVED`](crate::partitions::MOVED) unless it is
+    /// open.
+    pub fn reader(&self, partition: PartitionId) -> io::Result<Reader> {
+        let space = if self.has(defects::PAGE_TORN) { Arc::clone(&self.space) } else { self.space.snapshot()? };
+        self.require_open(&*space, partition)?;
+        // With 0 and `u16::MAX`, these are the keys of the lowest and the highest origin.
+        let key = |number| keys::chain(partition, Origin::new(RegionId::new(number), number));
+        let (from, to) = (key(0), key(u16::MAX));
+        let rows = space.scan(keys::META, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
+        let rows = rows.iter().filter_map(|(key, row)| Some((keys::parse_chain(key)?.1, row)));
+        let positions = rows.map(|(origin, row)| Ok((origin, stored(row)?))).collect::<io::Result<Positions>>()?;
+        let (ignores_gaps, repeats_records) = (self.has(defects::GAP_IGNORED), self.has(defects::MERGED_TWICE));
+        Ok(Reader { space, partition, positions, ignores_gaps, repeats_records, pauses: self.has(defects::PAGE_TORN) })
+    }
+}
+
+impl Reader {
+    /// The changes that had been applied.
+    pub fn vector(&self) -> VersionVector {
+        self.positions.iter().map(|(origin, position)| (*origin, position.sequence)).collect()
+    }
+
+    pub fn indexes(&self, tenant: TenantId, table: TableId) -> io::Result<Vec<IndexState>> {
+        Ok(derived(&self.view(), tenant, table)?.indexes)
+    }
+
+    pub(crate) fn view(&self) -> View {
+        View::new(Arc::clone(&self.space)).pausing(self.pauses)
+    }
+}

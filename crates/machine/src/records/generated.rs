@@ -1,0 +1,57 @@
+//! Generated keys. A key is made from the stamp of its transaction, so it is unique without randomness, sorts by time,
+//! and can be made again from the stored result of a request, in any region.
+
+use crate::command::{Condition, OperationChange, Outcome, Transact};
+use crate::data::Step;
+use crate::draft::AuditDraft;
+use model::{Hlc, Stamp};
+use std::io;
+
+/// Returns the key of the operation with this index, in 32 hexadecimal digits. The end of the sequence number tells
+/// stamps apart that repeat the time of a clock that was ahead.
+pub fn key(stamp: Stamp, operation: usize) -> String {
+    let Stamp { hlc, origin, sequence } = stamp;
+    let (region, incarnation) = (origin.region.get(), origin.incarnation);
+    format!("{:016x}{region:04x}{incarnation:04x}{:06x}{operation:02x}", hlc.bits(), sequence & 0xff_ffff)
+}
+
+impl Step<'_> {
+    /// Gives the operations that ask for one their key. Their resources, and that of `view`, end where it belongs.
+    pub(crate) fn generate_keys(&mut self, transact: &mut Transact, view: Option<&mut AuditDraft>) -> io::Result<()> {
+        if transact.operations.iter().all(|operation| operation.condition != Condition::NewKey) {
+            return Ok(());
+        }
+        let stamp = self.stamp_of(transact)?;
+        let mut resource = view.and_then(|view| view.resource.as_mut());
+        for (index, operation) in transact.operations.iter_mut().enumerate() {
+            if operation.condition == Condition::NewKey {
+                operation.key = key(stamp, index);
+                operation.resource.push_str(&operation.key);
+                if let Some(resource) = resource.take() {
+                    resource.push_str(&operation.key);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the stamp that a transaction has had, or gets if it is written next. Changes nothing.
+    fn stamp_of(&mut self, transact: &Transact) -> io::Result<Stamp> {
+        if let Some(idempotency) = &transact.idempotency
+            && let Some(Outcome::Written(written)) = self.replay(transact.tenant, idempotency)?
+        {
+            return Ok(written.stamp);
+        }
+        let mut latest = Hlc::ZERO;
+        for operation in &transact.operations {
+            if operation.condition != Condition::NewKey && operation.change != OperationChange::Check {
+                let old = self.load(transact.tenant, operation.table, &operation.key)?;
+                latest = latest.max(old.map(|old| old.version().hlc).unwrap_or_default());
+            }
+        }
+        let clock = self.state.values.scalars.hlc;
+        let (header, _) = self.header(transact.tenant, transact.schema_version, latest);
+        self.state.values.scalars.hlc = clock;
+        Ok(header.stamp())
+    }
+}

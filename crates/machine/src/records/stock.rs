@@ -1,0 +1,102 @@
+//! Stock: counters that never fall below zero.
+//!
+//! A counter is split into accounts, each held by one region (escrow). A region takes only from its own accounts, so
+//! the sum stays at zero or above without coordination. A region that holds too little asks the others, and each hands
+//! some over with a change of its own.
+//!
+//! The home spends the accounts of regions that the tenant has left, by overdrawing its own. If such a region returns,
+//! or the home changes, the overdraft counts as a debt, which every region leaves covered. So nothing is spent twice.
+
+pub use crate::command::write::{Handover, Want};
+
+use crate::command::write::KnownResidence;
+use crate::command::{Deferral, Outcome};
+use crate::data::Step;
+use crate::defects;
+use crate::draft::AuditDraft;
+use model::counter::Account;
+use model::{FieldState, Origin, RegionId};
+use replication::evolve::{route_writes, seen};
+use replication::{FieldWrite, Op};
+use std::collections::BTreeMap;
+use std::io;
+
+/// The stock of a counter as one region sees it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Stock {
+    /// The sum of this region's accounts.
+    pub(crate) held: i128,
+    /// The stock of the other regions.
+    pub(crate) elsewhere: i128,
+    /// The amount by which other regions took more than they held, before the counter had a minimum. Each region leaves
+    /// enough to cover it.
+    pub(crate) debts: i128,
+}
+
+/// A region that takes and hands over stock.
+#[derive(Clone, Copy)]
+pub(crate) struct Holder<'a> {
+    origin: Origin,
+    home: RegionId,
+    /// The tenant's regions; `None` if they cannot have changed.
+    regions: Option<&'a [RegionId]>,
+    /// Whether the accounts of this region's earlier incarnations count. False only with [`defects::STOCK_ORPHANED`].
+    inherits: bool,
+}
+
+impl Holder<'_> {
+    pub(crate) fn stock(self, state: Option<&FieldState>) -> Stock {
+        // Never true in the product.
+        let is_orphan = |account: &Account| matches!(account, Account::Own(of) if !self.inherits && of.region == self.origin.region && *of != self.origin);
+        let mut held: BTreeMap<RegionId, i128> = BTreeMap::new();
+        for (account, left) in state.into_iter().flat_map(FieldState::parts).filter(|(of, _)| !is_orphan(of)) {
+            let holder = account.holder(self.home);
+            let is_present = self.regions.is_none_or(|regions| regions.contains(&holder));
+            *held.entry(if is_present { holder } else { self.home }).or_default() += i128::from(left);
+        }
+        Stock {
+            held: held.remove(&self.origin.region).unwrap_or(0),
+            elsewhere: held.values().filter(|held| **held > 0).sum(),
+            debts: -held.values().filter(|held| **held < 0).sum::<i128>(),
+        }
+    }
+}
+
+impl Step<'_> {
+    pub(crate) fn holder<'a>(&self, home: RegionId, known: Option<&'a KnownResidence>) -> Holder<'a> {
+        let regions = known.map(|known| known.regions.as_slice());
+        Holder { origin: self.machine.origin, home, regions, inherits: !self.machine.has(defects::STOCK_ORPHANED) }
+    }
+
+    /// Moves stock to the requesting region: the wanted amount or an equal share if that is more, and at most all.
+    pub(crate) fn hand(&mut self, handover: Handover) -> io::Result<Outcome> {
+        let Handover { tenant, to, home, regions, wants, evolved, draft, residence } = handover;
+        if self.is_barred(tenant, residence.as_ref(), true)? {
+            return Ok(Outcome::Deferred(Deferral::Outdated));
+        }
+        let (holder, unchanged) = (self.holder(home, residence.as_ref()), BTreeMap::new());
+        let may_hand = to != self.machine.origin.region && !self.is_closed(tenant)?;
+        let (mut ops, mut is_met_in_full) = (Vec::new(), true);
+        for Want { table, key, field, amount: wanted } in wants {
+            let (old, evolved) = (self.load(tenant, table, &key)?, evolved.get(&table).unwrap_or(&unchanged));
+            let held = old.as_ref().map_or(0, |old| holder.stock(seen(old, evolved).fields.get(&field)).held);
+            let held = if may_hand { i64::try_from(held.max(0)).unwrap_or(i64::MAX) } else { 0 };
+            let amount = held.min(wanted.max(held / i64::from(regions.max(1))));
+            is_met_in_full &= amount >= wanted;
+            if amount > 0 {
+                let mut writes = vec![(field, FieldWrite::Hand { to, amount })];
+                route_writes(&mut writes, None, evolved);
+                ops.push(Op::upsert(table, key, writes));
+            }
+        }
+        if replication::op::check(&ops).is_err() {
+            return Ok(Outcome::Malformed);
+        }
+        if !ops.is_empty() {
+            let count = serde_json::json!({ "records": ops.len() }).to_string();
+            self.write_change(tenant, 1, ops)?;
+            self.audit(&AuditDraft { values: Some((None, Some(count))), ..draft });
+        }
+        Ok(Outcome::Handed(self.state.values.vector(tenant.partition(self.machine.partitions)), is_met_in_full))
+    }
+}

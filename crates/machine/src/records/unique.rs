@@ -1,0 +1,155 @@
+//! Unique indexes: a transaction is refused if another record has the same values.
+//!
+//! All writes of such a table take effect in the tenant's home region, whose leader checks them one after the other.
+
+use crate::command::Refusal;
+use crate::command::write::Rules;
+use crate::data::Step;
+use crate::defects;
+use crate::keys;
+use crate::records::index::record_of;
+use crate::state::derived::{Derived, IndexState, Phase};
+use crate::view::stored;
+use model::index::{after_all, append, append_in, value_of};
+use model::{Column, FieldId, Index, Record, TableId, TenantId, Value};
+use replication::evolve::seen;
+use replication::{FieldWrite, Op, OpKind};
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// The number of entries that one read of an index takes.
+const ENTRIES_AT_ONCE: usize = 16;
+
+/// The values that a record gets in a unique index.
+pub(crate) struct Claim {
+    /// The number of the operation.
+    operation: u32,
+    table: TableId,
+    key: String,
+    index: Index,
+    values: Vec<Value>,
+    derived: Arc<Derived>,
+    /// Whether the record had the values before. A duplicate older than the index may still change its other fields.
+    is_unchanged: bool,
+}
+
+impl Claim {
+    fn is_same(&self, table: TableId, index: u16, values: &[Value]) -> bool {
+        let is_equal = |(one, other): (&Value, &Value)| encoded(one) == encoded(other) && raw(one) == raw(other);
+        self.table == table && self.index.id == index && self.values.iter().zip(values).all(is_equal)
+    }
+}
+
+impl Step<'_> {
+    /// Returns the values that an operation gives a record in unique indexes, or `None` if an index is missing or still
+    /// being built. Values that include a null claim nothing.
+    pub(crate) fn claims(
+        &mut self,
+        tenant: TenantId,
+        operation: u32,
+        old: Option<&Record>,
+        op: &Op,
+        rules: &Rules,
+    ) -> io::Result<Option<Vec<Claim>>> {
+        let (derived, mut claims) = (self.derived(tenant, op.table)?, Vec::new());
+        let OpKind::Upsert { fields } = &op.kind else { return Ok(Some(claims)) };
+        // Since feature version 3 (`home` is set) the command names the unique indexes; before, stored flags decide.
+        let named = rules.home.filter(|_| !self.machine.has(defects::UNIQUE_EARLY)).map(|_| &rules.of(op.table).unique);
+        let is_unique = |state: &&IndexState| {
+            state.phase != Phase::Dropped && named.map_or(state.index.unique, |named| named.contains(&state.index.id))
+        };
+        let unique = || derived.indexes.iter().filter(is_unique);
+        if named.is_some_and(|named| unique().count() < named.len()) {
+            return Ok(None);
+        }
+        for state in unique() {
+            let values = |writes| {
+                let value = |column: &Column| column.form.value(value_after(old, writes, column.field));
+                state.index.fields.iter().map(value).collect()
+            };
+            let (before, values): (Vec<Value>, Vec<Value>) = (values(&[]), values(fields));
+            if values.contains(&Value::Null) {
+                continue;
+            }
+            let is_unchanged = named.is_some() && before == values;
+            if named.is_some() && !is_unchanged && state.phase != Phase::Ready {
+                return Ok(None);
+            }
+            let (table, key, index) = (op.table, op.key.clone(), state.index.clone());
+            claims.push(Claim { operation, table, key, index, values, derived: Arc::clone(&derived), is_unchanged });
+        }
+        Ok(Some(claims))
+    }
+
+    /// Returns the refusal of the first operation that would give a record the values of another one. `changed` are the
+    /// records that the transaction changes, whose stored values do not count.
+    pub(crate) fn clash(
+        &self,
+        tenant: TenantId,
+        claims: &[Claim],
+        changed: &BTreeSet<(TableId, &str)>,
+    ) -> io::Result<Option<Refusal>> {
+        for (at, claim) in claims.iter().enumerate() {
+            // An unchanged claim clashes only with a changed one of this transaction; a changed one also with storage.
+            let mut earlier = claims[..at].iter().filter(|other| !(other.is_unchanged && claim.is_unchanged));
+            let is_duplicate = earlier.any(|other| other.is_same(claim.table, claim.index.id, &claim.values));
+            if is_duplicate || !claim.is_unchanged && self.is_taken(tenant, claim, changed)? {
+                return Ok(Some(Refusal::NotUnique(claim.operation, claim.index.id)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns whether a stored record that the transaction does not change has the claimed values.
+    fn is_taken(&self, tenant: TenantId, claim: &Claim, changed: &BTreeSet<(TableId, &str)>) -> io::Result<bool> {
+        let mut from = keys::index_entries(tenant, claim.table, claim.index.id);
+        for (column, value) in claim.index.fields.iter().zip(&claim.values) {
+            append_in(&mut from, *column, value);
+        }
+        let to = after_all(from.clone()).unwrap_or_default();
+        let (from, to) = (Bound::Included(from.as_slice()), Bound::Excluded(to.as_slice()));
+        for row in self.view.rows(keys::DUTY, from, to, ENTRIES_AT_ONCE) {
+            let (row, offset) = row?;
+            let Some(key) = record_of(&row, &offset) else { continue };
+            if key == claim.key || changed.contains(&(claim.table, key)) {
+                continue;
+            }
+            // Index entries have only a prefix of long texts, so compare the record itself.
+            let Some(bytes) = self.view.get(keys::DATA, &keys::record(tenant, claim.table, key))? else { continue };
+            let record: Record = stored(&bytes)?;
+            let record = seen(&record, &claim.derived.evolved);
+            let values = claim.index.values(&record);
+            if claim.is_same(claim.table, claim.index.id, &values) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+fn encoded(value: &Value) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    append(&mut bytes, value);
+    bytes
+}
+
+/// Returns the full bytes of a text or byte string, of which an index has only a prefix; empty for other types.
+pub(crate) fn raw(value: &Value) -> &[u8] {
+    match value {
+        Value::Text(text) => text.as_bytes(),
+        Value::Bytes(bytes) => bytes,
+        _ => &[],
+    }
+}
+
+/// Returns the value that a field has after an operation of this region.
+fn value_after(old: Option<&Record>, writes: &[(FieldId, FieldWrite)], field: FieldId) -> Value {
+    let write = writes.iter().find(|(id, _)| *id == field).map(|(_, write)| write);
+    match write {
+        Some(FieldWrite::Set { value, .. }) if value.is_absent() => Value::Null,
+        Some(FieldWrite::Set { value, .. }) => value.clone(),
+        _ => old.map_or(Value::Null, |record| value_of(record, field)),
+    }
+}

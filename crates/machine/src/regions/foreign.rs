@@ -1,0 +1,79 @@
+//! Applying the changes of other regions, and storing their acknowledgements of this region's changes.
+
+use crate::command::Outcome;
+use crate::compat::since;
+use crate::data::Step;
+use crate::keys;
+use model::codec::encode;
+use model::{PartitionId, Record, RegionId, VersionVector};
+use replication::{Admission, Change, admit, stamp};
+use std::collections::BTreeMap;
+use std::io;
+
+impl Step<'_> {
+    /// Applies changes in order, up to the first that is refused. The flag says whether its data may be stored here.
+    pub(crate) fn foreign(&mut self, changes: Vec<(Change, bool)>) -> io::Result<Outcome> {
+        let (mut applied, mut refused) = (0, None);
+        for (change, allowed_here) in changes {
+            let (change, allowed_here) = self.as_resident(change, allowed_here)?;
+            let header = &change.header;
+            if header.origin == self.machine.origin || change.check().is_err() {
+                refused = Some(format!("{} {}: not a sound change of another origin", header.origin, header.sequence));
+                break;
+            }
+            if !self.owns_partition(header.partition)
+                || header.tenant.partition(self.machine.partitions) != header.partition
+            {
+                refused = Some(format!("{} {}: not of this group", header.origin, header.sequence));
+                break;
+            }
+            let head = self.position(header.partition, header.origin);
+            match admit(&self.state.values.vector(header.partition), head, &change, allowed_here) {
+                Admission::Apply => {
+                    self.apply_foreign(&change)?;
+                    applied += 1;
+                    // Repeating this command is safe: applied changes are recognised by their sequence numbers.
+                    self.flush_if_large()?;
+                }
+                Admission::Duplicate => {}
+                other => {
+                    refused = Some(format!("{} {} of {}: {other:?}", header.origin, header.sequence, header.partition));
+                    break;
+                }
+            }
+        }
+        Ok(Outcome::Taken { applied, refused })
+    }
+
+    fn apply_foreign(&mut self, change: &Change) -> io::Result<()> {
+        let header = &change.header;
+        self.state.values.scalars.hlc = stamp::observe(self.state.values.scalars.hlc, header.hlc);
+        let mut existed = Vec::new();
+        if let Some(body) = change.body() {
+            for op in &body.ops {
+                let old = self.load(header.tenant, op.table, &op.key)?;
+                existed.push(old.as_ref().is_some_and(Record::exists));
+                self.store(header.writer(), op, old.as_ref())?;
+            }
+        }
+        self.append_change(change);
+        self.put_foreign_idempotency(change, existed);
+        self.machine.observer.foreign(self.machine.group, header.origin, header.hlc);
+        Ok(())
+    }
+
+    pub(crate) fn progress(
+        &mut self,
+        region: RegionId,
+        vectors: &BTreeMap<PartitionId, VersionVector>,
+    ) -> io::Result<Outcome> {
+        let is_taken = |partition: PartitionId| self.edition < since::TOPOLOGY || self.owns_partition(partition);
+        let taken: Vec<_> = vectors.iter().filter(|(partition, _)| is_taken(**partition)).collect();
+        let known = self.state.values.progress.entry(region).or_default();
+        for (partition, vector) in taken {
+            known.entry(*partition).or_default().join(vector);
+        }
+        self.view.put(keys::META, keys::progress(region), encode(known));
+        Ok(Outcome::Noted)
+    }
+}

@@ -1,0 +1,73 @@
+//! Erases a tenant in a region that has left it. Nothing of this replicates: the other regions keep the tenant.
+
+use crate::command::remove::EraseCommand;
+use crate::command::residence::{Role, Stage};
+use crate::command::snapshot::{PIECE_ROWS, after};
+use crate::data::Step;
+use crate::defects;
+use crate::keys;
+use crate::view::stored;
+use model::{Origin, Record, RegionId, TenantId};
+use replication::Change;
+use std::io;
+use std::ops::Bound;
+use storage::Keyspace;
+
+type Rows = Vec<(Vec<u8>, Vec<u8>)>;
+
+impl Step<'_> {
+    /// Erases the next rows, and returns the role after that.
+    pub(super) fn leave(&mut self, tenant: TenantId, role: &Role) -> io::Result<Role> {
+        match role {
+            _ if self.machine.has(defects::LEAVER_SUPPLIED) => Ok(Role::Left),
+            Role::Erasing(from) => self.remove_records(tenant, from),
+            Role::Withholding(from) => self.withhold_changes(tenant, from),
+            // The new role keeps content out, so the rows behind a cursor stay gone.
+            _ => Ok(Role::Erasing(Stage::Records.range(tenant).1)),
+        }
+    }
+
+    fn remove_records(&mut self, tenant: TenantId, from: &[u8]) -> io::Result<Role> {
+        let (rows, next) = self.next_rows(keys::DATA, from, &Stage::Records.range(tenant).2)?;
+        for (row, record) in rows {
+            let (_, table, key) = keys::parse_record(&row);
+            let old: Record = stored(&record)?;
+            self.replace(tenant, table, key, Some(&old), None)?;
+        }
+        if let Some(next) = next {
+            return Ok(Role::Erasing(next));
+        }
+        self.erase(EraseCommand::Tenant(tenant))?;
+        let first = Origin::new(RegionId::new(0), 0);
+        Ok(Role::Withholding(keys::change(tenant.partition(self.machine.partitions), first, 0)))
+    }
+
+    fn withhold_changes(&mut self, tenant: TenantId, from: &[u8]) -> io::Result<Role> {
+        let last = Origin::new(RegionId::new(u16::MAX), u16::MAX);
+        let end = keys::change(tenant.partition(self.machine.partitions), last, u64::MAX);
+        let (rows, next) = self.next_rows(keys::CHANGE, from, &end)?;
+        for (key, row) in rows {
+            let change: Change = stored(&row)?;
+            if change.header.tenant == tenant && change.body().is_some() {
+                self.view.put(keys::CHANGE, key, change.withheld().encode());
+            }
+        }
+        Ok(next.map_or(Role::Left, Role::Withholding))
+    }
+
+    /// Returns as many rows of a range as a piece has, and the key at which to go on if there may be more.
+    fn next_rows(&self, keyspace: Keyspace, from: &[u8], end: &[u8]) -> io::Result<(Rows, Option<Vec<u8>>)> {
+        let (mut rows, mut size_bytes) = (Rows::new(), 0);
+        for row in self.view.rows(keyspace, Bound::Included(from), Bound::Excluded(end), PIECE_ROWS) {
+            let (key, row) = row?;
+            size_bytes += row.len();
+            let next =
+                (rows.len() + 1 >= PIECE_ROWS || size_bytes >= self.machine.sizes.piece_bytes).then(|| after(&key));
+            rows.push((key, row));
+            if next.is_some() {
+                return Ok((rows, next));
+            }
+        }
+        Ok((rows, None))
+    }
+}

@@ -1,0 +1,84 @@
+//! Removing what is left of erased data in one region. The records themselves are deleted by changes, in all regions.
+
+pub use crate::command::remove::EraseCommand;
+
+use crate::command::Outcome;
+use crate::data::{DataMachine, Step};
+use crate::keys;
+use crate::kinds::{self, Erasure};
+use model::{PartitionId, TenantId, VersionVector};
+use std::io;
+use std::ops::Bound;
+use storage::Keyspace;
+
+/// The keyspaces in which single rows may be removed. Convergence or replication depends on the rows of the others.
+const REMOVABLE: [Keyspace; 4] = [keys::CONFLICT, keys::IDEMPOTENCY, keys::HISTORY, keys::AUDIT_DETAIL];
+
+/// A range of keys: the first one, and the one after the last.
+type Range = (Keyspace, Vec<u8>, Vec<u8>);
+
+/// Returns the ranges with everything of a tenant except for its records.
+fn ranges(tenant: TenantId) -> Vec<Range> {
+    let (from, to) = (tenant.get().to_be_bytes(), (tenant.get() + 1).to_be_bytes());
+    let kinds = kinds::OF_DATA.iter().filter(|kind| kind.3 == Erasure::Range);
+    kinds.map(|(keyspace, prefix, ..)| (*keyspace, [prefix, &from[..]].concat(), [prefix, &to[..]].concat())).collect()
+}
+
+impl Step<'_> {
+    pub(crate) fn erase(&mut self, command: EraseCommand) -> io::Result<Outcome> {
+        match command {
+            EraseCommand::Remains(records) => {
+                for row in records {
+                    let (tenant, table, key) = keys::parse_record(&row);
+                    if let Some(old) = self.load(tenant, table, key)?.filter(|old| !old.exists()) {
+                        self.replace(tenant, table, key, Some(&old), None)?;
+                    }
+                }
+            }
+            EraseCommand::Rows(rows) => {
+                let removable = rows.into_iter().filter(|(keyspace, _)| REMOVABLE.contains(&Keyspace(*keyspace)));
+                removable.for_each(|(keyspace, key)| self.view.delete(Keyspace(keyspace), key));
+            }
+            EraseCommand::Tenant(tenant) => {
+                ranges(tenant).into_iter().for_each(|(keyspace, from, to)| self.view.delete_range(keyspace, from, to));
+                self.state.derived.retain(|(of, _), _| *of != tenant);
+            }
+        }
+        Ok(Outcome::Noted)
+    }
+}
+
+impl DataMachine {
+    /// Returns whether a tenant has records or tombstones.
+    pub fn has_records(&self, tenant: TenantId) -> io::Result<bool> {
+        let (from, to) = (tenant.get().to_be_bytes(), (tenant.get() + 1).to_be_bytes());
+        self.has_rows(tenant, (keys::DATA, from.to_vec(), to.to_vec()))
+    }
+
+    /// Returns whether a tenant has anything but records.
+    pub fn has_more_than_records(&self, tenant: TenantId) -> io::Result<bool> {
+        for range in ranges(tenant) {
+            if self.has_rows(tenant, range)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Fails unless the tenant's partition is open: its rows would seem to be erased after a move.
+    fn has_rows(&self, tenant: TenantId, (keyspace, from, to): Range) -> io::Result<bool> {
+        let scan = || self.space.scan(keyspace, Bound::Included(&from), Bound::Excluded(&to), false, 1);
+        Ok(!self.while_open(tenant.partition(self.partitions), scan)?.is_empty())
+    }
+
+    /// Returns whether the change log still has any change that `last` covers.
+    pub fn has_changes_upto(&self, partition: PartitionId, last: &VersionVector) -> io::Result<bool> {
+        for (origin, last) in last.iter() {
+            let first = self.changes_after(partition, origin, 0, 1)?;
+            if first.first().is_some_and(|first| first.header.sequence <= last) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

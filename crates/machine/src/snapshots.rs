@@ -1,0 +1,253 @@
+//! Snapshots of a partition, for another region that lacks changes which are not in the change log any more.
+//!
+//! A snapshot is sent in chunks ([`Piece`]) while both regions take writes, and can be resumed at any of them. Each
+//! piece is joined (merged) with the local records, so that newer local writes stay. Once all pieces are joined, this
+//! region adopts the positions that the source had when it read the first piece, and pulls the changes after them.
+//!
+//! An *origin* is an incarnation of a region, which numbers its changes; a *position* is the number of the last change
+//! of an origin that a region has. A [`Transfer`] is the progress of one snapshot.
+//!
+//! A record that a piece lacks counts as deleted if the source had seen it. So no piece is joined before it is verified.
+
+mod source;
+mod verify;
+
+pub use crate::command::snapshot::{Content, Cursor, Ends, Piece, Positions, Scope, Sizes, SnapshotCommand, Transfer};
+pub(crate) use source::trim_fields;
+pub use verify::{Summary, Unsound};
+
+use crate::command::snapshot::PIECE_ROWS;
+use crate::command::{IdempotencyRow, Outcome, Written};
+use crate::data::{DataMachine, Step};
+use crate::defects;
+use crate::keys;
+use crate::view::stored;
+use model::codec::encode;
+use model::{FieldId, Origin, PartitionId, Record, RegionId, Tenant, TenantId, VersionVector};
+use replication::join::{Copy, Place, join};
+use replication::{Position, Side, stamp};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Bound;
+use storage::Keyspace;
+
+impl DataMachine {
+    /// Returns the tenants of a partition that have records here.
+    pub fn tenants_with_records(&self, partition: PartitionId) -> io::Result<BTreeSet<TenantId>> {
+        self.require_open(&*self.space, partition)?;
+        let (mut found, mut next) = (BTreeSet::new(), 0_u64);
+        loop {
+            let from = next.to_be_bytes();
+            let row = self.space.scan(keys::DATA, Bound::Included(&from), Bound::Unbounded, false, 1)?;
+            let Some(tenant) = row.first().and_then(|(key, _)| key.first_chunk()).map(|key| u64::from_be_bytes(*key))
+            else {
+                return Ok(found);
+            };
+            found.extend(Some(TenantId::new(tenant)).filter(|tenant| tenant.partition(self.partitions) == partition));
+            next = tenant + 1;
+        }
+    }
+
+    /// Shortens a piece if this region has too many records in its key range to join in one command. Returns the rest.
+    pub fn split(&self, piece: &mut Piece) -> io::Result<Option<Piece>> {
+        let Content::Records(records) = &mut piece.content else { return Ok(None) };
+        let (from, to) = (Bound::Included(piece.keys.0.as_slice()), Bound::Excluded(piece.keys.1.as_slice()));
+        let local = self.space.scan_within(keys::DATA, from, to, false, PIECE_ROWS + 1, self.sizes.piece_bytes)?;
+        // If the scan reached a limit, its last row (`cut`) begins the rest. The piece must keep a range before it.
+        let Some((cut, _)) = local.last().filter(|(key, _)| local.len() > 1 && *key > piece.keys.0) else {
+            return Ok(None);
+        };
+        let size_bytes: usize = local.iter().map(|(_, row)| row.len()).sum();
+        if local.len() <= PIECE_ROWS && size_bytes < self.sizes.piece_bytes {
+            return Ok(None);
+        }
+        let rest = records.split_off(cut);
+        let keys = (cut.clone(), std::mem::replace(&mut piece.keys.1, cut.clone()));
+        Ok(Some(Piece { keys, content: Content::Records(rest), positions: piece.positions.clone(), ..piece.clone() }))
+    }
+
+    /// Returns the snapshots of a partition that were or are being joined, by source.
+    pub fn transfers(&self, partition: PartitionId) -> io::Result<BTreeMap<RegionId, Transfer>> {
+        let key = |region| keys::transfer(partition, RegionId::new(region));
+        let (from, to) = (key(0), key(u16::MAX));
+        let rows = self.space.scan(keys::META, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
+        let transfer = |(key, row): &(Vec<u8>, Vec<u8>)| Ok((keys::transfer_region(key), stored(row)?));
+        rows.iter().map(transfer).collect()
+    }
+}
+
+/// For `origin`, an earlier incarnation of this region: returns its last sequence that any other region of the tenant
+/// has. No later change of the tenant has left this region with its content. `None` until all those regions have
+/// reported, and if there are none.
+pub fn end_for(tenant: &Tenant, origin: Origin, here: RegionId, ends: &Ends) -> Option<u64> {
+    let others = tenant.allowed_regions.iter().filter(|region| **region != here);
+    let each: Option<Vec<u64>> = others.map(|region| Some(ends.get(region)?.get(origin))).collect();
+    each.filter(|_| origin.region == here && tenant.allows(here))?.into_iter().max()
+}
+
+/// Returns the positions beyond `known` that this region (`here`) may adopt, because all effects up to them were
+/// joined. `tenants` are those of the partition.
+///
+/// A snapshot has only the tenants that both regions may store. For a region's own changes its snapshot is enough,
+/// since they concern only tenants that it may store. For other origins, each tenant must be in the snapshot of some
+/// region, or be here up to its [end](end_for); the tenant that is furthest behind decides.
+///
+/// For example, tenant A is in eu and us, and tenant B in eu and ap. If eu has joined a snapshot of us with ap's changes
+/// up to 90, it adopts nothing of ap, because B is not in it. After a snapshot of ap up to 70 it adopts 70.
+pub fn adoptable(
+    transfers: &BTreeMap<RegionId, Transfer>,
+    tenants: &[&Tenant],
+    here: RegionId,
+    known: &VersionVector,
+    ends: &Ends,
+) -> Positions {
+    let finished: Vec<_> = transfers.iter().filter(|(_, transfer)| transfer.next.is_none()).collect();
+    let origins: BTreeSet<Origin> =
+        finished.iter().flat_map(|(_, transfer)| transfer.positions.keys().copied()).collect();
+    let is_shared = |tenant: &&&Tenant| tenant.allows(here) && tenant.allowed_regions.len() > 1;
+    let mut adoptable = Positions::new();
+    for origin in origins {
+        let mut limits = Vec::new();
+        for tenant in tenants.iter().filter(is_shared) {
+            let joined = furthest(&finished, origin, |region| tenant.allows(region));
+            let complete_to = joined.sequence.max(known.get(origin));
+            // A tenant that has all of its changes from this origin sets no limit.
+            if end_for(tenant, origin, here, ends).is_none_or(|end| complete_to < end) {
+                limits.push(joined);
+            }
+        }
+        let slowest = limits.into_iter().min_by_key(|position| position.sequence);
+        let of_all_tenants = slowest.unwrap_or_else(|| furthest(&finished, origin, |_| true));
+        let of_origin = furthest(&finished, origin, |region| region == origin.region);
+        let position = if of_origin.sequence > of_all_tenants.sequence { of_origin } else { of_all_tenants };
+        if position.sequence > known.get(origin) {
+            adoptable.insert(origin, position);
+        }
+    }
+    adoptable
+}
+
+/// Returns the furthest position of `origin` among the snapshots of the regions that `counts` accepts.
+fn furthest(snapshots: &[(&RegionId, &Transfer)], origin: Origin, counts: impl Fn(RegionId) -> bool) -> Position {
+    let counted = snapshots.iter().filter(|(region, _)| counts(**region));
+    let positions = counted.map(|(_, transfer)| transfer.positions.get(&origin).copied().unwrap_or_default());
+    positions.max_by_key(|position| position.sequence).unwrap_or_default()
+}
+
+impl Step<'_> {
+    pub(super) fn snapshot(&mut self, command: SnapshotCommand) -> io::Result<Outcome> {
+        match command {
+            SnapshotCommand::Join { from, piece, transfer } => {
+                let partition = piece.partition;
+                self.join(piece, &transfer.known)?;
+                self.view.put(keys::META, keys::transfer(partition, from), encode(&transfer));
+            }
+            SnapshotCommand::Adopt { partition, positions } => self.adopt(partition, &positions)?,
+        }
+        Ok(Outcome::Noted)
+    }
+
+    /// Merges a piece into the local state. `before` is this region's vector at the start of the transfer.
+    fn join(&mut self, piece: Piece, before: &VersionVector) -> io::Result<()> {
+        let tenant = piece.tenants().next();
+        let Piece { partition, positions, keys: (from, to), fields, content, minima } = piece;
+        let local = self.state.values.vector(partition);
+        let remote: VersionVector = positions.iter().map(|(origin, position)| (*origin, position.sequence)).collect();
+        // Records may now be ahead of the local vector; `joined` stores how far.
+        let joined = self.state.values.joined.entry(partition).or_default();
+        joined.join(&remote);
+        self.view.put(keys::META, keys::joined(partition), encode(joined));
+        if let Some(tenant) = tenant
+            && !self.takes_snapshots(tenant)?
+        {
+            return Ok(());
+        }
+        let records = match content {
+            Content::Records(records) => records,
+            Content::Requests(requests) => {
+                for (key, written, hlc) in requests {
+                    if self.view.get(keys::IDEMPOTENCY, &key)?.is_none() {
+                        let written = Written { replayed: true, ..written };
+                        self.view.put(keys::IDEMPOTENCY, key, encode(&IdempotencyRow { digest: None, written, hlc }));
+                    }
+                }
+                return Ok(());
+            }
+            Content::Conflicts(conflicts) => {
+                let has = |side: &Side| side.stamp.sequence <= before.get(side.stamp.origin);
+                // If both writes were here, this region has found the conflict itself. That does not hold for writes
+                // that came during the snapshot: joined records may have replaced the loser before.
+                for (key, conflict) in conflicts.iter().filter(|(_, one)| !has(&one.winner) || !has(&one.loser)) {
+                    self.view.put(keys::CONFLICT, key.clone(), encode(conflict));
+                }
+                return Ok(());
+            }
+        };
+        // Join each record that either side has in the range, but only the fields that the piece covers (`part`).
+        let known = self.keys_between(keys::DATA, &from, &to)?;
+        let all: BTreeSet<&Vec<u8>> =
+            records.keys().chain(&known).filter(|key| key.len() > keys::RECORD_KEY_AT).collect();
+        for row in all {
+            let (tenant, table, key) = keys::parse_record(row);
+            let old = self.load(tenant, table, key)?;
+            let (mut part, rest) = old.clone().map(|old| split_fields(old, fields)).unzip();
+            if part.as_ref() == Some(&Record::default()) {
+                part = None;
+            }
+            let copies =
+                (Copy { record: part.as_ref(), seen: &local }, Copy { record: records.get(row), seen: &remote });
+            let (new, conflicts) = join(Place { tenant, table, key }, copies.0, copies.1, &minima);
+            let new = if self.machine.has(defects::JOIN_BLIND) { records.get(row).cloned() } else { new };
+            let new = with_fields(new, rest.unwrap_or_default());
+            let last = new.as_ref().map(|record| record.version().hlc).unwrap_or_default();
+            self.state.values.scalars.hlc = stamp::observe(self.state.values.scalars.hlc, last);
+            if new != old {
+                self.replace(tenant, table, key, old.as_ref(), new.as_ref())?;
+            }
+            self.put_conflicts(tenant, &conflicts);
+            // Repeating this command after a crash is safe: joining is idempotent.
+            self.flush_if_large()?;
+        }
+        Ok(())
+    }
+
+    /// Returns the keys of a range, including pending writes.
+    fn keys_between(&self, keyspace: Keyspace, from: &[u8], to: &[u8]) -> io::Result<Vec<Vec<u8>>> {
+        let rows = self.view.rows(keyspace, Bound::Included(from), Bound::Excluded(to), PIECE_ROWS);
+        rows.map(|row| row.map(|(key, _)| key)).collect()
+    }
+
+    fn adopt(&mut self, partition: PartitionId, positions: &Positions) -> io::Result<()> {
+        let before = self.state.values.vector(partition);
+        for (origin, position) in positions {
+            // This incarnation's own position is never adopted, and no position goes back.
+            if *origin == self.machine.origin || position.sequence <= self.position(partition, *origin).sequence {
+                continue;
+            }
+            // The change log has no gap: it begins after what was joined.
+            let key = |sequence| keys::change(partition, *origin, sequence);
+            self.view.delete_range(keys::CHANGE, key(0), key(position.sequence + 1));
+            let notes = |sequence| keys::deletions(partition, *origin, sequence);
+            self.view.delete_range(keys::DUTY, notes(0), notes(position.sequence + 1));
+            self.view.put(keys::META, keys::chain(partition, *origin), encode(position));
+            self.state.values.positions.entry(partition).or_default().insert(*origin, *position);
+        }
+        if self.state.values.vector(partition) == before { Ok(()) } else { self.restart_fills(partition) }
+    }
+}
+
+/// Splits a record into the fields that a piece covers, with the tombstone, and the others.
+pub(crate) fn split_fields(record: Record, (first, last): (FieldId, FieldId)) -> (Record, Record) {
+    let (covered, rest) = record.fields.into_iter().partition(|(id, _)| (first..=last).contains(id));
+    (Record { fields: covered, tombstone: record.tombstone }, Record { fields: rest, tombstone: None })
+}
+
+/// Adds back the fields outside a piece. If a joined tombstone hides them, the piece that covers them drops them.
+pub(crate) fn with_fields(record: Option<Record>, rest: Record) -> Option<Record> {
+    if rest.fields.is_empty() {
+        return record;
+    }
+    let mut record = record.unwrap_or_default();
+    record.fields.extend(rest.fields);
+    Some(record)
+}

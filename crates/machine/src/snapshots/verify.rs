@@ -1,0 +1,144 @@
+//! Verification of a snapshot's chunk (piece) before it is merged: it leaves no gap after the previous piece, and has
+//! all records that its source stores in its range.
+//!
+//! So consecutive verified pieces make up the whole partition. Nothing here uses the code that cuts pieces.
+
+use crate::command::snapshot::{ALL_FIELDS, Content, Cursor, PIECE_ROWS, Piece, Scope, Stage, after};
+use crate::keys;
+use crate::reads::reader::Reader;
+use crate::view::stored;
+use model::codec::encode;
+use model::{FieldId, Record, TenantId};
+use replication::Digest;
+use replication::convergence::Sum;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::ops::Bound;
+
+/// The size of the key with which the rows of a tenant begin, in bytes.
+const TENANT_BYTES: usize = 8;
+
+/// The number of records in a part of a snapshot, and their hash.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Summary {
+    records: u64,
+    hash: Sum,
+}
+
+/// The reason why a piece must not be joined.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unsound {
+    /// The piece does not begin where the one before ended, or is no range.
+    #[error("it does not continue the piece before it")]
+    Gap,
+    /// The piece lacks something, or has something else.
+    #[error("its {sent} records are not the {stored} that the source has")]
+    Differs {
+        /// The number of records in the piece.
+        sent: u64,
+        /// The number of records that the source has counted.
+        stored: u64,
+    },
+}
+
+impl Summary {
+    /// Summarises the stored records from one cursor of a snapshot up to another, or to its end.
+    pub(super) fn between(reader: &Reader, scope: &Scope, at: &Cursor, next: Option<&Cursor>) -> io::Result<Self> {
+        let (mut summary, view) = (Self::default(), reader.view());
+        let next = next.filter(|next| next.stage == Stage::Records);
+        // The exclusive end key. A cursor inside a record (after its first field) puts that record in the range.
+        let last = next.map(|next| if next.field > ALL_FIELDS.0 { after(&next.key) } else { next.key.clone() });
+        for tenant in scope.tenants.iter().filter(|_| at.stage == Stage::Records) {
+            let from = at.key.clone().max(tenant.get().to_be_bytes().to_vec());
+            let end = last.iter().cloned().fold(end_of(*tenant), Ord::min);
+            if from >= end {
+                continue;
+            }
+            for row in view.rows(keys::DATA, Bound::Included(&from), Bound::Excluded(&end), PIECE_ROWS) {
+                let (key, row) = row?;
+                let mut record: Record = stored(&row)?;
+                let is_before = |cursor: &Cursor, field: FieldId| (&key, field) < (&cursor.key, cursor.field);
+                record.fields.retain(|id, _| !is_before(at, *id) && next.is_none_or(|next| is_before(next, *id)));
+                summary.add(&key, &record);
+            }
+        }
+        Ok(summary)
+    }
+
+    fn add(&mut self, key: &[u8], record: &Record) {
+        self.records += 1;
+        self.hash = self.hash.plus(Sum::of(Digest::of(&[&encode(&(key, record))])));
+    }
+}
+
+impl Piece {
+    /// Verifies the piece sent for the cursor `at`, and returns the next cursor. Sources before feature version 3 send
+    /// no summary.
+    pub fn verify(&mut self, at: &Cursor, summary: Option<Summary>) -> Result<Option<Cursor>, Unsound> {
+        if summary.is_none() {
+            self.keep_to_range();
+        }
+        if !self.continues(at) {
+            return Err(Unsound::Gap);
+        }
+        let mut actual = Summary::default();
+        if let Content::Records(records) = &self.content {
+            records.iter().for_each(|(key, record)| actual.add(key, record));
+        }
+        match summary {
+            Some(source) if source != actual => Err(Unsound::Differs { sent: actual.records, stored: source.records }),
+            _ => Ok(self.next()),
+        }
+    }
+
+    /// Returns the cursor after the keys and fields that the piece covers; none after the last piece.
+    pub(super) fn next(&self) -> Option<Cursor> {
+        // Unless the last possible field is covered, the next piece continues the same record.
+        let (key, field) = match self.fields.1.get().checked_add(1) {
+            Some(field) => (&self.keys.0, FieldId::new(field)),
+            None => (&self.keys.1, ALL_FIELDS.0),
+        };
+        (!self.keys.1.is_empty()).then(|| Cursor { stage: self.stage(), key: key.clone(), field })
+    }
+
+    const fn stage(&self) -> Stage {
+        match self.content {
+            Content::Records(_) => Stage::Records,
+            Content::Requests(_) => Stage::Requests,
+            Content::Conflicts(_) => Stage::Conflicts,
+        }
+    }
+
+    /// Returns whether the piece is well-formed and begins at `at`. Only the last piece has an empty end key.
+    fn continues(&self, at: &Cursor) -> bool {
+        let (from, end) = &self.keys;
+        if end.is_empty() {
+            return self.stage().next().is_none();
+        }
+        let (begins, requested) = ((self.stage(), from), (at.stage, &at.key));
+        let is_next = match begins == requested {
+            true => self.fields.0 == at.field,
+            // A piece may skip to the start of a tenant: those that only one of the regions may have are left out.
+            false => begins > requested && from.len() == TENANT_BYTES && self.fields.0 == ALL_FIELDS.0,
+        };
+        // A piece with only some of the fields must cover exactly one record.
+        let is_part = self.fields.0 <= self.fields.1 && self.stage() == Stage::Records && *end == after(from);
+        is_next && from < end && (self.fields == ALL_FIELDS || is_part)
+    }
+
+    /// Removes a record beyond the piece's range. A source before feature version 3 sends the first record after the
+    /// cursor, if that is large, as if it were at the cursor. It is requested again by its own key.
+    fn keep_to_range(&mut self) {
+        let Content::Records(records) = &mut self.content else { return };
+        let Some((beyond, _)) = records.split_off(&self.keys.1).pop_first() else { return };
+        if self.fields.0 == ALL_FIELDS.0 {
+            self.keys.1 = beyond;
+        }
+        self.fields.1 = ALL_FIELDS.1;
+    }
+}
+
+/// Returns the first key after those of a tenant.
+pub(super) fn end_of(tenant: TenantId) -> Vec<u8> {
+    (tenant.get() + 1).to_be_bytes().to_vec()
+}

@@ -1,0 +1,91 @@
+//! The state that a partition keeps beside its records: indexes, copies in progress, and fences.
+
+use crate::command::{Deferral, KnownTable};
+use crate::keys;
+use crate::view::{View, stored};
+use model::FieldId;
+use model::{EvolvedFields, Hlc, Index, Record, TableId, TenantId};
+use serde::{Deserialize, Serialize};
+use std::io;
+
+/// The progress of a copy, stored with the table that is copied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Copying {
+    /// The new table.
+    pub to: TableId,
+    /// The last record that was copied; empty at the beginning.
+    pub after: String,
+    /// Whether the copy is finished.
+    pub is_whole: bool,
+    /// The number of records that were copied.
+    pub count: u64,
+}
+
+/// An index as it is stored with a group's data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IndexState {
+    pub index: Index,
+    pub phase: Phase,
+}
+
+/// The state that a region keeps for a table beside its records, in one row.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Derived {
+    pub indexes: Vec<IndexState>,
+    /// The number of days for which earlier versions of records are kept; 0 for none.
+    pub history_days: u16,
+    /// The fields whose type or merge rule was changed.
+    pub evolved: EvolvedFields,
+    /// The copy of the table that is being made, in the tenant's home region.
+    pub copying: Option<Copying>,
+}
+
+/// The progress of an index: `Building`, then `Ready`; `Dropped` from either. New variants go last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    /// Existing records are being indexed, and are done up to this key. New writes are indexed at once.
+    Building(String),
+    /// All records are indexed.
+    Ready,
+    /// The table does not have it any more, and its entries are being removed.
+    Dropped,
+}
+
+/// Reads the derived state of a table.
+pub(crate) fn derived(view: &View, tenant: TenantId, table: TableId) -> io::Result<Derived> {
+    let row = view.get(keys::DUTY, &keys::indexes(tenant, table))?;
+    Ok(row.as_deref().map(stored).transpose()?.unwrap_or_default())
+}
+
+/// The table id under which the fences of a whole tenant are stored. No table has this id.
+pub(crate) const WHOLE_TENANT: TableId = TableId::new(0);
+
+/// The fences of a table in this region: thresholds below which writes are deferred (see [`crate::retention::fence`]).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Fences {
+    /// The version of the table from which its indexes were last defined.
+    pub(crate) defined: u32,
+    /// Writes that were built from an older version of the table are deferred.
+    pub(crate) constraints: u32,
+    /// Writes of records that were last changed before this time are deferred.
+    pub(crate) expiry: Hlc,
+    /// For [`WHOLE_TENANT`]: whether the tenant has a row of [`crate::regions::residence`]. It spares each write a
+    /// lookup.
+    #[serde(skip)]
+    pub(crate) has_presence: bool,
+    /// Writes of records whose time in this field is before this one are deferred. Stored last, and only if it is set.
+    #[serde(skip)]
+    pub(crate) due: Option<(FieldId, Hlc)>,
+}
+
+impl Fences {
+    /// Returns why a change of a record has to wait, if it has to.
+    pub(crate) fn defer(self, known: &KnownTable, old: Option<&Record>) -> Option<Deferral> {
+        if known.version < self.constraints {
+            return Some(Deferral::Outdated);
+        }
+        // A legal hold or a longer retention period may have ended the expiry without lifting its fence.
+        let before = self.expiry.min(known.expires_before);
+        old.filter(|old| before > Hlc::ZERO && old.exists() && old.version().hlc < before).map(|_| Deferral::Expiring)
+    }
+}

@@ -1,0 +1,140 @@
+//! The stored state of tenures and routes. A group without a row for a partition has it if `partition mod groups` is
+//! its number.
+
+use crate::command::partition::Move;
+use crate::keys;
+use crate::view::stored;
+use model::codec::encode;
+use model::{GroupId, PartitionId, TenantId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Bound;
+use storage::StateStore;
+
+/// The relation of a group to a partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tenure {
+    /// The generation of the last completed move to or from this group; 0 before the first.
+    pub generation: u64,
+    /// The highest attempt to move the partition here that has begun or was aborted.
+    pub attempt: u64,
+    pub stage: Stage,
+}
+
+/// New variants go last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Stage {
+    /// The group has no rows of the partition.
+    Gone,
+    /// The group has a partial copy, which nobody may read.
+    Importing(Import),
+    /// The group serves the partition.
+    Open,
+    /// The group has all rows, and neither reads nor changes them until the target has decided.
+    Sealed(Move),
+}
+
+/// The progress of a move in its target.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Import {
+    pub of: Move,
+    /// The epoch of the topology that has asked for the move.
+    pub epoch: u64,
+    /// The sequence number of the next piece.
+    pub next: u64,
+    /// The tenants of which rows have arrived.
+    pub tenants: BTreeSet<TenantId>,
+}
+
+/// The place of a partition, as the home group has recorded it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Route {
+    pub group: GroupId,
+    /// The generation of that group's tenure; 0 also if a restore has left the route in doubt.
+    pub generation: u64,
+    /// The other groups that have had the partition, and so have entries of its audit log.
+    pub former: BTreeSet<GroupId>,
+}
+
+impl Route {
+    /// Returns whether the claim of a group that has the partition in this generation replaces the route.
+    pub fn yields_to(&self, group: GroupId, generation: u64) -> bool {
+        generation > self.generation || self.generation == 0 && group != self.group
+    }
+}
+
+impl Tenure {
+    /// Returns the tenure as a backup has it: without an import.
+    pub(crate) fn without_import(&self) -> Self {
+        match self.stage {
+            Stage::Importing(_) => Self { stage: Stage::Gone, ..*self },
+            _ => self.clone(),
+        }
+    }
+}
+
+/// The rows of tenures and routes of one group.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Tenures {
+    pub(crate) rows: BTreeMap<PartitionId, Tenure>,
+    pub(crate) routes: BTreeMap<PartitionId, Route>,
+}
+
+impl Tenures {
+    pub(crate) fn load(space: &dyn StateStore) -> io::Result<Self> {
+        let mut tenures = Self::default();
+        for key_of in [keys::route, keys::tenure] {
+            let (from, to) = (key_of(PartitionId::new(0)), key_of(PartitionId::new(u16::MAX)));
+            let rows = space.scan(keys::META, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
+            rows.iter().try_for_each(|(key, value)| tenures.take(key, value))?;
+        }
+        Ok(tenures)
+    }
+
+    pub(crate) fn is_row(key: &[u8]) -> bool {
+        keys::parse_tenure(key).or(keys::parse_route(key)).is_some()
+    }
+
+    /// Takes note of a row of `meta`.
+    pub(crate) fn take(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
+        if let Some(partition) = keys::parse_tenure(key) {
+            self.rows.insert(partition, stored(value)?);
+        } else if let Some(partition) = keys::parse_route(key) {
+            self.routes.insert(partition, stored(value)?);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn tenure(&self, partition: PartitionId, group: GroupId, groups: u16) -> Tenure {
+        self.rows.get(&partition).cloned().unwrap_or_else(|| {
+            let stage = if partition.group(groups) == group { Stage::Open } else { Stage::Gone };
+            Tenure { generation: 0, attempt: 0, stage }
+        })
+    }
+
+    pub(crate) fn route(&self, partition: PartitionId, groups: u16) -> Route {
+        let initial = || Route { group: partition.group(groups), generation: 0, former: BTreeSet::new() };
+        self.routes.get(&partition).cloned().unwrap_or_else(initial)
+    }
+
+    /// Returns whether a row says that a partition is not open.
+    pub(crate) fn is_closed(&self, partition: PartitionId) -> bool {
+        self.rows.get(&partition).is_some_and(|tenure| tenure.stage != Stage::Open)
+    }
+
+    pub(crate) fn imports(&self) -> impl Iterator<Item = &Import> {
+        self.rows.values().filter_map(|tenure| match &tenure.stage {
+            Stage::Importing(import) => Some(import),
+            _ => None,
+        })
+    }
+
+    /// Returns the encoded facts that a backup must have. Imports and attempts that came to nothing add none.
+    pub(crate) fn facts(&self) -> Vec<Vec<u8>> {
+        let counts = |tenure: &Tenure| tenure.generation > 0 || matches!(tenure.stage, Stage::Sealed(_));
+        let rows = self.rows.iter().filter(|(_, tenure)| counts(tenure));
+        let rows = rows.map(|(id, tenure)| encode(&(id, tenure.generation, tenure.without_import().stage)));
+        rows.chain(self.routes.iter().map(|route| encode(&route))).collect()
+    }
+}

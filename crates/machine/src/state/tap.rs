@@ -1,0 +1,76 @@
+//! The keys of a partition that were written while it is copied. They are only in memory: a new leader starts over.
+
+use super::rows::{Range, owner_of};
+use crate::command::partition::Move;
+use crate::keys;
+use std::collections::BTreeMap;
+use storage::batch::Update;
+use storage::{Batch, Keyspace};
+
+/// The memory for keys and ranges, in bytes. If the copy falls further behind the writes, the attempt fails.
+const MEMORY_BYTES_MAX: usize = 32 << 20;
+/// An estimate of the memory for a key beside its own bytes.
+const ENTRY_BYTES: usize = 96;
+
+pub(crate) struct Tap {
+    pub(crate) of: Move,
+    partitions: u16,
+    /// The written keys, each with the size of its last value.
+    keys: BTreeMap<(Keyspace, Vec<u8>), usize>,
+    ranges: Vec<Range>,
+    memory_bytes: usize,
+    /// The size of the rows that have to be sent.
+    pub(crate) backlog_bytes: usize,
+}
+
+impl Tap {
+    pub(crate) fn new(of: Move, partitions: u16) -> Self {
+        Self { of, partitions, keys: BTreeMap::new(), ranges: Vec::new(), memory_bytes: 0, backlog_bytes: 0 }
+    }
+
+    /// Notes the partition's writes in a batch. Returns false if the copy cannot follow them.
+    pub(crate) fn record(&mut self, batch: &Batch) -> bool {
+        for (keyspace, key, update) in batch.writes() {
+            if !owner_of(keyspace, key).is_some_and(|owner| owner.moves_with(self.of.partition, self.partitions)) {
+                continue;
+            }
+            match update {
+                // The target would have to read the whole range in one command, for its hashes.
+                Update::DeleteTo(_) if keyspace == keys::DATA => return false,
+                Update::DeleteTo(to) => {
+                    self.memory_bytes += ENTRY_BYTES + key.len() + to.len();
+                    self.ranges.push((keyspace, key.to_vec(), to.to_vec()));
+                }
+                Update::Put(_) | Update::Delete => {
+                    let size_bytes = key.len() + update.value().map_or(0, <[u8]>::len);
+                    self.backlog_bytes += size_bytes;
+                    match self.keys.insert((keyspace, key.to_vec()), size_bytes) {
+                        Some(before) => self.backlog_bytes -= before,
+                        None => self.memory_bytes += ENTRY_BYTES + key.len(),
+                    }
+                }
+            }
+        }
+        self.memory_bytes <= MEMORY_BYTES_MAX
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys.is_empty() && self.ranges.is_empty()
+    }
+
+    /// Takes all deleted ranges, and keys whose rows have about this size. Thus no key that was written after the
+    /// deletion of its range is sent before that deletion.
+    pub(crate) fn take(&mut self, size_bytes: usize) -> (Vec<Range>, Vec<(Keyspace, Vec<u8>)>) {
+        let (ranges, mut keys) = (std::mem::take(&mut self.ranges), Vec::new());
+        self.memory_bytes -= ranges.iter().map(|(_, from, to)| ENTRY_BYTES + from.len() + to.len()).sum::<usize>();
+        let left_bytes = self.backlog_bytes.saturating_sub(size_bytes);
+        while self.backlog_bytes > left_bytes
+            && let Some((key, row_bytes)) = self.keys.pop_first()
+        {
+            self.backlog_bytes -= row_bytes;
+            self.memory_bytes -= ENTRY_BYTES + key.1.len();
+            keys.push(key);
+        }
+        (ranges, keys)
+    }
+}

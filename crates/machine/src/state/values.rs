@@ -1,0 +1,164 @@
+//! The values of a group that are kept in memory. They are read from the written rows, so they are the same whether this
+//! node evaluated the commands or only wrote their effects.
+
+use super::ownership::{Stage, Tenures};
+use super::tap::Tap;
+use crate::command::Lease;
+use crate::keys;
+use crate::view::stored;
+use audit::Frontier;
+use model::{Hlc, Origin, PartitionId, RegionId, TenantId, VersionVector};
+use replication::Position;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+use storage::batch::{Update, Write};
+use storage::{Batch, StateStore};
+
+/// The changes that each region has made durable, by partition.
+pub type ProgressOfRegions = BTreeMap<RegionId, BTreeMap<PartitionId, VersionVector>>;
+
+pub type Vectors = Arc<BTreeMap<PartitionId, VersionVector>>;
+
+/// Values of a group that share one row.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Scalars {
+    pub(crate) hlc: Hlc,
+    pub(crate) event_next: u64,
+}
+
+/// The values of a group that commands depend on.
+#[derive(Clone, Default)]
+pub(crate) struct Values {
+    pub(crate) scalars: Scalars,
+    /// The last applied change of each origin, with the head of the hash chain.
+    pub(crate) positions: BTreeMap<PartitionId, BTreeMap<Origin, Position>>,
+    pub(crate) progress: ProgressOfRegions,
+    /// The changes whose effects may be in records merged from another region's snapshot, by partition.
+    pub(crate) joined: BTreeMap<PartitionId, VersionVector>,
+    pub(crate) tenures: Arc<Tenures>,
+}
+
+impl Values {
+    /// Returns the last applied change of each origin in a partition.
+    pub(crate) fn vector(&self, partition: PartitionId) -> VersionVector {
+        let positions = self.positions.get(&partition).into_iter().flatten();
+        positions.map(|(origin, position)| (*origin, position.sequence)).collect()
+    }
+
+    /// Returns the positions without those of sealed partitions.
+    pub(crate) fn open_positions(&self) -> impl Iterator<Item = (&PartitionId, &BTreeMap<Origin, Position>)> {
+        self.positions.iter().filter(|(partition, _)| !self.tenures.is_closed(**partition))
+    }
+
+    /// Returns the version vectors of all open partitions that have changes.
+    pub(crate) fn vectors(&self) -> Vectors {
+        Arc::new(self.open_positions().map(|(partition, _)| (*partition, self.vector(*partition))).collect())
+    }
+
+    /// Takes note of the row of a tenure or a route. The batch that gives a partition up also deletes its other rows.
+    fn take_tenure(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
+        Arc::make_mut(&mut self.tenures).take(key, value)?;
+        if let Some(partition) = keys::parse_tenure(key)
+            && matches!(self.tenures.rows[&partition].stage, Stage::Gone | Stage::Importing(_))
+        {
+            self.positions.remove(&partition);
+            self.joined.remove(&partition);
+        }
+        Ok(())
+    }
+
+    /// Returns the last applied position of an origin in a partition.
+    pub(crate) fn position(&self, partition: PartitionId, origin: Origin) -> Position {
+        self.positions.get(&partition).and_then(|origins| origins.get(&origin)).copied().unwrap_or_default()
+    }
+}
+
+/// The values as of the last applied entry, for the rest of the node. They are always equal to the stored rows.
+#[derive(Default)]
+pub(crate) struct Applied {
+    pub(crate) values: Values,
+    /// The tree of the audit log.
+    pub(crate) frontier: Frontier,
+    /// The writes to a partition that this node is copying. Loading the values ends the copy.
+    pub(crate) tap: Option<Tap>,
+}
+
+impl Applied {
+    /// Reads the values from a state store.
+    pub(crate) fn load(space: &dyn StateStore) -> io::Result<Self> {
+        let mut applied = Self::default();
+        for (key, value) in space.scan(keys::META, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)? {
+            applied.apply((keys::META, &key, Update::Put(&value)))?;
+        }
+        Ok(applied)
+    }
+
+    /// Updates the values from the rows of a batch, and returns which kinds of state have changed.
+    pub(crate) fn update_all(&mut self, batch: &Batch) -> io::Result<Dirty> {
+        let mut dirty = Dirty::default();
+        for write in batch.writes() {
+            self.apply(write)?;
+            dirty.is_assignment |= assigns(write);
+            match write {
+                (keys::META, key, _) if Tenures::is_row(key) => dirty.has_tenures = true,
+                (keys::META, key, _) => dirty.partitions.extend(keys::parse_chain(key).map(|(partition, _)| partition)),
+                (keys::DATA, key, _) => {
+                    dirty.has_records = true;
+                    dirty.has_platform_records |= key.starts_with(&TenantId::PLATFORM.get().to_be_bytes());
+                }
+                _ => {}
+            }
+        }
+        Ok(dirty)
+    }
+
+    fn apply(&mut self, (keyspace, key, update): Write<'_>) -> io::Result<()> {
+        let (keys::META, Some(value)) = (keyspace, update.value()) else { return Ok(()) };
+        if key == keys::META_SCALARS {
+            self.values.scalars = stored(value)?;
+        } else if key == keys::META_FRONTIER {
+            (self.frontier, _) = frontier(value)?;
+        } else if let Some((partition, origin)) = keys::parse_chain(key) {
+            self.values.positions.entry(partition).or_default().insert(origin, stored(value)?);
+        } else if let Some(region) = keys::parse_progress(key) {
+            self.values.progress.insert(region, stored(value)?);
+        } else if let Some(partition) = keys::parse_joined(key) {
+            self.values.joined.insert(partition, stored(value)?);
+        } else if Tenures::is_row(key) {
+            self.values.take_tenure(key, value)?;
+        }
+        Ok(())
+    }
+}
+
+/// The kinds of state that a batch has changed, for notifying waiting tasks.
+#[derive(Default)]
+pub(crate) struct Dirty {
+    /// A leased task is given to a node.
+    pub(crate) is_assignment: bool,
+    /// The partitions that have new changes.
+    pub(crate) partitions: Vec<PartitionId>,
+    /// Tenures or routes were changed.
+    pub(crate) has_tenures: bool,
+    /// Records were changed.
+    pub(crate) has_records: bool,
+    /// Records of the platform's own tenant were changed.
+    pub(crate) has_platform_records: bool,
+}
+
+/// Decodes the stored state of an audit log writer: the tree, and the time of the last entry.
+pub(crate) fn frontier(row: &[u8]) -> io::Result<(Frontier, Hlc)> {
+    let (frontier, hlc): (Vec<u8>, Hlc) = stored(row)?;
+    let frontier = Frontier::decode(&frontier).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    Ok((frontier, hlc))
+}
+
+/// Returns whether a write gives a leased task to a node. Reports write the lease too, with their number.
+fn assigns((keyspace, key, update): Write<'_>) -> bool {
+    keyspace == keys::DUTY
+        && keys::lease_task(key).is_some()
+        && update.value().and_then(|value| stored::<Lease>(value).ok()).is_some_and(|lease| lease.number == 0)
+}
