@@ -157,7 +157,7 @@ pub fn value(seed: usize) -> String {
     (0..VALUE_BYTES).map(|_| letter(&mut state)).collect()
 }
 
-struct Tally {
+struct Counts {
     latency_us: Histogram<u64>,
     /// The number of requests, including those of the warm-up.
     sent: u64,
@@ -192,11 +192,11 @@ pub async fn run<P: Product>(
     let (mut sent, mut failures) = (0, 0);
     let mut last_failure = None;
     while let Some(done) = tasks.join_next().await {
-        let tally = done??;
-        latency_us.add(tally.latency_us)?;
-        sent += tally.sent;
-        failures += tally.failures;
-        last_failure = tally.last_failure.or(last_failure);
+        let counts = done??;
+        latency_us.add(counts.latency_us)?;
+        sent += counts.sent;
+        failures += counts.failures;
+        last_failure = counts.last_failure.or(last_failure);
     }
     if let Some(why) = last_failure {
         eprintln!("      {} {operation:?} at {clients} clients: {failures} failed, the last: {why}", product.name());
@@ -240,8 +240,8 @@ async fn drive<C: Client>(
     number: usize,
     begin: Instant,
     end: Instant,
-) -> Result<Tally> {
-    let mut tally = Tally {
+) -> Result<Counts> {
+    let mut counts = Counts {
         latency_us: Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?,
         sent: 0,
         failures: 0,
@@ -253,7 +253,7 @@ async fn drive<C: Client>(
         if sent >= end {
             break;
         }
-        tally.sent += 1;
+        counts.sent += 1;
         let turn = count / TURN % connections.len();
         let client = &mut connections[turn];
         let done = match operation {
@@ -269,17 +269,17 @@ async fn drive<C: Client>(
         };
         let now = Instant::now();
         if let Err(error) = done {
-            tally.failures += 1;
-            tally.last_failure = Some(format!("{error:#}"));
-            if tally.failures > FAILURES_MAX {
+            counts.failures += 1;
+            counts.last_failure = Some(format!("{error:#}"));
+            if counts.failures > FAILURES_MAX {
                 return Err(error);
             }
             tokio::time::sleep(FAILURE_PAUSE).await;
         } else if sent >= begin && now <= end {
-            tally.latency_us.saturating_record(u64::try_from((now - sent).as_micros()).unwrap_or(u64::MAX).max(1));
+            counts.latency_us.saturating_record(u64::try_from((now - sent).as_micros()).unwrap_or(u64::MAX).max(1));
         }
     }
-    Ok(tally)
+    Ok(counts)
 }
 
 /// Returns the median of some figures, or 0 if there are none.

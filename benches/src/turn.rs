@@ -78,14 +78,14 @@ struct Times {
     end: Instant,
 }
 
-struct Tally {
+struct Counts {
     latency_us: Histogram<u64>,
     each_second: Vec<u64>,
     done: u64,
     failures: u64,
 }
 
-impl Tally {
+impl Counts {
     fn new(times: Times) -> Result<Self> {
         let each_second = vec![0; (times.end - times.start).as_secs() as usize];
         Ok(Self { latency_us: Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?, each_second, done: 0, failures: 0 })
@@ -115,23 +115,23 @@ pub async fn run<P: Product, W: Worker>(
     // The probe ends with this function, so that an interrupted run does not wait for it.
     let (running, _stop) = tokio::sync::oneshot::channel::<()>();
     let probing = tokio::task::spawn_blocking(move || probe.until(times.end, || running.is_closed()));
-    let mut tasks: JoinSet<Result<Tally>> = workers.into_iter().map(|worker| drive(worker, times)).collect();
+    let mut tasks: JoinSet<Result<Counts>> = workers.into_iter().map(|worker| drive(worker, times)).collect();
     tokio::time::sleep_until(times.end.into()).await;
     let (after, seconds) = (Cores::so_far(&servers)?, start.elapsed().as_secs_f64());
-    let mut tally = Tally::new(times)?;
+    let mut counts = Counts::new(times)?;
     while let Some(done) = tasks.join_next().await {
-        tally.add(done?.with_context(|| format!("{}, {workload}", product.name()))?)?;
+        counts.add(done?.with_context(|| format!("{}, {workload}", product.name()))?)?;
     }
     let at_rest = rest(&servers).await?;
     let turn = Turn {
         workload,
         product: product.name(),
-        per_second: tally.latency_us.len() as f64 / plan.seconds,
-        p50_ms: tally.latency_us.value_at_quantile(0.5) as f64 / 1_000.0,
-        p99_ms: tally.latency_us.value_at_quantile(0.99) as f64 / 1_000.0,
-        failures: tally.failures,
-        each_second: tally.each_second,
-        per_cpu_second: tally.done as f64 / (at_rest - before.servers).max(0.01),
+        per_second: counts.latency_us.len() as f64 / plan.seconds,
+        p50_ms: counts.latency_us.value_at_quantile(0.5) as f64 / 1_000.0,
+        p99_ms: counts.latency_us.value_at_quantile(0.99) as f64 / 1_000.0,
+        failures: counts.failures,
+        each_second: counts.each_second,
+        per_cpu_second: counts.done as f64 / (at_rest - before.servers).max(0.01),
         deferred_cpu_s: at_rest - after.servers,
         cores: after.since(before, seconds),
         paced_share: (product.paced_seconds().await? - paced_s) / (clients * seconds),
@@ -142,29 +142,29 @@ pub async fn run<P: Product, W: Worker>(
     Ok(turn)
 }
 
-async fn drive<W: Worker>(mut worker: W, times: Times) -> Result<Tally> {
-    let mut tally = Tally::new(times)?;
+async fn drive<W: Worker>(mut worker: W, times: Times) -> Result<Counts> {
+    let mut counts = Counts::new(times)?;
     loop {
         let sent = Instant::now();
         if sent >= times.end {
-            return Ok(tally);
+            return Ok(counts);
         }
         if let Err(error) = worker.step().await {
-            tally.failures += 1;
-            if tally.failures > FAILURES_MAX {
+            counts.failures += 1;
+            if counts.failures > FAILURES_MAX {
                 return Err(error);
             }
             tokio::time::sleep(FAILURE_PAUSE).await;
             continue;
         }
         let now = Instant::now();
-        tally.done += 1;
-        if let Some(count) = tally.each_second.get_mut((now - times.start).as_secs() as usize) {
+        counts.done += 1;
+        if let Some(count) = counts.each_second.get_mut((now - times.start).as_secs() as usize) {
             *count += 1;
         }
         // An operation counts by its end, so that a stall in the warm-up shows in the latency if it lasts beyond it.
         if (times.begin..times.end).contains(&now) {
-            tally.latency_us.saturating_record(u64::try_from((now - sent).as_micros()).unwrap_or(u64::MAX).max(1));
+            counts.latency_us.saturating_record(u64::try_from((now - sent).as_micros()).unwrap_or(u64::MAX).max(1));
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::check::{self, Finding, audit::Expected};
 use crate::client::Endpoint;
 use crate::cluster::{Lab, READY_WITHIN};
 use crate::fault::{Bite, Fault, Injected, Scene};
-use crate::history::{Act, Operation, Tally};
+use crate::history::{Act, Counts, Operation};
 use crate::measure::{self, Baseline, Loss, Recovery, SECOND_US, Window};
 use crate::phase::Clients;
 use crate::scenario::{Phases, Scenario};
@@ -32,7 +32,7 @@ const TABLE: &str = "orders";
 
 /// An event in the timeline.
 #[derive(Clone, Debug, Serialize)]
-pub struct Moment {
+pub struct Milestone {
     /// The time in milliseconds since the load began.
     pub at_ms: u64,
     /// The description.
@@ -44,7 +44,7 @@ pub struct Moment {
 pub struct Run {
     /// The tested target.
     pub promise: Promise,
-    pub timeline: Vec<Moment>,
+    pub timeline: Vec<Milestone>,
     /// The evidence that the fault had an effect.
     pub bite: Bite,
     /// The service level of the affected region before the fault.
@@ -62,7 +62,8 @@ pub struct Run {
     /// The time from the end of the load until all replicas were equal.
     pub catch_up_ms: u64,
     /// The numbers of all operations.
-    pub tally: Tally,
+    #[serde(rename = "tally")]
+    pub counts: Counts,
     /// The errors and how often they occurred.
     pub errors: BTreeMap<String, u64>,
     /// The results of the checkers.
@@ -133,7 +134,7 @@ fn now_ms() -> u64 {
 /// The timeline of a run in progress.
 struct Story {
     origin: Instant,
-    moments: Vec<Moment>,
+    milestones: Vec<Milestone>,
 }
 
 impl Story {
@@ -143,7 +144,7 @@ impl Story {
     fn tell(&mut self, at: Instant, what: String) {
         let at_ms = self.us(at) / 1_000;
         println!("  {:>8.3} s  {what}", at_ms as f64 / 1_000.0);
-        self.moments.push(Moment { at_ms, what });
+        self.milestones.push(Milestone { at_ms, what });
     }
 
     /// Waits until the planned end of a phase, and then until its recovery can be judged. Returns the window for that.
@@ -225,7 +226,7 @@ fn write_history(directory: &Path, history: &[Operation]) -> Result<()> {
 async fn perform(lab: &mut Lab, stage: &Stage, fault: &Fault, phases: Phases, target: Target) -> Result<Record> {
     let seconds = |count: u32| Duration::from_secs(u64::from(count));
     let load = Load::start(&stage.site, stage.settings.clone(), RUN);
-    let mut story = Story { origin: load.origin(), moments: Vec::new() };
+    let mut story = Story { origin: load.origin(), milestones: Vec::new() };
     tokio::time::sleep(seconds(phases.baseline_s)).await;
     let site = &*stage.site;
     let mut scene = Scene { lab, site, group: stage.group.clone() };
@@ -309,7 +310,7 @@ async fn judge(stage: &Stage, promise: Promise, record: Record) -> Result<Run> {
     let digests = replicas.values().flatten().map(|(partition, digest)| (*partition, digest.hash.clone())).collect();
     Ok(Run {
         promise,
-        timeline: story.moments,
+        timeline: story.milestones,
         bite,
         baseline,
         recovery,
@@ -318,7 +319,7 @@ async fn judge(stage: &Stage, promise: Promise, record: Record) -> Result<Run> {
         loss_during,
         loss,
         catch_up_ms: u64::try_from(catch_up.as_millis()).unwrap_or(u64::MAX),
-        tally: Tally::of(&history),
+        counts: Counts::of(&history),
         errors: errors(&history),
         findings,
         digests,

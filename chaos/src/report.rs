@@ -173,8 +173,8 @@ fn describe(text: &mut String, number: usize, run: &Run) {
     let ms = |value: Option<u64>| value.map_or("none".to_owned(), |value| format!("{value} ms"));
     let target = run.promise.target;
     let _ = writeln!(text, "\n## Run {number}: {}\n", run.verdict);
-    for moment in &run.timeline {
-        let _ = writeln!(text, "- {:.3} s: {}", moment.at_ms as f64 / 1_000.0, moment.what);
+    for milestone in &run.timeline {
+        let _ = writeln!(text, "- {:.3} s: {}", milestone.at_ms as f64 / 1_000.0, milestone.what);
     }
     let _ = writeln!(text, "\n| | measured | target | verdict |\n|---|---|---|---|");
     let _ = writeln!(
@@ -206,11 +206,11 @@ fn describe(text: &mut String, number: usize, run: &Run) {
         ("struck region, after the healing", &run.healing),
         ("other regions, after the fault", &run.elsewhere),
     ] {
-        let tally = part.tally;
+        let counts = part.counts;
         let _ = writeln!(
             text,
             "| {name} | {} | {} | {} | {} | {} |",
-            tally.operations, tally.ok, tally.failed, tally.unknown, part.slow
+            counts.operations, counts.ok, counts.failed, counts.unknown, part.slow
         );
     }
     let _ = writeln!(

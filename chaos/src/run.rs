@@ -186,10 +186,10 @@ fn tell(run: &drill::Run) {
         healing.write_stop_ms
     );
     println!("  RPO {} writes, {} ms (target {} ms): {}", run.loss.writes, run.loss.window_ms, target.rpo_ms, run.rpo);
-    let (tally, other) = (recovery.tally, run.elsewhere.tally);
+    let (counts, other) = (recovery.counts, run.elsewhere.counts);
     println!(
         "  struck region until healed: {} asked, {} failed, {} unknown, {} slow",
-        tally.operations, tally.failed, tally.unknown, recovery.slow
+        counts.operations, counts.failed, counts.unknown, recovery.slow
     );
     println!(
         "  other regions: {} asked, {} failed, {} unknown, {} slow",

@@ -10,7 +10,7 @@ use crate::client::call;
 use crate::cluster::{Lab, READY_WITHIN};
 use crate::doors::{Forcing, House, Judged};
 use crate::drill::{Stage, examine};
-use crate::history::Tally;
+use crate::history::Counts;
 use crate::process::POLL;
 use crate::tenancy::Site;
 use crate::workload::Load;
@@ -56,7 +56,7 @@ pub struct Upgrade {
 
 /// The result of the drill.
 struct Outcome {
-    tally: Tally,
+    counts: Counts,
     /// The number of operations that a client had to try again.
     repeated: usize,
     judged: Judged,
@@ -66,7 +66,7 @@ struct Outcome {
 
 impl Outcome {
     fn is_good(&self) -> bool {
-        let Tally { failed, unknown, .. } = self.tally;
+        let Counts { failed, unknown, .. } = self.counts;
         failed + unknown == 0
             && self.transfers.as_ref().is_none_or(|transfers| transfers.unanswered == 0)
             && self.judged.findings.is_empty()
@@ -85,10 +85,10 @@ pub async fn run(binary: &Path, options: &Upgrade) -> Result<bool> {
         house.lab.keep_files();
         println!("  the nodes' files and logs are kept in {}", directory.display());
     }
-    let Outcome { tally, repeated, judged, transfers, findings } = outcome?;
+    let Outcome { counts, repeated, judged, transfers, findings } = outcome?;
     println!(
         "  {} operations: {} failed, {} unknown, {repeated} tried again; {judged}",
-        tally.operations, tally.failed, tally.unknown
+        counts.operations, counts.failed, counts.unknown
     );
     if let Some(transfers) = transfers {
         println!("  {transfers}; {} without an answer", transfers.unanswered);
@@ -155,7 +155,7 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
     for operation in history.iter().filter(|operation| !operation.is_ok()).take(3) {
         println!("  {:?} {:?}: {:?}", operation.outcome, operation.act, operation.error);
     }
-    Ok(Outcome { tally: Tally::of(&history), repeated, judged, transfers, findings })
+    Ok(Outcome { counts: Counts::of(&history), repeated, judged, transfers, findings })
 }
 
 /// Replaces the last node, and checks that the new edition begins then and not before.

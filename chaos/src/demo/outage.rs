@@ -6,7 +6,7 @@ use crate::bank::Bank;
 use crate::client::Endpoint;
 use crate::cluster::READY_WITHIN;
 use crate::drill::expected;
-use crate::history::{Operation, Tally};
+use crate::history::{Counts, Operation};
 use crate::measure::{self, Loss, Window};
 use crate::phase::Clients;
 use crate::verdict::{promise, recovery_point, recovery_time};
@@ -143,7 +143,7 @@ pub(super) async fn region(tour: &mut Tour, bank: &mut Bank) -> Result<()> {
         watch.held.push(held(tour, RUN, region, "").await?);
     }
     let outage = judge(tour, "region destroyed", Disruption::RegionDestroyed, &watch, Some(&survived))?;
-    let elsewhere = outage.elsewhere.tally;
+    let elsewhere = outage.elsewhere.counts;
     tour.say(format!(
         "elsewhere {} operations were asked, {} failed, {} unknown",
         elsewhere.operations, elsewhere.failed, elsewhere.unknown
@@ -211,17 +211,17 @@ fn judge(
 
 /// Prints the fate of the writes, and keeps the operations that must be in the audit log.
 fn tell(tour: &mut Tour, outage: &Outage, watch: &Watch) {
-    let tally = Tally::of(&watch.history);
+    let counts = Counts::of(&watch.history);
     let mut gone: BTreeSet<&str> = BTreeSet::new();
     for held in &watch.held {
         gone.extend(check::loss::missing(&watch.history, held).iter().map(|one| one.act.key()));
     }
     tour.say(format!(
         "{} operations, {} writes acknowledged, {} failed, {} unknown; acknowledged and lost: {}",
-        tally.operations,
-        tally.writes,
-        tally.failed,
-        tally.unknown,
+        counts.operations,
+        counts.writes,
+        counts.failed,
+        counts.unknown,
         gone.len()
     ));
     if !gone.is_empty() {
@@ -239,6 +239,6 @@ fn tell(tour: &mut Tour, outage: &Outage, watch: &Watch) {
         }
         judge_replicas(tour, &finding);
     }
-    tour.measured("tally", tally);
+    tour.measured("tally", counts);
     tour.kept.extend(expected(&watch.history));
 }

@@ -1,7 +1,7 @@
 //! Functions for `#[serde(deserialize_with)]` that accept integers as `7`, `7.0` or `"7"`, and times also as RFC 3339.
 //! They are for parameters and members of requests; [`model::Value`] reads the fields of records by the same rules.
 
-use model::value::{moment, whole};
+use model::value::{parse_time, whole};
 use serde::de::{Deserialize, Deserializer, Error};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -27,12 +27,12 @@ pub fn a_whole<'de, D: Deserializer<'de>, T: TryFrom<i64>>(input: D) -> Result<T
 /// Reads an optional time in Unix milliseconds.
 pub fn optional_time<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u64>, D::Error> {
     let value = Option::<Value>::deserialize(input)?;
-    value.map(|value| fit(moment(&value).map_err(D::Error::custom)?)).transpose()
+    value.map(|value| fit(parse_time(&value).map_err(D::Error::custom)?)).transpose()
 }
 
 /// Reads a time in Unix milliseconds.
 pub fn a_moment<'de, D: Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
-    fit(moment(&Value::deserialize(input)?).map_err(D::Error::custom)?)
+    fit(parse_time(&Value::deserialize(input)?).map_err(D::Error::custom)?)
 }
 
 /// Reads a map of whole numbers.

@@ -91,8 +91,8 @@ pub fn is_tenant(name: &str) -> bool {
 pub fn day_text(day: u64) -> String {
     let seconds = i64::try_from(day.saturating_mul(86_400)).unwrap_or(i64::MAX);
     // Timestamps end in the year 9999. A node with a working clock writes nothing later.
-    let moment = jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX);
-    moment.strftime("%Y-%m-%d").to_string()
+    let timestamp = jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX);
+    timestamp.strftime("%Y-%m-%d").to_string()
 }
 
 /// Parses `YYYY-MM-DD` into a day since 1970.

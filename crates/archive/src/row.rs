@@ -279,14 +279,14 @@ fn source_of(name: &str) -> Option<SourceKind> {
 }
 
 /// Returns the type of timestamps: milliseconds, UTC.
-pub fn moment() -> DataType {
+pub fn time_type() -> DataType {
     DataType::Timestamp(TimeUnit::Millisecond, Some("UTC".into()))
 }
 
 static SCHEMA: LazyLock<SchemaRef> = LazyLock::new(|| {
     let mut fields = vec![
-        Field::new("time", moment(), false),
-        Field::new("received", moment(), false),
+        Field::new("time", time_type(), false),
+        Field::new("received", time_type(), false),
         Field::new("sequence", DataType::Int64, true),
     ];
     fields.extend(NUMBERS.iter().map(|name| Field::new(*name, DataType::Int32, false)));

@@ -105,13 +105,13 @@ fn options() -> Options {
 /// Returns the alerts of live detection that were not superseded, with the times of their last events.
 fn live(arrived: &[(u64, RawEvent)]) -> BTreeMap<AlertId, u64> {
     let mut detector = Detector::new(rules(), options());
-    let (mut effects, mut standing) = (Vec::new(), BTreeMap::new());
-    let mut step = |now_ms, input, standing: &mut BTreeMap<AlertId, u64>| {
+    let (mut effects, mut current) = (Vec::new(), BTreeMap::new());
+    let mut step = |now_ms, input, current: &mut BTreeMap<AlertId, u64>| {
         detector.step(now_ms, input, &mut effects);
         for effect in effects.drain(..) {
             match effect {
-                Effect::Alert(alert) => drop(standing.insert(alert.id, alert.last_ms)),
-                Effect::Superseded { old, .. } => drop(standing.remove(&old)),
+                Effect::Alert(alert) => drop(current.insert(alert.id, alert.last_ms)),
+                Effect::Superseded { old, .. } => drop(current.remove(&old)),
                 Effect::Extended { .. } => {}
             }
         }
@@ -119,11 +119,11 @@ fn live(arrived: &[(u64, RawEvent)]) -> BTreeMap<AlertId, u64> {
     let mut end_ms = 0;
     for (received_ms, raw) in arrived {
         end_ms = *received_ms;
-        step(end_ms, Input::Event(owned(raw)), &mut standing);
-        step(end_ms, Input::Tick, &mut standing);
+        step(end_ms, Input::Event(owned(raw)), &mut current);
+        step(end_ms, Input::Tick, &mut current);
     }
-    step(end_ms + 3_600_000, Input::Tick, &mut standing);
-    standing
+    step(end_ms + 3_600_000, Input::Tick, &mut current);
+    current
 }
 
 fn archive(folder: &std::path::Path, arrived: &[(u64, RawEvent)], roll_every: usize) -> Archive {

@@ -94,7 +94,7 @@ impl Catalog {
         found.find(|found| !found.as_ref().is_err_and(ManifestError::is_damage)).transpose()
     }
 
-    /// Returns the last of these backups that is readable and whose moment is before `at_ms`, by binary search.
+    /// Returns the last of these backups that is readable and whose point in time is before `at_ms`, by binary search.
     pub fn last_before(&self, numbers: &RangeInclusive<u64>, at_ms: u64) -> Result<Option<Manifest>, ManifestError> {
         let (mut from, mut to, mut before) = (*numbers.start(), *numbers.end() + 1, None);
         while from < to {
@@ -112,7 +112,7 @@ impl Catalog {
         Ok(self.last_before(numbers, keep_ms)?.map_or(0, |before| before.full).max(*numbers.start()))
     }
 
-    /// Removes the backups that no moment since `keep_ms` needs. Returns the number of their files.
+    /// Removes the backups that no point in time since `keep_ms` needs. Returns the number of their files.
     pub fn expire(&self, keep_ms: u64) -> Result<usize, ManifestError> {
         let Some(numbers) = self.numbers(0)? else { return Ok(0) };
         let end = self.prefix(self.first_needed(&numbers, keep_ms)?);
@@ -202,7 +202,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_no_kept_moment_needs_expires() {
+    fn what_no_kept_point_in_time_needs_expires() {
         let folder = tempfile::tempdir().unwrap();
         let catalog = written(folder.path(), 7, &[1, 3, 6]);
         let first = |at_ms| catalog.chain(Some(at_ms)).map(|chain| chain.links[0].number).ok();

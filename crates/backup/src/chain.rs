@@ -1,4 +1,4 @@
-//! The chain that restores a moment (a point in time): a full backup, and later ones up to the first that covers it.
+//! The chain that restores a point in time: a full backup, and later ones up to the first that covers it.
 
 use crate::catalog::Catalog;
 use crate::manifest::{Manifest, ManifestError};
@@ -6,7 +6,7 @@ use crate::segment::Segment;
 use crate::time;
 use std::collections::BTreeMap;
 
-/// The backups that lead to a moment. A week has over 100,000, so only the last manifest is kept whole.
+/// The backups that lead to a point in time. A week has over 100,000, so only the last manifest is kept whole.
 #[derive(Debug)]
 pub struct Chain {
     /// The backups in order. A restore reads the whole state from the first one, and the increments from the others.
@@ -35,7 +35,7 @@ pub struct Step {
     pub has_objects: bool,
 }
 
-/// The reason why a moment cannot be restored.
+/// The reason why a point in time cannot be restored.
 #[derive(Debug, thiserror::Error)]
 #[error("{cause}{advice}")]
 pub struct Broken {
@@ -68,8 +68,8 @@ impl Chain {
 }
 
 impl Catalog {
-    /// Returns the backups that lead to a moment, or to the last one. The chain ends with the first backup at or after
-    /// the moment, which is the successor of the last one `before` it.
+    /// Returns the backups that lead to a point in time, or to the last one. The chain ends with the first backup at or
+    /// after the point in time, which is the successor of the last one `before` it.
     pub fn chain(&self, at_ms: Option<u64>) -> Result<Chain, Broken> {
         let nothing = |what: String| {
             ManifestError::Nothing(format!("{}: region {} has no backup{what}", self.store.location(), self.region))
@@ -83,11 +83,11 @@ impl Catalog {
                     .into())
             }
             Some(before) => {
-                // The backup of this very moment may be a full one after damaged ones.
+                // The backup of this very point in time may be a full one after damaged ones.
                 let exact = self.last_before(&numbers, at_ms + 1)?.filter(|found| found.moment_ms == at_ms);
                 self.chain_to(exact.map_or(before.number + 1, |exact| exact.number), at_ms)
             }
-            // No backup is earlier, so only the exact moment of the first one can be restored.
+            // No backup is earlier, so only the exact time of the first one can be restored.
             None => match self.manifest(*numbers.start())? {
                 first if first.moment_ms == at_ms => self.chain_to(first.number, at_ms),
                 first => {
@@ -98,11 +98,11 @@ impl Catalog {
         }
     }
 
-    /// Returns the chain that ends with the backup `number`. `at_ms` is a moment that it covers, or `u64::MAX`.
+    /// Returns the chain that ends with the backup `number`. `at_ms` is a point in time that it covers, or `u64::MAX`.
     pub fn chain_to(&self, number: u64, at_ms: u64) -> Result<Chain, Broken> {
         let read = |number| self.manifest(number).map_err(|cause| self.broken(number, cause));
         let last = read(number)?;
-        // A full backup has its whole state only as of its own moment. An earlier moment needs the previous chain,
+        // A full backup has its whole state only as of its own time. An earlier point in time needs the previous chain,
         // followed by the increment that the full backup also carries.
         let base = match last.is_full() && last.moment_ms > at_ms {
             true if !last.continues => return Err(self.uncovered_error(&last).into()),
@@ -135,7 +135,8 @@ impl Catalog {
         ))
     }
 
-    /// Returns the error for an unreadable backup. After damage, it names the last moment that can still be restored.
+    /// Returns the error for an unreadable backup. After damage, it names the last point in time that can still be
+    /// restored.
     pub fn broken(&self, number: u64, cause: ManifestError) -> Broken {
         let damaged = cause.is_damage().then_some(number);
         Broken { cause, damaged, advice: damaged.map(|number| self.advice(number)).unwrap_or_default() }
@@ -155,7 +156,7 @@ impl Catalog {
 fn link(before: Option<&Manifest>, manifest: &Manifest) -> Link {
     let steps = manifest.parts.iter().map(|(name, part)| {
         let objects = before.and_then(|before| before.parts.get(name)).map(|part| &part.state.objects);
-        let segment = if before.is_none() { &part.whole } else { &part.news };
+        let segment = if before.is_none() { &part.whole } else { &part.increment };
         let has_objects = objects != Some(&part.state.objects);
         (name.clone(), Step { segment: segment.clone(), state: part.state.digest(), has_objects })
     });
@@ -173,14 +174,14 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_is_restored_from_the_full_backup_before_it_to_the_first_one_after_it() {
+    fn a_point_in_time_is_restored_from_the_full_backup_before_it_to_the_first_one_after_it() {
         let folder = tempfile::tempdir().unwrap();
         let catalog = written(folder.path(), 7, &[1, 5]);
         let chain = |at_ms| numbers(&catalog, at_ms);
         assert_eq!(chain(None).unwrap(), [5, 6, 7]);
         assert_eq!(chain(Some(70)).unwrap(), [5, 6, 7]);
         assert_eq!(chain(Some(55)).unwrap(), [5, 6]);
-        assert_eq!(chain(Some(45)).unwrap(), [1, 2, 3, 4, 5], "the news of a full backup lead there too");
+        assert_eq!(chain(Some(45)).unwrap(), [1, 2, 3, 4, 5], "the increment of a full backup leads there too");
         assert_eq!(chain(Some(50)).unwrap(), [5]);
         assert_eq!(chain(Some(25)).unwrap(), [1, 2, 3]);
         assert_eq!(chain(Some(10)).unwrap(), [1]);
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_that_a_restored_region_has_left_out_is_not_made_up() {
+    fn a_point_in_time_that_a_restored_region_has_left_out_is_not_made_up() {
         let folder = tempfile::tempdir().unwrap();
         let catalog = written(folder.path(), 2, &[1]);
         let last = catalog.manifest(2).unwrap();
@@ -201,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_blocks_only_the_moments_that_need_the_backup_and_the_last_good_one_is_named() {
+    fn damage_blocks_only_the_points_in_time_that_need_the_backup_and_the_last_good_one_is_named() {
         for damaged in 2..=9 {
             for content in [None, Some("")] {
                 let folder = tempfile::tempdir().unwrap();

@@ -4,7 +4,7 @@ use model::Defect;
 
 /// A restore keeps objects of the control plane that were deleted after the full backup.
 pub const DELETION_NOT_RESTORED: Defect = Defect::named("deletion-not-restored");
-/// A second restore of a moment gives the regions the incarnations and the timeline of the first.
+/// A second restore of a point in time gives the regions the incarnations and the timeline of the first.
 pub const TIMELINE_REUSED: Defect = Defect::named("timeline-reused");
 /// A restore keeps versions only of tables that had them in the full backup.
 pub const VERSIONS_NOT_RESTORED: Defect = Defect::named("versions-not-restored");

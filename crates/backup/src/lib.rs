@@ -2,7 +2,7 @@
 //!
 //! A backup is a signed [`Manifest`] and the segments that it names. A [`segment`] has rows of one group's state,
 //! compressed and encrypted for the recipients, whose private keys no node has. A [`Store`] keeps the files, a
-//! [`Catalog`] finds a region's backups there, and a [`Chain`] lists those that restore a moment (a point in time).
+//! [`Catalog`] finds a region's backups there, and a [`Chain`] lists those that restore a point in time.
 //! The bytes of recordings are beside the backups, in one file for each [`blob`].
 
 pub mod blob;
@@ -43,9 +43,9 @@ pub fn open(location: &str, access: Option<&Access>) -> io::Result<Arc<dyn Store
     }
 }
 
-/// Formats a moment as `--at` takes it.
-pub fn time(moment_ms: u64) -> String {
-    let time = i64::try_from(moment_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+/// Formats a point in time as `--at` takes it.
+pub fn time(time_ms: u64) -> String {
+    let time = i64::try_from(time_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     format!("{:.3}", time.unwrap_or(jiff::Timestamp::MAX))
 }
 

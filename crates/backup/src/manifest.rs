@@ -31,7 +31,7 @@ pub struct Manifest {
     pub number: u64,
     /// The number of the full backup that this one continues; its own if it is a full one.
     pub full: u64,
-    /// The moment of that full backup, in milliseconds since 1970.
+    /// The time of that full backup, in milliseconds since 1970.
     pub full_ms: u64,
     /// The digest of the manifest before, except for the first.
     pub previous: Option<String>,
@@ -71,8 +71,9 @@ pub struct Part {
     /// The segment with the whole state, in a full backup.
     pub whole: Option<Segment>,
     /// The increment: the changes since the previous backup, if any. A full backup has them too if it `continues`.
-    pub news: Option<Segment>,
-    /// The state at the moment of this backup.
+    #[serde(rename = "news")]
+    pub increment: Option<Segment>,
+    /// The state at the time of this backup.
     pub state: State,
     #[serde(default, skip_serializing_if = "is_default")]
     pub blobs: Lists,
@@ -82,12 +83,13 @@ pub struct Part {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Lists {
     pub whole: Option<Segment>,
-    pub news: Option<Segment>,
+    #[serde(rename = "news")]
+    pub increment: Option<Segment>,
 }
 
 impl Lists {
     pub const fn is_empty(&self) -> bool {
-        self.whole.is_none() && self.news.is_none()
+        self.whole.is_none() && self.increment.is_none()
     }
 }
 
@@ -170,7 +172,10 @@ impl Manifest {
     }
 
     pub fn segments(&self) -> impl Iterator<Item = &Segment> {
-        let parts = self.parts.values().flat_map(|part| [&part.whole, &part.news, &part.blobs.whole, &part.blobs.news]);
+        let parts = self
+            .parts
+            .values()
+            .flat_map(|part| [&part.whole, &part.increment, &part.blobs.whole, &part.blobs.increment]);
         parts.flatten().chain(&self.archive)
     }
 

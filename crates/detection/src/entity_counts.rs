@@ -140,9 +140,9 @@ impl EntityCounts {
 
     /// Returns the difference to `other`: the entities that it lacks or lists with fewer events.
     #[must_use]
-    pub fn news_to(&self, other: &Self) -> Self {
-        let is_news = |(entity, events): &(&Entity, &u64)| other.events.get(entity).is_none_or(|known| known < events);
-        let events = self.events.iter().filter(is_news).map(|(entity, events)| (entity.clone(), *events)).collect();
+    pub fn newer_than(&self, other: &Self) -> Self {
+        let is_newer = |(entity, events): &(&Entity, &u64)| other.events.get(entity).is_none_or(|known| known < events);
+        let events = self.events.iter().filter(is_newer).map(|(entity, events)| (entity.clone(), *events)).collect();
         Self { events, beyond: if self.beyond > other.beyond { self.beyond } else { 0 }, full: FullKinds::default() }
     }
 
@@ -203,7 +203,7 @@ mod tests {
     #[test]
     fn a_later_count_of_the_same_events_replaces_the_earlier() {
         let (mut known, later) = (whom(&[("ann", 3), ("bob", 1)]), whom(&[("ann", 5), ("bob", 1), ("eve", 1)]));
-        assert_eq!(later.news_to(&known), whom(&[("ann", 5), ("eve", 1)]));
+        assert_eq!(later.newer_than(&known), whom(&[("ann", 5), ("eve", 1)]));
         assert!(known.learn(&later) && !known.learn(&later) && !known.learn(&whom(&[("ann", 4)])));
         assert_eq!(known, later);
         let mut full = EntityCounts::default();

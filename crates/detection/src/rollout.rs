@@ -125,7 +125,7 @@ pub enum Fault {
 
 impl Fault {
     /// Returns whether the set was dropped because another one is wanted, not because of a fault.
-    pub fn is_wish(&self) -> bool {
+    pub fn is_intended(&self) -> bool {
         matches!(self, Self::Replaced | Self::TakenBack)
     }
 }

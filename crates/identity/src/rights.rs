@@ -111,7 +111,7 @@ impl<'a> Holder<'a> {
     /// and never adds any.
     fn granted(&self, access: &'a Access, signed: &'a GroupRole) -> Vec<Held<'a>> {
         let held = |grant, withheld| Held { name: &signed.name, grant, access: Some(access), withheld };
-        let current = self.policy.groups.get(&access.wish.group).map_or(&[][..], |group| &group.roles[..]);
+        let current = self.policy.groups.get(&access.request.group).map_or(&[][..], |group| &group.roles[..]);
         let whole = signed.narrowed();
         let parts: Vec<Grant> = match current.contains(signed) {
             true => vec![whole.clone()],

@@ -137,7 +137,7 @@ impl IncidentEngine {
             // More events of an alert's burst. Of the counts by entity (`whom`), only new or higher ones are recorded.
             Input::Extended { alert, count, last_ms, whom } => {
                 let line = self.incidents.home(alert).and_then(|id| self.incidents.get(id)?.alerts.get(&alert));
-                let whom = line.map_or_else(EntityCounts::default, |line| whom.news_to(&line.whom()));
+                let whom = line.map_or_else(EntityCounts::default, |line| whom.newer_than(&line.whom()));
                 whom.iter().for_each(|(entity, _)| self.presence.note(entity, last_ms));
                 self.update_alert(now_ms, alert, ChangeKind::AlertExtended { alert, count, last_ms, whom }, effects);
             }

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The most entries of a timeline; further events are only counted.
-pub const MOMENTS_MAX: usize = 8_192;
+pub const ITEMS_MAX: usize = 8_192;
 
 /// The content of a timeline entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -42,7 +42,7 @@ pub enum What {
 
 /// An entry of a timeline.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Moment {
+pub struct Item {
     pub time_ms: u64,
     pub what: What,
 }
@@ -50,8 +50,9 @@ pub struct Moment {
 /// The timeline of an incident, oldest entry first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Timeline {
-    /// The entries by time. Beyond [`MOMENTS_MAX`], changes are kept in preference to alerts, and alerts to events.
-    pub moments: Vec<Moment>,
+    /// The entries by time. Beyond [`ITEMS_MAX`], changes are kept in preference to alerts, and alerts to events.
+    #[serde(rename = "moments")]
+    pub items: Vec<Item>,
     /// The number of events that did not fit.
     pub left_out: u64,
 }
@@ -63,14 +64,14 @@ pub fn timeline<'a>(
     alerts: impl IntoIterator<Item = &'a Alert>,
 ) -> Timeline {
     let alerts: BTreeMap<AlertId, &Alert> = alerts.into_iter().map(|alert| (alert.id, alert)).collect();
-    let mut moments: Vec<Moment> = changes(incidents, incident);
-    moments.truncate(MOMENTS_MAX);
-    for (alert, line) in incident.alerts.iter().take(MOMENTS_MAX - moments.len()) {
-        moments.push(Moment { time_ms: line.last_ms, what: What::Alert { alert: *alert, line: line.clone() } });
+    let mut items: Vec<Item> = changes(incidents, incident);
+    items.truncate(ITEMS_MAX);
+    for (alert, line) in incident.alerts.iter().take(ITEMS_MAX - items.len()) {
+        items.push(Item { time_ms: line.last_ms, what: What::Alert { alert: *alert, line: line.clone() } });
     }
     // Changes and alerts have their places; events fill the rest. Each is listed once, with all alerts that have it.
     let mut events: BTreeMap<(u64, EventId), (Arc<EventSummary>, BTreeSet<AlertId>)> = BTreeMap::new();
-    let room = MOMENTS_MAX - moments.len();
+    let room = ITEMS_MAX - items.len();
     let mut left_out: BTreeSet<EventId> = BTreeSet::new();
     for (id, line) in &incident.alerts {
         let known = alerts.get(id).map_or(&line.events, |alert| &alert.events);
@@ -84,18 +85,17 @@ pub fn timeline<'a>(
         }
     }
     let events = events.into_values();
-    moments
-        .extend(events.map(|(event, alerts)| Moment { time_ms: event.time_ms, what: What::Event { event, alerts } }));
-    moments.sort_by_cached_key(|moment| (moment.time_ms, rank(&moment.what)));
-    Timeline { moments, left_out: left_out.len() as u64 }
+    items.extend(events.map(|(event, alerts)| Item { time_ms: event.time_ms, what: What::Event { event, alerts } }));
+    items.sort_by_cached_key(|item| (item.time_ms, rank(&item.what)));
+    Timeline { items, left_out: left_out.len() as u64 }
 }
 
 /// Returns the changes of an incident and of those merged into it, each once. Leaves out void ones that would have
 /// changed nothing.
-fn changes(incidents: &IncidentIndex, incident: &Incident) -> Vec<Moment> {
+fn changes(incidents: &IncidentIndex, incident: &Incident) -> Vec<Item> {
     let others = incident.absorbed.iter().filter_map(|id| incidents.get(*id));
     let mut seen = BTreeSet::new();
-    let mut moments = Vec::new();
+    let mut items = Vec::new();
     let mut stack: Vec<&Incident> = others.collect();
     stack.push(incident);
     let mut visited = BTreeSet::new();
@@ -108,15 +108,15 @@ fn changes(incidents: &IncidentIndex, incident: &Incident) -> Vec<Moment> {
             let is_noise =
                 entry.void == Some(Refusal::NoEffect) && !matches!(entry.change.kind, ChangeKind::Commented { .. });
             if !is_noise && seen.insert(entry.id) {
-                moments.push(Moment { time_ms: entry.change.at_ms(), what: What::Act { entry: entry.clone() } });
+                items.push(Item { time_ms: entry.change.at_ms(), what: What::Act { entry: entry.clone() } });
             }
         }
     }
-    moments.sort_by_key(|moment| match &moment.what {
+    items.sort_by_key(|item| match &item.what {
         What::Act { entry } => Some((entry.change.counts_at(), entry.change.region, entry.id)),
         _ => None,
     });
-    moments
+    items
 }
 
 /// Returns the order of entries with the same time: events, then alerts, then changes.

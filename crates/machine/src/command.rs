@@ -88,7 +88,7 @@ pub enum Command {
     /// Hands stock (units of a bounded counter) to another region. Since edition 3.
     Handover(Handover),
     /// A step of moving a partition to another group. Since edition 3.
-    Tenure(partition::TenureCommand),
+    Move(partition::MoveCommand),
     /// A step of changing the regions of a tenant. Since edition 3.
     Residence(residence::ResidenceCommand),
     /// Rows of a bucket. Since edition 3.

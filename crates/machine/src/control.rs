@@ -14,6 +14,7 @@ mod consequence;
 mod copy;
 pub mod destroy;
 pub mod duty;
+mod effective;
 pub mod erasure;
 mod evolve;
 mod expiry;
@@ -29,7 +30,6 @@ pub mod rotation;
 mod secret_state;
 pub mod secrets;
 pub mod source;
-mod standing;
 mod state;
 mod strict;
 #[cfg(test)]

@@ -14,7 +14,7 @@ use crate::draft::AuditDraft;
 use crate::keys;
 use crate::state::derived::{Derived, Fences};
 use crate::state::log_writer::AuditLogWriter;
-use crate::state::ownership::Tenures;
+use crate::state::ownership::Ownerships;
 use crate::state::recent::Recent;
 use crate::state::values::{Applied, ProgressOfRegions, Values, Vectors};
 use crate::view::{View, stored};
@@ -102,9 +102,9 @@ pub struct DataMachine {
     pub(super) applied: Mutex<Applied>,
     /// The version vectors of `applied`, for readers, who must not wait while a batch is written. Changed after the batch.
     vectors: Mutex<Vectors>,
-    /// The tenures and routes of `applied`, which every request reads. Changed after `vectors`.
-    pub(super) tenures: ArcSwap<Tenures>,
-    pub(super) tenure_changed: watch::Sender<()>,
+    /// The ownerships and routes of `applied`, which every request reads. Changed after `vectors`.
+    pub(super) ownerships: ArcSwap<Ownerships>,
+    pub(super) ownership_changed: watch::Sender<()>,
     pub(super) observer: Arc<dyn Observer>,
     pub(super) changed: watch::Sender<u64>,
     pub(super) assigned: watch::Sender<u64>,
@@ -157,7 +157,7 @@ impl DataMachine {
         let (changed, assigned) = (watch::Sender::new(0), watch::Sender::new(0));
         let applied = Applied::load(&*space)?;
         let vectors = Mutex::new(applied.values.vectors());
-        let tenures = ArcSwap::new(Arc::clone(&applied.values.tenures));
+        let ownerships = ArcSwap::new(Arc::clone(&applied.values.ownerships));
         let applied = Mutex::new(applied);
         let state = Mutex::new(state);
         Ok(Self {
@@ -169,8 +169,8 @@ impl DataMachine {
             state,
             applied,
             vectors,
-            tenures,
-            tenure_changed: watch::Sender::new(()),
+            ownerships,
+            ownership_changed: watch::Sender::new(()),
             observer,
             changed,
             assigned,
@@ -266,8 +266,8 @@ impl DataMachine {
     /// Replaces the copies of the applied values that readers use.
     fn publish(&self, values: &Values) {
         *self.vectors.lock() = values.vectors();
-        self.tenures.store(Arc::clone(&values.tenures));
-        self.tenure_changed.send_replace(());
+        self.ownerships.store(Arc::clone(&values.ownerships));
+        self.ownership_changed.send_replace(());
     }
 
     /// Writes a batch to the state store.
@@ -276,12 +276,15 @@ impl DataMachine {
         let mut applied = self.applied.lock();
         let dirty = applied.update_all(&batch)?;
         applied.tap.take_if(|tap| !tap.record(&batch));
-        if dirty.has_records || dirty.has_tenures || !dirty.partitions.is_empty() || self.last_change.load(SeqCst) == 0
+        if dirty.has_records
+            || dirty.has_ownerships
+            || !dirty.partitions.is_empty()
+            || self.last_change.load(SeqCst) == 0
         {
             self.last_change.store(self.applying.load(SeqCst), SeqCst);
         }
         self.space.write(batch)?;
-        if dirty.has_tenures {
+        if dirty.has_ownerships {
             self.publish(&applied.values);
         } else if !dirty.partitions.is_empty() {
             let changed = dirty.partitions.iter().map(|partition| (*partition, applied.values.vector(*partition)));
@@ -333,7 +336,7 @@ impl Step<'_> {
             Command::Purge(_) => "forget",
             Command::Fence(..) => "fence",
             Command::Handover(_) => "hand",
-            Command::Tenure(_) => "tenure",
+            Command::Move(_) => "tenure",
             Command::Residence(_) => "residence",
             Command::Guarded(_) => "guarded",
         };
@@ -366,7 +369,7 @@ impl Step<'_> {
             Command::Write(write) => self.execute_write(write),
             Command::Fence(tenant, fence) => self.fence(tenant, fence),
             Command::Handover(handover) => self.hand(handover),
-            Command::Tenure(command) => self.tenure(command),
+            Command::Move(command) => self.execute_move(command),
             Command::Residence(command) => self.residence(command),
             Command::Guarded(command) => self.guarded(command),
         }

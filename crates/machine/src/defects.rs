@@ -18,7 +18,7 @@ pub const FLOOR_IGNORED: Defect = Defect::named("floor-ignored");
 pub const VERSION_LOST: Defect = Defect::named("version-lost");
 /// Writes of a field with a new merge rule go to its original slot instead of the new one.
 pub const PLACE_IGNORED: Defect = Defect::named("place-ignored");
-/// Copies of tables have the records of several moments.
+/// Copies of tables have the records of several points in time.
 pub const COPY_TORN: Defect = Defect::named("copy-torn");
 /// A change feed does not report that changes were purged before its consumer read them.
 pub const GAP_IGNORED: Defect = Defect::named("gap-ignored");

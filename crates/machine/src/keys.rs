@@ -120,13 +120,13 @@ pub fn parse_joined(key: &[u8]) -> Option<PartitionId> {
     Some(PartitionId::new(u16::from_be_bytes([p0, p1])))
 }
 
-/// `t` partition: the group's tenure of it, if it has ever taken part in a move.
-pub fn tenure(partition: PartitionId) -> Vec<u8> {
+/// `t` partition: the group's ownership of it, if it has ever taken part in a move.
+pub fn ownership(partition: PartitionId) -> Vec<u8> {
     [b"t".as_slice(), &partition.get().to_be_bytes()].concat()
 }
 
-/// Parses a [`tenure`] key.
-pub fn parse_tenure(key: &[u8]) -> Option<PartitionId> {
+/// Parses an [`ownership`] key.
+pub fn parse_ownership(key: &[u8]) -> Option<PartitionId> {
     let [b't', p0, p1] = *key else { return None };
     Some(PartitionId::new(u16::from_be_bytes([p0, p1])))
 }

@@ -20,7 +20,7 @@ pub enum Backup {
     Computed,
     /// Not backed up: it is runtime state of nodes, tasks or other regions, and would be wrong after a restore.
     Never,
-    /// An object of the control plane. It is restored as it was at the moment.
+    /// An object of the control plane. It is restored as it was at the point in time.
     Object,
     /// An object of the control plane that a restore takes from the last backup, or makes anew.
     Latest,

@@ -1,6 +1,6 @@
-//! The tenure of partitions: which of them a group has, and how one moves to another group of its region.
+//! The ownership of partitions: which of them a group has, and how one moves to another group of its region.
 //!
-//! A [`Move`] takes these [commands](TenureCommand): the target `Begin`s and `Import`s a copy while the source serves;
+//! A [`Move`] takes these [commands](MoveCommand): the target `Begin`s and `Import`s a copy while the source serves;
 //! the source `Seal`s; the target imports the rest and `Open`s; the home group records the `Route`; the source
 //! `Release`s its rows. The target's log decides the outcome: it either opens an attempt or `Abort`s it, never both,
 //! and the source may `Unseal` only after an abort. So at most one group serves a partition, whatever commands are
@@ -10,7 +10,7 @@ mod export;
 mod query;
 mod step;
 
-pub use crate::command::partition::{Closing, Move, TenureCommand, TenureOutcome};
-pub use crate::state::ownership::{Import, Route, Stage, Tenure};
+pub use crate::command::partition::{Closing, Move, MoveCommand, MoveOutcome};
+pub use crate::state::ownership::{Import, Ownership, Route, Stage};
 pub use export::Export;
 pub use query::{MOVED, owned_in};

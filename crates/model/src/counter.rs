@@ -1,16 +1,16 @@
 //! The state of a counter that several regions change concurrently (a CRDT).
 //!
-//! A counter is split into accounts. [`crate::FieldState::Counter`] has two tallies for each: `added`, its running
+//! A counter is split into accounts. [`crate::FieldState::Counter`] has two totals for each: `added`, its running
 //! total, and `removed`, the total that a deletion or a new value had seen. The value is the sum of the differences.
 //!
-//! Each account except [`Account::Base`] has one writer, so merging takes the tally with the highest sequence.
+//! Each account except [`Account::Base`] has one writer, so merging takes the total with the highest sequence.
 
 use crate::{Origin, RegionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The tallies of a counter, by account.
-pub type Tallies = BTreeMap<Account, Tally>;
+/// The totals of a counter, by account.
+pub type Totals = BTreeMap<Account, RunningTotal>;
 
 /// A share of a counter. [`Account::Own`] is encoded like a bare `Origin`, which feature versions 1 and 2 store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -26,15 +26,15 @@ pub enum Account {
 
 /// The running total of an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Tally {
+pub struct RunningTotal {
     /// The sum of all entries of the account.
     pub total: i64,
     /// The sequence of the last change included in `total`.
     pub sequence: u64,
 }
 
-impl Tally {
-    /// Keeps the newer tally. The total breaks the tie between two regions that set a counter at the same time.
+impl RunningTotal {
+    /// Keeps the newer of the two. `total` breaks the tie between two regions that set a counter at the same time.
     pub fn raise(&mut self, other: Self) {
         if (other.sequence, other.total) > (self.sequence, self.total) {
             *self = other;
@@ -44,7 +44,7 @@ impl Tally {
 
 impl Account {
     /// Returns the account's balance, after a deletion or a new value has subtracted `removed`.
-    pub fn left(self, added: Tally, removed: Tally) -> i64 {
+    pub fn left(self, added: RunningTotal, removed: RunningTotal) -> i64 {
         match self {
             Self::Base if added.sequence > removed.sequence => added.total,
             Self::Base => 0,
@@ -114,7 +114,8 @@ mod tests {
     #[test]
     fn nothing_is_left_of_increments_that_are_removed_before_they_arrive() {
         let left = |total, sequence| {
-            Account::Own(Origin::default()).left(Tally { total, sequence }, Tally { total: 30, sequence: 6 })
+            Account::Own(Origin::default())
+                .left(RunningTotal { total, sequence }, RunningTotal { total: 30, sequence: 6 })
         };
         assert_eq!([left(20, 2), left(30, 6), left(34, 7)], [0, 0, 4]);
     }

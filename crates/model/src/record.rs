@@ -1,6 +1,6 @@
 //! Stored records: each field has the state that its merge rule needs.
 
-use crate::counter::{Account, Tallies};
+use crate::counter::{Account, Totals};
 use crate::{FieldId, Hlc, Origin, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -32,9 +32,9 @@ pub enum FieldState {
     },
     /// A counter: the running totals by account, minus those that a deletion or a new value had seen.
     Counter {
-        added: Tallies,
+        added: Totals,
         /// The totals that deletions and new values had seen and therefore subtract.
-        removed: Tallies,
+        removed: Totals,
         /// The stamp of the latest increment.
         stamp: Stamp,
     },
@@ -64,12 +64,12 @@ impl FieldState {
     /// Returns the remaining total of a counter by account, after deletions. The sum may exceed the 64-bit range,
     /// because regions count independently. Readers then see the nearest limit of the range.
     pub fn parts(&self) -> impl Iterator<Item = (Account, i64)> {
-        let tallies = match self {
+        let totals = match self {
             Self::Counter { added, removed, .. } => Some((added, removed)),
             Self::Register { .. } | Self::Extreme { .. } => None,
         };
-        tallies.into_iter().flat_map(|(added, removed)| {
-            let of = |all: &Tallies, account| all.get(account).copied().unwrap_or_default();
+        totals.into_iter().flat_map(|(added, removed)| {
+            let of = |all: &Totals, account| all.get(account).copied().unwrap_or_default();
             let accounts = added.keys().chain(removed.keys().filter(|account| !added.contains_key(*account)));
             accounts.map(move |account| (*account, account.left(of(added, account), of(removed, account))))
         })

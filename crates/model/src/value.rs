@@ -116,10 +116,10 @@ fn whole_number(number: &serde_json::Number) -> Result<i128, ValueError> {
 
 /// Parses a time as milliseconds since 1970 UTC: from RFC 3339 with a time zone, or from an integer. Truncates
 /// fractions of a millisecond.
-pub fn moment(json: &Json) -> Result<i128, ValueError> {
+pub fn parse_time(json: &Json) -> Result<i128, ValueError> {
     let Json::String(text) = json else { return whole(json) };
-    if let Some(moment) = rfc_3339(text) {
-        return Ok(moment);
+    if let Some(timestamp) = rfc_3339(text) {
+        return Ok(timestamp);
     }
     whole(json).map_err(|_| ValueError::NotTime { found: truncated(text) })
 }
@@ -228,7 +228,7 @@ impl Value {
         match self {
             Self::Int(value) => value.to_string().into(),
             Self::Time(value) => match EPOCH.checked_add(SignedDuration::from_millis(*value)) {
-                Ok(moment) if moment.year() >= 0 => format!("{moment:.3}Z").into(),
+                Ok(timestamp) if timestamp.year() >= 0 => format!("{timestamp:.3}Z").into(),
                 // The year does not have four digits, so the time is written as a number, which requests accept too.
                 _ => value.to_string().into(),
             },
@@ -245,7 +245,7 @@ impl Value {
             (_, Json::Null) => Self::Null,
             (Kind::Bool, Json::Bool(value)) => Self::Bool(*value),
             (Kind::Int, Json::Number(_) | Json::String(_)) => Self::Int(fitting(whole(json)?)?),
-            (Kind::Time, Json::Number(_) | Json::String(_)) => Self::Time(fitting(moment(json)?)?),
+            (Kind::Time, Json::Number(_) | Json::String(_)) => Self::Time(fitting(parse_time(json)?)?),
             (Kind::Float, number) => Self::Float(number.as_f64().filter(|n| n.is_finite()).ok_or_else(wrong)?),
             (Kind::Text, Json::String(text)) => Self::Text(text.clone()),
             (Kind::Bytes, Json::String(text)) => {

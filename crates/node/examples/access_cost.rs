@@ -110,18 +110,19 @@ async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
 
     for group in ["billing", "support"] {
         let until_ms = node.now_ms() + DAY_MS;
-        let mut wish =
+        let mut request =
             Some(AccessRequest { group: group.into(), purpose: "work".into(), why: "work".into(), until_ms });
         let (mut id, mut seen) = (None, None);
         for (by, act) in [(member, Act::Request), (superior, Act::Approve), (cto, Act::Approve), (owner, Act::Grant)] {
-            let order = AccessOrder { tenant, id, wish: wish.take(), act, by, is_manager: false, seen, why: None };
+            let order =
+                AccessOrder { tenant, id, request: request.take(), act, by, is_manager: false, seen, why: None };
             let outcome = node.propose_control(&ControlCommand::Access { order, draft: draft() }).await?;
             let ControlOutcome::Access(access) = outcome else { anyhow::bail!("access is refused: {outcome:?}") };
             (id, seen) = (Some(access.id), access.steps.last().map(|step| step.hash));
         }
     }
     let now_ms = node.world.clock.wall_ms();
-    let account = node.control().standing(member, now_ms).context("the member exists")?;
+    let account = node.control().effective_account(member, now_ms).context("the member exists")?;
     ensure!(account.grants.len() == 2, "the member has {:?}", account.grants);
     let (caller, keys) =
         (Caller::new(Ipv4Addr::LOCALHOST.into(), None), node.session_keys().context("there are keys")?);

@@ -178,7 +178,7 @@ impl<'a> Rows<'a> {
         Ok(self.get_all(&[id]).await?.pop().flatten())
     }
 
-    /// Returns the rows with these ids, in order. They are not of one moment.
+    /// Returns the rows with these ids, in order. They are not from one snapshot.
     pub async fn get_all(&self, ids: &[Id]) -> Result<Vec<Option<Stored>>> {
         let mut found = Vec::<Found>::with_capacity(ids.len());
         for some in ids.chunks(KEYS_AT_ONCE) {
@@ -228,7 +228,7 @@ pub(crate) fn stored(record: &Record) -> Result<Stored> {
     Ok(Stored { row, version: record.version() })
 }
 
-/// The rows of a span in order, read a page at a time. Pages are not of one moment.
+/// The rows of a span in order, read a page at a time. Pages are not from one snapshot.
 pub struct Scan<'a> {
     rows: &'a Rows<'a>,
     span: Span,

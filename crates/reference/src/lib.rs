@@ -48,7 +48,7 @@ pub enum Check {
     Access,
     /// All regions end with the same records.
     Convergence,
-    /// Backups go on, and every moment that they cover can be restored with its tables and legal holds.
+    /// Backups go on, and every point in time that they cover can be restored with its tables and legal holds.
     Backups,
     /// A request gets a response that the documentation allows, and a healthy cluster serves.
     Service,

@@ -14,7 +14,7 @@
 
 use crate::merge::add_candidate;
 use crate::op::FieldWrite;
-use model::counter::{Account, Tally};
+use model::counter::{Account, RunningTotal};
 use model::{Evolved, EvolvedFields, FieldId, FieldState, Merge, Record, Stamp, Value, limit};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -78,8 +78,9 @@ fn fold(stamp: Stamp, value: Value, own: Option<FieldState>, merge: Merge) -> Fi
                 _ => (BTreeMap::new(), BTreeMap::new(), Stamp::default()),
             };
             // The older value counts as an increment by the origin that wrote it.
-            let tally = added.entry(Account::Own(stamp.origin)).or_insert(Tally { total: 0, sequence: stamp.sequence });
-            tally.total = tally.total.wrapping_add(if let Value::Int(number) = value { number } else { 0 });
+            let running =
+                added.entry(Account::Own(stamp.origin)).or_insert(RunningTotal { total: 0, sequence: stamp.sequence });
+            running.total = running.total.wrapping_add(if let Value::Int(number) = value { number } else { 0 });
             FieldState::Counter { added, removed, stamp: latest.max(stamp) }
         }
     }

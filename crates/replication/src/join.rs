@@ -5,7 +5,7 @@
 
 use crate::conflict::{Conflict, Side};
 use crate::merge::{add_candidate, drop_hidden, raise};
-use model::counter::Tallies;
+use model::counter::Totals;
 use model::{FieldId, FieldState, Merge, Record, Stamp, TableId, TenantId, Value, VersionVector};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,7 +64,7 @@ pub fn join(
     (has_state.then_some(joined), conflicts)
 }
 
-/// Counters keep each account's newer tally, extremes (`max`, `min`) pool their candidates, and the later `lww` wins.
+/// Counters keep each account's newer total, extremes (`max`, `min`) pool their candidates, and the later `lww` wins.
 fn join_field(joined: &mut Record, id: FieldId, (one, other): (Copy<'_>, Copy<'_>), rule: Merge) {
     let (left, right) = (one.field(id), other.field(id));
     // A value that the other side lacks counts only if it is new there.
@@ -98,7 +98,7 @@ fn candidates(state: Option<&FieldState>) -> BTreeMap<Stamp, Value> {
 }
 
 fn join_counters(left: Option<&FieldState>, right: Option<&FieldState>) -> FieldState {
-    let (mut added, mut removed, mut latest) = (Tallies::new(), Tallies::new(), Stamp::default());
+    let (mut added, mut removed, mut latest) = (Totals::new(), Totals::new(), Stamp::default());
     for state in [left, right].into_iter().flatten() {
         if let FieldState::Counter { added: more, removed: less, stamp } = state {
             raise(&mut added, more);

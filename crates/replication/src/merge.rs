@@ -16,7 +16,7 @@
 
 use crate::conflict::{Conflict, Side};
 use crate::op::{FieldWrite, Op, OpKind};
-use model::counter::{Account, Tallies, Tally};
+use model::counter::{Account, RunningTotal, Totals};
 use model::{FieldId, FieldState, Merge, Record, Stamp, TenantId, Value, VersionVector};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -156,9 +156,10 @@ fn merge_field(record: &mut Record, stamp: Stamp, id: FieldId, write: &FieldWrit
             raise(removed, observed);
             match is_new {
                 true => add_to_account(added, Account::Own(stamp.origin), stamp, *to),
-                false => {
-                    added.entry(Account::Base).or_default().raise(Tally { total: *to, sequence: stamp.hlc.bits() })
-                }
+                false => added
+                    .entry(Account::Base)
+                    .or_default()
+                    .raise(RunningTotal { total: *to, sequence: stamp.hlc.bits() }),
             }
             *latest = stamp.max(*latest);
         }
@@ -172,17 +173,17 @@ fn merge_field(record: &mut Record, stamp: Stamp, id: FieldId, write: &FieldWrit
 }
 
 /// Adds to an account. Its total includes each change of its writer once, however often it arrives.
-fn add_to_account(added: &mut Tallies, account: Account, stamp: Stamp, amount: i64) {
-    let tally = added.entry(account).or_default();
-    if stamp.sequence > tally.sequence {
-        *tally = Tally { total: tally.total.wrapping_add(amount), sequence: stamp.sequence };
+fn add_to_account(added: &mut Totals, account: Account, stamp: Stamp, amount: i64) {
+    let running = added.entry(account).or_default();
+    if stamp.sequence > running.sequence {
+        *running = RunningTotal { total: running.total.wrapping_add(amount), sequence: stamp.sequence };
     }
 }
 
-/// Merges `tallies` into `known`, keeping the newer tally of each account.
-pub(crate) fn raise(known: &mut Tallies, tallies: &Tallies) {
-    for (account, tally) in tallies {
-        known.entry(*account).or_default().raise(*tally);
+/// Merges `totals` into `known`, keeping the newer total of each account.
+pub(crate) fn raise(known: &mut Totals, totals: &Totals) {
+    for (account, running) in totals {
+        known.entry(*account).or_default().raise(*running);
     }
 }
 
@@ -211,10 +212,10 @@ pub(crate) fn add_candidate(
     }
 }
 
-fn merge_delete(record: &mut Record, stamp: Stamp, observed: &BTreeMap<FieldId, Tallies>) {
-    for (id, tallies) in observed {
+fn merge_delete(record: &mut Record, stamp: Stamp, observed: &BTreeMap<FieldId, Totals>) {
+    for (id, totals) in observed {
         let (_, removed, _) = counter(&mut record.fields, *id);
-        raise(removed, tallies);
+        raise(removed, totals);
     }
     record.tombstone = record.tombstone.max(Some(stamp));
     drop_hidden(&mut record.fields, record.tombstone.expect("it was just set"));
@@ -233,7 +234,7 @@ pub(crate) fn drop_hidden(fields: &mut BTreeMap<FieldId, FieldState>, tombstone:
 }
 
 /// Returns the counter with this id. Replaces any other kind of field.
-fn counter(fields: &mut BTreeMap<FieldId, FieldState>, id: FieldId) -> (&mut Tallies, &mut Tallies, &mut Stamp) {
+fn counter(fields: &mut BTreeMap<FieldId, FieldState>, id: FieldId) -> (&mut Totals, &mut Totals, &mut Stamp) {
     let empty = || FieldState::Counter { added: BTreeMap::new(), removed: BTreeMap::new(), stamp: Stamp::default() };
     let state = fields.entry(id).or_insert_with(empty);
     if !matches!(state, FieldState::Counter { .. }) {

@@ -2,7 +2,7 @@
 //!
 //! Each operation contains the merge rules of its fields, so a region can apply it without the table's schema.
 
-use model::counter::Tallies;
+use model::counter::Totals;
 use model::{FieldId, Merge, RegionId, Stamp, TableId, Value, limit};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ pub enum OpKind {
     /// Deletes the record.
     Delete {
         /// The counter values that the delete observed and therefore subtracts. Filled in by [`crate::observe`].
-        observed: BTreeMap<FieldId, Tallies>,
+        observed: BTreeMap<FieldId, Totals>,
     },
     /// Deletes the values stamped up to `until`, for expiry and erasure. Unlike a deletion it spares later writes that
     /// its writer had not seen, and never conflicts. Since feature version 3.
@@ -33,7 +33,7 @@ pub enum OpKind {
         /// The stamp of the last change whose values are deleted; it becomes the tombstone.
         until: Stamp,
         /// The totals to subtract from counters.
-        observed: BTreeMap<FieldId, Tallies>,
+        observed: BTreeMap<FieldId, Totals>,
     },
 }
 
@@ -55,7 +55,7 @@ pub enum FieldWrite {
     Reset {
         to: i64,
         /// The totals that the value replaces. Filled in by [`crate::observe`].
-        observed: Tallies,
+        observed: Totals,
         /// Whether the counter was invisible before. The value then counts as an increment, and adds to others.
         is_new: bool,
     },
@@ -92,7 +92,7 @@ impl Op {
         let content: usize = match &self.kind {
             OpKind::Upsert { fields } => fields.iter().map(|(_, write)| write.weight()).sum(),
             OpKind::Delete { observed } | OpKind::Purge { observed, .. } => {
-                observed.values().map(|tallies| 8 + tallies.len() * 24).sum()
+                observed.values().map(|totals| 8 + totals.len() * 24).sum()
             }
         };
         self.key.len() + 16 + content

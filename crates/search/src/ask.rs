@@ -9,7 +9,7 @@
 
 use super::functions;
 use archive::ArchiveError;
-use archive::row::{BLOOM, moment, schema};
+use archive::row::{BLOOM, schema, time_type};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::expr::Like;
@@ -298,12 +298,12 @@ fn term(name: &str, op: Op, value: &str, quoted: bool) -> Result<Expr, ArchiveEr
     }
     match field.data_type() {
         DataType::Utf8 => text_term(column, op, value),
-        kind if *kind == moment() => {
+        kind if *kind == time_type() => {
             let time: jiff::Timestamp = value
                 .parse()
                 .map_err(|_| invalid(format!("{name}: '{value}' is not a timestamp such as 2026-01-31T12:00:00Z")))?;
-            let moment = ScalarValue::TimestampMillisecond(Some(time.as_millisecond()), Some("UTC".into()));
-            Ok(compare(col(column), op, lit(moment)))
+            let timestamp = ScalarValue::TimestampMillisecond(Some(time.as_millisecond()), Some("UTC".into()));
+            Ok(compare(col(column), op, lit(timestamp)))
         }
         DataType::Int32 => {
             let number: i32 = value.parse().map_err(|_| invalid(format!("{name}: '{value}' is not a number")))?;

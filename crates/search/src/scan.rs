@@ -6,7 +6,7 @@ use archive::Span;
 use archive::archive::FileEntry;
 use archive::audit::RECORDS;
 use archive::read::{Batches, Opened};
-use archive::row::{AUDIT, DATASTORE, moment, schema};
+use archive::row::{AUDIT, DATASTORE, schema, time_type};
 use archive::{Audit, Snapshot, Tenants};
 use async_trait::async_trait;
 use datafusion::arrow::array::RecordBatch;
@@ -86,7 +86,7 @@ impl TableProvider for EventsTable {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        debug_assert_eq!(schema().field(0).data_type(), &moment());
+        debug_assert_eq!(schema().field(0).data_type(), &time_type());
         let all = conjunction(self.restrictions.iter().chain(filters).cloned());
         let expr = all.ok_or_else(|| DataFusionError::Internal("a conjunction of two is something".into()))?;
         let expr = state.create_physical_expr(expr, &schema().to_dfschema()?)?;

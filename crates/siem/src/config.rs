@@ -152,15 +152,15 @@ pub struct LegalHold {
 impl LegalHold {
     /// Returns the held span of time, or an error if a time cannot be parsed.
     pub fn span(&self) -> Result<archive::Span, String> {
-        let moment = |text: &Option<String>, otherwise: u64| match text {
+        let parse_ms = |text: &Option<String>, otherwise: u64| match text {
             None => Ok(otherwise),
             Some(text) => text
                 .parse::<jiff::Timestamp>()
                 .ok()
-                .and_then(|moment| u64::try_from(moment.as_millisecond()).ok())
+                .and_then(|time| u64::try_from(time.as_millisecond()).ok())
                 .ok_or_else(|| format!("archive.holds of {}: '{text}' is not a valid time", self.tenant)),
         };
         let all = archive::Span::ALL;
-        Ok(archive::Span { from_ms: moment(&self.from, all.from_ms)?, to_ms: moment(&self.to, all.to_ms)? })
+        Ok(archive::Span { from_ms: parse_ms(&self.from, all.from_ms)?, to_ms: parse_ms(&self.to, all.to_ms)? })
     }
 }

@@ -36,7 +36,7 @@ const LAG_MAX: Duration = Duration::from_secs(5);
 struct Inspect(GroupId);
 
 #[derive(Serialize, Deserialize)]
-struct Standing {
+struct ReplicaStatus {
     /// The applied index, if the node would vote.
     applied: Option<u64>,
     /// Whether it takes this group now. It copies one at a time.
@@ -47,7 +47,7 @@ impl Call for Inspect {
     const NAME: &'static str = "topology.inspect";
     const TIMEOUT: Duration = Duration::from_secs(1);
     const CROSSES_REGIONS: bool = true;
-    type Response = Standing;
+    type Response = ReplicaStatus;
 }
 
 fn group_of(node: &Node, id: GroupId) -> Option<&Group> {
@@ -59,7 +59,7 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
         let (group, topology) = (group_of(&node, id)?, node.topology());
         let is_wanted = |other: GroupId| topology.voters(node.region.id, other).contains(&node.local.id);
         let is_copying = node.data.range(..id).any(|(other, data)| is_wanted(*other) && !data.group.has_joined());
-        Some(Standing { applied: group.applied().filter(|_| group.has_joined()), is_turn: !is_copying })
+        Some(ReplicaStatus { applied: group.applied().filter(|_| group.has_joined()), is_turn: !is_copying })
     });
 }
 
@@ -167,7 +167,7 @@ impl Situation<'_> {
         wanted.first().copied().filter(|id| is_rebalanced && !is_moving && can_lead(id) && is_active(*id))
     }
 
-    async fn inspect(&self, id: NodeId) -> Option<Standing> {
+    async fn inspect(&self, id: NodeId) -> Option<ReplicaStatus> {
         self.node.call(id, &Inspect(self.status.group)).await.ok()
     }
 
@@ -176,7 +176,7 @@ impl Situation<'_> {
         let (members, group) = (self.members, self.status.group);
         for missing in self.wanted.iter().copied().filter(|id| !members.contains(*id)) {
             let is_followed = group == GroupId::CONTROL || group == self.node.home_id();
-            if is_followed || self.inspect(missing).await.is_some_and(|standing| standing.is_turn) {
+            if is_followed || self.inspect(missing).await.is_some_and(|status| status.is_turn) {
                 return Some(Action::Members(MemberStep::AddLearner(missing)));
             }
         }
@@ -189,7 +189,7 @@ impl Situation<'_> {
         let mut ready = members.voters.clone();
         for learner in self.voters.intersection(&members.learners) {
             let is_early = self.node.home().machine.has(defects::PROMOTED_EARLY);
-            if is_early || self.inspect(*learner).await.is_some_and(|standing| standing.applied >= Some(committed)) {
+            if is_early || self.inspect(*learner).await.is_some_and(|status| status.applied >= Some(committed)) {
                 ready.insert(*learner);
             }
         }

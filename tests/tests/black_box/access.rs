@@ -59,9 +59,9 @@ async fn a_joiner_gets_access_by_three_people_and_is_out_when_it_ends() {
     done(&runs, &["people", "acme-carol", "--superior", "acme-sue", "--attest", passport]);
 
     carol.get(&record("acme", "k")).await.problem(404, "not-found");
-    let wish = ["request", "support", "--purpose", "support", "--why", "I join the help desk"];
+    let request = ["request", "support", "--purpose", "support", "--why", "I join the help desk"];
     refused(carol, &["request", "support", "--purpose", "fun", "--why", "x"], "purpose");
-    let id = done(carol, &wish)["id"].to_string();
+    let id = done(carol, &request)["id"].to_string();
     refused(carol, &["approve", &id], "you cannot approve your own");
     refused(carl, &["approve", &id], "the superior has to sign it first");
     assert_eq!(done(sue, &["waiting"])["accesses"][0]["login"], "acme-carol");
@@ -83,7 +83,7 @@ async fn a_joiner_gets_access_by_three_people_and_is_out_when_it_ends() {
     again.get(&record("acme", "k")).await.problem(404, "not-found");
 
     // In an emergency she helps herself, and somebody looks at it afterwards.
-    let urgent = done(&again, &[&wish[..], &["--emergency"]].concat());
+    let urgent = done(&again, &[&request[..], &["--emergency"]].concat());
     again.get(&record("acme", "k")).await.is(200);
     let urgent = urgent["id"].to_string();
     refused(&again, &["review", "--keep", &urgent], "you cannot approve your own");

@@ -165,14 +165,14 @@ async fn another_tenants_people_programs_and_accesses_are_not_there() {
     let concept = json!({"groups": {"readers": {"owner": "acme-tina", "roles": [{"role": "reader"}]}}});
     acme.admin.put("/v1/access/concept", concept).await.is(200);
     let until_ms = acme.agent.get("/v1/me").await.json()["expires_ms"].take();
-    let wish = json!({"group": "readers", "purpose": "work", "why": SECRET, "until_ms": until_ms});
-    acme.agent.post("/v1/access/requests", wish.clone()).await.is(201);
+    let request = json!({"group": "readers", "purpose": "work", "why": SECRET, "until_ms": until_ms});
+    acme.agent.post("/v1/access/requests", request.clone()).await.is(201);
     let program = json!({"name": "acme-billing", "tenant": "acme", "grants": [{"role": "soc"}]});
     acme.admin.post("/v1/programs", program).await.is(201);
 
     let operations = [
         (Method::GET, "/v1/access/requests/{}", "1", Value::Null),
-        (Method::PUT, "/v1/access/requests/{}", "1", wish),
+        (Method::PUT, "/v1/access/requests/{}", "1", request),
         (Method::POST, "/v1/access/requests/{}", "1", json!({"act": "refuse"})),
         (Method::PATCH, "/v1/access/people/{}", "acme-ann", json!({"keep_direct_roles": false})),
         (Method::PATCH, "/v1/users/{}", "acme-ann", json!({"left": true})),

@@ -137,7 +137,7 @@ impl Operation {
 
 /// The numbers of operations by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Tally {
+pub struct Counts {
     pub operations: u64,
     /// Acknowledged operations.
     pub ok: u64,
@@ -149,20 +149,20 @@ pub struct Tally {
     pub writes: u64,
 }
 
-impl Tally {
+impl Counts {
     /// Counts operations.
     pub fn of<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> Self {
-        let mut tally = Self::default();
+        let mut counts = Self::default();
         for operation in operations {
-            tally.operations += 1;
+            counts.operations += 1;
             match operation.outcome {
-                Outcome::Ok => tally.ok += 1,
-                Outcome::Failed => tally.failed += 1,
-                Outcome::Unknown => tally.unknown += 1,
+                Outcome::Ok => counts.ok += 1,
+                Outcome::Failed => counts.failed += 1,
+                Outcome::Unknown => counts.unknown += 1,
             }
-            tally.writes += u64::from(operation.is_acknowledged_write());
+            counts.writes += u64::from(operation.is_acknowledged_write());
         }
-        tally
+        counts
     }
 }
 

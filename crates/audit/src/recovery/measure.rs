@@ -3,7 +3,7 @@
 //! Sessions that move between regions do not count: their reads must wait until the region has caught up, which is not
 //! a fault.
 
-use crate::recovery::history::{Act, Operation, Tally};
+use crate::recovery::history::{Act, Counts, Operation};
 use serde::Serialize;
 use std::ops::Range;
 
@@ -24,7 +24,8 @@ pub struct Baseline {
     /// The 99th percentile of the latency.
     pub p99_us: u64,
     /// The numbers of operations.
-    pub tally: Tally,
+    #[serde(rename = "tally")]
+    pub counts: Counts,
 }
 
 impl Baseline {
@@ -74,7 +75,8 @@ pub struct Recovery {
     /// The longest time without an acknowledged write.
     pub write_stop_ms: u64,
     /// The numbers of operations that began after the fault.
-    pub tally: Tally,
+    #[serde(rename = "tally")]
+    pub counts: Counts,
     /// The number of slow answers among them.
     pub slow: u64,
     /// The latency above which an answer is slow.
@@ -97,7 +99,7 @@ pub fn baseline(history: &[&Operation], from_us: u64, fault_us: u64) -> Baseline
     let asked = || history.iter().copied().filter(|one| one.invoked_us >= from_us && one.completed_us < fault_us);
     let mut latencies: Vec<u64> = asked().filter(|one| one.is_ok()).map(Operation::latency_us).collect();
     latencies.sort_unstable();
-    Baseline { p50_us: quantile(&latencies, 0.5), p99_us: quantile(&latencies, 0.99), tally: Tally::of(asked()) }
+    Baseline { p50_us: quantile(&latencies, 0.5), p99_us: quantile(&latencies, 0.99), counts: Counts::of(asked()) }
 }
 
 /// Measures the operations of a window. The history is in the order in which they began.
@@ -122,7 +124,7 @@ pub fn recovery(history: &[&Operation], window: &Window, baseline: &Baseline) ->
         rto_slo_ms: (is_clean && first.is_some()).then_some(outage_us / 1_000),
         outage_ms: outage_us / 1_000,
         write_stop_ms: write_stop_us(history, event_us, until_us) / 1_000,
-        tally: Tally::of(asked.iter().copied()),
+        counts: Counts::of(asked.iter().copied()),
         slow: asked.iter().filter(|one| one.is_ok() && one.latency_us() > slow_us).count() as u64,
         slow_us,
     }
@@ -142,8 +144,8 @@ fn write_stop_us(history: &[&Operation], fault_us: u64, until_us: u64) -> u64 {
     acknowledged.sort_unstable();
     let before = acknowledged.partition_point(|at_us| *at_us < fault_us).saturating_sub(1);
     let after = acknowledged[before.min(acknowledged.len())..].iter().copied().take_while(|at_us| *at_us < until_us);
-    let moments: Vec<u64> = after.chain([until_us]).collect();
-    moments.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0)
+    let times_us: Vec<u64> = after.chain([until_us]).collect();
+    times_us.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0)
 }
 
 /// The extent of a loss of acknowledged writes.
@@ -192,7 +194,7 @@ mod tests {
         assert_eq!(recovery.rto_first_ms, Some(1_205));
         assert_eq!(recovery.rto_slo_ms, Some(1_205));
         assert_eq!(recovery.write_stop_ms, 1_205 + 5);
-        assert_eq!(recovery.tally.failed, 0);
+        assert_eq!(recovery.counts.failed, 0);
     }
 
     #[test]
@@ -220,7 +222,7 @@ mod tests {
         history[700].outcome = Outcome::Failed;
         let recovery = measured(&history);
         assert_eq!(recovery.rto_slo_ms, Some(2_005));
-        assert_eq!(recovery.tally.failed, 1);
+        assert_eq!(recovery.counts.failed, 1);
     }
 
     #[test]

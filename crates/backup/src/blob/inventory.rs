@@ -45,11 +45,12 @@ impl Walk {
     }
 }
 
-/// Passes the blobs that backups name to `each`, some of them repeatedly. Leaves whole states out if `is_news_only`.
+/// Passes the blobs that backups name to `each`, some of them repeatedly. Leaves whole states out if
+/// `is_increments_only`.
 pub fn walk(
     catalog: &Catalog,
     numbers: RangeInclusive<u64>,
-    is_news_only: bool,
+    is_increments_only: bool,
     mut each: impl FnMut(Entry),
 ) -> Result<Walk, ManifestError> {
     let (mut walk, mut lists) = (Walk::default(), Vec::new());
@@ -58,7 +59,9 @@ pub fn walk(
             Ok(manifest) => {
                 walk.tags.extend(manifest.recipients.map(Tag::from));
                 for part in manifest.parts.into_values() {
-                    lists.extend(part.blobs.whole.filter(|_| !is_news_only).into_iter().chain(part.blobs.news));
+                    lists.extend(
+                        part.blobs.whole.filter(|_| !is_increments_only).into_iter().chain(part.blobs.increment),
+                    );
                 }
             }
             Err(error) => walk.note(error)?,

@@ -38,7 +38,7 @@ fn back_up(catalog: &Catalog, number: u64, blobs: &[u8], tag: Tag) -> Manifest {
     let name = || format!("c/eu/{number:010}.list");
     let mut list = ListWriter::new(&*catalog.store, &name);
     blobs.iter().for_each(|number| list.push(&blob(*number).0).unwrap());
-    let part = Part { blobs: Lists { whole: list.finish().unwrap(), news: None }, ..Part::default() };
+    let part = Part { blobs: Lists { whole: list.finish().unwrap(), increment: None }, ..Part::default() };
     let manifest = Manifest {
         version: VERSION,
         cluster: "c".into(),

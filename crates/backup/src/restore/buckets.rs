@@ -35,7 +35,7 @@ const NAMED_MAX: usize = 10;
 
 /// The outcome for the blobs of a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct BlobCounts {
     pub intact: u64,
     /// The blobs that have no file, and the time at which the first of them was uploaded, in Unix milliseconds.
     pub missing: Faults,
@@ -64,7 +64,7 @@ impl Faults {
     }
 }
 
-impl Tally {
+impl BlobCounts {
     /// Describes the missing and the damaged blobs.
     pub fn notes(&self) -> Vec<String> {
         self.missing.note("are not in the backups").into_iter().chain(self.damaged.note("are damaged")).collect()
@@ -110,33 +110,33 @@ impl<'a> Buckets<'a> {
 
     /// Writes the verified blobs into `files`, except those that an interrupted attempt has written. Without `files`,
     /// verifies them, and decrypts the first chunk of each with the restored keys.
-    pub fn restore(&self, files: Option<&dyn Files>, progress: Progress<'_>) -> anyhow::Result<Tally> {
-        let (catalog, mut tally) = (&self.source.catalog, Tally::default());
+    pub fn restore(&self, files: Option<&dyn Files>, progress: Progress<'_>) -> anyhow::Result<BlobCounts> {
+        let (catalog, mut counts) = (&self.source.catalog, BlobCounts::default());
         for slots in inventory::passes(&catalog.manifest(self.chain.last.full)?) {
             let (stored, last) = (Folder(catalog).list(slots.clone())?, self.chain.last.recipients.map(Tag::from));
             let reader = Reader { source: self.source, stored, last, files };
             for bucket in &self.all {
                 bucket.pages(&slots, |page| {
                     let done = parallel_map(&*catalog.store, page, |needed| reader.restore(bucket, needed));
-                    page.iter().zip(done).try_for_each(|(needed, done)| count(&mut tally, needed, done, progress))
+                    page.iter().zip(done).try_for_each(|(needed, done)| count(&mut counts, needed, done, progress))
                 })?;
             }
         }
-        Ok(tally)
+        Ok(counts)
     }
 }
 
-fn count(tally: &mut Tally, needed: &Needed, done: io::Result<()>, progress: Progress<'_>) -> io::Result<()> {
+fn count(counts: &mut BlobCounts, needed: &Needed, done: io::Result<()>, progress: Progress<'_>) -> io::Result<()> {
     match done {
         Ok(()) => {
-            tally.intact += 1;
+            counts.intact += 1;
             progress(sealed_size(needed.blob.size));
         }
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            tally.missing.add(needed.name.to_string());
-            tally.missing_since_ms = Some(tally.missing_since_ms.unwrap_or(u64::MAX).min(needed.created_ms));
+            counts.missing.add(needed.name.to_string());
+            counts.missing_since_ms = Some(counts.missing_since_ms.unwrap_or(u64::MAX).min(needed.created_ms));
         }
-        Err(error) if is_damage(&error) => tally.damaged.add(error.to_string()),
+        Err(error) if is_damage(&error) => counts.damaged.add(error.to_string()),
         Err(error) => return Err(error),
     }
     Ok(())

@@ -1,8 +1,8 @@
-//! Rebuilds the control plane as it was at the moment to restore.
+//! Rebuilds the control plane as it was at the point in time to restore.
 //!
-//! A backup has the objects (tenants, tables, accounts) as of its own moment, and an undo log of their earlier values.
-//! So the chain is replayed to its end, and then undone back to the requested moment. Each link of the chain is one
-//! backup; one that `has_objects` contains all objects, which replace the previous ones.
+//! A backup has the objects (tenants, tables, accounts) as of its own time, and an undo log of their earlier values.
+//! So the chain is replayed to its end, and then undone back to the requested point in time. Each link of the chain is
+//! one backup; one that `has_objects` contains all objects, which replace the previous ones.
 
 use super::{Progress, Source, invalid};
 use crate::manifest::State;
@@ -10,7 +10,7 @@ use crate::schedule::part::{CONTROL, state_of};
 use crate::{Chain, Manifest, defects};
 use anyhow::Context as _;
 use audit::AuditEvent;
-use machine::backups::dump::Moment;
+use machine::backups::dump::Summary;
 use machine::backups::rebuild::{Rows, objects};
 use machine::control::{Control, undo};
 use machine::keys;
@@ -28,7 +28,7 @@ pub(super) type History = BTreeMap<(TenantId, TableId), u16>;
 pub(super) struct Plane {
     /// The description of the cluster in the backups.
     pub(super) cluster: Arc<Cluster>,
-    /// The objects at the moment.
+    /// The objects at the point in time.
     pub(super) control: Control,
     /// The changes of that retention, by the index of the first link of the chain that they apply to.
     pub(super) history: BTreeMap<usize, History>,
@@ -70,7 +70,7 @@ impl Source {
         self.steps(chain, (CONTROL, 0), |index, step, file| {
             if index == last && cut_ms.is_some() {
                 rows.settle(None)?;
-                first_entry = Moment::of(&**space)?.audit_size;
+                first_entry = Summary::of(&**space)?.audit_size;
                 before = space.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)?;
             }
             if step.has_objects && !self.defect.has(defects::DELETION_NOT_RESTORED) {
@@ -88,7 +88,7 @@ impl Source {
         match cut_ms {
             Some(at_ms) if chain.last.keep_days > 0 => self.advance(&chain.last, at_ms, space, &mut rows)?,
             // Backups of older feature versions (`keep_days` is 0) have no undo log. If the first change in the last
-            // link is after the moment, the objects from before that link are used.
+            // link is after the point in time, the objects from before that link are used.
             Some(at_ms) if entry_ms(&**space, first_entry)? > Some(at_ms) => {
                 let mut batch = Batch::default();
                 batch.delete_range(keys::DATA, [0], [u8::MAX]);
@@ -103,20 +103,21 @@ impl Source {
             space.get(keys::META, keys::META_DESCRIPTION)?.context("the backup has no description of its cluster")?;
         let described = Cluster::parse(&String::from_utf8(described)?)?;
         let control = Control::load(&**space, &described)?;
-        // The description is of the end of a backup, and the topology of the moment itself.
+        // The description is of the end of a backup, and the topology of the point in time itself.
         let cluster =
             Arc::new(if control.topology.is_adopted() { control.topology.cluster.clone() } else { described });
         Ok(Plane { control, cluster, history: histories.changes })
     }
 
-    /// Replays later backups until the control plane is past the moment, since a region that was cut off learns of
-    /// changes late. Stops without an error at damage, because the region's own data does not need these backups.
+    /// Replays later backups until the control plane is past the point in time, since a region that was cut off learns
+    /// of changes late. Stops without an error at damage, because the region's own data does not need these backups.
     fn advance(&self, last: &Manifest, at_ms: u64, space: &Arc<dyn StateStore>, rows: &mut Rows) -> anyhow::Result<()> {
         let is_past =
             |state: &State| Ok::<_, io::Error>(entry_ms(&**space, state.audit_size.saturating_sub(1))? > Some(at_ms));
         let (Some(numbers), mut before) = (self.catalog.numbers(last.number)?, last.clone()) else { return Ok(()) };
         let mut later = self.catalog.manifests(last.number + 1..=*numbers.end());
-        // Ends once the last audit log entry is after the moment, or the next backup is unreadable or no continuation.
+        // Ends once the last audit log entry is after the point in time, or the next backup is unreadable or no
+        // continuation.
         while !is_past(&before.parts[CONTROL].state)?
             && let Some((_, Ok(next))) = later.next()
             && next.continues
@@ -124,7 +125,7 @@ impl Source {
         {
             let (part, mut increment) = (&next.parts[CONTROL], Batch::default());
             let read = part
-                .news
+                .increment
                 .iter()
                 .try_for_each(|one| self.read(self.open(one), &|_| {}, |all| increment.append(all.as_bytes())));
             match read {
@@ -143,7 +144,7 @@ impl Source {
 }
 
 fn verify(space: &dyn StateStore, expected: [u8; 32]) -> io::Result<()> {
-    let found = State { objects: hex::encode(objects(space, |_| Ok(()))?), ..state_of(&Moment::of(space)?) };
+    let found = State { objects: hex::encode(objects(space, |_| Ok(()))?), ..state_of(&Summary::of(space)?) };
     let reason = "the control plane that comes out is not the one that was backed up";
     if found.digest() == expected { Ok(()) } else { Err(invalid(reason.into())) }
 }

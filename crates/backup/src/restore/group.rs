@@ -67,7 +67,9 @@ impl<'a> Loader<'a> {
         }
         // The mark precedes the chunk, so that a crash in the middle of it resumes here.
         self.rebuild.mark(&encode(&Mark { pieces, hash, ..self.resume }))?;
-        chunk.writes().try_for_each(|row| if self.is_whole { self.rebuild.whole(row) } else { self.rebuild.news(row) })
+        chunk
+            .writes()
+            .try_for_each(|row| if self.is_whole { self.rebuild.whole(row) } else { self.rebuild.increment(row) })
     }
 
     /// Applies the rest, after the file was found to be the signed one.
@@ -106,7 +108,7 @@ impl Source {
                     rebuild.keep_versions(*tenant, *table, *days)?;
                 }
             }
-            // A backup can have changes from shortly after its moment, but none from after that of the next one. So
+            // A backup can have changes from shortly after its time, but none from after that of the next one. So
             // only the last two links can have changes that must be cut off.
             let cut_ms = self.cut_ms(chain).filter(|_| index > 0 && index + 2 >= chain.links.len());
             if let Some(file) = file {

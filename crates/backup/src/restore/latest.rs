@@ -1,4 +1,4 @@
-//! Finds the newest control plane that can be read. Its erasures and legal holds also apply to earlier moments.
+//! Finds the newest control plane that can be read. Its erasures and legal holds also apply to earlier points in time.
 
 use super::Source;
 use crate::Manifest;
@@ -28,7 +28,7 @@ struct Run {
 }
 
 impl Source {
-    /// Returns whether the cluster is in strict mode according to its last backup, whichever moment is restored.
+    /// Returns whether the cluster is in strict mode according to its last backup, whichever point in time is restored.
     pub fn is_strict(&self, cluster: &Cluster) -> anyhow::Result<bool> {
         Ok(self.latest(cluster)?.control.is_strict(TenantId::PLATFORM))
     }
@@ -69,7 +69,9 @@ impl Source {
             let part = manifest.parts.get(CONTROL).context("a backup has no control plane")?;
             match runs.last_mut().filter(|run| run.last.parts[CONTROL].state.objects == part.state.objects) {
                 Some(run) => run.last = manifest,
-                None => runs.push(Run { segment: part.whole.clone().or_else(|| part.news.clone()), last: manifest }),
+                None => {
+                    runs.push(Run { segment: part.whole.clone().or_else(|| part.increment.clone()), last: manifest })
+                }
             }
         }
         Ok(runs)

@@ -27,7 +27,7 @@ use storage::Batch;
 pub struct Source {
     pub catalog: Catalog,
     pub cipher: Arc<dyn Decrypt>,
-    /// The moment to restore, in milliseconds since 1970; none for the last one.
+    /// The point in time to restore, in milliseconds since 1970; none for the last one.
     pub at_ms: Option<u64>,
     /// A bug that tests plant.
     pub defect: model::Planted,
@@ -37,7 +37,7 @@ pub struct Source {
 pub type Progress<'a> = &'a dyn Fn(u64);
 
 impl Source {
-    /// Returns the backups that lead to the moment.
+    /// Returns the backups that lead to the point in time.
     pub fn chain(&self) -> anyhow::Result<Chain> {
         Ok(self.catalog.chain(self.at_ms)?)
     }
@@ -70,7 +70,7 @@ impl Source {
     }
 
     /// Calls `each` with the index, step and prefetched file of the part `name` in every link from the index `from` on.
-    /// An error about damage is extended by the last moment that can still be restored.
+    /// An error about damage is extended by the last point in time that can still be restored.
     fn steps(
         &self,
         chain: &Chain,

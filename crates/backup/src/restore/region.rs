@@ -3,7 +3,7 @@
 //! Each region is restored from its own backups. One node starts as if only it had kept its disk, and its control plane
 //! begins a new timeline (the history from this restore on). Other regions' restored nodes rejoin with their data.
 
-use super::buckets::Tally;
+use super::buckets::BlobCounts;
 use super::control::Plane;
 use super::latest::Latest;
 use super::{Progress, Source};
@@ -35,7 +35,7 @@ const OTHER_HISTORY: &str = "the backups of this region are from before or after
 pub struct Restored {
     /// The number of the last backup that was used.
     pub number: u64,
-    /// The moment that the region is back at.
+    /// The point in time that the region is back at.
     pub moment_ms: u64,
     /// The region's new incarnation, if it starts the cluster.
     pub incarnation: u16,
@@ -51,7 +51,7 @@ pub struct Restored {
     pub had_private_key: bool,
     /// The outcome for the bytes of recordings, which `notes` describes too.
     #[serde(skip)]
-    pub blobs: Tally,
+    pub blobs: BlobCounts,
 }
 
 /// The storage that a region is restored into.
@@ -75,7 +75,8 @@ pub fn rebuild(
     progress: Progress<'_>,
 ) -> anyhow::Result<Restored> {
     let space = target.engine.space(CONTROL, &KEYSPACES)?;
-    // `plane` is the control plane at the moment; `latest` is the newest one, whose erasures and holds still apply.
+    // `plane` is the control plane at the point in time; `latest` is the newest one, whose erasures and holds still
+    // apply.
     let plane = source.control(chain, &space, progress)?;
     let cluster = target.cluster.unwrap_or(&plane.cluster);
     let region = same_region(cluster, &plane.cluster, &source.catalog.region)?;
@@ -95,7 +96,7 @@ pub fn rebuild(
     let knowledge = Knowledge::of(&plane.control, &latest.control, latest.manifest.parts[CONTROL].state.audit_size);
     let restore =
         Restore { id: u64::from_le_bytes(id).max(1), from: chain.last.timeline, at_ms: source.at_ms, knowledge };
-    // New incarnations must be higher than any that was ever used, also after the restored moment.
+    // New incarnations must be higher than any that was ever used, also after the restored point in time.
     let vectors = chain.last.parts.values().flat_map(|part| part.state.partitions.values()).flat_map(|one| &one.vector);
     let known = cluster.regions.iter().flat_map(|one| [one.incarnation, plane.control.incarnation(one)]);
     let later =
@@ -240,7 +241,7 @@ pub fn lead(engine: &dyn Engine, groups: u16, node: NodeId, starts: bool) -> io:
 
 impl Restored {
     /// Adds the outcome of [`Buckets::restore`](super::buckets::Buckets::restore).
-    pub fn add_blobs(&mut self, blobs: Tally) {
+    pub fn add_blobs(&mut self, blobs: BlobCounts) {
         self.notes.extend(blobs.notes());
         self.blobs = blobs;
     }

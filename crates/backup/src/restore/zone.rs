@@ -58,7 +58,7 @@ fn failures(catalog: &Catalog, key: &SigningKey) -> anyhow::Result<String> {
     Ok(all)
 }
 
-/// The check of all backups that a moment within `keep_days` needs.
+/// The check of all backups that a point in time within `keep_days` needs.
 #[derive(Default)]
 struct Scrub {
     files: u64,

@@ -156,7 +156,7 @@ impl BackupConfig {
 
     /// Returns why an intruder with the nodes' credentials could destroy backups that are still needed, if so.
     pub(crate) fn lock_concern(&self, lock: Option<Lock>) -> Option<String> {
-        // The oldest moment needs the full backup before it.
+        // The oldest point in time needs the full backup before it.
         let needed = self.keep_days.saturating_add(self.full_every_days);
         match lock {
             None => Some(format!("backups can be deleted: use a bucket with an object lock of {needed} days")),

@@ -1,6 +1,6 @@
-//! Writes one part of a backup: a group's increment (`news`), its whole state, or both.
+//! Writes one part of a backup: a group's increment (`increment`), its whole state, or both.
 //!
-//! A `Moment` is a group's log positions and hashes; the control plane's objects are its tenants, tables and accounts.
+//! A `Summary` is a group's log positions and hashes; the control plane's objects are its tenants, tables and accounts.
 //! A group that this node does not hold has an empty state, which is never written. Runs on a thread for blocking work.
 
 use super::destination::Destination;
@@ -8,7 +8,7 @@ use crate::blob::list::ListWriter;
 use crate::manifest::{Lists, Part, Partition, State};
 use crate::segment::Segment;
 use crate::{SegmentWriter, Store};
-use machine::backups::dump::{self, Moment};
+use machine::backups::dump::{self, Summary};
 use machine::backups::rebuild;
 use machine::control::erasure::Subject;
 use machine::control::undo;
@@ -55,9 +55,9 @@ impl Source {
         check_held(node, group, deletions)?;
         let now = if is_full {
             space = space.frozen()?;
-            Moment::of(&*space)?
+            Summary::of(&*space)?
         } else {
-            data.machine.moment(&moment_of(&before))?
+            data.machine.summary(&summary_of(&before))?
         };
         let owned = match node.is_adopted() {
             true => partitions::owned_in(&*space, group, node.shape.partitions, node.shape.groups)?,
@@ -70,7 +70,7 @@ impl Source {
     pub(super) fn of_control(node: &Node, before: State) -> io::Result<Self> {
         let space = node.control.machine.read_space().frozen()?;
         let objects = hex::encode(rebuild::objects(&*space, |_| Ok(()))?);
-        let now = State { objects, ..state_of(&Moment::of(&*space)?) };
+        let now = State { objects, ..state_of(&Summary::of(&*space)?) };
         Ok(Self { group: GroupId::CONTROL, space, before, now, owned: BTreeSet::new(), deletions: 0 })
     }
 
@@ -99,7 +99,8 @@ pub(super) struct Order {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Segments {
     pub(super) whole: Option<Segment>,
-    pub(super) news: Option<Segment>,
+    #[serde(rename = "news")]
+    pub(super) increment: Option<Segment>,
     /// Whether they have everything since the last backup.
     pub(super) continues: bool,
     /// The lists travel apart, and only if there are any, because nodes of earlier versions do not know them.
@@ -109,7 +110,7 @@ pub(super) struct Segments {
 
 impl Segments {
     pub(super) fn into_part(self, state: State) -> Part {
-        Part { whole: self.whole, news: self.news, state, blobs: self.blobs }
+        Part { whole: self.whole, increment: self.increment, state, blobs: self.blobs }
     }
 }
 
@@ -126,11 +127,12 @@ impl PartWriter<'_> {
     /// # Errors
     /// Has the kind `NotFound` if rows since the last backup are not kept any more: then only a full one is possible.
     pub(super) fn write(&self, source: &Source) -> io::Result<Segments> {
-        let (mut news, mut continues, mut blobs) = (None, true, Lists::default());
-        if self.order.continues && moment_of(&source.before) != moment_of(&source.now) {
+        let (mut increment, mut continues, mut blobs) = (None, true, Lists::default());
+        if self.order.continues && summary_of(&source.before) != summary_of(&source.now) {
             match self.write_increment(source) {
-                Ok((segment, list)) => (news, blobs.news) = (Some(segment), list),
-                // A full backup does without the increment. Only moments since the previous backup are then lost.
+                Ok((segment, list)) => (increment, blobs.increment) = (Some(segment), list),
+                // A full backup does without the increment. Only points in time since the previous backup are then
+                // lost.
                 Err(error) if self.order.is_full && error.kind() == io::ErrorKind::NotFound => continues = false,
                 Err(error) => return Err(error),
             }
@@ -146,7 +148,7 @@ impl PartWriter<'_> {
             whole = Some(out.finish()?);
         }
         check_held(self.node, source.group, source.deletions)?;
-        Ok(Segments { whole, news, continues, blobs })
+        Ok(Segments { whole, increment, continues, blobs })
     }
 
     pub(super) fn create_segment(&self, name: &str) -> io::Result<SegmentWriter> {
@@ -192,17 +194,17 @@ impl PartWriter<'_> {
     /// Writes the changes since the last backup. If an object of the control plane has changed, all are written.
     /// Also returns the list of their blobs.
     fn write_increment(&self, source: &Source) -> io::Result<(Segment, Option<Segment>)> {
-        let (before, now) = (moment_of(&source.before), moment_of(&source.now));
+        let (before, now) = (summary_of(&source.before), summary_of(&source.now));
         let mut out = self.create_segment(&part_name(source.group))?;
         if source.before.objects != source.now.objects {
             self.write_description(source, &mut out)?;
             rebuild::objects(&*source.space, |row| out.push(row))?;
         }
         let list = self.with_list(source, &part_name(source.group), keys::CHANGE, &mut out, |emit| {
-            dump::news(&*source.space, (&before, &now), self.node.region.origin(), emit)
+            dump::increment(&*source.space, (&before, &now), self.node.region.origin(), emit)
         })?;
         if source.is_control() {
-            undo::news(&*source.space, before.audit_size..now.audit_size, |row| out.push(row))?;
+            undo::increment(&*source.space, before.audit_size..now.audit_size, |row| out.push(row))?;
         } else {
             self.write_fences(source, &mut out)?;
         }
@@ -223,31 +225,31 @@ impl PartWriter<'_> {
     }
 }
 
-/// Describes a moment for a manifest.
-pub(crate) fn state_of(moment: &Moment) -> State {
+/// Describes a summary for a manifest.
+pub(crate) fn state_of(summary: &Summary) -> State {
     let partition = |(id, (vector, hash)): (&PartitionId, &(VersionVector, [u8; 32]))| {
         let vector = vector.iter().map(|(origin, last)| (origin.region.get(), origin.incarnation, last)).collect();
         (id.get(), Partition { hash: hex::encode(hash), vector })
     };
     State {
-        partitions: moment.partitions.iter().map(partition).collect(),
-        audit_size: moment.audit_size,
-        audit_root: hex::encode(moment.audit_root),
-        event_next: moment.event_next,
-        joins: if moment.joins == [0; 32] { String::new() } else { hex::encode(moment.joins) },
+        partitions: summary.partitions.iter().map(partition).collect(),
+        audit_size: summary.audit_size,
+        audit_root: hex::encode(summary.audit_root),
+        event_next: summary.event_next,
+        joins: if summary.joins == [0; 32] { String::new() } else { hex::encode(summary.joins) },
         objects: String::new(),
     }
 }
 
-/// Returns the moment that a manifest describes.
-pub(super) fn moment_of(state: &State) -> Moment {
+/// Returns the summary that a manifest describes.
+pub(super) fn summary_of(state: &State) -> Summary {
     let hash = |text: &str| hex::decode(text).ok().and_then(|bytes| bytes.try_into().ok()).unwrap_or_default();
     let partition = |(id, partition): (&u16, &Partition)| {
         let origins = partition.vector.iter();
         let vector = origins.map(|(region, begun, last)| (Origin::new(RegionId::new(*region), *begun), *last));
         (PartitionId::new(*id), (vector.collect(), hash(&partition.hash)))
     };
-    Moment {
+    Summary {
         partitions: state.partitions.iter().map(partition).collect(),
         audit_size: state.audit_size,
         audit_root: hash(&state.audit_root),

@@ -39,13 +39,14 @@ impl Plan {
     }
 }
 
-/// Returns the time from which the interval to the next backup counts: the last backup's moment, or else this node's
+/// Returns the time from which the interval to the next backup counts: the last backup's time, or else this node's
 /// time at that backup. Times in the future come from a wrong clock and are ignored, so that they delay nothing.
 pub(super) fn interval_start_ms(moment_ms: u64, own_ms: u64, now_ms: u64) -> u64 {
     [moment_ms, own_ms].into_iter().find(|time_ms| *time_ms <= now_ms).unwrap_or(0)
 }
 
-/// Returns the earliest moment that is kept. A clock that has jumped ahead since the last backup costs a day at most.
+/// Returns the earliest point in time that is kept. A clock that has jumped ahead since the last backup costs a day at
+/// most.
 pub(super) fn keep_ms(last_ms: u64, now_ms: u64, days: impl Into<u64>) -> u64 {
     now_ms.min(last_ms + DAY_MS).saturating_sub(days.into() * DAY_MS)
 }

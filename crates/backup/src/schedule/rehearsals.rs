@@ -116,8 +116,8 @@ pub(super) fn last_success(node: &Node) -> io::Result<TestRestores> {
     Ok(seen.map(view).unwrap_or_default())
 }
 
-/// Requests a full backup after a test restore has failed, so that the next moments do not depend on what is damaged.
-/// One a day at most, because the fault may be the zone's.
+/// Requests a full backup after a test restore has failed, so that the next points in time do not depend on what is
+/// damaged. One a day at most, because the fault may be the zone's.
 async fn request_full_backup(node: &Node, failed_ms: u64, now_ms: u64) -> io::Result<()> {
     let entry = draft(node, Action::ConfigUpdate, Some(r#"{"full":true,"why":"a test restore failed"}"#.into()));
     // Only if no full backup was made since the failure. `healed_ms` is the time of the last such request.

@@ -174,8 +174,8 @@ impl BackupTask {
     }
 
     /// Makes a full backup if the last one is too old or cannot be continued, or on request. Makes an increment on
-    /// request, or once the interval for the kind of news (`Delta`: nothing, only audit entries, or data) has passed. A
-    /// request is open if its time lies after the last such backup and not in the future.
+    /// request, or once the interval for the kind of changes (`Delta`: nothing, only audit entries, or data) has
+    /// passed. A request is open if its time lies after the last such backup and not in the future.
     async fn back_up_if_due(
         &self,
         node: &Arc<Node>,
@@ -273,7 +273,7 @@ impl BackupTask {
     }
 }
 
-/// Updates the metrics after a backup, and warns if its moment is after `now_ms`.
+/// Updates the metrics after a backup, and warns if its time is after `now_ms`.
 fn observe(node: &Node, manifest: &Manifest, now_ms: u64) {
     if let ahead_ms @ 1.. = manifest.moment_ms - now_ms {
         tracing::warn!(

@@ -1,4 +1,5 @@
-//! Writes one backup: reads each group of the region as it is at one moment, and stores what is new, or everything.
+//! Writes one backup: reads each group of the region as it is at one point in time, and stores what is new, or
+//! everything.
 //!
 //! Each group is a `part` of the manifest, which this node writes, or a `remote` one that holds the group. All states
 //! are taken first, so that they are as close together as possible, and are written only if they fit together.
@@ -6,7 +7,7 @@
 use super::Events;
 use super::destination::Destination;
 use super::holder::{Look, Positions};
-use super::part::{CONTROL, Order, PartWriter, Segments, Source, delayed, moment_of, part_name};
+use super::part::{CONTROL, Order, PartWriter, Segments, Source, delayed, part_name, summary_of};
 use super::remote::Remote;
 use crate::blob::file::Tag;
 use crate::manifest::{Manifest, Part, State, VERSION};
@@ -61,7 +62,7 @@ impl Delta {
     }
 
     fn between(before: &State, now: &Positions) -> Self {
-        let before = moment_of(before);
+        let before = summary_of(before);
         let known = before.partitions.iter().map(|(id, (vector, _))| (id, vector));
         if !known.eq(now.vectors.iter()) || before.event_next != now.event_next {
             Self::Data
@@ -213,7 +214,7 @@ impl BackupWriter {
         }
         // Another replica may have been further when it was backed up.
         let has_all = |(group, (now, _)): (&GroupId, &(State, BTreeSet<PartitionId>))| {
-            moment_of(now).has_all_of(&moment_of(&state_in(last, *group)))
+            summary_of(now).has_all_of(&summary_of(&state_in(last, *group)))
         };
         if manifest.continues && !states.iter().all(has_all) {
             return Err(delayed("this node lacks entries that the last backup has"));
@@ -241,7 +242,7 @@ impl BackupWriter {
     /// Has another node write a part, and makes sure that its files are where the manifest will be.
     async fn write_remote(&self, remote: Remote, order: Order) -> io::Result<(GroupId, Segments)> {
         let segments = remote.write(&self.node, order).await?;
-        let files: Vec<String> = segments.whole.iter().chain(&segments.news).map(|one| one.file.clone()).collect();
+        let files: Vec<String> = segments.whole.iter().chain(&segments.increment).map(|one| one.file.clone()).collect();
         let find = move |all: Catalog| files.iter().try_for_each(|file| all.store.open(file, None).map(drop));
         match self.to.with(&self.node, find).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {

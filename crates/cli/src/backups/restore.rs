@@ -136,10 +136,10 @@ fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool) -> Result
     let restored = if dry_run { job.rehearse(opening.scratch(), &progress) } else { job.run(&progress) };
     bar.finish_and_clear();
     let (restored, region) = (restored?, format!("{}/{}", cluster.name, source.catalog.region));
-    let (moment, first) = (time(restored.moment_ms), chain.links[0].number);
+    let (point, first) = (time(restored.moment_ms), chain.links[0].number);
     match dry_run {
-        true => println!("{region} would be as it was at {moment}, from backups {first} to {}.", restored.number),
-        false => println!("{}: {region} is as it was at {moment}.", config.data.display()),
+        true => println!("{region} would be as it was at {point}, from backups {first} to {}.", restored.number),
+        false => println!("{}: {region} is as it was at {point}.", config.data.display()),
     }
     if restored.blobs.intact > 0 {
         println!("Files of recordings that match their hashes: {}.", restored.blobs.intact);
@@ -185,14 +185,14 @@ fn hand_over(backups: &Backups, opening: &Opening, recipient: &str, out: &Path) 
     bar.finish_and_clear();
     let restored = restored?;
     restored.notes.iter().for_each(|note| println!("{}", plain(note)));
-    let (moment, catalog) = (time(restored.moment_ms), source.catalog);
+    let (point, catalog) = (time(restored.moment_ms), source.catalog);
     let subject = Handover { cluster: catalog.cluster, region: catalog.region, at_ms: source.at_ms };
     let handover = identities.hand_over(&serde_json::to_string(&subject)?, &recipients)?;
     std::fs::File::create_new(out)
         .and_then(|mut file| file.write_all(&handover))
         .with_context(|| out.display().to_string())?;
     println!(
-        "{} opens the backups that restore {}/{} as it was at {moment}.",
+        "{} opens the backups that restore {}/{} as it was at {point}.",
         out.display(),
         subject.cluster,
         subject.region

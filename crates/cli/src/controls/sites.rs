@@ -46,10 +46,10 @@ pub struct Period {
     /// The site's id.
     site: String,
     /// The beginning: a date, a time, or an age such as 90d. Default: the end of the last review.
-    #[arg(long, value_parser = parse_moment)]
+    #[arg(long, value_parser = parse_time_or_age)]
     from: Option<u64>,
     /// The end, exclusive. Default: now.
-    #[arg(long, value_parser = parse_moment)]
+    #[arg(long, value_parser = parse_time_or_age)]
     until: Option<u64>,
 }
 
@@ -92,10 +92,10 @@ fn path(site: &str) -> String {
 }
 
 /// Parses a time, a date in UTC or an age into Unix milliseconds.
-fn parse_moment(text: &str) -> Result<u64> {
+fn parse_time_or_age(text: &str) -> Result<u64> {
     let aged = || parse_span(text).ok().map(|age_ms| now_ms().saturating_sub(age_ms));
-    let moment = parse_time(text).or_else(|_| parse_time(&format!("{text}T00:00:00Z"))).ok().or_else(aged);
-    moment.context("give a date such as 2027-01-31, a time such as 2027-01-31T09:00:00Z, or an age such as 90d")
+    let timestamp = parse_time(text).or_else(|_| parse_time(&format!("{text}T00:00:00Z"))).ok().or_else(aged);
+    timestamp.context("give a date such as 2027-01-31, a time such as 2027-01-31T09:00:00Z, or an age such as 90d")
 }
 
 fn overview(all: &SiteList) -> String {
@@ -193,8 +193,8 @@ mod tests {
         let seen = SiteReconciliation { site, hash, from_ms: 1_001, until_ms: 86_400_000, ..Default::default() };
         let period = "--from 1970-01-01T00:00:01.001Z --until 1970-01-02T00:00:00Z";
         assert_eq!(signing(&seen), format!("holdfast sites review fra1 {period} --hash ab"));
-        assert_eq!(parse_moment("1970-01-01T00:00:01.001Z").unwrap(), 1_001);
-        assert_eq!(parse_moment("1970-01-02").unwrap(), 86_400_000);
-        assert!(parse_moment("yesterday").unwrap_err().to_string().starts_with("give a date"));
+        assert_eq!(parse_time_or_age("1970-01-01T00:00:01.001Z").unwrap(), 1_001);
+        assert_eq!(parse_time_or_age("1970-01-02").unwrap(), 86_400_000);
+        assert!(parse_time_or_age("yesterday").unwrap_err().to_string().starts_with("give a date"));
     }
 }

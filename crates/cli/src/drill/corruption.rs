@@ -42,7 +42,7 @@ pub async fn run(stage: &Stage<'_>) -> Result<Outcome> {
     let is_damaged = !keys.is_empty() && stage.intact(node, &prefix).await?.keys.is_disjoint(&keys);
     let bite = is_damaged.then(|| format!("{} returns the wrong values", node.name));
 
-    // The moment before the damage can be restored once a later backup exists.
+    // The point in time before the damage can be restored once a later backup exists.
     source.at_ms = Some(latest_ms);
     stage.admin.at(&node.url)?.trigger("/v1/backups").await?;
     within(stage.drill.limit.0, async || block_in_place(|| source.chain().map(drop))).await?;

@@ -100,7 +100,7 @@ pub struct Scope {
 impl Scope {
     /// Returns the tenant, and the start and end in Unix milliseconds. The default end includes this millisecond.
     fn parts(self) -> (Option<String>, Option<u64>, Option<u64>) {
-        let ms = |moment: jiff::Timestamp| moment.as_millisecond().max(0).cast_unsigned();
+        let ms = |timestamp: jiff::Timestamp| timestamp.as_millisecond().max(0).cast_unsigned();
         let to_ms = self.to.map_or(now_ms() + 1, ms);
         (self.tenant, Some(self.from.map_or(to_ms.saturating_sub(self.since), ms)), Some(to_ms))
     }

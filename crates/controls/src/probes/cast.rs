@@ -151,12 +151,12 @@ impl Cast {
     /// Returns a bearer token of an actor, bound to [`ADDRESS`].
     pub fn token(&self, node: &Node, actor: &Actor, has_second_factor: bool) -> Option<String> {
         let stored = self.account(actor.name)?;
-        let standing = self.control.standing(stored.id, self.now_ms)?;
+        let effective = self.control.effective_account(stored.id, self.now_ms)?;
         let account = match actor.part {
             Part::Service => return self.service(stored).map(|(_, token)| token),
             // The stored epoch does not count the loss of the grant, just as that of a session from before it.
             Part::Revoked => stored,
-            _ => &*standing,
+            _ => &*effective,
         };
         let id = identity::session::generate_id(node.region.id, &*node.world.entropy);
         Some(node.session_keys()?.issue(account, ADDRESS, has_second_factor, self.now_ms, SESSION_MS, id).token)

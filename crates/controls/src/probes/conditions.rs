@@ -207,11 +207,11 @@ fn password_ages(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     let Facts { control, now_ms, .. } = *facts;
     let is_too_old = |account: &Account| {
         let profile = control.profile(account.id);
-        // Computing a standing costs more than the rest, so only old passwords get one.
+        // Computing an effective account costs more than the rest, so only old passwords get one.
         profile.password_ms.saturating_add(CRITICAL_PASSWORD_MS_MAX) <= now_ms
             && control
-                .standing(account.id, now_ms)
-                .is_some_and(|standing| !standing.must_change && profile.password_expires_ms(&standing) <= now_ms)
+                .effective_account(account.id, now_ms)
+                .is_some_and(|effective| !effective.must_change && profile.password_expires_ms(&effective) <= now_ms)
     };
     let old = people(control, tenant.id).filter(|account| !account.password.is_none() && is_too_old(account));
     none_of(old.count(), "passwords that work beyond their age")

@@ -254,11 +254,11 @@ impl Fixture<'_> {
     /// Returns the fixture's own requests for an actor, oldest first.
     fn accesses(&self, actor: &Actor) -> Vec<&Access> {
         let all = self.cast.id(actor.name).into_iter().flat_map(|user| self.cast.control.access.of(user));
-        all.map(|access| &**access).filter(|access| access.wish.why == WHY).collect()
+        all.map(|access| &**access).filter(|access| access.request.why == WHY).collect()
     }
 
     fn lasts(&self, access: &Access) -> bool {
-        self.cast.now_ms + RENEWAL_MS < access.wish.until_ms
+        self.cast.now_ms + RENEWAL_MS < access.request.until_ms
     }
 
     fn is_granted(&self, actor: &Actor) -> bool {
@@ -267,7 +267,7 @@ impl Fixture<'_> {
         self.accesses(actor).into_iter().any(|access| match access.stage {
             Stage::Revoked(_) => actor.part == Part::Revoked,
             Stage::Granted(_) => {
-                let group = policy.groups.get(&access.wish.group);
+                let group = policy.groups.get(&access.request.group);
                 self.lasts(access) && group.is_some_and(|group| group.roles.as_slice() == book.signed_roles(access))
             }
             _ => false,
@@ -287,8 +287,8 @@ impl Fixture<'_> {
         let Some(access) = own.iter().find(|access| access.is_open() && Some(access.id) != waiting) else {
             // A day less than the group allows, because the leader's clock may be behind.
             let until_ms = self.cast.now_ms + u64::from(GRANT_DAYS - 1) * DAY_MS;
-            let wish = AccessRequest { group: group.into(), purpose: purpose.into(), why: WHY.into(), until_ms };
-            let new = Access::new(0, self.cast.tenant.id, user, wish);
+            let request = AccessRequest { group: group.into(), purpose: purpose.into(), why: WHY.into(), until_ms };
+            let new = Access::new(0, self.cast.tenant.id, user, request);
             return (!is_done).then(|| self.act(&new, Act::Request, user));
         };
         let (act, by) = match access.stage {
@@ -318,7 +318,7 @@ impl Fixture<'_> {
         let order = AccessOrder {
             tenant: access.tenant,
             id: (!is_new).then_some(access.id),
-            wish: is_new.then(|| access.wish.clone()),
+            request: is_new.then(|| access.request.clone()),
             act,
             by,
             is_manager: false,
@@ -352,7 +352,7 @@ impl Fixture<'_> {
     /// Ends a grant that a failed probe has left, or withdraws one of too many requests or proposals.
     fn leftover(&self, user: UserId) -> Option<Mend> {
         let Cast { control, now_ms, .. } = &self.cast;
-        let of_probes: Vec<_> = control.access.of(user).filter(|access| access.wish.why != WHY).collect();
+        let of_probes: Vec<_> = control.access.of(user).filter(|access| access.request.why != WHY).collect();
         if let Some(access) = of_probes.iter().find(|access| self.is_in_force(access)) {
             return Some(self.act(access, Act::Revoke, user));
         }

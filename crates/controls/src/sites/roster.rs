@@ -21,7 +21,7 @@ const REVOCATION_MS: u64 = HOUR_MS;
 
 /// The state of a grant at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Tenure {
+enum GrantState {
     NotYet,
     Held,
     /// It ended or was suspended at this time, in Unix milliseconds.
@@ -43,13 +43,13 @@ pub(super) fn is_server(site: &Entry) -> bool {
 
 /// Returns whether the purpose of a grant opens a site.
 pub(super) fn is_for(site: &Entry, access: &Access) -> bool {
-    !is_server(site) || SERVER_PURPOSES.contains(&access.wish.purpose.as_str())
+    !is_server(site) || SERVER_PURPOSES.contains(&access.request.purpose.as_str())
 }
 
 /// Returns the grants of a site's group that are active now, whatever their purpose.
 pub(super) fn active<'a>(control: &'a Control, site: &Entry, now_ms: u64) -> Vec<&'a Arc<Access>> {
     let own = control.access.accesses.values().filter(|access| access.tenant == TenantId::PLATFORM);
-    own.filter(|access| access.wish.group == site.field("group") && access.is_active(now_ms)).collect()
+    own.filter(|access| access.request.group == site.field("group") && access.is_active(now_ms)).collect()
 }
 
 /// Returns the entry with an id as a device spells it, in any case.
@@ -58,15 +58,15 @@ pub(super) fn find<'a>(register: &'a Register, kind: &str, id: &str) -> Option<&
 }
 
 /// Replays the steps of a request, since its stage says nothing of earlier times.
-fn tenure(access: &Access, at_ms: u64) -> Tenure {
+fn grant_state(access: &Access, at_ms: u64) -> GrantState {
     let steps = access.steps.iter().filter(|step| step.at_ms <= at_ms);
-    let replayed = steps.fold(Tenure::NotYet, |tenure, step| match (step.act.as_str(), tenure) {
-        ("grant" | "take" | "resume", _) => Tenure::Held,
-        ("suspend" | "revoke", Tenure::Held) => Tenure::Ended(step.at_ms),
-        _ => tenure,
+    let replayed = steps.fold(GrantState::NotYet, |state, step| match (step.act.as_str(), state) {
+        ("grant" | "take" | "resume", _) => GrantState::Held,
+        ("suspend" | "revoke", GrantState::Held) => GrantState::Ended(step.at_ms),
+        _ => state,
     });
-    let until_ms = access.wish.until_ms;
-    if replayed == Tenure::Held && until_ms <= at_ms { Tenure::Ended(until_ms) } else { replayed }
+    let until_ms = access.request.until_ms;
+    if replayed == GrantState::Held && until_ms <= at_ms { GrantState::Ended(until_ms) } else { replayed }
 }
 
 impl<'a> Roster<'a> {
@@ -116,8 +116,8 @@ impl<'a> Roster<'a> {
     }
 
     fn permission(self, site: &Entry, person: &Account, at_ms: u64) -> (VisitVerdict, Option<u64>) {
-        let own = self.control.access.of(person.id).filter(|access| access.wish.group == site.field("group"));
-        let held: Vec<_> = own.filter(|access| tenure(access, at_ms) == Tenure::Held).collect();
+        let own = self.control.access.of(person.id).filter(|access| access.request.group == site.field("group"));
+        let held: Vec<_> = own.filter(|access| grant_state(access, at_ms) == GrantState::Held).collect();
         match held.iter().find(|access| is_for(site, access)) {
             Some(access) => (VisitVerdict::Granted, Some(access.id)),
             None if held.is_empty() => (VisitVerdict::NoGrant, None),
@@ -136,11 +136,11 @@ impl<'a> Roster<'a> {
         let sites: Vec<_> = self.register().of_kind(SITE).filter(|site| Self::opens(badge, site)).collect();
         let (mut is_held, mut ended_ms) = (false, None);
         for access in self.control.access.of(holder.id) {
-            if sites.iter().any(|site| site.field("group") == access.wish.group && is_for(site, access)) {
-                match tenure(access, at_ms) {
-                    Tenure::Held => is_held = true,
-                    Tenure::Ended(end_ms) => ended_ms = ended_ms.max(Some(end_ms)),
-                    Tenure::NotYet => {}
+            if sites.iter().any(|site| site.field("group") == access.request.group && is_for(site, access)) {
+                match grant_state(access, at_ms) {
+                    GrantState::Held => is_held = true,
+                    GrantState::Ended(end_ms) => ended_ms = ended_ms.max(Some(end_ms)),
+                    GrantState::NotYet => {}
                 }
             }
         }
@@ -165,7 +165,7 @@ mod tests {
     use model::UserId;
 
     fn access(steps: &[(Act, u64)]) -> Access {
-        let wish =
+        let request =
             AccessRequest { group: "g".into(), purpose: "maintenance".into(), why: String::new(), until_ms: 100 };
         let step = |(act, at_ms): &(Act, u64)| Step {
             act: act.name().into(),
@@ -175,16 +175,19 @@ mod tests {
             hash: [0; 32],
             why: None,
         };
-        Access { steps: steps.iter().map(step).collect(), ..Access::new(1, TenantId::PLATFORM, UserId::new(1), wish) }
+        Access {
+            steps: steps.iter().map(step).collect(),
+            ..Access::new(1, TenantId::PLATFORM, UserId::new(1), request)
+        }
     }
 
     #[test]
     fn a_grant_is_held_only_between_its_steps_and_until_its_end() {
-        use Tenure::{Ended, Held, NotYet};
+        use GrantState::{Ended, Held, NotYet};
         let resumed = access(&[(Act::Request, 1), (Act::Grant, 10), (Act::Suspend, 20), (Act::Resume, 30)]);
-        let states = [9, 10, 25, 99, 100].map(|at_ms| tenure(&resumed, at_ms));
+        let states = [9, 10, 25, 99, 100].map(|at_ms| grant_state(&resumed, at_ms));
         assert_eq!(states, [NotYet, Held, Ended(20), Held, Ended(100)]);
         let revoked = access(&[(Act::Take, 10), (Act::Suspend, 20), (Act::Revoke, 30)]);
-        assert_eq!([15, 200].map(|at_ms| tenure(&revoked, at_ms)), [Held, Ended(20)]);
+        assert_eq!([15, 200].map(|at_ms| grant_state(&revoked, at_ms)), [Held, Ended(20)]);
     }
 }

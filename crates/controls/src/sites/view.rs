@@ -47,8 +47,8 @@ fn view(node: &Node, roster: Roster<'_>, site: &Entry, now_ms: u64) -> ApiResult
     let grants = roster::active(roster.control, site, now_ms).into_iter().filter(|access| roster::is_for(site, access));
     let people = grants.filter_map(|access| {
         let user = roster.control.account(access.user).filter(|account| !account.disabled)?.login.as_str().to_owned();
-        let (purpose, why) = (access.wish.purpose.clone(), access.wish.why.clone());
-        Some(SiteGrant { id: access.id, user, purpose, why, until_ms: access.wish.until_ms })
+        let (purpose, why) = (access.request.purpose.clone(), access.request.why.clone());
+        Some(SiteGrant { id: access.id, user, purpose, why, until_ms: access.request.until_ms })
     });
     let latest: BTreeMap<&str, &Evidence> = site.evidence.iter().map(|one| (one.topic.as_str(), one)).collect();
     let badges = roster.register().of_kind(BADGE).filter(|badge| Roster::opens(badge, site));

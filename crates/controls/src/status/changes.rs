@@ -1,6 +1,6 @@
 //! Compares an assessment with the one before it: the rows to store, and the measures that have broken.
 
-use super::history::{Change, Mark, Marks, Row, Scope, Standing, assessed_slot, exception_slot};
+use super::history::{Change, Mark, Marks, Row, Scope, ScopeMarks, assessed_slot, exception_slot};
 use super::plan::PLAN;
 use super::round::Round;
 use api::ApiResult;
@@ -71,8 +71,8 @@ impl Snapshot {
     }
 
     /// Returns the marks that decide a scope's measures.
-    pub fn standing(&self, scope: Scope) -> Option<Standing<'_>> {
-        Some(Standing { shared: self.marks.get(&Scope::Shared)?, own: self.marks.get(&scope)? })
+    pub fn scope_marks(&self, scope: Scope) -> Option<ScopeMarks<'_>> {
+        Some(ScopeMarks { shared: self.marks.get(&Scope::Shared)?, own: self.marks.get(&scope)? })
     }
 
     /// Returns the rows that lead from `before` to this snapshot, with their keys.
@@ -95,7 +95,7 @@ impl Snapshot {
     pub fn broken(&self, before: &Self) -> BTreeMap<usize, MeasureState> {
         let mut broken = BTreeMap::new();
         for scope in self.marks.keys().copied().filter(|scope| *scope != Scope::Shared) {
-            let Some((was, is)) = before.standing(scope).zip(self.standing(scope)) else { continue };
+            let Some((was, is)) = before.scope_marks(scope).zip(self.scope_marks(scope)) else { continue };
             if was.shared != is.shared || was.own != is.own {
                 let places = (0..PLAN.measures.len()).filter(|place| has_broken(was, is, *place));
                 broken.extend(places.map(|place| (place, is.state(place))));
@@ -111,7 +111,7 @@ pub(super) fn key(scope: Scope, at_ms: u64, part: usize) -> String {
 
 /// Returns whether a measure is no longer satisfied. A check that turns from passed to failed counts also while the
 /// measure lacks other evidence.
-fn has_broken(was: Standing<'_>, is: Standing<'_>, place: usize) -> bool {
+fn has_broken(was: ScopeMarks<'_>, is: ScopeMarks<'_>, place: usize) -> bool {
     let has_turned = |slot: &usize| (was.check(*slot), is.check(*slot)) == (CheckState::Passed, CheckState::Failed);
     matches!(is.state(place), MeasureState::NoEvidence | MeasureState::Failed)
         && (was.state(place) == MeasureState::Satisfied || PLAN.measures[place].items.iter().any(has_turned))

@@ -1,6 +1,6 @@
 //! Checks of registers. Evidence counts by the time that it speaks for, never by that of its arrival.
 
-use super::outcome::{NAMED_MAX, Outcome, Tally, date};
+use super::outcome::{Aggregate, NAMED_MAX, Outcome, date};
 use crate::condition::Finding;
 use identity::Account;
 use model::register::{Entry, Register};
@@ -19,14 +19,14 @@ pub(super) struct Demand<'a> {
 
 impl Demand<'_> {
     pub fn check(&self, register: &Register, now_ms: u64) -> Outcome {
-        let mut tally = Tally::default();
+        let mut aggregate = Aggregate::default();
         for entry in register.open(self.kind).filter(|entry| self.selects(entry)) {
             let evidence = self.topic.and_then(|topic| entry.latest(topic));
             let at_ms = Some(evidence.map_or(entry.changed_ms, |evidence| evidence.dated_ms));
             let finding = self.finding(entry, now_ms);
-            tally.add(&entry.content.id, &Outcome { at_ms, is_sample: entry.content.is_sample, ..finding.into() });
+            aggregate.add(&entry.content.id, &Outcome { at_ms, is_sample: entry.content.is_sample, ..finding.into() });
         }
-        tally.outcome("entries", "the register has no such entry")
+        aggregate.outcome("entries", "the register has no such entry")
     }
 
     fn selects(&self, entry: &Entry) -> bool {

@@ -1,6 +1,6 @@
 //! The times in which measures were not satisfied, replayed from the history. A time without assessments is one.
 
-use super::history::{Marks, Row, Scope, Standing, assessed_slot};
+use super::history::{Marks, Row, Scope, ScopeMarks, assessed_slot};
 use super::plan::{self, PLAN};
 use super::{Assessor, heartbeat};
 use api::ApiResult;
@@ -67,10 +67,10 @@ impl<'a> Replay<'a> {
             let details = row.changes.iter().filter_map(|one| Some(((is_shared, one.slot()?), one.detail.as_str())));
             self.details.extend(details);
         }
-        let standing = Standing { shared: &self.shared, own: &self.own };
+        let scope_marks = ScopeMarks { shared: &self.shared, own: &self.own };
         let is_assessed = self.shared.check(assessed_slot()) == CheckState::Passed;
         for (place, planned) in PLAN.measures.iter().enumerate() {
-            let state = if is_assessed { standing.state(place) } else { MeasureState::NoEvidence };
+            let state = if is_assessed { scope_marks.state(place) } else { MeasureState::NoEvidence };
             let gaps = self.gaps.entry(place).or_default();
             if let Some(open) = gaps.last_mut().filter(|gap| gap.until_ms.is_none()) {
                 if open.state == state && (open.detail != NOT_ASSESSED) == is_assessed {
@@ -79,7 +79,8 @@ impl<'a> Replay<'a> {
                 open.until_ms = Some(at_ms);
             }
             if state != MeasureState::Satisfied {
-                let detail = if is_assessed { cause(standing, &self.details, place) } else { NOT_ASSESSED.to_owned() };
+                let detail =
+                    if is_assessed { cause(scope_marks, &self.details, place) } else { NOT_ASSESSED.to_owned() };
                 gaps.push(MeasureGap { id: planned.measure.id.clone(), state, from_ms: at_ms, until_ms: None, detail });
             }
         }
@@ -87,18 +88,18 @@ impl<'a> Replay<'a> {
 }
 
 /// Returns the reason why a measure is not satisfied.
-fn cause(standing: Standing<'_>, details: &BTreeMap<(bool, usize), &str>, place: usize) -> String {
+fn cause(scope_marks: ScopeMarks<'_>, details: &BTreeMap<(bool, usize), &str>, place: usize) -> String {
     let planned = &PLAN.measures[place];
-    let worst = match standing.state(place) {
+    let worst = match scope_marks.state(place) {
         MeasureState::NotApplicable | MeasureState::RiskAccepted => return "an approved exception".into(),
         MeasureState::Waiting => return planned.measure.waits_for.clone().unwrap_or_default(),
         MeasureState::Failed => CheckState::Failed,
         MeasureState::NoEvidence | MeasureState::Satisfied => CheckState::Missing,
     };
-    let Some(slot) = planned.items.iter().copied().find(|slot| standing.check(*slot) == worst) else {
+    let Some(slot) = planned.items.iter().copied().find(|slot| scope_marks.check(*slot) == worst) else {
         return String::new();
     };
-    let is_shared = PLAN.items[slot].is_shared() && standing.shared.check(slot) == worst;
+    let is_shared = PLAN.items[slot].is_shared() && scope_marks.shared.check(slot) == worst;
     let plain = if worst == CheckState::Failed { "the check failed" } else { "evidence was missing or too old" };
     let detail = details.get(&(is_shared, slot)).copied().filter(|detail| !detail.is_empty());
     format!("{}: {}", plan::name(PLAN.items[slot].check), detail.unwrap_or(plain))

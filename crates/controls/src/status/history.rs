@@ -57,7 +57,7 @@ pub(super) struct Marks(pub Vec<Option<Mark>>);
 
 /// The marks from which the states of the measures follow: the shared ones, and those of a tenant or of all customers.
 #[derive(Clone, Copy)]
-pub(super) struct Standing<'a> {
+pub(super) struct ScopeMarks<'a> {
     pub shared: &'a Marks,
     pub own: &'a Marks,
 }
@@ -124,7 +124,7 @@ impl Marks {
     }
 }
 
-impl Standing<'_> {
+impl ScopeMarks<'_> {
     /// Returns the result of a check.
     pub fn check(self, slot: usize) -> CheckState {
         let item = &PLAN.items[slot];

@@ -53,7 +53,7 @@ impl Outcome {
 
 /// The outcomes of one check for many things of a kind.
 #[derive(Default)]
-pub(super) struct Tally {
+pub(super) struct Aggregate {
     count: usize,
     /// The number of those that have not passed.
     lacking: usize,
@@ -63,7 +63,7 @@ pub(super) struct Tally {
     is_sample: bool,
 }
 
-impl Tally {
+impl Aggregate {
     pub fn add(&mut self, name: &str, outcome: &Outcome) {
         self.count += 1;
         self.at_ms = oldest(self.at_ms, outcome.at_ms);
@@ -116,21 +116,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tally_names_the_worst_few_and_its_summary_nobody() {
-        let mut tally = Tally::default();
+    fn an_aggregate_names_the_worst_few_and_its_summary_nobody() {
+        let mut aggregate = Aggregate::default();
         for name in ["a", "b", "c"] {
-            tally.add(name, &Finding::missing("old").into());
+            aggregate.add(name, &Finding::missing("old").into());
         }
-        tally.add("d", &Finding::failed("broken").into());
-        tally.add("e", &Finding::passed("fine").into());
-        let outcome = tally.outcome("tenants", "none");
+        aggregate.add("d", &Finding::failed("broken").into());
+        aggregate.add("e", &Finding::passed("fine").into());
+        let outcome = aggregate.outcome("tenants", "none");
         assert_eq!(outcome.state, CheckState::Failed);
         assert_eq!(outcome.detail, "it is not shown to hold for 4 of 5 tenants (d: broken; a: old; b: old; …)");
         assert_eq!(outcome.public().detail, "it is not shown to hold for 4 of 5 tenants");
     }
 
     #[test]
-    fn a_tally_of_nothing_has_not_passed() {
-        assert_eq!(Tally::default().outcome("tenants", "none").state, CheckState::Missing);
+    fn an_aggregate_of_nothing_has_not_passed() {
+        assert_eq!(Aggregate::default().outcome("tenants", "none").state, CheckState::Missing);
     }
 }

@@ -2,7 +2,7 @@
 //! or both.
 
 use super::entries::Demand;
-use super::outcome::{Outcome, Tally, date};
+use super::outcome::{Aggregate, Outcome, date};
 use super::plan::Item;
 use crate::catalogue::{Check, Measure, Subject};
 use crate::condition::{Facts, Finding, Test, established_nodes, established_regions};
@@ -61,13 +61,13 @@ impl<'a> Round<'a> {
 
     /// Runs [`Round::own`] for many tenants, passes each one's place and result to `visit`, and returns the worst.
     pub fn of_all(&self, item: &Item, all: &[&Tenant], mut visit: impl FnMut(usize, CheckState)) -> Option<Outcome> {
-        let mut tally = item.is_per_tenant().then(Tally::default)?;
+        let mut aggregate = item.is_per_tenant().then(Aggregate::default)?;
         for (place, tenant) in all.iter().enumerate() {
             let outcome = self.own(item, tenant)?;
             visit(place, outcome.state);
-            tally.add(&tenant.name, &outcome);
+            aggregate.add(&tenant.name, &outcome);
         }
-        Some(tally.outcome("tenants", "there is no customer's tenant yet"))
+        Some(aggregate.outcome("tenants", "there is no customer's tenant yet"))
     }
 
     /// Returns a tenant's exception from a measure, if a second person has approved it and it has not reached its end.
@@ -135,13 +135,13 @@ impl<'a> Round<'a> {
             }
             Subject::Cluster => return self.observation(name, "cluster", freshness_ms),
         };
-        let (mut tally, mut first) = (Tally::default(), None);
+        let (mut aggregate, mut first) = (Aggregate::default(), None);
         for subject in subjects {
             let outcome = self.observation(name, subject, freshness_ms);
-            tally.add(subject, &outcome);
+            aggregate.add(subject, &outcome);
             first.get_or_insert_with(|| format!("{subject}: {}", outcome.detail));
         }
-        let mut outcome = Outcome { summary: None, ..tally.outcome(things, "the cluster has no nodes") };
+        let mut outcome = Outcome { summary: None, ..aggregate.outcome(things, "the cluster has no nodes") };
         if let Some(first) = first.filter(|_| outcome.state == CheckState::Passed) {
             outcome.detail = format!("{} ({first})", outcome.detail);
         }

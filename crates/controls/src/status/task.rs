@@ -91,9 +91,9 @@ impl LeasedTask for Assessing {
 
 impl Gauge<'_> {
     fn show(&self, snapshot: &Snapshot) {
-        let Some(standing) = snapshot.standing(Scope::Customers) else { return };
+        let Some(scope_marks) = snapshot.scope_marks(Scope::Customers) else { return };
         for state in STATES {
-            let count = (0..PLAN.measures.len()).filter(|place| standing.state(*place) == state).count();
+            let count = (0..PLAN.measures.len()).filter(|place| scope_marks.state(*place) == state).count();
             self.0.metrics.measures.with_label_values(&[word(&state).as_str()]).set(count as i64);
         }
     }

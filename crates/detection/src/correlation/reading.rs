@@ -54,7 +54,8 @@ pub(crate) struct EvictionCounts {
     /// Late entries that will not be reprocessed.
     pub(crate) late: u64,
     /// Streams whose timestamps do not advance, so that they are not correlated with other streams.
-    pub(crate) standing: u64,
+    #[serde(rename = "standing")]
+    pub(crate) stalled: u64,
     /// Stored rows that cannot be read.
     pub(crate) rows: u64,
 }
@@ -68,7 +69,7 @@ impl fmt::Display for EvictionCounts {
             (self.remembered, "identities of events forgotten"),
             (self.streams, "streams forgotten"),
             (self.late, "late entries not evaluated"),
-            (self.standing, "streams whose clock stands"),
+            (self.stalled, "streams whose clock stands"),
             (self.rows, "rows of its state damaged"),
         ];
         let parts: Vec<String> =
@@ -89,7 +90,7 @@ impl EvictionCounts {
         self.remembered += other.remembered;
         self.streams += other.streams;
         self.late += other.late;
-        self.standing += other.standing;
+        self.stalled += other.stalled;
         self.rows += other.rows;
     }
 }

@@ -25,7 +25,7 @@ pub(super) struct Window {
     /// The first entries, and those whose values are needed.
     kept: BTreeMap<OrderKey, Entry>,
     /// The number of entries for each value.
-    tally: BTreeMap<Amount, u64>,
+    counts: BTreeMap<Amount, u64>,
 }
 
 impl Window {
@@ -41,7 +41,7 @@ impl Window {
         let is_evidence = self.kept.len() < EVIDENCE_MAX;
         let mut is_kept = is_evidence || needs_all;
         if needs_all || measure == Measure::Distinct {
-            let seen = self.tally.entry(entry.value.clone().unwrap_or(Amount::Number(0))).or_default();
+            let seen = self.counts.entry(entry.value.clone().unwrap_or(Amount::Number(0))).or_default();
             *seen += 1;
             is_kept |= *seen == 1;
         }
@@ -85,15 +85,15 @@ impl Window {
     fn measure(&self, measure: Measure, plan: &CorrelationPlan) -> f64 {
         match measure {
             Measure::Events => self.count as f64,
-            Measure::Distinct => self.tally.len() as f64,
+            Measure::Distinct => self.counts.len() as f64,
             Measure::InOrder => self.longest_order(plan) as f64,
             Measure::Sum => from_fixed(self.sum),
             Measure::Average => from_fixed(self.sum) / self.count.max(1) as f64,
             Measure::Percentile(percent) => {
-                let kept: u64 = self.tally.values().sum();
+                let kept: u64 = self.counts.values().sum();
                 let rank = ((percent / 100.0 * kept as f64).ceil() as u64).max(1);
                 let mut passed = 0;
-                let at = self.tally.iter().find(|(_, count)| {
+                let at = self.counts.iter().find(|(_, count)| {
                     passed += **count;
                     passed >= rank
                 });
@@ -107,7 +107,7 @@ impl Window {
     /// Returns the entries whose value has a share within the bounds.
     fn with_share_within(&self, bounds: &[Bound]) -> Vec<&Entry> {
         let share = |value: &Amount| {
-            let count = self.tally.get(value).copied().unwrap_or(0);
+            let count = self.counts.get(value).copied().unwrap_or(0);
             100.0 * count as f64 / self.count.max(1) as f64
         };
         let is_evidence = |entry: &&Entry| entry.value.as_ref().is_some_and(|value| within(bounds, share(value)));

@@ -28,7 +28,7 @@ impl Detector {
         self.counts.early += lost.early;
         self.counts.forgotten_early += lost.remembered + lost.streams;
         self.counts.late_unseen += lost.late;
-        self.counts.standing += lost.standing;
+        self.counts.stalled += lost.stalled;
         self.counts.rows_lost += lost.rows;
         let (id, title) = rule;
         match self.losses.get_mut(&id) {

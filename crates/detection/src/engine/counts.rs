@@ -14,7 +14,7 @@ pub struct Counts {
     /// Events of streams that lag so far behind the clock that other streams' windows do not wait for them.
     pub behind: u64,
     /// Streams whose timestamps stopped advancing.
-    pub standing: u64,
+    pub stalled: u64,
     /// Matches of rules on single events.
     pub matches: u64,
     pub alerts: u64,

@@ -282,7 +282,7 @@ mod tests {
     #[test]
     fn rows_are_written_as_they_were() {
         let lost =
-            EvictionCounts { keys: 1, entries: 2, early: 3, remembered: 4, streams: 5, late: 6, standing: 7, rows: 8 };
+            EvictionCounts { keys: 1, entries: 2, early: 3, remembered: 4, streams: 5, late: 6, stalled: 7, rows: 8 };
         let blind = BTreeMap::from([("x".into(), Loss::example(lost))]);
         check(&Clock { swept_ms: 300, blind, next_number: 3 }, "01ac02010178015801010203040506070803");
         check(&Stream::example(), "01096576656e74732f657501689003ac02f403f303020109");

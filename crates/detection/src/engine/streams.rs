@@ -270,7 +270,7 @@ impl Streams {
             if let Some(known) = self.known.get_mut(&number) {
                 known.stream.is_told = true;
                 self.changed.insert(number);
-                self.lost.standing += 1;
+                self.lost.stalled += 1;
             }
         }
     }

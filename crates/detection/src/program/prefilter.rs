@@ -148,7 +148,7 @@ fn of_matcher(field: FieldId, matcher: &Matcher) -> Option<Prefilter> {
             };
             vec![LiteralTest::Network(is_v4, bits, prefix_of(address, bits, if is_v4 { 32 } else { 128 }))]
         }
-        Matcher::Exists(true) | Matcher::Compare(..) | Matcher::Moment(..) | Matcher::FieldReference { .. } => {
+        Matcher::Exists(true) | Matcher::Compare(..) | Matcher::TimePart(..) | Matcher::FieldReference { .. } => {
             vec![LiteralTest::Present]
         }
     };

@@ -105,16 +105,16 @@ fn fired(rules: &RuleSet, events: &[Event]) -> BTreeMap<Arc<str>, Vec<Arc<Alert>
         detector.step(NOW_MS, Input::Event(event.clone()), &mut effects);
     }
     detector.finish(NOW_MS, &mut effects);
-    let mut standing = BTreeMap::new();
+    let mut current = BTreeMap::new();
     for effect in effects {
         match effect {
-            Effect::Alert(alert) => drop(standing.insert(alert.id, alert)),
-            Effect::Superseded { old, .. } => drop(standing.remove(&old)),
+            Effect::Alert(alert) => drop(current.insert(alert.id, alert)),
+            Effect::Superseded { old, .. } => drop(current.remove(&old)),
             Effect::Extended { .. } => {}
         }
     }
     let mut by_rule: BTreeMap<Arc<str>, Vec<Arc<Alert>>> = BTreeMap::new();
-    for alert in standing.into_values() {
+    for alert in current.into_values() {
         by_rule.entry(alert.rule.id.clone()).or_default().push(alert);
     }
     by_rule

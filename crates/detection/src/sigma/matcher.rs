@@ -3,8 +3,8 @@
 //! The evaluator tries every matcher on every value and caches nothing. It is slow and simple, so it serves as the
 //! reference for compiled programs and explains their results.
 
-use super::moment::MomentPart;
 use super::pattern::Pattern;
+use super::time_part::TimePart;
 use super::view::{FieldId, Item, View};
 use model::Network;
 use regex::Regex;
@@ -53,7 +53,7 @@ pub(crate) enum Matcher {
     Cidr(Network),
     Compare(Order, f64),
     /// A part of the time that the value contains.
-    Moment(MomentPart, Order, f64),
+    TimePart(TimePart, Order, f64),
     /// A comparison with another field of the same event.
     FieldReference {
         other: FieldId,
@@ -162,7 +162,7 @@ impl Matcher {
                 text.parse().is_ok_and(|ip: IpAddr| network.contains(ip) || network.contains(ip.to_canonical()))
             }
             Self::Compare(order, bound) => number(text).is_some_and(|number| order.holds(number, *bound)),
-            Self::Moment(part, order, bound) => part.of(text).is_some_and(|number| order.holds(number, *bound)),
+            Self::TimePart(part, order, bound) => part.of(text).is_some_and(|number| order.holds(number, *bound)),
             Self::Null | Self::Exists(_) | Self::FieldReference { .. } => false,
         }
     }
@@ -200,7 +200,7 @@ impl fmt::Display for Matcher {
             Self::Regex(regex) => write!(f, "matches /{regex}/"),
             Self::Cidr(network) => write!(f, "is in {network}"),
             Self::Compare(order, bound) => write!(f, "{} {bound}", order.sign()),
-            Self::Moment(part, order, bound) => write!(f, "{part:?} {} {bound}", order.sign()),
+            Self::TimePart(part, order, bound) => write!(f, "{part:?} {} {bound}", order.sign()),
             Self::FieldReference { part, .. } => f.write_str(match part {
                 Part::Whole => "is the other field",
                 Part::Anywhere => "contains the other field",

@@ -18,13 +18,13 @@ mod grammar;
 mod keys;
 pub(crate) mod matcher;
 mod modifier;
-mod moment;
 pub(crate) mod pattern;
 mod pipeline;
 pub(crate) mod renumber;
 mod rule;
 mod scan;
 mod selection;
+mod time_part;
 pub(crate) mod view;
 pub(crate) mod yaml;
 

@@ -32,7 +32,7 @@ pub(super) fn field(key: &str, value: &Value, ctx: &mut ParseContext<'_>) -> Res
     let mut words = key.split('|');
     let field = words.next().unwrap_or_default();
     let modifiers = Modifiers::read(words)?;
-    if field.is_empty() && (modifiers.special.is_some() || modifiers.moment.is_some()) {
+    if field.is_empty() && (modifiers.special.is_some() || modifiers.time_part.is_some()) {
         return Err(Reason::Wrong { key: key.to_owned(), expected: "the name of a field before its modifiers" });
     }
     if ctx.drops(field) {
@@ -118,10 +118,10 @@ fn compile_value(
     let wrong = |expected| Reason::Wrong { key: key.to_owned(), expected };
     let bound = || value.as_f64().or_else(|| value.as_str().and_then(|text| text.trim().parse().ok()));
     // Parts of a time (`hour`), `exists` and comparisons (`gt`) take the value as it is. All others need its text.
-    match (modifiers.moment, modifiers.special) {
+    match (modifiers.time_part, modifiers.special) {
         (Some(part), order) => {
             let order = if let Some(Special::Compare(order)) = order { order } else { Order::Equal };
-            matchers.push(Matcher::Moment(part, order, bound().ok_or_else(|| wrong("a number"))?));
+            matchers.push(Matcher::TimePart(part, order, bound().ok_or_else(|| wrong("a number"))?));
             return Ok(());
         }
         (None, Some(Special::Exists)) => {

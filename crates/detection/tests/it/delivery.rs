@@ -141,16 +141,16 @@ fn place(event: Event, stream: u8, sequence: u64) -> Event {
 }
 
 /// Returns the alerts that are still valid after all effects.
-fn standing(effects: Vec<Effect>) -> BTreeSet<AlertId> {
-    let mut standing = BTreeSet::new();
+fn current(effects: Vec<Effect>) -> BTreeSet<AlertId> {
+    let mut current = BTreeSet::new();
     for effect in effects {
         match effect {
-            Effect::Alert(alert) => drop(standing.insert(alert.id)),
-            Effect::Superseded { old, .. } => drop(standing.remove(&old)),
+            Effect::Alert(alert) => drop(current.insert(alert.id)),
+            Effect::Superseded { old, .. } => drop(current.remove(&old)),
             Effect::Extended { .. } => {}
         }
     }
-    standing
+    current
 }
 
 fn in_order(happened: Vec<Event>) -> BTreeSet<AlertId> {
@@ -159,7 +159,7 @@ fn in_order(happened: Vec<Event>) -> BTreeSet<AlertId> {
         detector.step(event.received_ms, Input::Event(event), &mut effects);
     }
     detector.finish(u64::MAX, &mut effects);
-    standing(effects)
+    current(effects)
 }
 
 fn as_delivered(come: Vec<Come>, plant: Plant) -> BTreeSet<AlertId> {
@@ -194,7 +194,7 @@ fn as_delivered(come: Vec<Come>, plant: Plant) -> BTreeSet<AlertId> {
     }
     detector.finish(u64::MAX, &mut effects);
     assert!(plant != Plant::Nothing || detector.take_late().is_empty(), "nothing came too late");
-    standing(effects)
+    current(effects)
 }
 
 proptest! {

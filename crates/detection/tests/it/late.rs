@@ -281,7 +281,7 @@ fn a_clock_that_stands_or_lies_far_behind_blinds_no_other_and_one_that_stands_is
         let alerts = alerts(effects);
         let of = |rule: &str| alerts.iter().filter(|alert| &*alert.rule.id == rule).count();
         assert_eq!((of("x"), of(COVERAGE_DEGRADED)), (2, told), "{stands}: {alerts:?}");
-        assert_eq!(detector.counts().standing, told as u64);
+        assert_eq!(detector.counts().stalled, told as u64);
         assert!(detector.counts().behind >= 399);
     }
 }

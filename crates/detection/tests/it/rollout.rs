@@ -148,7 +148,7 @@ fn the_first_forecast_of_a_set_stays() {
 
 #[test]
 fn a_set_without_a_forecast_goes_all_the_same_when_it_fails_or_is_wanted_no_longer() {
-    for (input, is_wish) in [
+    for (input, is_intended) in [
         (Input::Failed { rule: "r".into(), why: "state evicted".into() }, false),
         (Input::Abandon, false),
         (propose(rules("login").fingerprint()), true),
@@ -156,7 +156,10 @@ fn a_set_without_a_forecast_goes_all_the_same_when_it_fails_or_is_wanted_no_long
         let mut run = begin();
         run.step(0, propose(run.new));
         let effects = run.step(1, input);
-        assert!(matches!(&effects[..], [Effect::Discard { why, .. }] if why.is_wish() == is_wish), "{effects:?}");
+        assert!(
+            matches!(&effects[..], [Effect::Discard { why, .. }] if why.is_intended() == is_intended),
+            "{effects:?}"
+        );
         assert_eq!(run.step(2, forecast(run.new, 10)), [], "it comes too late");
         assert_eq!((run.rollout.active(), run.rollout.phase()), (run.old, &Phase::Steady));
     }

@@ -78,7 +78,7 @@ fn due(control: &Control, access: &Access, now_ms: u64) -> Vec<Notification> {
         _ => ("review", "reviews keep", access.review_due_ms(now_ms).filter(|due_ms| *due_ms <= now_ms)),
     };
     let (Some(at_ms), Some(requester)) = (since_ms, control.account(access.user)) else { return Vec::new() };
-    let (id, login, group) = (access.id, &requester.login, &access.wish.group);
+    let (id, login, group) = (access.id, &requester.login, &access.request.group);
     let notice = |to: &str| Notification {
         key: format!("access/{id}/{act}-{at_ms}/{to}"),
         topic: Topic::Access,
@@ -121,7 +121,7 @@ fn to_approve(control: &Control, proposal: &Proposal, now_ms: u64) -> Vec<Notifi
 pub(super) fn deciders(control: &Control, access: &Access, now_ms: u64) -> BTreeSet<UserId> {
     let policy = control.access.concept(access.tenant);
     let superior = control.profile(access.user).superior;
-    let owner = policy.groups.get(&access.wish.group).map(|group| group.owner);
+    let owner = policy.groups.get(&access.request.group).map(|group| group.owner);
     // An owner's own access is reviewed by the superior.
     let reviewer = owner.filter(|owner| *owner != access.user).or(superior);
     let terms = policy.offices.values().flatten().chain(policy.deputies.iter().map(|deputy| &deputy.term));

@@ -56,15 +56,15 @@ impl Workflow {
         }
     }
 
-    pub async fn request_access(&self, who: &Who, wish: AccessWish) -> ApiResult<AccessView> {
-        let (act, action) = match (wish.emergency, wish.draft) {
+    pub async fn request_access(&self, who: &Who, request: AccessWish) -> ApiResult<AccessView> {
+        let (act, action) = match (request.emergency, request.draft) {
             (true, true) => return Err(Problem::invalid("draft", "an emergency request cannot be a draft")),
             (true, false) => (Act::Take, audit::Action::AccessEmergency),
             (false, true) => (Act::Draft, audit::Action::AccessDraft),
             (false, false) => (Act::Request, audit::Action::AccessRequest),
         };
-        let wish = Some(parse_request(wish)?);
-        self.execute(who, action, AccessOrder { wish, ..self.new_order(&who.session, act) }).await
+        let request = Some(parse_request(request)?);
+        self.execute(who, action, AccessOrder { request, ..self.new_order(&who.session, act) }).await
     }
 
     pub async fn accesses(&self, who: &Who, of: AccessOf) -> ApiResult<AccessList> {
@@ -214,7 +214,7 @@ impl Workflow {
 
     fn new_order(&self, session: &Session, act: Act) -> AccessOrder {
         let (tenant, by, is_manager) = (session.tenant(), session.user(), self.is_manager(session));
-        AccessOrder { tenant, id: None, wish: None, act, by, is_manager, seen: None, why: None }
+        AccessOrder { tenant, id: None, request: None, act, by, is_manager, seen: None, why: None }
     }
 
     /// Checks an order against the local state, so that a refusal has a precise error, and then proposes it.
@@ -236,7 +236,7 @@ impl Workflow {
                 None => Problem::not_found("access"),
             });
         }
-        let values = serde_json::json!({"wish": order.wish, "act": order.act, "why": order.why});
+        let values = serde_json::json!({"wish": order.request, "act": order.act, "why": order.why});
         let draft = described(self.node.draft(who, action), String::new(), &values);
         match self.node.submit(&ControlCommand::Access { order, draft }).await? {
             ControlOutcome::Access(access) => Ok(self.access_view(&self.node.control(), &access, &who.session)),
@@ -291,7 +291,7 @@ impl Workflow {
             hash: hex::encode(step.hash),
             why: step.why.clone(),
         };
-        let AccessRequest { group, purpose, why, until_ms } = access.wish.clone();
+        let AccessRequest { group, purpose, why, until_ms } = access.request.clone();
         let policy = control.access.policy_of(access);
         let used_ms = used_ms(&self.node, access);
         AccessView {
@@ -352,14 +352,14 @@ fn attest(profile: &mut Profile, name: &str, AttestationView { how, until_ms }: 
     Ok(())
 }
 
-fn parse_request(wish: AccessWish) -> ApiResult<AccessRequest> {
-    if !(1..=PURPOSE_BYTES_MAX).contains(&wish.purpose.len()) {
+fn parse_request(request: AccessWish) -> ApiResult<AccessRequest> {
+    if !(1..=PURPOSE_BYTES_MAX).contains(&request.purpose.len()) {
         return Err(Problem::invalid("purpose", format!("1 to {PURPOSE_BYTES_MAX} bytes")));
     }
-    if wish.why.trim().is_empty() {
+    if request.why.trim().is_empty() {
         return Err(Problem::invalid("why", "a reason is needed"));
     }
-    Ok(AccessRequest { group: wish.group, purpose: wish.purpose, why: wish.why, until_ms: wish.until_ms })
+    Ok(AccessRequest { group: request.group, purpose: request.purpose, why: request.why, until_ms: request.until_ms })
 }
 
 /// Returns the reasons why a request waits for nobody, or why a grant gives less than was signed.
@@ -379,7 +379,8 @@ fn warnings(control: &Control, access: &Access, now_ms: u64) -> Vec<String> {
     let mut warnings: Vec<_> =
         own.filter_map(|role| Some(format!("{} is withheld: {}", role.name, role.withheld?))).collect();
     let policy = control.access.concept(access.tenant);
-    if policy.groups.get(&access.wish.group).is_some_and(|group| group.roles != control.access.signed_roles(access)) {
+    if policy.groups.get(&access.request.group).is_some_and(|group| group.roles != control.access.signed_roles(access))
+    {
         warnings.push(
             "the group has changed: only what was signed and is still in it counts; request it again for more".into(),
         );

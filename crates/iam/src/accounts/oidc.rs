@@ -123,7 +123,7 @@ impl Accounts {
                 _ => return Err("several accounts have this person's externalId: ask an administrator"),
             },
         };
-        control.standing(found, self.node.world.clock.wall_ms()).ok_or("the account does not exist")
+        control.effective_account(found, self.node.world.clock.wall_ms()).ok_or("the account does not exist")
     }
 }
 

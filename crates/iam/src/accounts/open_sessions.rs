@@ -49,7 +49,7 @@ impl OpenSession {
         let stored = control.users.get(&self.user)?;
         if control.is_deleted(stored.tenant) {
             Some("tenant-deleted")
-        } else if control.standing(self.user, now_ms)?.epoch <= self.epoch {
+        } else if control.effective_account(self.user, now_ms)?.epoch <= self.epoch {
             None
         } else if stored.disabled {
             Some("account-disabled")
@@ -61,7 +61,7 @@ impl OpenSession {
     }
 }
 
-/// Writes the audit log entry of a login, and lists its session in the same commit. `account` is the standing.
+/// Writes the audit log entry of a login, and lists its session in the same commit. `account` is the effective one.
 pub(super) async fn begin(node: &Node, account: &Account, issued: &Issued, draft: AuditDraft) -> ApiResult<()> {
     let control = node.control();
     // Older nodes, in any region, could not apply the deletion of the record.

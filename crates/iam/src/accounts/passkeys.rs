@@ -1,7 +1,7 @@
 //! Passkeys: logins with them, their enrolment and their removal.
 //!
 //! Challenges are signed and not stored. Each names its purpose and its `Occasion`: region, client address and time.
-//! `party` verifies WebAuthn responses, and `standing` returns an account with the roles of its groups.
+//! `party` verifies WebAuthn responses, and `effective_account` returns an account with the roles of its groups.
 
 use super::Accounts;
 use super::credentials::number;
@@ -38,7 +38,7 @@ impl Accounts {
     pub async fn passkey_login(&self, caller: &Caller, request: PasskeyLogin) -> ApiResult<LoggedIn> {
         let (control, now) = (self.node.control(), self.occasion(caller));
         let keys = self.node.session_keys().ok_or_else(starting)?;
-        let account = request.credential.user().and_then(|user| control.standing(user, now.at_ms));
+        let account = request.credential.user().and_then(|user| control.effective_account(user, now.at_ms));
         let profile = account.as_ref().map(|account| control.profile(account.id)).unwrap_or_default();
         let verified = self.logins()?.party.verify(&request.credential, &profile.passkeys);
         // Anybody can name an account, so a failure is attributed to it only after the signature is verified.

@@ -1,6 +1,6 @@
 //! Login and logout, and requests on the current user: description, password and second factor.
 //!
-//! An `attempt` counts failures towards a lockout. `standing` returns an account with the roles of its groups.
+//! An `attempt` counts failures towards a lockout. `effective_account` returns an account with the roles of its groups.
 
 use super::credentials::NewPassword;
 use super::{Accounts, open_sessions};
@@ -37,7 +37,8 @@ impl Accounts {
     pub async fn login(&self, caller: &Caller, request: Login) -> ApiResult<LoggedIn> {
         let control = self.node.control();
         let account = control.user(&request.login);
-        let account = account.and_then(|account| control.standing(account.id, self.node.world.clock.wall_ms()));
+        let account =
+            account.and_then(|account| control.effective_account(account.id, self.node.world.clock.wall_ms()));
         // Service accounts have no password: their names are answered like unknown ones.
         let account = account.filter(|account| owner_of(&control, account).is_none());
         let draft = AuditDraft {
@@ -96,7 +97,7 @@ impl Accounts {
     /// prolongs no proof of a second factor. Returns `None` if the user has to log in instead.
     pub async fn session_after_password_change(&self, who: &Who) -> Option<LoggedIn> {
         let old = &who.session;
-        let account = self.node.control().standing(old.user(), self.node.world.clock.wall_ms());
+        let account = self.node.control().effective_account(old.user(), self.node.world.clock.wall_ms());
         // Any further change of the account has ended the new session too.
         let account = account.filter(|account| account.epoch == old.account().epoch + 1)?;
         let draft = self.login_draft(&who.caller, Some(&*account), "password-change");
@@ -187,7 +188,7 @@ impl Accounts {
     /// password, which the session's copy has. Fails if the account has changed since the session was verified.
     pub(super) fn stored_account(&self, session: &Session) -> ApiResult<Account> {
         let control = self.node.control();
-        let effective = control.standing(session.user(), self.node.world.clock.wall_ms());
+        let effective = control.effective_account(session.user(), self.node.world.clock.wall_ms());
         let is_same = effective.is_some_and(|effective| effective.epoch == session.account().epoch);
         let stored = control.users.get(&session.user()).filter(|_| is_same).ok_or_else(changed_meanwhile)?;
         Ok(Account::clone(stored))

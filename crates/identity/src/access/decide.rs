@@ -1,7 +1,7 @@
 //! The transitions of the access workflow: who may perform each [`Act`], and the [`Stage`] that follows.
 //!
 //! Each act has one method, which returns the position in which the person acted (`superior`, `cio`, `cto`, `owner`,
-//! `administrator`), or `None` for the requester. `wish` is the request's content, `concept` the tenant's access
+//! `administrator`), or `None` for the requester. `concept` is the tenant's access
 //! policy.
 //! The normal path is `Submitted`, `Signed` by the superior, `Approved` by an office (CIO or CTO), `Granted` by the
 //! group's owner. A request is open until it is granted or ends; an access is over once it has expired or is revoked.
@@ -46,7 +46,7 @@ impl Access {
         }
         let position = match act {
             Act::Request | Act::Take => self.begin(matches!(act, Act::Take), &context)?,
-            Act::Edit(wish) => self.edit(wish, &context)?,
+            Act::Edit(request) => self.edit(request, &context)?,
             Act::Approve => self.approve(&context)?,
             Act::Grant => self.grant(&context)?,
             Act::Refuse => self.refuse(&context)?,
@@ -61,7 +61,7 @@ impl Access {
         let position = position.map(str::to_owned);
         self.steps.push(Step { act: name.into(), by: Some(by), position, at_ms: now_ms, hash, why });
         // An automatic group needs no approvals: the system grants an eligible request as soon as it is submitted.
-        let is_automatic = concept.groups.get(&self.wish.group).is_some_and(|group| group.is_automatic);
+        let is_automatic = concept.groups.get(&self.request.group).is_some_and(|group| group.is_automatic);
         if is_automatic && !context.is_strict && self.stage == Stage::Submitted && self.check_eligible(&context).is_ok()
         {
             self.stage = Stage::Granted(now_ms);
@@ -86,14 +86,14 @@ impl Access {
     /// Returns the requested group, if the policy allows its purpose, its duration and the resulting set of roles.
     fn group<'a>(&self, context: &Context<'a>) -> Result<&'a Group, Refused> {
         let refuse = |at, message: String| Refused::Policy { at, message };
-        let group = context.concept.groups.get(&self.wish.group);
+        let group = context.concept.groups.get(&self.request.group);
         let group = group.ok_or_else(|| refuse("group", "the access policy has no such group".into()))?;
-        if !group.purposes.is_empty() && !group.purposes.contains(&self.wish.purpose) {
+        if !group.purposes.is_empty() && !group.purposes.contains(&self.request.purpose) {
             let known: Vec<&str> = group.purposes.iter().map(String::as_str).collect();
             return Err(refuse("purpose", format!("the group is for {}", known.join(", "))));
         }
         let latest_ms = context.now_ms.saturating_add(u64::from(group.days_max) * DAY_MS);
-        if self.wish.until_ms <= context.now_ms || self.wish.until_ms > latest_ms {
+        if self.request.until_ms <= context.now_ms || self.request.until_ms > latest_ms {
             return Err(refuse(
                 "until_ms",
                 format!("must be in the future, and at most {} days from now", group.days_max),
@@ -124,9 +124,10 @@ impl Access {
             return Err(Refused::NotYours("only the person who needs the access can request it"));
         }
         // An emergency is cut to the group's hours before its duration is checked.
-        let known = context.concept.groups.get(&self.wish.group);
+        let known = context.concept.groups.get(&self.request.group);
         if let Some(hours) = known.map(|group| group.emergency_hours).filter(|hours| is_emergency && *hours > 0) {
-            self.wish.until_ms = self.wish.until_ms.min(context.now_ms.saturating_add(u64::from(hours) * HOUR_MS));
+            self.request.until_ms =
+                self.request.until_ms.min(context.now_ms.saturating_add(u64::from(hours) * HOUR_MS));
         }
         let group = self.group(context)?;
         if is_emergency {
@@ -157,14 +158,14 @@ impl Access {
         Ok(None)
     }
 
-    fn edit(&mut self, wish: AccessRequest, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
+    fn edit(&mut self, request: AccessRequest, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
         if context.by != self.user {
             return Err(Refused::NotYours("only the person who needs the access can request it"));
         }
         self.must_be_open()?;
-        let before = std::mem::replace(&mut self.wish, wish);
+        let before = std::mem::replace(&mut self.request, request);
         if let Err(refused) = self.group(context) {
-            self.wish = before;
+            self.request = before;
             return Err(refused);
         }
         self.revision += 1;
@@ -314,7 +315,7 @@ impl Access {
     }
 
     fn owner(&self, context: &Context<'_>) -> Option<UserId> {
-        context.concept.groups.get(&self.wish.group).map(|group| group.owner)
+        context.concept.groups.get(&self.request.group).map(|group| group.owner)
     }
 
     /// Returns whether the acting person is the next approver.

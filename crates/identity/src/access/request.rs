@@ -15,8 +15,9 @@ pub struct Access {
     /// The requester. Nobody can request access for somebody else.
     pub user: UserId,
     /// The content of the request.
-    pub wish: AccessRequest,
-    /// Increased by every edit of `wish`.
+    #[serde(rename = "wish")]
+    pub request: AccessRequest,
+    /// Increased by every edit of `request`.
     pub revision: u32,
     pub stage: Stage,
     /// Everything that was done with it, oldest first.
@@ -170,12 +171,12 @@ impl Act {
 
 impl Access {
     /// Creates a request without any step. [`Access::act`] decides about it.
-    pub const fn new(id: u64, tenant: TenantId, user: UserId, wish: AccessRequest) -> Self {
+    pub const fn new(id: u64, tenant: TenantId, user: UserId, request: AccessRequest) -> Self {
         Self {
             id,
             tenant,
             user,
-            wish,
+            request,
             revision: 1,
             stage: Stage::Submitted,
             steps: Vec::new(),
@@ -186,8 +187,8 @@ impl Access {
 
     /// Returns the hash that approvals sign. It covers the request and the current roles of its group.
     pub fn hash(&self, concept: &AccessPolicy) -> [u8; 32] {
-        let roles = concept.groups.get(&self.wish.group).map(|group| &group.roles);
-        let signed = (self.id, self.tenant, self.user, &self.wish, self.revision, self.is_emergency, roles);
+        let roles = concept.groups.get(&self.request.group).map(|group| &group.roles);
+        let signed = (self.id, self.tenant, self.user, &self.request, self.revision, self.is_emergency, roles);
         sha256(&model::codec::encode(&signed))
     }
 
@@ -213,7 +214,7 @@ impl Access {
 
     /// Returns whether access is suspended at a time, and can be resumed.
     pub const fn is_suspended(&self, now_ms: u64) -> bool {
-        matches!(self.stage, Stage::Suspended(_)) && now_ms < self.wish.until_ms
+        matches!(self.stage, Stage::Suspended(_)) && now_ms < self.request.until_ms
     }
 
     /// Counts the suspensions and the end of this access. The count never falls, so sessions that it ended stay ended.
@@ -224,13 +225,13 @@ impl Access {
 
     /// Returns whether the person has access at a time.
     pub const fn is_active(&self, now_ms: u64) -> bool {
-        matches!(self.stage, Stage::Granted(from_ms) if from_ms <= now_ms) && now_ms < self.wish.until_ms
+        matches!(self.stage, Stage::Granted(from_ms) if from_ms <= now_ms) && now_ms < self.request.until_ms
     }
 
     /// Returns whether the person had access and has it no more.
     pub const fn is_over(&self, now_ms: u64) -> bool {
         match self.stage {
-            Stage::Granted(_) | Stage::Suspended(_) => self.wish.until_ms <= now_ms,
+            Stage::Granted(_) | Stage::Suspended(_) => self.request.until_ms <= now_ms,
             Stage::Revoked(_) => true,
             _ => false,
         }
@@ -248,7 +249,7 @@ impl Access {
         match self.stage {
             // Emergency access is reviewed even if it was revoked.
             Stage::Granted(at_ms) | Stage::Suspended(at_ms) | Stage::Revoked(at_ms) if is_unreviewed => Some(at_ms),
-            Stage::Granted(from_ms) | Stage::Suspended(from_ms) if now_ms < self.wish.until_ms => {
+            Stage::Granted(from_ms) | Stage::Suspended(from_ms) if now_ms < self.request.until_ms => {
                 Some(self.reviewed_ms.unwrap_or(from_ms).saturating_add(super::REVIEW_MS))
             }
             _ => None,

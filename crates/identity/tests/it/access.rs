@@ -77,13 +77,13 @@ impl Desk {
     }
 
     fn asked(&self, group: &str) -> Access {
-        let mut access = Access::new(7, TenantId::new(5), JOINER, wish(group));
+        let mut access = Access::new(7, TenantId::new(5), JOINER, request(group));
         self.act(&mut access, JOINER, Act::Request).unwrap();
         access
     }
 }
 
-fn wish(group: &str) -> AccessRequest {
+fn request(group: &str) -> AccessRequest {
     AccessRequest {
         group: group.into(),
         purpose: "support".into(),
@@ -111,7 +111,9 @@ fn access_takes_three_people_in_their_order() {
         assert_eq!(access.stage, stage);
     }
     assert!(
-        access.is_active(NOW_MS) && !access.is_active(access.wish.until_ms) && access.is_over(access.wish.until_ms)
+        access.is_active(NOW_MS)
+            && !access.is_active(access.request.until_ms)
+            && access.is_over(access.request.until_ms)
     );
     let positions: Vec<_> = access.steps.iter().map(|step| step.position.as_deref()).collect();
     assert_eq!(positions, [None, Some("superior"), Some("cto"), Some("owner")]);
@@ -124,7 +126,7 @@ fn an_edit_voids_approvals_and_so_does_a_change_of_the_group() {
     let mut access = desk.asked("readers");
     desk.act(&mut access, SUPERIOR, Act::Approve).unwrap();
     let seen = access.hash(&desk.concept);
-    let longer = AccessRequest { until_ms: NOW_MS + 60 * DAY_MS, ..wish("readers") };
+    let longer = AccessRequest { until_ms: NOW_MS + 60 * DAY_MS, ..request("readers") };
     assert!(matches!(desk.act(&mut access, SUPERIOR, Act::Edit(longer.clone())), Err(Refused::NotYours(_))));
     desk.act(&mut access, JOINER, Act::Edit(longer)).unwrap();
     assert_eq!((access.stage, access.revision), (Stage::Submitted, 2));
@@ -152,19 +154,19 @@ fn an_edit_voids_approvals_and_so_does_a_change_of_the_group() {
 #[test]
 fn the_concept_limits_what_can_be_asked_for() {
     let mut desk = Desk::new();
-    let refusal = |desk: &Desk, wish: AccessRequest| {
-        let mut access = Access::new(7, TenantId::new(5), JOINER, wish);
+    let refusal = |desk: &Desk, request: AccessRequest| {
+        let mut access = Access::new(7, TenantId::new(5), JOINER, request);
         match desk.act(&mut access, JOINER, Act::Request) {
             Err(Refused::Policy { at, .. }) => at,
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(refusal(&desk, wish("nobody")), "group");
-    assert_eq!(refusal(&desk, AccessRequest { purpose: "fun".into(), ..wish("readers") }), "purpose");
-    assert_eq!(refusal(&desk, AccessRequest { until_ms: NOW_MS, ..wish("readers") }), "until_ms");
-    assert_eq!(refusal(&desk, AccessRequest { until_ms: NOW_MS + 91 * DAY_MS, ..wish("readers") }), "until_ms");
+    assert_eq!(refusal(&desk, request("nobody")), "group");
+    assert_eq!(refusal(&desk, AccessRequest { purpose: "fun".into(), ..request("readers") }), "purpose");
+    assert_eq!(refusal(&desk, AccessRequest { until_ms: NOW_MS, ..request("readers") }), "until_ms");
+    assert_eq!(refusal(&desk, AccessRequest { until_ms: NOW_MS + 91 * DAY_MS, ..request("readers") }), "until_ms");
     desk.held = vec![("agent", Role::Agent)];
-    assert_eq!(refusal(&desk, wish("auditors")), "group", "nobody judges their own work");
+    assert_eq!(refusal(&desk, request("auditors")), "group", "nobody judges their own work");
 }
 
 #[test]
@@ -195,9 +197,9 @@ fn the_system_grants_what_is_harmless_and_deputies_act_in_their_time() {
 #[test]
 fn an_emergency_is_short_and_reviewed_by_somebody_else() {
     let desk = Desk::new();
-    let mut refused = Access::new(7, TenantId::new(5), JOINER, wish("readers"));
+    let mut refused = Access::new(7, TenantId::new(5), JOINER, request("readers"));
     assert!(matches!(desk.act(&mut refused, JOINER, Act::Take), Err(Refused::Policy { at: "group", .. })));
-    let mut access = Access::new(7, TenantId::new(5), JOINER, wish("urgent"));
+    let mut access = Access::new(7, TenantId::new(5), JOINER, request("urgent"));
     desk.act(&mut access, JOINER, Act::Take).unwrap();
     assert!(access.is_active(NOW_MS) && access.is_over(NOW_MS + 4 * HOUR_MS));
     assert_eq!(access.review_due_ms(NOW_MS + DAY_MS), Some(NOW_MS), "also when it is over");
@@ -222,12 +224,12 @@ fn access_is_reviewed_each_quarter_and_given_back_by_anybody() {
 #[test]
 fn a_draft_concerns_nobody_until_it_is_submitted() {
     let desk = Desk::new();
-    let mut access = Access::new(7, TenantId::new(5), JOINER, wish("readers"));
+    let mut access = Access::new(7, TenantId::new(5), JOINER, request("readers"));
     desk.act(&mut access, JOINER, Act::Draft).unwrap();
     for act in [Act::Approve, Act::Refuse, Act::Submit] {
         assert!(desk.act(&mut access, SUPERIOR, act).is_err());
     }
-    desk.act(&mut access, JOINER, Act::Edit(wish("harmless"))).unwrap();
+    desk.act(&mut access, JOINER, Act::Edit(request("harmless"))).unwrap();
     assert_eq!(access.stage, Stage::Draft);
     desk.act(&mut access, JOINER, Act::Submit).unwrap();
     assert!(access.is_active(NOW_MS));
@@ -251,7 +253,7 @@ fn suspended_access_comes_back_by_its_owner_and_within_the_concept() {
 #[test]
 fn an_emergency_is_reviewed_also_after_it_was_given_back() {
     let desk = Desk::new();
-    let mut access = Access::new(7, TenantId::new(5), JOINER, wish("urgent"));
+    let mut access = Access::new(7, TenantId::new(5), JOINER, request("urgent"));
     desk.act(&mut access, JOINER, Act::Take).unwrap();
     desk.act(&mut access, JOINER, Act::Revoke).unwrap();
     assert_eq!(access.review_due_ms(NOW_MS), Some(NOW_MS));
@@ -263,7 +265,7 @@ fn an_emergency_is_reviewed_also_after_it_was_given_back() {
 fn access_is_unused_a_month_after_its_last_use_or_review() {
     let mut desk = Desk::new();
     let mut access = desk.asked("harmless");
-    access.wish.until_ms = NOW_MS + 90 * DAY_MS;
+    access.request.until_ms = NOW_MS + 90 * DAY_MS;
     desk.now_ms += 30 * DAY_MS;
     assert!(access.is_unused(None, desk.now_ms) && !access.is_unused(None, desk.now_ms - 1));
     assert!(!access.is_unused(Some(NOW_MS + 1), desk.now_ms));

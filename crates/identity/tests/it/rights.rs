@@ -36,8 +36,8 @@ impl Case {
             is_automatic: false,
             emergency_hours: 0,
         };
-        let wish = AccessRequest { group: "staff".into(), purpose: "p".into(), why: "w".into(), until_ms: u64::MAX };
-        let access = Access { stage: Stage::Granted(0), ..Access::new(1, TenantId::new(5), account.id, wish) };
+        let request = AccessRequest { group: "staff".into(), purpose: "p".into(), why: "w".into(), until_ms: u64::MAX };
+        let access = Access { stage: Stage::Granted(0), ..Access::new(1, TenantId::new(5), account.id, request) };
         let policy = AccessPolicy { groups: BTreeMap::from([("staff".into(), group)]), ..AccessPolicy::default() };
         Self { account, profile: Profile::default(), owner: None, policy, access, signed, is_strict: false }
     }

@@ -38,7 +38,7 @@ pub struct DuePage {
 /// The state of an incident's escalation. It is recomputed on each call; the first variant that applies wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Standing {
+pub enum RunStatus {
     /// The escalation stopped.
     Stopped(Stop),
     /// No policy covers the incident.
@@ -70,7 +70,7 @@ pub struct Due {
     pub notifications: Vec<DuePage>,
     /// The time at which to call [`due`] again, unless the incident changes earlier.
     pub next_ms: Option<u64>,
-    pub standing: Standing,
+    pub status: RunStatus,
     /// The last step that became due; `None` if the escalation stopped, is suppressed or has no policy.
     pub reached: Option<Reached>,
     /// The policy that applies and the time from which its steps count.
@@ -90,15 +90,15 @@ struct Slot<'a> {
 /// Returns the notifications that are due for an incident at `now_ms`. Each channel gets only the one of its latest
 /// step, and sent ones are left out. If nobody is on call, the fallback is notified as well.
 pub fn due(config: &EscalationConfig, state: &State, now_ms: u64) -> Due {
-    let nothing = |standing, next_ms| Due { notifications: Vec::new(), next_ms, standing, reached: None, begun: None };
+    let nothing = |status, next_ms| Due { notifications: Vec::new(), next_ms, status, reached: None, begun: None };
     if let Some(stop) = state.stop {
-        return nothing(Standing::Stopped(stop), None);
+        return nothing(RunStatus::Stopped(stop), None);
     }
     let Some((policy, from_ms)) = config.select_policy(state, now_ms) else {
-        return nothing(Standing::NoPolicy, None);
+        return nothing(RunStatus::NoPolicy, None);
     };
     if let Some(until_ms) = state.quiet_until_ms.filter(|until_ms| now_ms < *until_ms) {
-        return nothing(Standing::Quiet, Some(until_ms));
+        return nothing(RunStatus::Quiet, Some(until_ms));
     }
     let slots = slots(policy, from_ms);
     let next_ms = slots.iter().map(|slot| slot.at_ms).find(|at_ms| *at_ms > now_ms);
@@ -128,7 +128,7 @@ pub fn due(config: &EscalationConfig, state: &State, now_ms: u64) -> Due {
         }
     }
     notifications.sort_by_key(|one| (one.due_ms, one.id));
-    let standing = if next_ms.is_some() { Standing::Running } else { Standing::Exhausted };
+    let status = if next_ms.is_some() { RunStatus::Running } else { RunStatus::Exhausted };
     let reached = slots.iter().rev().find(|slot| slot.at_ms <= now_ms).map(|slot| Reached {
         round: slot.round,
         step: slot.step,
@@ -136,7 +136,7 @@ pub fn due(config: &EscalationConfig, state: &State, now_ms: u64) -> Due {
         acknowledge_by_ms: slot.at_ms.saturating_add(slot.within_ms),
     });
     let begun = Some(ActivePolicy { policy: policy.name.clone(), from_ms });
-    Due { notifications, next_ms, standing, reached, begun }
+    Due { notifications, next_ms, status, reached, begun }
 }
 
 /// Returns all slots of a policy in order; the last is the fallback after all rounds.

@@ -20,7 +20,7 @@ pub use config::{
     Channel, Conditions, EscalationConfig, Person, Policy, Recipient, Step, Target, Team, Urgency, Webhook,
 };
 pub use document::parse;
-pub use due::{ActivePolicy, Due, DuePage, Reached, Standing, State, Stop, due};
+pub use due::{ActivePolicy, Due, DuePage, Reached, RunStatus, State, Stop, due};
 pub use error::{PolicyError, Reason};
 pub use remind::{Mark, Reminder, remind};
 pub use rota::{Layer, Override, Schedule};

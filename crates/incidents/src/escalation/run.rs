@@ -5,7 +5,7 @@
 //! they sent. So after a failover a stored step is not repeated, and a step that was not stored has sent nothing.
 
 use super::config::EscalationConfig;
-use super::due::{Due, DuePage, Reached, Standing, due};
+use super::due::{Due, DuePage, Reached, RunStatus, due};
 use super::state::{ActivePolicy, State};
 use crate::Cause;
 use detection::id::{IncidentId, NotificationId};
@@ -38,7 +38,8 @@ pub struct Run {
     /// The time from which the policy's steps count; `None` for the start of the alarm.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from_ms: Option<u64>,
-    pub standing: Standing,
+    #[serde(rename = "standing")]
+    pub status: RunStatus,
     /// The last step that became due.
     pub reached: Option<Reached>,
     /// The targets that the step `reached` has notified so far, at most [`AT_ONCE_MAX`].
@@ -84,7 +85,7 @@ pub fn advance(stored: Option<&Run>, config: &EscalationConfig, state: &State, n
         begun_ms: state.begun_ms,
         policy: None,
         from_ms: None,
-        standing: Standing::NoPolicy,
+        status: RunStatus::NoPolicy,
         reached: None,
         told: Vec::new(),
         sent: BTreeSet::new(),
@@ -94,18 +95,18 @@ pub fn advance(stored: Option<&Run>, config: &EscalationConfig, state: &State, n
     let active = run.policy.clone().filter(|_| !run.sent.is_empty());
     let active = active.map(|policy| ActivePolicy { policy, from_ms: run.from_ms.unwrap_or(run.begun_ms) });
     let state = State { sent: state.sent.union(&run.sent).copied().collect(), active, ..state.clone() };
-    let Due { mut notifications, mut next_ms, mut standing, reached, begun } = due(config, &state, now_ms);
+    let Due { mut notifications, mut next_ms, mut status, reached, begun } = due(config, &state, now_ms);
     // Pages that do not fit follow in an immediate next call, unless the run has reached `SENT_MAX`.
     let room = AT_ONCE_MAX.min(SENT_MAX.saturating_sub(run.sent.len()));
     if notifications.len() > room {
         notifications.truncate(room);
         if room == 0 {
-            (standing, next_ms) = (Standing::Exhausted, None);
+            (status, next_ms) = (RunStatus::Exhausted, None);
         } else {
             next_ms = Some(now_ms);
         }
     }
-    run.standing = standing;
+    run.status = status;
     if reached.is_some() && reached != run.reached {
         run.reached = reached;
         run.told.clear();
@@ -126,7 +127,7 @@ pub fn advance(stored: Option<&Run>, config: &EscalationConfig, state: &State, n
             run.waiting.insert(one.id, now_ms.saturating_add(within_ms));
         }
     }
-    if matches!(standing, Standing::Stopped(_)) {
+    if matches!(status, RunStatus::Stopped(_)) {
         // The escalation stopped, so deliveries no longer matter.
         run.waiting.clear();
     }

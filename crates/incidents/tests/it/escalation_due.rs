@@ -6,7 +6,7 @@ use model::duration::MINUTE_MS;
 use detection::EntityKind::User;
 use detection::{IncidentId, NotificationId, Severity};
 use incident_support::{HOUR_MS, alert, command, engine, step};
-use incidents::escalation::{Due, DuePage, EscalationConfig, Standing, State, Stop, due, parse};
+use incidents::escalation::{Due, DuePage, EscalationConfig, RunStatus, State, Stop, due, parse};
 use incidents::{Cause, IncidentCommand, IncidentEngine, Input, Status};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -131,7 +131,7 @@ fn steps_come_in_order_repeat_and_end_with_the_fallback() {
         assert!(asked(&config, &engine, id, now_ms).notifications.is_empty(), "what was sent is not due");
         match due.next_ms {
             Some(next_ms) => now_ms = next_ms,
-            None => break assert_eq!(due.standing, Standing::Exhausted),
+            None => break assert_eq!(due.status, RunStatus::Exhausted),
         }
     }
     // Ann; then the whole team, with Eve by e-mail and pager; both steps again; then Eve as the fallback.
@@ -147,14 +147,14 @@ fn an_acknowledgement_stops_everything_until_it_becomes_graver() {
     for later_ms in [1, 10 * MINUTE_MS, 1_000 * HOUR_MS] {
         let due = asked(&config, &engine, id, begun_ms + later_ms);
         assert_eq!((due.notifications.len(), due.next_ms), (0, None));
-        assert_eq!(due.standing, Standing::Stopped(Stop::Acknowledged));
+        assert_eq!(due.status, RunStatus::Stopped(Stop::Acknowledged));
     }
     let graver = alert(2, begun_ms, Severity::Critical, &[(User, "mallory")]);
     let (incident, _) = step(&mut engine, begun_ms + HOUR_MS, Input::Alert(graver));
     assert_eq!(incident.alarm.cause, Cause::Graver { severity: Severity::Critical });
     assert_eq!(told(&asked(&config, &engine, id, begun_ms + HOUR_MS)), [(0, 0, "schedule:primary")]);
     command(&mut engine, begun_ms + HOUR_MS, id, IncidentCommand::SetStatus { to: Status::Resolved }).unwrap();
-    assert_eq!(asked(&config, &engine, id, begun_ms + HOUR_MS).standing, Standing::Stopped(Stop::Ended));
+    assert_eq!(asked(&config, &engine, id, begun_ms + HOUR_MS).status, RunStatus::Stopped(Stop::Ended));
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn suppressed_incidents_call_nobody_and_call_again_afterwards() {
     let until_ms = begun_ms + HOUR_MS;
     command(&mut engine, begun_ms + 1, id, IncidentCommand::Suppress { until_ms }).unwrap();
     let quiet = asked(&config, &engine, id, begun_ms + MINUTE_MS);
-    assert_eq!((quiet.standing, quiet.next_ms, quiet.notifications.len()), (Standing::Quiet, Some(until_ms), 0));
+    assert_eq!((quiet.status, quiet.next_ms, quiet.notifications.len()), (RunStatus::Quiet, Some(until_ms), 0));
     assert!(!asked(&config, &engine, id, until_ms).notifications.is_empty());
     step(&mut engine, begun_ms + 2, Input::Alert(alert(2, begun_ms, Severity::Critical, &[(User, "mallory")])));
     assert!(
@@ -181,7 +181,7 @@ fn where_nobody_is_on_call_the_fallback_is_told() {
     assert_eq!(told(&asked(&config, &engine, id, begun_ms)), [(0, 0, "person:eve"), (0, 0, "person:eve")]);
     let (info, _) =
         step(&mut engine, begun_ms, Input::Alert(alert(9, begun_ms, Severity::Informational, &[(User, "x")])));
-    assert_eq!(asked(&config, &engine, info.id, begun_ms).standing, Standing::NoPolicy);
+    assert_eq!(asked(&config, &engine, info.id, begun_ms).status, RunStatus::NoPolicy);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use detection::EntityKind::{Host, User};
 use detection::{IncidentId, NotificationId, Severity};
 use incident_support::{HOUR_MS, NOW_MS, alert, command, engine, entity, step};
 use incidents::breach::ClockKind;
-use incidents::escalation::{EscalationConfig, Mark, Run, Standing, State, Stop, advance, parse, remind};
+use incidents::escalation::{EscalationConfig, Mark, Run, RunStatus, State, Stop, advance, parse, remind};
 use incidents::risk::{Criticality, Weights};
 use incidents::{IncidentCommand, IncidentEngine, Input};
 use proptest::prelude::*;
@@ -89,7 +89,7 @@ fn whoever_takes_over_goes_on_where_the_other_was() {
     assert_eq!(store.left.len(), 3, "the deadline has passed: the team");
     assert!(!first.turn(&mut store, &config, &state(&engine, id), NOW_MS + 5 * MINUTE_MS), "the first is fenced off");
     let run = &store.run.as_ref().unwrap().1;
-    assert_eq!((run.standing, run.told.len()), (Standing::Running, 2));
+    assert_eq!((run.status, run.told.len()), (RunStatus::Running, 2));
     assert_eq!(run.reached.map(|reached| (reached.round, reached.step)), Some((0, 1)));
 
     command(&mut engine, NOW_MS + 6 * MINUTE_MS, id, IncidentCommand::Acknowledge).unwrap();
@@ -98,7 +98,7 @@ fn whoever_takes_over_goes_on_where_the_other_was() {
         assert!(third.turn(&mut store, &config, &state(&engine, id), NOW_MS + later_ms * MINUTE_MS));
     }
     assert_eq!(store.left.len(), 3, "an acknowledgement stops everything");
-    assert_eq!(store.run.as_ref().unwrap().1.standing, Standing::Stopped(Stop::Acknowledged));
+    assert_eq!(store.run.as_ref().unwrap().1.status, RunStatus::Stopped(Stop::Acknowledged));
 }
 
 /// Returns the steps that are sent at a time, as rounds and steps.
@@ -280,5 +280,5 @@ const GOLDEN: &str = r#"{"version":1,"incident":"0101010101010101010101010101010
 #[test]
 fn a_run_of_before_is_read() {
     let run: Run = serde_json::from_str(GOLDEN).unwrap();
-    assert!(run.waiting.is_empty() && run.standing == Standing::Running);
+    assert!(run.waiting.is_empty() && run.status == RunStatus::Running);
 }

@@ -300,9 +300,9 @@ fn the_timeline_has_events_alerts_and_acts_in_the_order_of_time() {
     command(&mut engine, NOW_MS + 1_030, a.id, IncidentCommand::Merge { from: b.id }).unwrap();
     let line = timeline(engine.incidents(), engine.get(a.id).unwrap(), [&one, &other]);
     let kinds: Vec<&str> = line
-        .moments
+        .items
         .iter()
-        .map(|moment| match &moment.what {
+        .map(|item| match &item.what {
             What::Event { .. } => "event",
             What::Alert { .. } => "alert",
             What::Act { entry } => match &entry.change.kind {
@@ -313,7 +313,7 @@ fn the_timeline_has_events_alerts_and_acts_in_the_order_of_time() {
         })
         .collect();
     assert_eq!(kinds, ["event", "alert", "opened", "event", "alert", "opened", "commented", "merged"]);
-    assert!(line.moments.is_sorted_by_key(|moment| moment.time_ms) && line.left_out == 0);
+    assert!(line.items.is_sorted_by_key(|item| item.time_ms) && line.left_out == 0);
 }
 
 #[test]

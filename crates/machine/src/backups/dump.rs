@@ -1,5 +1,5 @@
 //! Reading a group's state for backups: all rows for a full backup ([`whole`]), or those written between two
-//! [`Moment`]s for an increment ([`news`]).
+//! [`Summary`]s for an increment ([`increment`]).
 //!
 //! Changes, audit log entries and received events are numbered without gaps, so an increment needs no full scan.
 
@@ -7,7 +7,7 @@ use crate::data::DataMachine;
 use crate::keys;
 use crate::kinds::{self, Backup};
 use crate::state::log_writer::first_entry;
-use crate::state::ownership::{Import, Tenures};
+use crate::state::ownership::{Import, Ownerships};
 use crate::state::rows::{Owner, owner_of};
 use crate::state::values::Applied;
 use crate::view::stored;
@@ -30,7 +30,7 @@ pub type PartitionState = (VersionVector, [u8; 32]);
 
 /// A summary of a group's state at one point in time: its log positions and hashes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Moment {
+pub struct Summary {
     /// The partitions that have changes.
     pub partitions: BTreeMap<PartitionId, PartitionState>,
     pub audit_size: u64,
@@ -42,8 +42,8 @@ pub struct Moment {
     pub joins: [u8; 32],
 }
 
-impl Moment {
-    /// Reads the moment of a state that does not change meanwhile. Reuses the sums of `before` where nothing is new.
+impl Summary {
+    /// Reads the summary of a state that does not change meanwhile. Reuses the sums of `before` where nothing is new.
     fn read(applied: &Applied, space: &dyn StateStore, before: &Self) -> io::Result<Self> {
         let mut partitions = BTreeMap::new();
         for partition in applied.values.positions.keys() {
@@ -59,11 +59,11 @@ impl Moment {
             audit_size: applied.frontier.size(),
             audit_root: *applied.frontier.root().as_bytes(),
             event_next: applied.values.scalars.event_next,
-            joins: joins_of(space, &applied.values.tenures)?,
+            joins: joins_of(space, &applied.values.ownerships)?,
         })
     }
 
-    /// Returns whether everything that an earlier moment had is in this one.
+    /// Returns whether everything that an earlier summary had is in this one.
     pub fn has_all_of(&self, before: &Self) -> bool {
         // A partition that has moved away is missing altogether.
         let may_have_moved = self.joins != before.joins;
@@ -81,10 +81,10 @@ impl Moment {
 }
 
 impl DataMachine {
-    /// Returns the moment after the last applied entry, given an earlier one.
-    pub fn moment(&self, before: &Moment) -> io::Result<Moment> {
+    /// Returns the summary after the last applied entry, given an earlier one.
+    pub fn summary(&self, before: &Summary) -> io::Result<Summary> {
         // The lock prevents changes meanwhile.
-        Moment::read(&self.applied.lock(), &*self.space, before)
+        Summary::read(&self.applied.lock(), &*self.space, before)
     }
 }
 
@@ -93,7 +93,7 @@ fn is_of_join(key: &[u8]) -> bool {
     matches!(key.first(), Some(b'j' | b'm')) && key.len() < keys::META_SCALARS.len()
 }
 
-fn joins_of(space: &dyn StateStore, tenures: &Tenures) -> io::Result<[u8; 32]> {
+fn joins_of(space: &dyn StateStore, ownerships: &Ownerships) -> io::Result<[u8; 32]> {
     let (mut hasher, mut count) = (blake3::Hasher::new(), 0);
     rows(space, keys::META, Bound::Included(b"j"), Bound::Excluded(b"n"), |key, value| {
         if is_of_join(key) {
@@ -104,13 +104,13 @@ fn joins_of(space: &dyn StateStore, tenures: &Tenures) -> io::Result<[u8; 32]> {
     })?;
     // The prefix `h` is that of the rows about tenants' regions.
     rows(space, keys::DUTY, Bound::Included(b"h"), Bound::Excluded(b"i"), |key, value| {
-        if !is_imported(tenures, keys::DUTY, key) {
+        if !is_imported(ownerships, keys::DUTY, key) {
             count += 1;
             hasher.update(key).update(value);
         }
         Ok(())
     })?;
-    for fact in tenures.facts() {
+    for fact in ownerships.facts() {
         count += 1;
         hasher.update(&fact);
     }
@@ -118,13 +118,13 @@ fn joins_of(space: &dyn StateStore, tenures: &Tenures) -> io::Result<[u8; 32]> {
 }
 
 /// Returns whether a row is part of the unfinished copy of another group's partition.
-fn is_imported(tenures: &Tenures, keyspace: Keyspace, key: &[u8]) -> bool {
+fn is_imported(ownerships: &Ownerships, keyspace: Keyspace, key: &[u8]) -> bool {
     let has = |import: &Import| match owner_of(keyspace, key) {
         Some(Owner::Tenant(tenant)) => import.tenants.contains(&tenant),
         Some(Owner::Partition(partition)) => partition == import.of.partition,
         Some(Owner::Shared) | None => false,
     };
-    tenures.imports().any(has)
+    ownerships.imports().any(has)
 }
 
 fn sum_of(space: &dyn StateStore, partition: PartitionId) -> io::Result<[u8; 32]> {
@@ -140,10 +140,10 @@ pub fn whole(
     is_control: bool,
     mut emit: impl FnMut(Write<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
-    let tenures = Tenures::load(frozen)?;
+    let ownerships = Ownerships::load(frozen)?;
     let is_kept = |keyspace, key: &[u8]| {
         kinds::of(is_control, keyspace, key).is_none_or(|kind| !matches!(kind.2, Backup::Never | Backup::Computed))
-            && !is_imported(&tenures, keyspace, key)
+            && !is_imported(&ownerships, keyspace, key)
     };
     // The leaf hashes of truncated audit log entries are needed to compute the root.
     let first = audit::Node { level: 0, index: first_entry(frozen)? }.to_key();
@@ -152,8 +152,9 @@ pub fn whole(
     })?;
     for keyspace in (0..keys::KEYSPACES.len() as u8).map(Keyspace).filter(|keyspace| *keyspace != keys::AUDIT_NODE) {
         rows(frozen, keyspace, Bound::Unbounded, Bound::Unbounded, |key, value| {
-            match keys::parse_tenure(key).filter(|_| keyspace == keys::META).and_then(|id| tenures.rows.get(&id)) {
-                Some(tenure) => emit((keyspace, key, Update::Put(&encode(&tenure.without_import())))),
+            match keys::parse_ownership(key).filter(|_| keyspace == keys::META).and_then(|id| ownerships.rows.get(&id))
+            {
+                Some(ownership) => emit((keyspace, key, Update::Put(&encode(&ownership.without_import())))),
                 None if is_kept(keyspace, key) => emit((keyspace, key, Update::Put(value))),
                 None => Ok(()),
             }
@@ -162,13 +163,14 @@ pub fn whole(
     Ok(())
 }
 
-/// Passes the rows written between two moments to `emit`, changes in the order in which the region `here` applied them.
+/// Passes the rows written between two summaries to `emit`, changes in the order in which the region `here` applied
+/// them.
 ///
 /// # Errors
 /// Has the kind `NotFound` if some of them are not there any more.
-pub fn news(
+pub fn increment(
     space: &dyn StateStore,
-    (from, to): (&Moment, &Moment),
+    (from, to): (&Summary, &Summary),
     here: Origin,
     mut emit: impl FnMut(Write<'_>) -> io::Result<()>,
 ) -> io::Result<()> {

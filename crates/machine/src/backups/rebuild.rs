@@ -1,20 +1,20 @@
 //! Rebuilds the state of a group from backups.
 //!
 //! The rows of a full backup ([`Rebuild::whole`]) are stored as they are; convergence hashes and the audit log's tree
-//! are recomputed, so that they can be compared with the manifest. The changes of increments ([`Rebuild::news`]) are
-//! merged like those of another region. Nothing is proposed: the state belongs to no group yet.
+//! are recomputed, so that they can be compared with the manifest. The changes of increments ([`Rebuild::increment`])
+//! are merged like those of another region. Nothing is proposed: the state belongs to no group yet.
 //!
 //! A mark is a checkpoint: the position in the backups. Hashes and the tree's frontier are stored only together with a
 //! mark, and all other writes are idempotent. So an interrupted rebuild resumes from its last mark.
 
-use crate::backups::dump::{self, Moment};
+use crate::backups::dump::{self, Summary};
 use crate::command::Outcome;
 use crate::compat::Edition;
 use crate::data::{Basis, Begun, DataMachine, Observer, Step};
 use crate::keys;
 use crate::state::derived::Derived;
 use crate::state::log_writer::AuditLogWriter;
-use crate::state::ownership::{Route, Tenures};
+use crate::state::ownership::{Ownerships, Route};
 use crate::state::values::{Scalars, frontier};
 use crate::view::{View, stored};
 use audit::merkle::leaf_hash;
@@ -48,7 +48,7 @@ pub struct Rebuild {
     /// The group's clock before the increment, and in each partition since. It dates versions and conflicts.
     began: Hlc,
     clocks: BTreeMap<PartitionId, Hlc>,
-    reached: Moment,
+    reached: Summary,
 }
 
 /// Stores the rows of a backup, and recomputes convergence hashes and the audit log's tree from them.
@@ -238,7 +238,7 @@ impl Rebuild {
     }
 
     /// Stores a row of an increment. Changes are queued, and merged in batches.
-    pub fn news(&mut self, (keyspace, key, value): Write<'_>) -> io::Result<()> {
+    pub fn increment(&mut self, (keyspace, key, value): Write<'_>) -> io::Result<()> {
         let (keys::CHANGE, Update::Put(value)) = (keyspace, value) else {
             return self.rows.put((keyspace, key, value));
         };
@@ -306,9 +306,9 @@ impl Rebuild {
         self.rows.space.get(keys::META, keys::META_MARK)
     }
 
-    /// Returns the moment that the state has reached with the last mark.
-    pub fn reached(&mut self) -> io::Result<&Moment> {
-        self.reached = self.machine.moment(&self.reached)?;
+    /// Returns the summary that the state has reached with the last mark.
+    pub fn reached(&mut self) -> io::Result<&Summary> {
+        self.reached = self.machine.summary(&self.reached)?;
         Ok(&self.reached)
     }
 
@@ -327,7 +327,7 @@ pub fn finish(space: &dyn StateStore) -> io::Result<()> {
     // Drop the roles of moved tenants: the region finds out again whether it has to copy, serve or erase each.
     batch.delete_range(keys::DUTY, b"h", b"i");
     // Groups are backed up one after another, so a route may be ahead of them. Its partition's group corrects it.
-    for (partition, route) in Tenures::load(space)?.routes {
+    for (partition, route) in Ownerships::load(space)?.routes {
         batch.put(keys::META, keys::route(partition), encode(&Route { generation: 0, ..route }));
     }
     // Append each `keys::erasure` row (prefix `z`) to its `keys::earlier_erasure` list, so that erasures can run again.

@@ -41,7 +41,7 @@ pub enum Outcome {
     Handed(VersionVector, bool),
     /// Nothing was done, because the group does not have the command's partition.
     Moved,
-    Tenure(super::partition::TenureOutcome),
+    Move(super::partition::MoveOutcome),
     Residence(super::residence::ResidenceOutcome),
 }
 

@@ -21,12 +21,12 @@ pub struct Move {
 
 /// New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum TenureCommand {
+pub enum MoveCommand {
     /// To the target: discards an earlier import, and begins a new attempt.
     Begin {
         partition: PartitionId,
         from: GroupId,
-        /// The generation of the source's tenure.
+        /// The generation of the source's ownership.
         generation: u64,
         /// The epoch of the topology that asks for the move.
         epoch: u64,
@@ -64,7 +64,7 @@ pub struct Closing {
 
 /// New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TenureOutcome {
+pub enum MoveOutcome {
     /// The command has taken effect, now or earlier.
     Done,
     Begun(Move),
@@ -74,7 +74,7 @@ pub enum TenureOutcome {
     Opened,
     /// The target will never open this attempt.
     Aborted,
-    /// The command does not fit the present tenure. Nothing was done.
+    /// The command does not fit the present ownership. Nothing was done.
     Refused,
     /// The imported records are not those of the source. Nothing was done.
     Differs,

@@ -1,7 +1,7 @@
 //! Access policies, and the requests and grants of group membership under them.
 //!
 //! An [`Access`] is one request, with its history and the grant that it leads to. In field names, `concept` is a
-//! tenant's access policy, and `wish` the content of a request.
+//! tenant's access policy.
 
 pub use super::state::AccessBook;
 
@@ -28,7 +28,8 @@ pub struct AccessOrder {
     /// The id of the access; `None` for a new request.
     pub id: Option<u64>,
     /// The request, if it is a new request.
-    pub wish: Option<AccessRequest>,
+    #[serde(rename = "wish")]
+    pub request: Option<AccessRequest>,
     pub act: Act,
     /// The person who acts.
     pub by: UserId,
@@ -53,7 +54,7 @@ impl AccessBook {
     /// Returns the roles that the approvers of an access signed, or have to sign.
     pub fn signed_roles(&self, access: &Access) -> &[GroupRole] {
         let current =
-            || self.concepts.get(&access.tenant)?.groups.get(&access.wish.group).map(|group| &group.roles[..]);
+            || self.concepts.get(&access.tenant)?.groups.get(&access.request.group).map(|group| &group.roles[..]);
         self.signed.get(&access.id).map(|roles| &roles[..]).or_else(current).unwrap_or_default()
     }
 
@@ -69,7 +70,7 @@ impl AccessBook {
                 is_automatic: false,
                 emergency_hours: 0,
             };
-            let group = Arc::make_mut(&mut policy).groups.entry(access.wish.group.clone()).or_insert_with(removed);
+            let group = Arc::make_mut(&mut policy).groups.entry(access.request.group.clone()).or_insert_with(removed);
             group.roles.clone_from(roles);
         }
         policy
@@ -122,11 +123,11 @@ impl Control {
     /// # Errors
     /// The reason why it is refused; `None` if there is no such access.
     pub fn decide_access(&self, order: &AccessOrder, now_ms: u64) -> Result<Access, Option<Refused>> {
-        let access = match (order.id, &order.wish) {
+        let access = match (order.id, &order.request) {
             (Some(id), _) => self.access.accesses.get(&id).map(|access| Access::clone(access)),
-            (None, Some(wish)) => {
+            (None, Some(request)) => {
                 let next = self.access.accesses.last_key_value().map_or(1, |(id, _)| id + 1);
-                Some(Access::new(next, order.tenant, order.by, wish.clone()))
+                Some(Access::new(next, order.tenant, order.by, request.clone()))
             }
             (None, None) => None,
         };
@@ -140,7 +141,7 @@ impl Control {
         done.ok_or(None)?.map_err(Some)?;
         // A new request for a group that needs no approval would bypass a suspension.
         let is_suspended = |other: &Arc<Access>| {
-            other.id != changed.id && other.wish.group == changed.wish.group && other.is_suspended(now_ms)
+            other.id != changed.id && other.request.group == changed.request.group && other.is_suspended(now_ms)
         };
         if order.by == changed.user && changed.is_active(now_ms) && self.access.of(changed.user).any(is_suspended) {
             return Err(Some(Refused::Stage("your access to this group is suspended: its owner can resume it")));
@@ -186,14 +187,14 @@ pub(super) fn keep_signed(
     let own: Vec<_> = control.access.accesses.values().filter(|access| access.tenant == tenant).cloned().collect();
     for access in own.iter().filter(|access| access.was_granted()) {
         let [old, new] =
-            [before, &*after].map(|policy| policy.groups.get(&access.wish.group).map(|group| &group.roles));
+            [before, &*after].map(|policy| policy.groups.get(&access.request.group).map(|group| &group.roles));
         if let Some(roles) = old.filter(|_| old != new && !control.access.signed.contains_key(&access.id)) {
             put_signed(control, view, access.id, roles.clone());
         }
     }
     // Earlier releases ended no access with its group, and a new group of that name must not revive one.
     let has_group =
-        |access: &Access| [before, &*after].iter().all(|policy| policy.groups.contains_key(&access.wish.group));
+        |access: &Access| [before, &*after].iter().all(|policy| policy.groups.contains_key(&access.request.group));
     let homeless = own.into_iter().filter(|access| !has_group(access)).collect();
     end(control, view, homeless, ("the group was removed", now_ms), cause)
 }
@@ -323,7 +324,7 @@ pub(super) fn order(
         _ => None,
     };
     let login = control.users.get(&access.user).map(|account| account.login.as_str().to_owned()).unwrap_or_default();
-    let group = concept.groups.get(&access.wish.group);
+    let group = concept.groups.get(&access.request.group);
     let roles = group.map(|group| group.roles.iter().map(|role| role.grant.role.name().to_owned()).collect());
     let roles: Vec<String> = roles.unwrap_or_default();
     let draft_of = |action| AuditDraft {

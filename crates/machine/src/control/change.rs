@@ -37,7 +37,7 @@ impl Control {
     /// Returns the enabled people who have an active grant of a group, and all attestations that the policy needs.
     pub fn members(&self, tenant: TenantId, group: &str, now_ms: u64) -> BTreeSet<UserId> {
         let needs = &self.access.concept(tenant).needs;
-        let grants = self.access.accesses.values().filter(|one| one.tenant == tenant && one.wish.group == group);
+        let grants = self.access.accesses.values().filter(|one| one.tenant == tenant && one.request.group == group);
         let grants = grants.filter(|one| one.is_active(now_ms) && !one.is_automatic() && !one.is_emergency);
         let is_eligible = |user: &UserId| {
             self.account(*user).is_some_and(|account| !account.disabled)
@@ -52,7 +52,8 @@ impl Control {
         let group = self.safeguard(TenantId::PLATFORM, safeguard::RELEASES).map(|entry| entry.field("group"));
         let Some((signer, group)) = release.approved_by.zip(group) else { return false };
         let signed_ms = release.changed_ms;
-        let mut grants = self.access.of(signer).filter(|one| one.wish.group == group && signed_ms < one.wish.until_ms);
+        let mut grants =
+            self.access.of(signer).filter(|one| one.request.group == group && signed_ms < one.request.until_ms);
         release.is_valid(now_ms)
             && grants.any(|one| matches!(one.stage, Stage::Granted(from_ms) if from_ms <= signed_ms))
     }
@@ -86,8 +87,8 @@ impl Change {
                 (*tenant, vec![format!("copy the table {} to {to}", name(tenant, from))])
             }
             C::MakeRestored { tenant, name: to, source, .. } => {
-                let (from, moment) = (name(tenant, &source.table), time(source.moment_ms));
-                (*tenant, vec![format!("restore the table {from} as it was at {moment} into {to}")])
+                let (from, at) = (name(tenant, &source.table), time(source.moment_ms));
+                (*tenant, vec![format!("restore the table {from} as it was at {at} into {to}")])
             }
             C::Rotate { change: RotationChange::Begin { destroys }, .. } => {
                 let destroy = if *destroys { ", and destroy those that open deleted data" } else { "" };

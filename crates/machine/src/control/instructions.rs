@@ -1,6 +1,6 @@
 //! Processing on instructions: a tenant's agreement narrows each role to the fields that its purpose may use.
 //!
-//! It narrows the account's standing, so every route that releases values obeys it, and a request pays nothing for it.
+//! It narrows the effective account, so every route that releases values obeys it, and a request pays nothing for it.
 
 use super::state::Control;
 use identity::rights::{Held, Withheld};
@@ -52,7 +52,7 @@ impl Control {
     pub fn purpose<'a>(&'a self, account: &Account, role: &Held<'a>, now_ms: u64) -> Option<&'a str> {
         let application = self.register(account.tenant).get(kind::APPLICATION, account.login.as_str());
         let direct = application.filter(|entry| entry.is_valid(now_ms)).map(|entry| entry.field("purpose"));
-        role.access.map(|access| access.wish.purpose.as_str()).or(direct)
+        role.access.map(|access| access.request.purpose.as_str()).or(direct)
     }
 
     /// Returns whether a tenant's instructions admit the platform's staff to its events, and to all its values.

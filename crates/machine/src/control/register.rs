@@ -159,7 +159,7 @@ pub(super) fn follow_renames(control: &mut Control, view: &mut View, tenant: Ten
 }
 
 /// Gives a copied or restored table the categories of its source, in place of those of an earlier table of its name.
-/// The entry is dated by the moment whose records the table has.
+/// The entry is dated by the point in time whose records the table has.
 pub(super) fn inherit_categories(
     control: &mut Control,
     view: &mut View,
@@ -203,7 +203,8 @@ pub(super) fn carry(control: &mut Control, view: &mut View, latest: &Control) {
         for restriction in later.open(kind::RESTRICTION) {
             let Some((table, key)) = restriction.content.id.split_once('/') else { continue };
             let Ok(table) = table.parse().map(TableId::new) else { continue };
-            // A table that was copied or restored after the restored moment has its records from one that exists.
+            // A table that was copied or restored after the restored point in time has its records from one that
+            // exists.
             let relative = || latest.relatives(tenant, table).intersection(&tables).next().copied();
             let table = if tables.contains(&table) { table } else { relative().unwrap_or(table) };
             let mut entry = Entry::clone(restriction);

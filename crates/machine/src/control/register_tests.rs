@@ -236,7 +236,8 @@ fn retiring_a_field_does_not_release_its_values_in_the_audit_log() {
     acme.hire("ivy", ACME, Role::Auditor);
     acme.store(vec![agreement(), put(kind::APPLICATION, "ivy", &[("purpose", "security")])]);
     acme.store(vec![put(kind::CATEGORIES, "calls", &[("*", "traffic"), ("card", "payment")])]);
-    let grants = |control: &Control| control.standing(control.user("ivy").unwrap().id, NOW_MS).unwrap().grants.clone();
+    let grants =
+        |control: &Control| control.effective_account(control.user("ivy").unwrap().id, NOW_MS).unwrap().grants.clone();
     let (before, changes) = (grants(&acme.control()), vec![TableChange::RetireField("card".into())]);
     let retire =
         ControlCommand::ChangeTable { tenant: ACME, table: acme.calls(), version: 1, changes, draft: system() };

@@ -325,7 +325,7 @@ pub struct Replaced {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
     pub table: TableId,
-    /// The moment of the records, in Unix milliseconds.
+    /// The point in time of the records, in Unix milliseconds.
     pub moment_ms: u64,
     /// Whether the records were restored from a backup, rather than copied.
     pub is_restored: bool,
@@ -390,6 +390,6 @@ pub struct Restore {
 pub struct Knowledge {
     /// The number of restores, and of entries in the control plane's audit log, in the last backup.
     pub progress: (u64, u64),
-    /// The digest of the tenants and tables at the moment, and of the last erasures, holds and incarnations.
+    /// The digest of the tenants and tables at the point in time, and of the last erasures, holds and incarnations.
     pub digest: [u8; 32],
 }

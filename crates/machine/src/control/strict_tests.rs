@@ -139,11 +139,11 @@ impl Cluster {
     fn widen_a_group(&mut self) -> Vec<Grant> {
         assert_done(self.create(system(), person("bob", ACME, &[])));
         self.set_group(Role::Reader);
-        let wish = AccessRequest { group: "staff".into(), purpose: "p".into(), why: "w".into(), until_ms: DAY_MS };
+        let request = AccessRequest { group: "staff".into(), purpose: "p".into(), why: "w".into(), until_ms: DAY_MS };
         let order = AccessOrder {
             tenant: ACME,
             id: None,
-            wish: Some(wish),
+            request: Some(request),
             act: Act::Request,
             by: self.user("bob").id,
             is_manager: false,
@@ -156,7 +156,7 @@ impl Cluster {
     }
 
     fn grants(&self, login: &str) -> Vec<Grant> {
-        self.control().standing(self.user(login).id, self.now_ms).unwrap().grants.clone()
+        self.control().effective_account(self.user(login).id, self.now_ms).unwrap().grants.clone()
     }
 
     /// Returns the audit entries of people's requests, each as its action, tenant and fields.
@@ -298,7 +298,8 @@ fn direct_roles_from_before_the_upgrade_need_attestations_once_they_or_the_polic
         let concept = AccessPolicy { version, needs: ["nda".to_owned()].into(), ..AccessPolicy::default() };
         ControlCommand::SetConcept { tenant: ACME, concept, draft: by("ada") }
     };
-    let roles = |cluster: &Cluster, login| cluster.control().standing(cluster.user(login).id, 0).unwrap().grants.len();
+    let roles =
+        |cluster: &Cluster, login| cluster.control().effective_account(cluster.user(login).id, 0).unwrap().grants.len();
     assert_done(cluster.run(policy(1)));
     cluster.edition = Edition::Third;
     assert_done(cluster.create(by("ada"), person("noa", ACME, &[Role::Reader])));

@@ -1,7 +1,7 @@
-//! Restores of the cluster. Each begins a timeline: a history that continues from a moment of an earlier one.
+//! Restores of the cluster. Each begins a timeline: a history that continues from a point in time of an earlier one.
 //!
-//! Some things that happened after that moment must not be undone: erasures, legal holds, strict mode, and the use of
-//! ids. An adopted cluster gets the nodes and regions of the description that it is restored with.
+//! Some things that happened after that point in time must not be undone: erasures, legal holds, strict mode, and the
+//! use of ids. An adopted cluster gets the nodes and regions of the description that it is restored with.
 
 pub use super::state::{Knowledge, Restore, Timeline};
 
@@ -27,7 +27,7 @@ use storage::StateStore;
 const IDS_SKIPPED: u32 = 1_000;
 
 impl Knowledge {
-    /// Summarises `control`, the state at the restored moment, and `latest`, the state in the last backup.
+    /// Summarises `control`, the state at the restored point in time, and `latest`, the state in the last backup.
     pub fn of(control: &Control, latest: &Control, audit_size: u64) -> Self {
         let versions = |tenant| control.all_tables(tenant).map(|table| (table.id, table.version)).collect::<Vec<_>>();
         let tables: Vec<_> = control.tenants.keys().map(|tenant| (tenant, versions(*tenant))).collect();
@@ -177,7 +177,7 @@ fn carry_erasures(control: &mut Control, view: &mut View, cluster: &Cluster, beg
         let known = Erasure { subject: subject_in(control, latest, known), ..Erasure::clone(known) };
         erasure::put(control, view, *id, known.clone());
         erasure::restart(control, view, *id, &regions);
-        // A region that was removed has not reported, and has the data again at an earlier moment.
+        // A region that was removed has not reported, and has the data again at an earlier point in time.
         let is_later = known.ended_ms.zip(beginning.restore.at_ms).is_some_and(|(ended_ms, at_ms)| ended_ms >= at_ms);
         let has_moved = latest.topology.residences.contains_key(&known.tenant);
         let is_back = (known.is_in_backups(region, full_ms) || is_later && has_moved)

@@ -31,7 +31,7 @@ pub(super) fn log(
     (number, now_ms): (u64, u64),
     is_erasure: bool,
 ) -> io::Result<()> {
-    // A restore makes the topology anew, but from the one that belongs to the tenants' regions at its moment.
+    // A restore makes the topology anew, but from the one that belongs to the tenants' regions at its time.
     let is_undone = |key: &[u8]| crate::kinds::is_undone(key) || key == super::topology::ROW;
     let objects = batch.writes().filter(|(keyspace, key, _)| *keyspace == keys::DATA && is_undone(key));
     let objects: BTreeSet<Vec<u8>> = objects.map(|(_, key, _)| key.to_vec()).collect();
@@ -56,7 +56,7 @@ pub(super) fn log(
 }
 
 /// Passes the undo rows for this range of audit log entries to `emit`, for an incremental backup.
-pub fn news(
+pub fn increment(
     space: &dyn StateStore,
     entries: Range<u64>,
     mut emit: impl FnMut(Write<'_>) -> io::Result<()>,

@@ -78,7 +78,7 @@ fn passwords_of_the_first_release_count_from_the_upgrade() {
     let control = plane.machine.control();
     let must_change = |login: &str| {
         let user = control.user(login).unwrap().id;
-        control.standing(user, 5_000 + PASSWORD_MS_MAX).unwrap().must_change
+        control.effective_account(user, 5_000 + PASSWORD_MS_MAX).unwrap().must_change
     };
     assert!(!must_change("ann"), "a service may log in with it");
     assert!(must_change("bob"));
@@ -90,7 +90,7 @@ fn an_expired_password_must_be_changed_and_is_not_taken_again() {
     plane.run(Edition::Second, 0, &create("ann", &[Role::Auditor]));
     let stands = |plane: &Plane, at_ms| {
         let control = plane.machine.control();
-        control.standing(control.user("ann").unwrap().id, at_ms).unwrap().must_change
+        control.effective_account(control.user("ann").unwrap().id, at_ms).unwrap().must_change
     };
     assert!(!stands(&plane, PASSWORD_MS_MAX - 1) && stands(&plane, PASSWORD_MS_MAX));
     for round in 1..=6_u32 {
@@ -163,11 +163,12 @@ fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it
     let profile = Profile { version: 1, attested, ..Profile::default() };
     plane.run(Edition::Second, 0, &ControlCommand::KeepUser { account: ann.clone(), profile, draft: draft() });
 
-    let wish = AccessRequest { group: "clerks".into(), purpose: "help".into(), why: "I join".into(), until_ms: 1_000 };
+    let request =
+        AccessRequest { group: "clerks".into(), purpose: "help".into(), why: "I join".into(), until_ms: 1_000 };
     let order = AccessOrder {
         tenant,
         id: None,
-        wish: Some(wish),
+        request: Some(request),
         act: Act::Request,
         by: ann.id,
         is_manager: false,
@@ -183,7 +184,7 @@ fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it
     }
     for _ in 0..2 {
         let stands = |at_ms| {
-            let account = plane.machine.control().standing(ann.id, at_ms).unwrap();
+            let account = plane.machine.control().effective_account(ann.id, at_ms).unwrap();
             (account.epoch - ann.epoch, account.grants.clone())
         };
         let narrowed = Grant { actions: Some([identity::Action::RecordRead].into()), ..Grant::whole(Role::Agent) };
@@ -193,10 +194,10 @@ fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it
         assert_eq!(stands(1_000), (2, vec![]), "sessions from before are void");
         plane.machine.reloaded().unwrap();
     }
-    let revoke = AccessOrder { id: Some(1), wish: None, act: Act::Revoke, by: olga, ..order };
+    let revoke = AccessOrder { id: Some(1), request: None, act: Act::Revoke, by: olga, ..order };
     assert!(matches!(run(&mut plane, 20, &revoke), ControlOutcome::Access(_)));
     assert!(matches!(run(&mut plane, 20, &revoke), ControlOutcome::Invalid(_)));
-    assert_eq!(plane.machine.control().standing(ann.id, 20).unwrap().epoch, ann.epoch + 1);
+    assert_eq!(plane.machine.control().effective_account(ann.id, 20).unwrap().epoch, ann.epoch + 1);
     let elsewhere = AccessOrder { tenant: TenantId::new(9), ..revoke };
     assert_eq!(run(&mut plane, 20, &elsewhere), ControlOutcome::Missing);
 }
@@ -208,15 +209,15 @@ fn a_critical_role_of_a_group_shortens_the_life_of_a_password() {
     plane.run(Edition::Second, 0, &create("ann", &[]));
     let mut control = super::state::Control::clone(&plane.machine.control());
     let ann = Account::clone(control.user("ann").unwrap());
-    assert!(!control.standing(ann.id, LIFE_MS).unwrap().must_change);
+    assert!(!control.effective_account(ann.id, LIFE_MS).unwrap().must_change);
     let mut concept = concept(ann.id);
     concept.needs.clear();
     concept.groups.get_mut("clerks").unwrap().roles[0].grant = Grant::whole(Role::TenantAdmin);
     control.access.concepts.insert(ann.tenant, concept.into());
-    let wish =
+    let request =
         AccessRequest { group: "clerks".into(), purpose: "help".into(), why: "I join".into(), until_ms: u64::MAX };
-    let mut access = identity::access::Access::new(1, ann.tenant, ann.id, wish);
+    let mut access = identity::access::Access::new(1, ann.tenant, ann.id, request);
     access.stage = Stage::Granted(0);
     control.access.insert(access);
-    assert!(control.standing(ann.id, LIFE_MS).unwrap().must_change);
+    assert!(control.effective_account(ann.id, LIFE_MS).unwrap().must_change);
 }

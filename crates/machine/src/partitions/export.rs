@@ -3,11 +3,11 @@
 //! No snapshot is held. A [`Tap`] notes each key that is written after the start, and its row is sent again with the
 //! value that it has then. Once the partition is sealed and the tap is empty, the copy is exact.
 
-use crate::command::partition::{Closing, Move, TenureCommand};
+use crate::command::partition::{Closing, Move, MoveCommand};
 use crate::data::DataMachine;
 use crate::keys;
 use crate::reads::internal::has_more;
-use crate::state::ownership::{Stage, Tenures};
+use crate::state::ownership::{Ownerships, Stage};
 use crate::state::rows::{self, Range};
 use crate::state::tap::Tap;
 use crate::state::values::Applied;
@@ -66,7 +66,7 @@ impl DataMachine {
 
     pub fn end_export(&self, of: Move) {
         self.applied.lock().tap.take_if(|tap| tap.of == of);
-        self.tenure_changed.send_replace(());
+        self.ownership_changed.send_replace(());
     }
 
     /// Returns the move whose rows this node is sending.
@@ -80,7 +80,7 @@ impl DataMachine {
     }
 
     /// Returns the commands with the next batch, all of which must reach the target; none if it has every row.
-    pub fn next_pieces(&self, export: &mut Export) -> io::Result<Vec<TenureCommand>> {
+    pub fn next_pieces(&self, export: &mut Export) -> io::Result<Vec<MoveCommand>> {
         let (ranges, written) = tap_of(&mut self.applied.lock(), export.of)?.take(BACKLOG_BYTES);
         let mut batch = Batch::default();
         ranges.into_iter().for_each(|(keyspace, from, to)| batch.delete_range(keyspace, from, to));
@@ -95,7 +95,7 @@ impl DataMachine {
         let count = bytes.len().div_ceil(PIECE_BYTES_MAX);
         for (piece, number) in bytes.chunks(PIECE_BYTES_MAX).zip(1..) {
             let (bytes, is_last) = (Bytes::copy_from_slice(piece), number == count);
-            pieces.push(TenureCommand::Import { of: export.of, sequence: export.next, bytes, is_last });
+            pieces.push(MoveCommand::Import { of: export.of, sequence: export.next, bytes, is_last });
             export.next += 1;
         }
         Ok(pieces)
@@ -119,7 +119,7 @@ impl DataMachine {
 
     /// Returns the command that opens the partition in the target. Fails unless this node has applied the seal of this
     /// attempt, and has sent every row.
-    pub fn close_export(&self, export: &Export) -> io::Result<TenureCommand> {
+    pub fn close_export(&self, export: &Export) -> io::Result<MoveCommand> {
         let (of, partition, mut applied) = (export.of, export.of.partition, self.applied.lock());
         let is_sent = tap_of(&mut applied, of)?.is_empty() && export.is_scanned();
         let sum = self.buckets(partition)?.into_values().fold(Sum::ZERO, Sum::plus);
@@ -127,7 +127,7 @@ impl DataMachine {
         let (from, to) = (key(0), key(u16::MAX));
         let transfers = self.space.scan(keys::META, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
         // The store is asked, because a snapshot replaces it before the values in memory.
-        let stage = Tenures::load(&*self.space)?.tenure(partition, self.group, self.groups).stage;
+        let stage = Ownerships::load(&*self.space)?.ownership(partition, self.group, self.groups).stage;
         if !is_sent || stage != Stage::Sealed(of) {
             return Err(io::Error::other("the partition is not sealed for this attempt, or rows are left"));
         }
@@ -142,6 +142,6 @@ impl DataMachine {
             transfers: transfers.into_iter().map(|(key, row)| (keys::transfer_region(&key), row)).collect(),
             progress: progress.collect(),
         };
-        Ok(TenureCommand::Open(of, closing))
+        Ok(MoveCommand::Open(of, closing))
     }
 }

@@ -1,11 +1,11 @@
-//! Questions about tenures and routes, as of the last applied entry.
+//! Questions about ownerships and routes, as of the last applied entry.
 //!
 //! A node that does not hold a group has no rows of it, and so gets the answers of the cluster's first day.
 
 use crate::data::DataMachine;
 use crate::defects;
 use crate::keys;
-use crate::state::ownership::{Route, Stage, Tenure, Tenures};
+use crate::state::ownership::{Ownership, Ownerships, Route, Stage};
 use crate::view::stored;
 use model::{GroupId, PartitionId, TenantId};
 use std::collections::BTreeSet;
@@ -23,8 +23,8 @@ pub fn owned_in(
     partitions: u16,
     groups: u16,
 ) -> io::Result<BTreeSet<PartitionId>> {
-    let tenures = Tenures::load(space)?;
-    let is_open = |partition: &PartitionId| tenures.tenure(*partition, group, groups).stage == Stage::Open;
+    let ownerships = Ownerships::load(space)?;
+    let is_open = |partition: &PartitionId| ownerships.ownership(*partition, group, groups).stage == Stage::Open;
     Ok((0..partitions).map(PartitionId::new).filter(is_open).collect())
 }
 
@@ -35,7 +35,7 @@ fn moved(partition: PartitionId) -> io::Error {
 impl DataMachine {
     /// Returns whether the group serves a partition.
     pub fn owns(&self, partition: PartitionId) -> bool {
-        self.is_open(partition, self.tenures.load().rows.get(&partition))
+        self.is_open(partition, self.ownerships.load().rows.get(&partition))
     }
 
     /// Like [`DataMachine::owns`], but asks the store, which changes first. It confirms an earlier read of rows.
@@ -45,21 +45,21 @@ impl DataMachine {
 
     /// Returns a number that rises with each move of a partition to or from this group.
     pub fn generation(&self, partition: PartitionId) -> u64 {
-        self.tenures.load().rows.get(&partition).map_or(0, |tenure| tenure.generation)
+        self.ownerships.load().rows.get(&partition).map_or(0, |ownership| ownership.generation)
     }
 
-    pub fn tenure(&self, partition: PartitionId) -> Tenure {
-        self.tenures.load().tenure(partition, self.group, self.groups)
+    pub fn ownership(&self, partition: PartitionId) -> Ownership {
+        self.ownerships.load().ownership(partition, self.group, self.groups)
     }
 
     /// Returns the group of a partition that has ever moved. Only the home group knows.
     pub fn route(&self, partition: PartitionId) -> Option<GroupId> {
-        self.tenures.load().routes.get(&partition).map(|route| route.group)
+        self.ownerships.load().routes.get(&partition).map(|route| route.group)
     }
 
     /// Returns the whole route of any partition. Only the home group knows.
     pub fn full_route(&self, partition: PartitionId) -> Route {
-        self.tenures.load().route(partition, self.groups)
+        self.ownerships.load().route(partition, self.groups)
     }
 
     /// Returns the groups that have had a partition, without the present one. Only the home group knows.
@@ -69,14 +69,15 @@ impl DataMachine {
 
     /// Returns the partitions that are being imported, are sealed, or are being sent by this node.
     pub fn moving(&self) -> BTreeSet<PartitionId> {
-        let (exported, tenures) = (self.exported(), self.tenures.load());
-        let rows = tenures.rows.iter().filter(|(_, row)| matches!(row.stage, Stage::Importing(_) | Stage::Sealed(_)));
+        let (exported, ownerships) = (self.exported(), self.ownerships.load());
+        let rows =
+            ownerships.rows.iter().filter(|(_, row)| matches!(row.stage, Stage::Importing(_) | Stage::Sealed(_)));
         rows.map(|(partition, _)| *partition).chain(exported.map(|of| of.partition)).collect()
     }
 
-    /// Notifies after a tenure or a route has changed, or an export has ended.
-    pub fn tenure_changes(&self) -> watch::Receiver<()> {
-        self.tenure_changed.subscribe()
+    /// Notifies after an ownership or a route has changed, or an export has ended.
+    pub fn ownership_changes(&self) -> watch::Receiver<()> {
+        self.ownership_changed.subscribe()
     }
 
     /// Returns an estimate of the size of a tenant's records; 0 if the disk fails.
@@ -86,8 +87,8 @@ impl DataMachine {
     }
 
     /// Returns whether the group serves a partition, given its row.
-    pub(crate) fn is_open(&self, partition: PartitionId, row: Option<&Tenure>) -> bool {
-        match row.map(|tenure| &tenure.stage) {
+    pub(crate) fn is_open(&self, partition: PartitionId, row: Option<&Ownership>) -> bool {
+        match row.map(|ownership| &ownership.stage) {
             None => partition.group(self.groups) == self.group,
             Some(Stage::Open) => true,
             Some(Stage::Sealed(_)) => self.has(defects::SEAL_IGNORED),
@@ -97,8 +98,8 @@ impl DataMachine {
 
     /// Fails with [`MOVED`] unless a state of this group has a partition open.
     pub(crate) fn require_open(&self, space: &dyn StateStore, partition: PartitionId) -> io::Result<()> {
-        let row: Option<Tenure> =
-            space.get(keys::META, &keys::tenure(partition))?.as_deref().map(stored).transpose()?;
+        let row: Option<Ownership> =
+            space.get(keys::META, &keys::ownership(partition))?.as_deref().map(stored).transpose()?;
         if self.is_open(partition, row.as_ref()) { Ok(()) } else { Err(moved(partition)) }
     }
 

@@ -1,12 +1,12 @@
 //! Executes the commands that move a partition, and keeps all other commands away from partitions that are not open.
 
-use crate::command::partition::{Closing, Move, TenureCommand, TenureOutcome};
+use crate::command::partition::{Closing, Move, MoveCommand, MoveOutcome};
 use crate::command::remove::{EraseCommand, PurgeCommand};
 use crate::command::snapshot::SnapshotCommand;
 use crate::command::{Command, IndexCommand, Outcome};
 use crate::data::Step;
 use crate::keys;
-use crate::state::ownership::{Import, Route, Stage, Tenure};
+use crate::state::ownership::{Import, Ownership, Route, Stage};
 use crate::state::rows::{self, Owner, Range, owner_of};
 use crate::view::stored;
 use model::codec::{decode, encode};
@@ -22,7 +22,7 @@ use storage::{Batch, Keyspace};
 
 impl Step<'_> {
     pub(crate) fn owns_partition(&self, partition: PartitionId) -> bool {
-        self.machine.is_open(partition, self.state.values.tenures.rows.get(&partition))
+        self.machine.is_open(partition, self.state.values.ownerships.rows.get(&partition))
     }
 
     /// Returns whether a row is of an open partition, or of none.
@@ -74,67 +74,66 @@ impl Step<'_> {
             | Command::Assign { .. }
             | Command::Claim { .. }
             | Command::Report(_)
-            | Command::Tenure(_) => true,
+            | Command::Move(_) => true,
         }
     }
 
-    pub(crate) fn tenure(&mut self, command: TenureCommand) -> io::Result<Outcome> {
-        Ok(Outcome::Tenure(match command {
-            TenureCommand::Begin { partition, from, generation, epoch } => {
+    pub(crate) fn execute_move(&mut self, command: MoveCommand) -> io::Result<Outcome> {
+        Ok(Outcome::Move(match command {
+            MoveCommand::Begin { partition, from, generation, epoch } => {
                 self.begin_import(partition, from, generation, epoch)
             }
-            TenureCommand::Import { of, sequence, bytes, is_last } => {
-                self.import_piece(of, sequence, &bytes, is_last)?
-            }
-            TenureCommand::Seal(of) => self.seal_partition(of),
-            TenureCommand::Open(of, closing) => self.open_partition(of, closing)?,
-            TenureCommand::Abort(of) => self.abort_import(of),
-            TenureCommand::Unseal(of) => self.unseal_partition(of),
-            TenureCommand::Release(of) => self.release_partition(of)?,
-            TenureCommand::Route { partition, group, generation } => self.put_route(partition, group, generation),
+            MoveCommand::Import { of, sequence, bytes, is_last } => self.import_piece(of, sequence, &bytes, is_last)?,
+            MoveCommand::Seal(of) => self.seal_partition(of),
+            MoveCommand::Open(of, closing) => self.open_partition(of, closing)?,
+            MoveCommand::Abort(of) => self.abort_import(of),
+            MoveCommand::Unseal(of) => self.unseal_partition(of),
+            MoveCommand::Release(of) => self.release_partition(of)?,
+            MoveCommand::Route { partition, group, generation } => self.put_route(partition, group, generation),
         }))
     }
 
-    fn tenure_of(&self, partition: PartitionId) -> Tenure {
-        self.state.values.tenures.tenure(partition, self.machine.group, self.machine.groups)
+    fn ownership_of(&self, partition: PartitionId) -> Ownership {
+        self.state.values.ownerships.ownership(partition, self.machine.group, self.machine.groups)
     }
 
-    fn put_tenure(&mut self, partition: PartitionId, tenure: Tenure) {
-        self.view.put(keys::META, keys::tenure(partition), encode(&tenure));
-        Arc::make_mut(&mut self.state.values.tenures).rows.insert(partition, tenure);
+    fn put_ownership(&mut self, partition: PartitionId, ownership: Ownership) {
+        self.view.put(keys::META, keys::ownership(partition), encode(&ownership));
+        Arc::make_mut(&mut self.state.values.ownerships).rows.insert(partition, ownership);
     }
 
-    fn begin_import(&mut self, partition: PartitionId, from: GroupId, generation: u64, epoch: u64) -> TenureOutcome {
-        let old = self.tenure_of(partition);
+    fn begin_import(&mut self, partition: PartitionId, from: GroupId, generation: u64, epoch: u64) -> MoveOutcome {
+        let old = self.ownership_of(partition);
         match &old.stage {
-            Stage::Open | Stage::Sealed(_) => return TenureOutcome::Refused,
+            Stage::Open | Stage::Sealed(_) => return MoveOutcome::Refused,
             Stage::Importing(earlier) => self.discard_import(earlier),
             Stage::Gone => {}
         }
         let (generation, attempt) = (generation.max(old.generation) + 1, old.attempt + 1);
         let of = Move { partition, from, to: self.machine.group, generation, attempt };
         let stage = Stage::Importing(Import { of, epoch, next: 0, tenants: BTreeSet::new() });
-        self.put_tenure(partition, Tenure { attempt, stage, ..old });
-        TenureOutcome::Begun(of)
+        self.put_ownership(partition, Ownership { attempt, stage, ..old });
+        MoveOutcome::Begun(of)
     }
 
-    fn import_piece(&mut self, of: Move, sequence: u64, bytes: &[u8], is_last: bool) -> io::Result<TenureOutcome> {
-        let Tenure { generation, attempt, stage: Stage::Importing(mut import) } = self.tenure_of(of.partition) else {
-            return Ok(TenureOutcome::Refused);
+    fn import_piece(&mut self, of: Move, sequence: u64, bytes: &[u8], is_last: bool) -> io::Result<MoveOutcome> {
+        let Ownership { generation, attempt, stage: Stage::Importing(mut import) } = self.ownership_of(of.partition)
+        else {
+            return Ok(MoveOutcome::Refused);
         };
         if import.of != of || sequence > import.next {
-            return Ok(TenureOutcome::Refused);
+            return Ok(MoveOutcome::Refused);
         }
         if sequence == import.next {
             if !is_last {
                 self.view.put(keys::DUTY, keys::import_piece(of.partition, sequence), bytes);
             } else if !self.import_batch(&mut import, bytes)? {
-                return Ok(TenureOutcome::Refused);
+                return Ok(MoveOutcome::Refused);
             }
             import.next += 1;
-            self.put_tenure(of.partition, Tenure { generation, attempt, stage: Stage::Importing(import) });
+            self.put_ownership(of.partition, Ownership { generation, attempt, stage: Stage::Importing(import) });
         }
-        Ok(TenureOutcome::Imported(self.state.log_writer.head().0))
+        Ok(MoveOutcome::Imported(self.state.log_writer.head().0))
     }
 
     /// Writes the batch that ends with this piece. Returns false, and writes nothing, if it is not sound.
@@ -183,19 +182,19 @@ impl Step<'_> {
         Ok(())
     }
 
-    fn open_partition(&mut self, of: Move, closing: Closing) -> io::Result<TenureOutcome> {
-        let (partition, old) = (of.partition, self.tenure_of(of.partition));
+    fn open_partition(&mut self, of: Move, closing: Closing) -> io::Result<MoveOutcome> {
+        let (partition, old) = (of.partition, self.ownership_of(of.partition));
         if old.generation >= of.generation {
-            return Ok(TenureOutcome::Opened);
+            return Ok(MoveOutcome::Opened);
         }
         if !matches!(&old.stage, Stage::Importing(import) if import.of == of && import.next == closing.pieces) {
-            return Ok(TenureOutcome::Refused);
+            return Ok(MoveOutcome::Refused);
         }
         let (keyspace, from, to) = rows::buckets(partition);
         let buckets = self.view.scan(keyspace, Bound::Included(&from), Bound::Excluded(&to), convergence::BUCKETS)?;
         let sums = buckets.into_iter().filter_map(|(_, sum)| sum.try_into().ok()).map(Sum::from_bytes);
         if sums.fold(Sum::ZERO, Sum::plus) != closing.sum {
-            return Ok(TenureOutcome::Differs);
+            return Ok(MoveOutcome::Differs);
         }
         let values = &mut self.state.values;
         values.scalars.hlc = stamp::observe(values.scalars.hlc, closing.hlc);
@@ -215,26 +214,26 @@ impl Step<'_> {
             known.insert(partition, vector);
             self.view.put(keys::META, keys::progress(region), encode(known));
         }
-        self.put_tenure(partition, Tenure { generation: of.generation, stage: Stage::Open, ..old });
+        self.put_ownership(partition, Ownership { generation: of.generation, stage: Stage::Open, ..old });
         self.clear_caches(partition);
-        Ok(TenureOutcome::Opened)
+        Ok(MoveOutcome::Opened)
     }
 
-    fn abort_import(&mut self, of: Move) -> TenureOutcome {
-        let mut tenure = self.tenure_of(of.partition);
+    fn abort_import(&mut self, of: Move) -> MoveOutcome {
+        let mut ownership = self.ownership_of(of.partition);
         // The partition may have moved on since; its generation here never falls.
-        if tenure.generation >= of.generation {
-            return TenureOutcome::Opened;
+        if ownership.generation >= of.generation {
+            return MoveOutcome::Opened;
         }
-        if let Stage::Importing(import) = &tenure.stage
+        if let Stage::Importing(import) = &ownership.stage
             && import.of.attempt <= of.attempt
         {
             self.discard_import(import);
-            tenure.stage = Stage::Gone;
+            ownership.stage = Stage::Gone;
         }
-        tenure.attempt = tenure.attempt.max(of.attempt);
-        self.put_tenure(of.partition, tenure);
-        TenureOutcome::Aborted
+        ownership.attempt = ownership.attempt.max(of.attempt);
+        self.put_ownership(of.partition, ownership);
+        MoveOutcome::Aborted
     }
 
     fn discard_import(&mut self, import: &Import) {
@@ -242,35 +241,35 @@ impl Step<'_> {
         self.delete_partition(import.of.partition, of_tenants.chain([pieces(import.of.partition)]).collect());
     }
 
-    fn seal_partition(&mut self, of: Move) -> TenureOutcome {
-        let old = self.tenure_of(of.partition);
+    fn seal_partition(&mut self, of: Move) -> MoveOutcome {
+        let old = self.ownership_of(of.partition);
         let may_move = of.from == self.machine.group
             && of.to != of.from
             && of.generation > old.generation
             && of.partition != TenantId::PLATFORM.partition(self.machine.partitions);
         match old.stage {
-            Stage::Sealed(known) if known == of => TenureOutcome::Done,
+            Stage::Sealed(known) if known == of => MoveOutcome::Done,
             Stage::Open if may_move => {
-                self.put_tenure(of.partition, Tenure { stage: Stage::Sealed(of), ..old });
-                TenureOutcome::Done
+                self.put_ownership(of.partition, Ownership { stage: Stage::Sealed(of), ..old });
+                MoveOutcome::Done
             }
-            _ => TenureOutcome::Refused,
+            _ => MoveOutcome::Refused,
         }
     }
 
-    fn unseal_partition(&mut self, of: Move) -> TenureOutcome {
-        let old = self.tenure_of(of.partition);
+    fn unseal_partition(&mut self, of: Move) -> MoveOutcome {
+        let old = self.ownership_of(of.partition);
         if old.stage != Stage::Sealed(of) {
-            return TenureOutcome::Refused;
+            return MoveOutcome::Refused;
         }
-        self.put_tenure(of.partition, Tenure { stage: Stage::Open, ..old });
-        TenureOutcome::Done
+        self.put_ownership(of.partition, Ownership { stage: Stage::Open, ..old });
+        MoveOutcome::Done
     }
 
-    fn release_partition(&mut self, of: Move) -> io::Result<TenureOutcome> {
-        let (partition, old) = (of.partition, self.tenure_of(of.partition));
+    fn release_partition(&mut self, of: Move) -> io::Result<MoveOutcome> {
+        let (partition, old) = (of.partition, self.ownership_of(of.partition));
         if old.stage != Stage::Sealed(of) {
-            return Ok(if old.generation >= of.generation { TenureOutcome::Done } else { TenureOutcome::Refused });
+            return Ok(if old.generation >= of.generation { MoveOutcome::Done } else { MoveOutcome::Refused });
         }
         // The seal was applied before the target opened, so no write of the partition is pending.
         let of_tenants = rows::of_tenants_in(&*self.machine.space, partition, self.machine.partitions)?;
@@ -292,8 +291,8 @@ impl Step<'_> {
         for (key, _) in self.view.scan(keys::META, Bound::Included(&from), Bound::Included(&to), usize::MAX)? {
             self.view.delete(keys::META, key);
         }
-        self.put_tenure(partition, Tenure { generation: of.generation, stage: Stage::Gone, ..old });
-        Ok(TenureOutcome::Done)
+        self.put_ownership(partition, Ownership { generation: of.generation, stage: Stage::Gone, ..old });
+        Ok(MoveOutcome::Done)
     }
 
     /// Deletes some ranges, and those that the partition's own number names.
@@ -310,15 +309,15 @@ impl Step<'_> {
         self.state.fences.retain(|(tenant, _), _| tenant.partition(partitions) != partition);
     }
 
-    fn put_route(&mut self, partition: PartitionId, group: GroupId, generation: u64) -> TenureOutcome {
-        let old = self.state.values.tenures.route(partition, self.machine.groups);
+    fn put_route(&mut self, partition: PartitionId, group: GroupId, generation: u64) -> MoveOutcome {
+        let old = self.state.values.ownerships.route(partition, self.machine.groups);
         if old.yields_to(group, generation) {
             let former = old.former.into_iter().chain([old.group]).filter(|former| *former != group).collect();
             let route = Route { group, generation, former };
             self.view.put(keys::META, keys::route(partition), encode(&route));
-            Arc::make_mut(&mut self.state.values.tenures).routes.insert(partition, route);
+            Arc::make_mut(&mut self.state.values.ownerships).routes.insert(partition, route);
         }
-        TenureOutcome::Done
+        MoveOutcome::Done
     }
 }
 

@@ -60,8 +60,9 @@ impl DataMachine {
         Ok(rows.into_iter().map(|(key, value)| (u16::from_be_bytes([key[2], key[3]]), sum(value))).collect())
     }
 
-    /// Returns the version vector and the hash of every partition with changes, all from the same moment. Partitions whose
-    /// records are ahead of the vector are left out: those joined with a snapshot whose later changes are still missing.
+    /// Returns the version vector and the hash of every partition with changes, all from the same state. Partitions
+    /// whose records are ahead of the vector are left out: those joined with a snapshot whose later changes are still
+    /// missing.
     pub fn digests(&self) -> io::Result<Vec<(PartitionId, VersionVector, [u8; 32])>> {
         // The lock prevents changes meanwhile, so that hashes and vectors match.
         let applied = self.applied.lock();

@@ -317,8 +317,8 @@ impl Step<'_> {
 }
 
 impl DataMachine {
-    /// Reads records of this node without the log, with the vector of the same moment. They may be outdated. The error is
-    /// of the kind `NotFound` if the read needs an index that is not there, or [`UNSORTABLE`].
+    /// Reads records of this node without the log, with the vector of the same state. They may be outdated. The error
+    /// is of the kind `NotFound` if the read needs an index that is not there, or [`UNSORTABLE`].
     pub fn read_local(&self, tenant: TenantId, table: TableId, select: &Select) -> io::Result<Found> {
         let partition = tenant.partition(self.partitions);
         if let Select::Key(key) = select
@@ -371,7 +371,7 @@ fn is_within(record: &Record, vector: &VersionVector) -> bool {
         FieldState::Extreme { candidates } => candidates.keys().all(has),
         // A deletion that is older than another one subtracts without leaving its stamp.
         FieldState::Counter { added, removed, stamp } => {
-            let mut accounts = added.iter().map(|(account, tally)| (account.writer(), tally.sequence));
+            let mut accounts = added.iter().map(|(account, running)| (account.writer(), running.sequence));
             removed.is_empty() && has(stamp) && accounts.all(|(of, last)| of.is_some_and(|of| last <= vector.get(of)))
         }
     };

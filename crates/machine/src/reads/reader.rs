@@ -14,7 +14,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use storage::StateStore;
 
-/// A partition at one moment. The engine keeps replaced rows for it, so it must not live while its request waits.
+/// A snapshot of a partition. The engine keeps replaced rows for it, so it must not live while its request waits.
 pub struct Reader {
     pub(crate) space: Arc<dyn StateStore>,
     pub(crate) partition: PartitionId,

@@ -1,7 +1,7 @@
 //! Copying a table while others write to it.
 //!
-//! A copy has the records of the moment at which it began. Records are copied in key order, a batch per command, as
-//! ordinary transactions. If a record changes before it is copied, its old state is saved as a pre-image
+//! A copy has the records of the point in time at which it began. Records are copied in key order, a batch per command,
+//! as ordinary transactions. If a record changes before it is copied, its old state is saved as a pre-image
 //! (copy-on-write), which takes precedence over the current record. Records are in the keyspace `DATA`, pre-images in
 //! `DUTY`; the progress is in the `derived` row of the source table.
 

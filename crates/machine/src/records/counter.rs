@@ -6,7 +6,7 @@
 
 use crate::compat::{Edition, since};
 use crate::records::stock::Holder;
-use model::counter::{Account, Tallies};
+use model::counter::{Account, Totals};
 use model::{FieldId, FieldState, Origin, Record};
 use replication::FieldWrite;
 use std::collections::BTreeSet;
@@ -62,7 +62,7 @@ impl Counters<'_> {
     pub(crate) fn set(&self, id: FieldId, to: i64) -> Result<FieldWrite, Limit> {
         let has_value = self.is_visible(id) || self.has_remains(id);
         if has_value && !self.is_blind && !self.floors.contains(&id) {
-            return Ok(FieldWrite::Reset { to, observed: Tallies::new(), is_new: !self.is_visible(id) });
+            return Ok(FieldWrite::Reset { to, observed: Totals::new(), is_new: !self.is_visible(id) });
         }
         let current: i128 = self.parts(id).filter(|_| has_value).map(|(_, left)| left).sum();
         self.add(id, i128::from(to) - current)

@@ -7,7 +7,7 @@ use crate::command::remove::{Due, ErasedRecords, Expired};
 use crate::data::Step;
 use crate::draft::AuditDraft;
 use crate::records::conditions::is_due;
-use model::counter::Tallies;
+use model::counter::Totals;
 use model::{FieldId, FieldState, Hlc, Record, RegionId, Stamp, TenantId, limit};
 use replication::evolve::seen;
 use replication::stamp::{self, SKEW_MS_MAX};
@@ -106,7 +106,7 @@ fn erasure_of(record: &Record, here: Option<RegionId>, requested: Hlc) -> Option
 /// Returns the purge of a record up to `until`. Counters changed later lose only the accounts written by `counted_in`.
 fn purge_up_to(record: &Record, until: Stamp, counted_in: Option<RegionId>) -> OpKind {
     let hidden = record.tombstone.unwrap_or_default().max(until);
-    let mut observed: BTreeMap<FieldId, Tallies> = BTreeMap::new();
+    let mut observed: BTreeMap<FieldId, Totals> = BTreeMap::new();
     for (id, state) in &record.fields {
         let FieldState::Counter { added, stamp, .. } = state else { continue };
         let mut gone = added.clone();

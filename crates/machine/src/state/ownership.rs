@@ -1,4 +1,4 @@
-//! The stored state of tenures and routes. A group without a row for a partition has it if `partition mod groups` is
+//! The stored state of ownerships and routes. A group without a row for a partition has it if `partition mod groups` is
 //! its number.
 
 use crate::command::partition::Move;
@@ -14,7 +14,7 @@ use storage::StateStore;
 
 /// The relation of a group to a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tenure {
+pub struct Ownership {
     /// The generation of the last completed move to or from this group; 0 before the first.
     pub generation: u64,
     /// The highest attempt to move the partition here that has begun or was aborted.
@@ -51,7 +51,7 @@ pub struct Import {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
     pub group: GroupId,
-    /// The generation of that group's tenure; 0 also if a restore has left the route in doubt.
+    /// The generation of that group's ownership; 0 also if a restore has left the route in doubt.
     pub generation: u64,
     /// The other groups that have had the partition, and so have entries of its audit log.
     pub former: BTreeSet<GroupId>,
@@ -64,8 +64,8 @@ impl Route {
     }
 }
 
-impl Tenure {
-    /// Returns the tenure as a backup has it: without an import.
+impl Ownership {
+    /// Returns the ownership as a backup has it: without an import.
     pub(crate) fn without_import(&self) -> Self {
         match self.stage {
             Stage::Importing(_) => Self { stage: Stage::Gone, ..*self },
@@ -74,31 +74,31 @@ impl Tenure {
     }
 }
 
-/// The rows of tenures and routes of one group.
+/// The rows of ownerships and routes of one group.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Tenures {
-    pub(crate) rows: BTreeMap<PartitionId, Tenure>,
+pub(crate) struct Ownerships {
+    pub(crate) rows: BTreeMap<PartitionId, Ownership>,
     pub(crate) routes: BTreeMap<PartitionId, Route>,
 }
 
-impl Tenures {
+impl Ownerships {
     pub(crate) fn load(space: &dyn StateStore) -> io::Result<Self> {
-        let mut tenures = Self::default();
-        for key_of in [keys::route, keys::tenure] {
+        let mut ownerships = Self::default();
+        for key_of in [keys::route, keys::ownership] {
             let (from, to) = (key_of(PartitionId::new(0)), key_of(PartitionId::new(u16::MAX)));
             let rows = space.scan(keys::META, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
-            rows.iter().try_for_each(|(key, value)| tenures.take(key, value))?;
+            rows.iter().try_for_each(|(key, value)| ownerships.take(key, value))?;
         }
-        Ok(tenures)
+        Ok(ownerships)
     }
 
     pub(crate) fn is_row(key: &[u8]) -> bool {
-        keys::parse_tenure(key).or(keys::parse_route(key)).is_some()
+        keys::parse_ownership(key).or(keys::parse_route(key)).is_some()
     }
 
     /// Takes note of a row of `meta`.
     pub(crate) fn take(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
-        if let Some(partition) = keys::parse_tenure(key) {
+        if let Some(partition) = keys::parse_ownership(key) {
             self.rows.insert(partition, stored(value)?);
         } else if let Some(partition) = keys::parse_route(key) {
             self.routes.insert(partition, stored(value)?);
@@ -106,10 +106,10 @@ impl Tenures {
         Ok(())
     }
 
-    pub(crate) fn tenure(&self, partition: PartitionId, group: GroupId, groups: u16) -> Tenure {
+    pub(crate) fn ownership(&self, partition: PartitionId, group: GroupId, groups: u16) -> Ownership {
         self.rows.get(&partition).cloned().unwrap_or_else(|| {
             let stage = if partition.group(groups) == group { Stage::Open } else { Stage::Gone };
-            Tenure { generation: 0, attempt: 0, stage }
+            Ownership { generation: 0, attempt: 0, stage }
         })
     }
 
@@ -120,11 +120,11 @@ impl Tenures {
 
     /// Returns whether a row says that a partition is not open.
     pub(crate) fn is_closed(&self, partition: PartitionId) -> bool {
-        self.rows.get(&partition).is_some_and(|tenure| tenure.stage != Stage::Open)
+        self.rows.get(&partition).is_some_and(|ownership| ownership.stage != Stage::Open)
     }
 
     pub(crate) fn imports(&self) -> impl Iterator<Item = &Import> {
-        self.rows.values().filter_map(|tenure| match &tenure.stage {
+        self.rows.values().filter_map(|ownership| match &ownership.stage {
             Stage::Importing(import) => Some(import),
             _ => None,
         })
@@ -132,9 +132,9 @@ impl Tenures {
 
     /// Returns the encoded facts that a backup must have. Imports and attempts that came to nothing add none.
     pub(crate) fn facts(&self) -> Vec<Vec<u8>> {
-        let counts = |tenure: &Tenure| tenure.generation > 0 || matches!(tenure.stage, Stage::Sealed(_));
-        let rows = self.rows.iter().filter(|(_, tenure)| counts(tenure));
-        let rows = rows.map(|(id, tenure)| encode(&(id, tenure.generation, tenure.without_import().stage)));
+        let counts = |ownership: &Ownership| ownership.generation > 0 || matches!(ownership.stage, Stage::Sealed(_));
+        let rows = self.rows.iter().filter(|(_, ownership)| counts(ownership));
+        let rows = rows.map(|(id, ownership)| encode(&(id, ownership.generation, ownership.without_import().stage)));
         rows.chain(self.routes.iter().map(|route| encode(&route))).collect()
     }
 }

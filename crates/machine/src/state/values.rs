@@ -1,7 +1,7 @@
 //! The values of a group that are kept in memory. They are read from the written rows, so they are the same whether this
 //! node evaluated the commands or only wrote their effects.
 
-use super::ownership::{Stage, Tenures};
+use super::ownership::{Ownerships, Stage};
 use super::tap::Tap;
 use crate::command::Lease;
 use crate::keys;
@@ -38,7 +38,7 @@ pub(crate) struct Values {
     pub(crate) progress: ProgressOfRegions,
     /// The changes whose effects may be in records merged from another region's snapshot, by partition.
     pub(crate) joined: BTreeMap<PartitionId, VersionVector>,
-    pub(crate) tenures: Arc<Tenures>,
+    pub(crate) ownerships: Arc<Ownerships>,
 }
 
 impl Values {
@@ -50,7 +50,7 @@ impl Values {
 
     /// Returns the positions without those of sealed partitions.
     pub(crate) fn open_positions(&self) -> impl Iterator<Item = (&PartitionId, &BTreeMap<Origin, Position>)> {
-        self.positions.iter().filter(|(partition, _)| !self.tenures.is_closed(**partition))
+        self.positions.iter().filter(|(partition, _)| !self.ownerships.is_closed(**partition))
     }
 
     /// Returns the version vectors of all open partitions that have changes.
@@ -58,11 +58,12 @@ impl Values {
         Arc::new(self.open_positions().map(|(partition, _)| (*partition, self.vector(*partition))).collect())
     }
 
-    /// Takes note of the row of a tenure or a route. The batch that gives a partition up also deletes its other rows.
-    fn take_tenure(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
-        Arc::make_mut(&mut self.tenures).take(key, value)?;
-        if let Some(partition) = keys::parse_tenure(key)
-            && matches!(self.tenures.rows[&partition].stage, Stage::Gone | Stage::Importing(_))
+    /// Takes note of the row of an ownership or a route. The batch that gives a partition up also deletes its other
+    /// rows.
+    fn take_ownership(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
+        Arc::make_mut(&mut self.ownerships).take(key, value)?;
+        if let Some(partition) = keys::parse_ownership(key)
+            && matches!(self.ownerships.rows[&partition].stage, Stage::Gone | Stage::Importing(_))
         {
             self.positions.remove(&partition);
             self.joined.remove(&partition);
@@ -103,7 +104,7 @@ impl Applied {
             self.apply(write)?;
             dirty.is_assignment |= assigns(write);
             match write {
-                (keys::META, key, _) if Tenures::is_row(key) => dirty.has_tenures = true,
+                (keys::META, key, _) if Ownerships::is_row(key) => dirty.has_ownerships = true,
                 (keys::META, key, _) => dirty.partitions.extend(keys::parse_chain(key).map(|(partition, _)| partition)),
                 (keys::DATA, key, _) => {
                     dirty.has_records = true;
@@ -127,8 +128,8 @@ impl Applied {
             self.values.progress.insert(region, stored(value)?);
         } else if let Some(partition) = keys::parse_joined(key) {
             self.values.joined.insert(partition, stored(value)?);
-        } else if Tenures::is_row(key) {
-            self.values.take_tenure(key, value)?;
+        } else if Ownerships::is_row(key) {
+            self.values.take_ownership(key, value)?;
         }
         Ok(())
     }
@@ -141,8 +142,8 @@ pub(crate) struct Dirty {
     pub(crate) is_assignment: bool,
     /// The partitions that have new changes.
     pub(crate) partitions: Vec<PartitionId>,
-    /// Tenures or routes were changed.
-    pub(crate) has_tenures: bool,
+    /// Ownerships or routes were changed.
+    pub(crate) has_ownerships: bool,
     /// Records were changed.
     pub(crate) has_records: bool,
     /// Records of the platform's own tenant were changed.

@@ -1,4 +1,4 @@
-//! Tests of copies: they have the records of one moment, whatever is written meanwhile.
+//! Tests of copies: they have the records of one point in time, whatever is written meanwhile.
 
 use super::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::{Command, Condition, CopyCommand, OperationChange, RecordOperation, Select};
@@ -89,7 +89,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(12))]
 
     #[test]
-    fn a_copy_has_the_records_of_one_moment(writes in writes()) {
+    fn a_copy_has_the_records_of_one_point_in_time(writes in writes()) {
         let [before, copy] = copied(&mut Fixture::new(1), &writes);
         prop_assert_eq!(before.len(), 400);
         prop_assert_eq!(before, copy);

@@ -219,7 +219,7 @@ proptest! {
     /// Two nodes that both believe to hold the lease send reports in any order. Only the reports under the current
     /// lease take effect, each once.
     #[test]
-    fn only_the_holder_of_the_moment_counts(operations in proptest::collection::vec((0u8..3, 0u64..3, 0u64..4), 1..40)) {
+    fn only_the_current_holder_counts(operations in proptest::collection::vec((0u8..3, 0u64..3, 0u64..4), 1..40)) {
         let mut fixture = Fixture::new(1);
         let (mut epoch, mut number, mut value) = (0u64, 0u64, 0u64);
         let mut expected: BTreeMap<String, String> = BTreeMap::new();

@@ -1,15 +1,15 @@
 //! Tests of moves between two groups: the copy is exact, and at most one group serves, wherever a move is cut off.
 
 use super::{CLUSTER, Fixture, NAME, Silent, TABLE, TENANT, text, transact};
-use crate::backups::dump::{self, Moment};
+use crate::backups::dump::{self, Summary};
 use crate::backups::rebuild::Rebuild;
 use crate::command::remove::{EraseCommand, PurgeCommand};
 use crate::command::{Command, Condition, Idempotency, IndexCommand, OperationChange, Outcome, Select, Transact};
 use crate::compat::Edition;
 use crate::data::{DataMachine, Observer};
 use crate::keys::{self, KEYSPACES};
-use crate::partitions::TenureOutcome::{Aborted, Begun, Differs, Done, Imported, Opened, Refused};
-use crate::partitions::{Export, MOVED, Move, TenureCommand, TenureOutcome, owned_in, owner_of};
+use crate::partitions::MoveOutcome::{Aborted, Begun, Differs, Done, Imported, Opened, Refused};
+use crate::partitions::{Export, MOVED, Move, MoveCommand, MoveOutcome, owned_in, owner_of};
 use crate::state::log_writer::AuditLogWriter;
 use model::cluster::Cluster;
 use model::{GroupId, Index, Merge, Origin, PartitionId, RegionId, TenantId};
@@ -59,14 +59,14 @@ fn write(group: &mut Fixture, tenant: TenantId, key: &str, value: &str) -> Outco
     group.one(Command::Transact(Transact { idempotency, ..transact(tenant, key, Condition::Nothing, change) }))
 }
 
-fn run(group: &mut Fixture, command: TenureCommand) -> TenureOutcome {
-    let Outcome::Tenure(outcome) = group.one(Command::Tenure(command)) else { panic!("another kind of outcome") };
+fn run(group: &mut Fixture, command: MoveCommand) -> MoveOutcome {
+    let Outcome::Move(outcome) = group.one(Command::Move(command)) else { panic!("another kind of outcome") };
     outcome
 }
 
 fn begin(source: &Fixture, target: &mut Fixture) -> (Move, Export) {
     let (partition, from) = (partition(), source.machine.group());
-    let begin = TenureCommand::Begin { partition, from, generation: source.machine.generation(partition), epoch: 1 };
+    let begin = MoveCommand::Begin { partition, from, generation: source.machine.generation(partition), epoch: 1 };
     let Begun(of) = run(target, begin) else { panic!("the target refuses") };
     (of, source.machine.begin_export(of).unwrap())
 }
@@ -81,8 +81,8 @@ fn send(source: &Fixture, target: &mut Fixture, export: &mut Export) -> usize {
 }
 
 /// Seals, sends the rest, and returns the command that opens.
-fn seal(source: &mut Fixture, target: &mut Fixture, (of, mut export): (Move, Export)) -> TenureCommand {
-    assert_eq!(run(source, TenureCommand::Seal(of)), Done);
+fn seal(source: &mut Fixture, target: &mut Fixture, (of, mut export): (Move, Export)) -> MoveCommand {
+    assert_eq!(run(source, MoveCommand::Seal(of)), Done);
     while send(source, target, &mut export) > 0 {}
     source.machine.close_export(&export).unwrap()
 }
@@ -91,7 +91,7 @@ fn relocate(source: &mut Fixture, target: &mut Fixture) {
     let (of, export) = begin(source, target);
     let open = seal(source, target, (of, export));
     assert_eq!(run(target, open), Opened);
-    assert_eq!(run(source, TenureCommand::Release(of)), Done);
+    assert_eq!(run(source, MoveCommand::Release(of)), Done);
 }
 
 /// Returns the rows that belong to the partition.
@@ -138,7 +138,7 @@ fn a_partition_that_is_written_while_it_moves_arrives_exactly_and_leaves_nothing
     assert_eq!(write(&mut source, tenant, "k2", "sealed"), Outcome::Moved);
     assert_eq!(write(&mut target, tenant, "k2", "importing"), Outcome::Moved);
     assert_eq!([run(&mut target, open.clone()), run(&mut target, open)], [Opened; 2]);
-    assert_eq!(run(&mut source, TenureCommand::Release(of)), Done);
+    assert_eq!(run(&mut source, MoveCommand::Release(of)), Done);
     for _ in 0..2 {
         assert_eq!(summary(&target), before);
         assert!(rows(&source).is_empty() && !source.machine.vectors().contains_key(&partition));
@@ -164,9 +164,9 @@ fn the_target_either_opens_an_attempt_or_aborts_it() {
         }
         [&mut source, &mut target].into_iter().for_each(Fixture::reopen);
         assert_eq!(source.machine.moving(), BTreeSet::from([partition()]));
-        let outcomes = [run(&mut target, TenureCommand::Abort(of)), run(&mut target, open)];
+        let outcomes = [run(&mut target, MoveCommand::Abort(of)), run(&mut target, open)];
         assert_eq!(outcomes, if is_open_first { [Opened, Opened] } else { [Aborted, Refused] });
-        run(&mut source, if is_open_first { TenureCommand::Release(of) } else { TenureCommand::Unseal(of) });
+        run(&mut source, if is_open_first { MoveCommand::Release(of) } else { MoveCommand::Unseal(of) });
         let (owner, other) = if is_open_first { (&target, &source) } else { (&source, &target) };
         assert_eq!(owner.value(tenant(), "a", NAME), Some(text("one")));
         assert!(!other.machine.owns(partition()) && rows(other).is_empty() && other.machine.moving().is_empty());
@@ -181,9 +181,9 @@ fn commands_of_an_earlier_attempt_change_nothing() {
     let piece = source.machine.next_pieces(&mut export).unwrap().remove(0);
     let (of, current) = begin(&source, &mut target);
     assert!(source.machine.next_pieces(&mut export).is_err(), "it would take the keys of the later attempt");
-    assert_eq!([run(&mut target, piece), run(&mut target, TenureCommand::Abort(stale))], [Refused, Aborted]);
+    assert_eq!([run(&mut target, piece), run(&mut target, MoveCommand::Abort(stale))], [Refused, Aborted]);
     let open = seal(&mut source, &mut target, (of, current));
-    for command in [TenureCommand::Seal(stale), TenureCommand::Unseal(stale), TenureCommand::Release(stale)] {
+    for command in [MoveCommand::Seal(stale), MoveCommand::Unseal(stale), MoveCommand::Release(stale)] {
         assert_eq!(run(&mut source, command), Refused);
     }
     assert_eq!(run(&mut target, open), Opened);
@@ -209,7 +209,7 @@ fn only_a_later_generation_replaces_a_route() {
     for (group, generation, now, former) in
         [(second, 1, second, first), (first, 2, first, second), (second, 1, first, second)]
     {
-        run(&mut home, TenureCommand::Route { partition, group, generation });
+        run(&mut home, MoveCommand::Route { partition, group, generation });
         assert_eq!(home.machine.route(partition), Some(now));
         assert_eq!(home.machine.former_groups(partition), BTreeSet::from([former]));
     }
@@ -219,7 +219,7 @@ fn only_a_later_generation_replaces_a_route() {
 fn backups_leave_an_import_out_and_begin_anew_after_a_move() {
     let [mut source, mut target] = groups();
     write(&mut source, tenant(), "a", "one");
-    let now = |group: &Fixture| Moment::of(&*group.machine.read_space()).unwrap();
+    let now = |group: &Fixture| Summary::of(&*group.machine.read_space()).unwrap();
     let restored = |group: &Fixture| {
         let (id, space) = (group.machine.group(), empty());
         let origin = Origin::new(HERE.region, 1);
@@ -239,7 +239,7 @@ fn backups_leave_an_import_out_and_begin_anew_after_a_move() {
     assert_eq!([restored(&source), restored(&target)], [(false, false), (true, true)]);
     for (group, before) in [&source, &target].into_iter().zip(&before) {
         assert!(now(group).has_all_of(before));
-        let increment = dump::news(&*group.machine.read_space(), (before, &now(group)), HERE, |_| Ok(()));
+        let increment = dump::increment(&*group.machine.read_space(), (before, &now(group)), HERE, |_| Ok(()));
         assert_eq!(increment.unwrap_err().kind(), std::io::ErrorKind::NotFound);
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of readers: an answer is of one moment and of limited size, whatever is written between its steps.
+//! Tests of readers: an answer is from one snapshot and of limited size, whatever is written between its steps.
 
 use super::{Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::{

@@ -1,7 +1,7 @@
 //! Tests of backups: whatever regions write and exchange, the state that is rebuilt is the one that was backed up.
 
 use super::{COUNT, Fixture, NAME, TENANT, cluster, text, transact};
-use crate::backups::dump::{self, Moment};
+use crate::backups::dump::{self, Summary};
 use crate::backups::rebuild::Rebuild;
 use crate::command::remove::PurgeCommand;
 use crate::command::{Command, Condition, OperationChange};
@@ -51,10 +51,10 @@ fn rows(space: &dyn StateStore, keyspace: Keyspace) -> Vec<(Vec<u8>, Vec<u8>)> {
     space.scan(keyspace, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap()
 }
 
-/// A backup: the rows, and the moment that they lead to.
-type Backup = (Batch, Moment);
+/// A backup: the rows, and the summary that they lead to.
+type Backup = (Batch, Summary);
 
-fn back_up(fixture: &Fixture, before: Option<&Moment>) -> Backup {
+fn back_up(fixture: &Fixture, before: Option<&Summary>) -> Backup {
     let (space, mut rows) = (fixture.machine.read_space(), Batch::default());
     let keep = |row: storage::batch::Write<'_>| {
         rows.push(row);
@@ -63,10 +63,10 @@ fn back_up(fixture: &Fixture, before: Option<&Moment>) -> Backup {
     let Some(before) = before else {
         let frozen = space.frozen().unwrap();
         dump::whole(&*frozen, false, keep).unwrap();
-        return (rows, Moment::of(&*frozen).unwrap());
+        return (rows, Summary::of(&*frozen).unwrap());
     };
-    let now = fixture.machine.moment(before).unwrap();
-    dump::news(&*space, (before, &now), HERE, keep).unwrap();
+    let now = fixture.machine.summary(before).unwrap();
+    dump::increment(&*space, (before, &now), HERE, keep).unwrap();
     (rows, now)
 }
 
@@ -80,17 +80,17 @@ fn restore_with_cuts(backups: &[Backup], cuts: &[usize]) -> Rebuild {
     let attempt = |mut left: usize| {
         let mut rebuild = rebuild(Arc::clone(&space));
         let marked: (usize, usize) = rebuild.marked().unwrap().map_or((0, 0), |mark| decode(&mark).unwrap());
-        for (place, (rows, moment)) in backups.iter().enumerate().skip(marked.0) {
+        for (place, (rows, summary)) in backups.iter().enumerate().skip(marked.0) {
             rebuild.begin(HERE, None);
             for (number, row) in rows.writes().enumerate().filter(|(number, _)| (place, *number) >= marked) {
                 left = left.checked_sub(1)?;
-                if place == 0 { rebuild.whole(row) } else { rebuild.news(row) }.unwrap();
+                if place == 0 { rebuild.whole(row) } else { rebuild.increment(row) }.unwrap();
                 if number % 5 == 4 {
                     rebuild.mark(&encode(&(place, number + 1))).unwrap();
                 }
             }
             rebuild.mark(&encode(&(place + 1, 0_usize))).unwrap();
-            assert_eq!(rebuild.reached().unwrap(), moment, "backup {place}");
+            assert_eq!(rebuild.reached().unwrap(), summary, "backup {place}");
         }
         Some(rebuild)
     };
@@ -113,7 +113,7 @@ proptest! {
                     beds[0].one(changes);
                 }
                 Step::BackUp => {
-                    let next = back_up(&beds[0], backups.last().map(|(_, moment)| moment));
+                    let next = back_up(&beds[0], backups.last().map(|(_, summary)| summary));
                     backups.push(next);
                 }
             }
@@ -152,21 +152,21 @@ fn later_changes_are_left_out_and_missing_ones_are_noticed() {
     write(&mut fixture, 1, 5);
     let until = fixture.machine.hlc();
     write(&mut fixture, 1, 0);
-    let news = back_up(&fixture, Some(&whole.1));
+    let increment = back_up(&fixture, Some(&whole.1));
     let counted = |rebuilt: &Rebuild| rows(&*rebuilt.machine().read_space(), keys::CHANGE).len();
     let mut rebuilt = restore(std::slice::from_ref(&whole));
     rebuilt.begin(HERE, Some(until));
-    news.0.writes().for_each(|row| rebuilt.news(row).unwrap());
+    increment.0.writes().for_each(|row| rebuilt.increment(row).unwrap());
     rebuilt.mark(b"").unwrap();
-    assert_ne!(*rebuilt.reached().unwrap(), news.1);
-    assert!(news.1.has_all_of(&whole.1) && !whole.1.has_all_of(&news.1));
+    assert_ne!(*rebuilt.reached().unwrap(), increment.1);
+    assert!(increment.1.has_all_of(&whole.1) && !whole.1.has_all_of(&increment.1));
     assert_eq!((counted(&rebuilt), rebuilt.machine().hlc() <= until.max(Hlc::ZERO)), (2, true));
     // Without the second change, the third one does not continue the chain.
     let mut gap = restore(std::slice::from_ref(&whole));
     let mut changes = 0;
-    let done: std::io::Result<()> = news.0.writes().try_for_each(|row| {
+    let done: std::io::Result<()> = increment.0.writes().try_for_each(|row| {
         changes += usize::from(row.0 == keys::CHANGE);
-        if row.0 == keys::CHANGE && changes == 1 { Ok(()) } else { gap.news(row) }
+        if row.0 == keys::CHANGE && changes == 1 { Ok(()) } else { gap.increment(row) }
     });
     assert!(done.and_then(|()| gap.mark(b"")).is_err());
 }

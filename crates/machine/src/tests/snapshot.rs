@@ -129,7 +129,9 @@ fn no_record_is_skipped_when_a_large_one_changes_between_its_parts() {
         |fixture| put(fixture, "before it", "new"),
         |fixture| write(fixture, ["before it".to_owned()], &large()),
     ];
-    for (change, moment) in changes.iter().flat_map(|change| (1..6).map(move |moment| (change, moment))) {
+    for (change, after_pieces) in
+        changes.iter().flat_map(|change| (1..6).map(move |after_pieces| (change, after_pieces)))
+    {
         let (mut one, mut other) = (Fixture::new(1), Fixture::new(2));
         write(&mut one, ["big".to_owned()], &large());
         write(&mut one, (0..9).map(|number| format!("k{number}")), &upsert("small"));
@@ -137,7 +139,7 @@ fn no_record_is_skipped_when_a_large_one_changes_between_its_parts() {
         let mut pieces = 0;
         send(&mut one, &mut other, |one, _| {
             pieces += 1;
-            if pieces == moment {
+            if pieces == after_pieces {
                 change(one);
             }
         });

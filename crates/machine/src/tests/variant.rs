@@ -18,7 +18,7 @@ use crate::control::source::Source;
 use crate::control::table::TableChange;
 use crate::control::{ControlCommand, ControlOutcome};
 use crate::draft::AuditDraft;
-use crate::partitions::{self, Move, TenureCommand, TenureOutcome};
+use crate::partitions::{self, Move, MoveCommand, MoveOutcome};
 use crate::regions::residence::{Action, Presence, ResidenceCommand, ResidenceOutcome, Role};
 use crate::snapshots::SnapshotCommand;
 use crate::state::derived::Phase;
@@ -201,7 +201,7 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
     let order = AccessOrder {
         tenant: TENANT,
         id: None,
-        wish: None,
+        request: None,
         act: Act::Request,
         by: UserId::new(1),
         is_manager: false,
@@ -239,9 +239,9 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
     ];
     assert_eq!(commands.map(number), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22]);
     assert_eq!(LogKind::ALL.map(number), [0, 1]);
-    let wish = || AccessRequest { group: String::new(), purpose: String::new(), why: String::new(), until_ms: 0 };
+    let request = || AccessRequest { group: String::new(), purpose: String::new(), why: String::new(), until_ms: 0 };
     let acts =
-        [Act::Request, Act::Take, Act::Edit(wish()), Act::Approve, Act::Grant, Act::Refuse, Act::Revoke, Act::Keep];
+        [Act::Request, Act::Take, Act::Edit(request()), Act::Approve, Act::Grant, Act::Refuse, Act::Revoke, Act::Keep];
     assert_eq!(acts.map(number), [0, 1, 2, 3, 4, 5, 6, 7]);
     let stages = [
         Stage::Submitted,
@@ -282,7 +282,7 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
         ControlOutcome::Invalid(String::new()),
         ControlOutcome::Incarnation(1),
         ControlOutcome::Erasure(1),
-        ControlOutcome::Access(Box::new(Access::new(1, TENANT, UserId::new(1), wish()))),
+        ControlOutcome::Access(Box::new(Access::new(1, TENANT, UserId::new(1), request()))),
         ControlOutcome::Rotation(1),
     ];
     assert_eq!(outcomes.map(number), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
@@ -347,28 +347,27 @@ fn variants_of_moves_keep_their_numbers() {
     let (partition, from, to) = (PartitionId::new(0), model::GroupId::new(0), model::GroupId::new(1));
     let of = Move { partition, from, to, generation: 1, attempt: 1 };
     let residence = ResidenceCommand { tenant: TENANT, epoch: 1, action: Action::Begin };
-    assert_eq!([Command::Tenure(TenureCommand::Seal(of)), Command::Residence(residence)].map(number), [18, 19]);
-    let outcomes =
-        [Outcome::Moved, Outcome::Tenure(TenureOutcome::Done), Outcome::Residence(ResidenceOutcome::Ignored)];
+    assert_eq!([Command::Move(MoveCommand::Seal(of)), Command::Residence(residence)].map(number), [18, 19]);
+    let outcomes = [Outcome::Moved, Outcome::Move(MoveOutcome::Done), Outcome::Residence(ResidenceOutcome::Ignored)];
     assert_eq!(outcomes.map(number), [13, 14, 15]);
     let commands = [
-        TenureCommand::Begin { partition, from, generation: 0, epoch: 1 },
-        TenureCommand::Import { of, sequence: 0, bytes: bytes::Bytes::new(), is_last: true },
-        TenureCommand::Seal(of),
-        TenureCommand::Abort(of),
-        TenureCommand::Unseal(of),
-        TenureCommand::Release(of),
-        TenureCommand::Route { partition, group: to, generation: 1 },
+        MoveCommand::Begin { partition, from, generation: 0, epoch: 1 },
+        MoveCommand::Import { of, sequence: 0, bytes: bytes::Bytes::new(), is_last: true },
+        MoveCommand::Seal(of),
+        MoveCommand::Abort(of),
+        MoveCommand::Unseal(of),
+        MoveCommand::Release(of),
+        MoveCommand::Route { partition, group: to, generation: 1 },
     ];
     assert_eq!(commands.map(number), [0, 1, 2, 4, 5, 6, 7]);
     let outcomes = [
-        TenureOutcome::Done,
-        TenureOutcome::Begun(of),
-        TenureOutcome::Imported(0),
-        TenureOutcome::Opened,
-        TenureOutcome::Aborted,
-        TenureOutcome::Refused,
-        TenureOutcome::Differs,
+        MoveOutcome::Done,
+        MoveOutcome::Begun(of),
+        MoveOutcome::Imported(0),
+        MoveOutcome::Opened,
+        MoveOutcome::Aborted,
+        MoveOutcome::Refused,
+        MoveOutcome::Differs,
     ];
     assert_eq!(outcomes.map(number), [0, 1, 2, 3, 4, 5, 6]);
     assert_eq!(

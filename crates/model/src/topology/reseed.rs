@@ -12,7 +12,8 @@ impl Topology {
     /// Returns the topology that follows this one after a restore. `latest` is that of the last backup.
     ///
     /// # Errors
-    /// The description has a node or region that was gone at the restored moment, or gives an id to another region.
+    /// The description has a node or region that was gone at the restored point in time, or gives an id to another
+    /// region.
     pub fn reseed(&self, latest: &Self, described: &Cluster, now_ms: u64) -> Result<Self, String> {
         self.check_ids(latest, described)?;
         let mut next = Self { epoch: self.epoch.max(latest.epoch) + EPOCHS_SKIPPED, ..Self::seed(described) };
@@ -20,7 +21,8 @@ impl Topology {
             member.rack = self.members.get(id).and_then(|before| before.rack.clone());
         }
         next.layout = Layout { moved: self.layout.moved.clone(), ..next.spread() };
-        // Each region is back at a moment of its own moves, so a partition that has ever moved may be in any group.
+        // Each region is back at another stage of its own moves, so a partition that has ever moved may be in any
+        // group.
         let moved = [self, latest].into_iter().flat_map(|one| one.layout.moved.keys().chain(one.unsettled.keys()));
         for partition in moved.copied().collect::<BTreeSet<PartitionId>>() {
             let wanted = next.group_of(partition);
@@ -100,7 +102,7 @@ impl Topology {
     fn record_former(&mut self, before: &Self, latest: &Self, now_ms: u64) {
         let (mut nodes, mut regions) = (before.former_nodes.clone(), before.former_regions.clone());
         nodes.extend(latest.former_nodes.clone());
-        // The changes that such a region had handed over since the restored moment are gone.
+        // The changes that such a region had handed over since the restored point in time are gone.
         let lost = |name: &str| FormerRegion { name: name.to_owned(), at_ms: now_ms, cuts: Some(Cuts::new()) };
         for region in before.cluster.regions.iter().chain(&latest.cluster.regions) {
             regions.entry(region.id).or_insert_with(|| lost(&region.name));

@@ -27,7 +27,8 @@ use std::time::Duration;
 use storage::RocksEngine;
 use storage::rocks::{Options, directory_of};
 
-/// Marks a folder during a restore. Its content identifies the backups and the moment, while the restore can resume.
+/// Marks a folder during a restore. Its content identifies the backups and the point in time, while the restore can
+/// resume.
 pub(crate) const UNFINISHED: &str = "restoring";
 /// The file with the [`Restored`] that the node records at its first start.
 const DONE: &str = "restored.json";
@@ -114,7 +115,7 @@ impl Job<'_> {
         data_keys::root_key(config).map(drop)
     }
 
-    /// Restores the region. An interrupted restore of the same backups and moment is resumed.
+    /// Restores the region. An interrupted restore of the same backups and point in time is resumed.
     ///
     /// # Errors
     /// The data folder has data, or the backups cannot be used. The folder then cannot be started.
@@ -154,7 +155,7 @@ impl Job<'_> {
 }
 
 /// Prepares an empty folder. Keeps the data groups and recordings of an interrupted restore of the same backups and
-/// moment.
+/// point in time.
 fn clear(data: &Path, subject: &str) -> anyhow::Result<()> {
     super::files::make_private(data)?;
     let marker = data.join(UNFINISHED);

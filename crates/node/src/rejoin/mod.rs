@@ -23,7 +23,7 @@ use model::cluster::{Cluster, Node as NodeConfig, Region};
 use model::codec::{decode, encode};
 use model::{GroupId, NodeId, TenantId};
 use parking_lot::Mutex;
-use plan::Standing;
+use plan::MemberStatus;
 use replica::ControlGroup;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +71,7 @@ enum Response {
     Done,
     NotLeader(Option<NodeId>),
     Failed(String),
-    Stands(Standing),
+    Status(MemberStatus),
     Reports(Box<Report>),
 }
 
@@ -210,7 +210,7 @@ impl Rejoin {
         }
         // The response may have been lost. The remover lists this node as a voter only if it was promoted.
         let reported = self.poll_states(group, &[remover].into()).await;
-        reported.values().any(|standing| !standing.has_lost && standing.voters.contains(&self.member.id))
+        reported.values().any(|status| !status.has_lost && status.voters.contains(&self.member.id))
     }
 
     /// Lends this node's vote, with its empty log, to a group without a majority. Returns whether a leader was elected.
@@ -249,7 +249,7 @@ impl Rejoin {
     }
 
     /// Asks other nodes for their state in a group. Nodes that do not respond are missing in the result.
-    async fn poll_states(&self, group: GroupId, others: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Standing> {
+    async fn poll_states(&self, group: GroupId, others: &BTreeSet<NodeId>) -> BTreeMap<NodeId, MemberStatus> {
         let request = encode(&Request { group, step: Step::Look });
         let responses = join_all(others.iter().map(async |to| {
             let response = self.link.call(*to, Service::Status, request.clone().into(), STATUS_TIMEOUT).await;
@@ -258,22 +258,22 @@ impl Rejoin {
         let responses = responses.await;
         let (mut refusing, mut reported) = (self.refusing.lock(), BTreeMap::new());
         for (from, response) in responses {
-            let standing = match response.as_deref().map(decode) {
-                Ok(Ok(Response::Stands(standing))) => standing,
+            let status = match response.as_deref().map(decode) {
+                Ok(Ok(Response::Status(status))) => status,
                 Err(LinkError::Refused(_)) => {
                     if refusing.entry(from).or_insert_with(Instant::now).elapsed() < OLDER_AFTER {
                         continue;
                     }
                     // The node runs an older version. Its group is assumed to have a leader, and refuses the next
                     // request if it has none.
-                    Standing { is_led: true, ..Standing::default() }
+                    MemberStatus { is_led: true, ..MemberStatus::default() }
                 }
                 _ => {
                     refusing.remove(&from);
                     continue;
                 }
             };
-            reported.insert(from, standing);
+            reported.insert(from, status);
         }
         reported
     }
@@ -293,7 +293,7 @@ impl Rejoin {
                     tracing::info!(group = ask.group.name(), step = ?ask.step, reason, "the leader refused this step");
                     tokio::time::sleep(PAUSE).await;
                 }
-                Some(Response::Stands(_) | Response::Reports(_)) | None => {}
+                Some(Response::Status(_) | Response::Reports(_)) | None => {}
             }
         }
         None
@@ -347,13 +347,13 @@ pub async fn answer(gates: &Gates, peer: &Peer, request: &[u8], report: impl FnO
     let group = gates.group(ask.group);
     if ask.step == Step::Look {
         let status = group.map(|group| group.status());
-        let standing = Standing {
+        let own = MemberStatus {
             has_lost: gates.has_lost(ask.group),
             is_led: status.as_ref().is_some_and(|status| status.role == Role::Leader && status.is_led),
             voters: status.map(|status| status.voters).unwrap_or_default(),
             incarnation: gates.incarnation(),
         };
-        return Some(encode(&Response::Stands(standing)).into());
+        return Some(encode(&Response::Status(own)).into());
     }
     if ask.step == Step::Report {
         return Some(encode(&Response::Reports(Box::new(report()))).into());

@@ -25,9 +25,9 @@ pub(super) enum Plan {
 }
 
 /// Decides for the node `me`. Of the `others`, `reported` contains the states of those that respond.
-pub(super) fn plan(me: NodeId, others: &BTreeSet<NodeId>, reported: &BTreeMap<NodeId, Standing>) -> Plan {
-    let kept = || reported.iter().filter(|(_, standing)| !standing.has_lost);
-    if kept().any(|(_, standing)| standing.is_led) {
+pub(super) fn plan(me: NodeId, others: &BTreeSet<NodeId>, reported: &BTreeMap<NodeId, MemberStatus>) -> Plan {
+    let kept = || reported.iter().filter(|(_, status)| !status.has_lost);
+    if kept().any(|(_, status)| status.is_led) {
         return Plan::Return;
     }
     let silent = |of: &BTreeSet<NodeId>| -> BTreeSet<NodeId> {
@@ -38,14 +38,13 @@ pub(super) fn plan(me: NodeId, others: &BTreeSet<NodeId>, reported: &BTreeMap<No
         return if silent.is_empty() { Plan::Nothing } else { Plan::WaitFor(silent) };
     }
     // A node that has just started does not know the voters.
-    let starting: BTreeSet<NodeId> =
-        kept().filter(|(_, standing)| standing.voters.is_empty()).map(|(id, _)| *id).collect();
-    let voters: BTreeSet<NodeId> = kept().flat_map(|(_, standing)| &standing.voters).copied().collect();
+    let starting: BTreeSet<NodeId> = kept().filter(|(_, status)| status.voters.is_empty()).map(|(id, _)| *id).collect();
+    let voters: BTreeSet<NodeId> = kept().flat_map(|(_, status)| &status.voters).copied().collect();
     let unreported: BTreeSet<NodeId> = silent(&voters).union(&starting).copied().collect();
     if !unreported.is_empty() {
         return Plan::WaitFor(unreported);
     }
-    let has_kept = |id: &&NodeId| reported.get(*id).is_some_and(|standing| !standing.has_lost);
+    let has_kept = |id: &&NodeId| reported.get(*id).is_some_and(|status| !status.has_lost);
     // The number of votes that the kept logs lack for a majority. The empty voters with the lowest ids lend theirs.
     let lacking = (voters.len() / 2 + 1).saturating_sub(voters.iter().filter(has_kept).count());
     let mut lending = voters.iter().filter(|id| !has_kept(id)).take(lacking);
@@ -58,7 +57,7 @@ pub(super) fn plan(me: NodeId, others: &BTreeSet<NodeId>, reported: &BTreeMap<No
 
 /// The state of a node in a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Standing {
+pub(crate) struct MemberStatus {
     /// Whether the node lost its data of the group with its disk and has not rejoined the group yet.
     pub(super) has_lost: bool,
     /// Whether the node leads and hears a majority. Followers do not know whether their leader hears one.
@@ -81,15 +80,15 @@ mod tests {
     /// those in `lost` have not, and the others do not respond.
     fn plans(count: u64, kept: &[u64], lost: &[u64]) -> Vec<Plan> {
         let voters = nodes(1..=count);
-        let standing = |has_lost| Standing {
+        let status = |has_lost| MemberStatus {
             has_lost,
             voters: if has_lost { BTreeSet::new() } else { voters.clone() },
-            ..Standing::default()
+            ..MemberStatus::default()
         };
         let plan_of = |me: &u64| {
             let others = nodes((1..=count).filter(|id| id != me));
             let all = kept.iter().map(|id| (id, false)).chain(lost.iter().map(|id| (id, true)));
-            let reported = all.filter(|(id, _)| *id != me).map(|(id, has_lost)| (NodeId::new(*id), standing(has_lost)));
+            let reported = all.filter(|(id, _)| *id != me).map(|(id, has_lost)| (NodeId::new(*id), status(has_lost)));
             plan(NodeId::new(*me), &others, &reported.collect())
         };
         lost.iter().map(plan_of).collect()
@@ -97,7 +96,7 @@ mod tests {
 
     #[test]
     fn a_group_with_a_leader_takes_the_node_in_again() {
-        let led = Standing { is_led: true, voters: nodes(1..=3), ..Standing::default() };
+        let led = MemberStatus { is_led: true, voters: nodes(1..=3), ..MemberStatus::default() };
         let reported = BTreeMap::from([(NodeId::new(2), led)]);
         assert_eq!(plan(NodeId::new(1), &nodes(2..=3), &reported), Plan::Return);
     }
@@ -127,7 +126,7 @@ mod tests {
 
     #[test]
     fn who_has_kept_its_log_and_starts_is_waited_for() {
-        let reported = BTreeMap::from([(NodeId::new(2), Standing::default())]);
+        let reported = BTreeMap::from([(NodeId::new(2), MemberStatus::default())]);
         assert_eq!(plan(NodeId::new(1), &nodes([2]), &reported), Plan::WaitFor(nodes([2])));
     }
 

@@ -40,7 +40,7 @@ impl Rejoin {
             match plan(self.member.id, &region_peers, &reported) {
                 // A node that kept its data leads with a majority.
                 Plan::Return => {
-                    let known = reported.values().filter(|standing| !standing.has_lost).find_map(|one| one.incarnation);
+                    let known = reported.values().filter(|status| !status.has_lost).find_map(|one| one.incarnation);
                     return NewIncarnation::No(
                         known.unwrap_or_else(|| control.machine.control().incarnation(&self.region)),
                     );
@@ -64,7 +64,7 @@ impl Rejoin {
                 Plan::Elect => waiting.log(&format!("region {} has no leader yet", self.region.name)),
                 // Only a minority has kept data. Unlike the control group, a data group then needs the operator.
                 Plan::Spare | Plan::Lend => {
-                    let kept = reported.iter().filter(|(_, standing)| !standing.has_lost).map(|(id, _)| *id).collect();
+                    let kept = reported.iter().filter(|(_, status)| !status.has_lost).map(|(id, _)| *id).collect();
                     waiting.log(&format!(
                         "{} kept its data, which is no majority of region {}: see 'Most disks of a region' in the manual",
                         self.names(&kept),

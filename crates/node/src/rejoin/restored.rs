@@ -19,9 +19,9 @@ pub async fn other_cluster(cluster: &Cluster, link: &dyn Link, own: &str) -> Opt
         (cluster.node_named(own)?.1.id, encode(&Request { group: GroupId::CONTROL, step: Step::Look }));
     let calls = cluster.nodes().filter(|(_, node)| node.id != own).map(async |(_, node)| {
         let response = link.call(node.id, Service::Status, request.clone().into(), STATUS_TIMEOUT).await.ok()?;
-        let Response::Stands(standing) = decode(&response).ok()? else { return None };
+        let Response::Status(status) = decode(&response).ok()? else { return None };
         // The other node has its data, and either leads with a majority or does not list this node as a voter.
-        (!standing.has_lost && (standing.is_led || !standing.voters.contains(&own))).then(|| node.name.clone())
+        (!status.has_lost && (status.is_led || !status.voters.contains(&own))).then(|| node.name.clone())
     });
     join_all(calls).await.into_iter().flatten().next()
 }

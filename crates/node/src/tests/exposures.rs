@@ -44,7 +44,7 @@ async fn a_new_strict_cluster_is_strict_before_it_has_an_account() {
     }
     let control = node.control();
     assert!(control.is_strict(TenantId::PLATFORM));
-    assert!(control.standing(control.user("ada").unwrap().id, fixture.now_ms()).unwrap().must_change);
+    assert!(control.effective_account(control.user("ada").unwrap().id, fixture.now_ms()).unwrap().must_change);
     fixture.until(|_| gate.passage() == Passage::Closed).await;
     fixture.stop().await;
 }

@@ -184,7 +184,7 @@ async fn how_a_shard_does_is_told_with_its_rules_on_trial_and_what_waits() {
 #[tokio::test(start_paused = true)]
 async fn rules_are_listed_with_how_each_stands() {
     let fixture = Fixture::start(&rules(3), RolloutLimits { shadow_ms: 60_000, ..RolloutLimits::default() }).await;
-    let standing = |fixture: &Fixture| {
+    let phases = |fixture: &Fixture| {
         let filter = RuleFilter { page: api::types::Page { limit: 10, after: None } };
         let list = fixture.topics.detection.rules_listed(None, &filter).unwrap();
         list.rules.into_iter().map(|rule| (rule.id, rule.kind, rule.status)).collect::<Vec<_>>()
@@ -193,11 +193,11 @@ async fn rules_are_listed_with_how_each_stands() {
         let [knock, knocks] = status.map(str::to_owned);
         vec![("knock".to_owned(), "rule".to_owned(), knock), ("knocks".into(), "event_count".into(), knocks)]
     };
-    assert_eq!(standing(&fixture), are(["not known to all shards yet"; 2]));
-    fixture.until(|fixture| standing(fixture) == are(["in charge"; 2])).await;
+    assert_eq!(phases(&fixture), are(["not known to all shards yet"; 2]));
+    fixture.until(|fixture| phases(fixture) == are(["in charge"; 2])).await;
     fixture.change_rules(&rules(4));
-    fixture.until(|fixture| standing(fixture) == are(["in charge", "on trial in shadow"])).await;
-    fixture.until(|fixture| standing(fixture) == are(["in charge", "in charge, and watched"])).await;
+    fixture.until(|fixture| phases(fixture) == are(["in charge", "on trial in shadow"])).await;
+    fixture.until(|fixture| phases(fixture) == are(["in charge", "in charge, and watched"])).await;
     fixture.stop().await;
 }
 

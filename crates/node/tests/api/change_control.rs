@@ -54,8 +54,8 @@ async fn appoint_signer(globex: &Globex) -> Value {
     globex.ok("carol", "PUT /v1/access/concept", policy).await;
     globex.ok("carol", "PATCH /v1/access/people/aud", json!({"superior": "sol"})).await;
     let until_ms = globex.client.node.now_ms() + DAY_MS;
-    let wish = json!({"group": "signers", "purpose": "release", "why": "I sign", "until_ms": until_ms});
-    let access = globex.ok("aud", "POST /v1/access/requests", wish).await;
+    let request = json!({"group": "signers", "purpose": "release", "why": "I sign", "until_ms": until_ms});
+    let access = globex.ok("aud", "POST /v1/access/requests", request).await;
     for (by, act) in [("sol", "approve"), ("sol", "approve"), ("carol", "grant")] {
         accepted(&globex.decide(by, &access, act).await);
     }

@@ -258,7 +258,7 @@ impl Client {
     /// Returns a client with a new session of this user, who has shown a second factor.
     pub fn of(&self, login: &str) -> Self {
         let (control, now_ms) = (self.node.control(), self.node.now_ms());
-        let account = control.standing(control.user(login).unwrap().id, now_ms).unwrap();
+        let account = control.effective_account(control.user(login).unwrap().id, now_ms).unwrap();
         let id = identity::session::generate_id(self.node.region.id, &SystemEntropy);
         let issued = self.node.session_keys().unwrap().issue(&account, self.address, true, now_ms, SESSION_MS, id);
         Self { bearer: Some(issued.token), ..self.clone() }

@@ -144,7 +144,7 @@ async fn the_platform_sees_a_strict_tenants_audit_values_only_by_delegation_and_
     assert!(sees(&aud).await);
 
     let (node, now_ms) = (&aud.node, aud.node.now_ms());
-    let account = node.control().standing(node.control().user("aud").unwrap().id, now_ms).unwrap();
+    let account = node.control().effective_account(node.control().user("aud").unwrap().id, now_ms).unwrap();
     let id = identity::session::generate_id(node.region.id, &SystemEntropy);
     let issued = node.session_keys().unwrap().issue(&account, aud.address, false, now_ms, 600_000, id);
     assert!(!sees(&with_bearer(&aud, &issued.token)).await);

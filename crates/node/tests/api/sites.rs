@@ -29,7 +29,7 @@ async fn register(client: &Client, kind: &str, id: &str, fields: &[(&str, &str)]
 }
 
 /// Returns a time that is two seconds apart from everything before and after it.
-async fn moment(client: &Client) -> u64 {
+async fn next_time(client: &Client) -> u64 {
     tokio::time::sleep(Duration::from_secs(2)).await;
     let at_ms = client.node.world.clock.wall_ms();
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -56,16 +56,16 @@ async fn late_and_repeated_visits_are_judged_once_by_the_grants_of_their_time_an
     accepted(&carol.json("PUT", "/v1/access/concept", &[], json!({"needs": [], "groups": {"halls": group}})).await);
     register(&carol, "site", "fra1", &[("type", "server"), ("group", "halls")]).await;
     register(&carol, "badge", "17", &[("user", "ann"), ("site", "fra1")]).await;
-    let mut times = vec![moment(&carol).await];
+    let mut times = vec![next_time(&carol).await];
     for purpose in ["tour", "emergency"] {
         let until_ms = times[0] + HOUR_MS;
-        let wish =
+        let request =
             json!({"group": "halls", "purpose": purpose, "why": "INC-1", "until_ms": until_ms, "emergency": true});
-        accepted(&ann.post("/v1/access/requests", wish).await);
-        times.push(moment(&carol).await);
+        accepted(&ann.post("/v1/access/requests", request).await);
+        times.push(next_time(&carol).await);
     }
     accepted(&carol.json("PATCH", "/v1/users/ann", &[], json!({"disabled": true})).await);
-    times.push(moment(&carol).await);
+    times.push(next_time(&carol).await);
     change(&carol, RegisterChange::Close(("badge".into(), "17".into()))).await;
 
     let swipe =
@@ -79,7 +79,7 @@ async fn late_and_repeated_visits_are_judged_once_by_the_grants_of_their_time_an
     send(&carol, "doors", json!([foreign])).await;
 
     until(async || (!audited(&carol, "badge.closed").is_empty()).then_some(())).await;
-    moment(&carol).await;
+    next_time(&carol).await;
     let seen = accepted(&carol.get(&format!("{SITE}/visits")).await);
     let verdicts: Vec<&Value> = seen["mismatches"].as_array().unwrap().iter().map(|one| &one["verdict"]).collect();
     assert_eq!(json!(verdicts), json!(["no-grant", "wrong-purpose", "leaver", "unknown-badge"]));
@@ -103,13 +103,13 @@ async fn late_and_repeated_visits_are_judged_once_by_the_grants_of_their_time_an
 async fn a_visit_that_is_dated_ahead_counts_once_and_at_its_arrival() {
     let carol = Client::start("carol").await;
     register(&carol, "site", "fra1", &[("type", "server")]).await;
-    let before_ms = moment(&carol).await;
+    let before_ms = next_time(&carol).await;
     let swipe = json!([{"product": "badge", "site": "fra1", "badge": "17", "time": before_ms + 9_000 * HOUR_MS}]);
     send(&carol, "doors", swipe.clone()).await;
-    let after_ms = moment(&carol).await;
+    let after_ms = next_time(&carol).await;
     send(&carol, "again", swipe).await;
     until(async || (!audited(&carol, "site.mismatch").is_empty()).then_some(())).await;
-    moment(&carol).await;
+    next_time(&carol).await;
     let seen = accepted(&carol.get(&format!("{SITE}/visits")).await);
     assert_eq!(seen["visit_count"], 1);
     assert!((before_ms..after_ms).contains(&seen["mismatches"][0]["at_ms"].as_u64().unwrap()), "{seen}");
@@ -134,7 +134,7 @@ async fn silence_and_a_passing_excess_are_each_reported_once() {
     let carol = Client::start("carol").await;
     register(&carol, "site", "fra1", &[("type", "server"), ("reader_silence", "10s")]).await;
     register(&carol, "sensor", "t1", &[("site", "fra1"), ("quantity", "temperature"), ("max", "27")]).await;
-    let at_ms = moment(&carol).await;
+    let at_ms = next_time(&carol).await;
     let reading = |value: u64| json!({"product": "sensor", "sensor": "t1", "value": value, "time": at_ms - value});
     let heartbeat = json!({"product": "badge", "site": "fra1", "door": "D1", "time": at_ms});
     send(&carol, "hall", json!([reading(31), reading(30), reading(22), heartbeat])).await;

@@ -24,20 +24,18 @@ async fn refusal(client: &Client, path: &str) -> (String, String) {
 #[tokio::test(start_paused = true)]
 async fn numbers_and_times_are_read_in_each_of_their_forms() {
     let client = Client::start("alice").await;
-    let (carol, moment_ms) = (client.of("carol"), 1_797_555_600_000_u64);
+    let (carol, time_ms) = (client.of("carol"), 1_797_555_600_000_u64);
     for limit in ["5", "5.0", "5e0"] {
         assert_eq!(client.get(&format!("{RECORDS}?limit={limit}")).await.status, 200, "{limit}");
     }
     for at in ["1797555600000", "2026-12-18T01:00:00Z", "2026-12-18T02:00:00%2B01:00"] {
         let told = carol.get(&format!("/v1/escalation/on-call?at_ms={at}")).await.json();
-        assert_eq!(told["at_ms"], moment_ms, "{at}");
+        assert_eq!(told["at_ms"], time_ms, "{at}");
     }
-    for until in
-        [json!(moment_ms), json!(moment_ms as f64), json!(moment_ms.to_string()), json!("2026-12-18T01:00:00Z")]
-    {
+    for until in [json!(time_ms), json!(time_ms as f64), json!(time_ms.to_string()), json!("2026-12-18T01:00:00Z")] {
         let body = json!({"rule": "r0", "until_ms": until, "why": "test"});
         let mute = carol.post("/v1/mutes", body).await;
-        assert_eq!((mute.status.as_u16(), mute.json()["until_ms"].as_u64()), (201, Some(moment_ms)), "{until}");
+        assert_eq!((mute.status.as_u16(), mute.json()["until_ms"].as_u64()), (201, Some(time_ms)), "{until}");
     }
     assert_eq!(client.put(RECORD, &[]).await.status, 201);
     for by in [json!(2), json!(2.0), json!("2")] {

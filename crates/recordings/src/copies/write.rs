@@ -20,12 +20,12 @@ pub struct Writer {
     shared: Arc<Shared>,
     name: BlobName,
     queues: Queues,
-    tally: Tally,
+    acknowledgements: Acknowledgements,
     kept: oneshot::Sender<()>,
 }
 
 /// The events of a blob's copies so far.
-struct Tally {
+struct Acknowledgements {
     events: mpsc::UnboundedReceiver<Event>,
     majority: usize,
     /// The number of copies that may fail.
@@ -59,43 +59,48 @@ impl Copies {
         let transfer = Transfer { shared, name, size: sealed_size, stand_ins, events: sender, may_exist };
         self.spawn(transfer.run(copies, is_kept));
         let spare = wanted.saturating_sub(majority);
-        let mut tally = Tally { events, majority, spare, accepted: 0, durable: 0, failed: 0, full: 0 };
-        while tally.accepted < majority && wanted > 0 {
-            tally.next().await?;
+        let mut acknowledgements =
+            Acknowledgements { events, majority, spare, accepted: 0, durable: 0, failed: 0, full: 0 };
+        while acknowledgements.accepted < majority && wanted > 0 {
+            acknowledgements.next().await?;
         }
-        Ok(Writer { shared: Arc::clone(&self.shared), name, queues, tally, kept })
+        Ok(Writer { shared: Arc::clone(&self.shared), name, queues, acknowledgements, kept })
     }
 }
 
 impl Writer {
     /// Appends a frame. Waits while a majority is behind.
     pub async fn write(&mut self, frame: Bytes) -> Result<()> {
-        if frame.is_empty() || self.queues.push(frame).await { Ok(()) } else { Err(self.tally.error()) }
+        if frame.is_empty() || self.queues.push(frame).await { Ok(()) } else { Err(self.acknowledgements.error()) }
     }
 
     /// Returns once a majority of the copies is durable; the last one goes on. After an error no file is left on a node
     /// that responds.
     pub async fn finish(self) -> Result<()> {
-        let Self { shared, name, mut queues, mut tally, kept } = self;
+        let Self { shared, name, mut queues, mut acknowledgements, kept } = self;
         // The region may have grown during a long upload, and the only node that has it may be about to leave.
-        if place::majority(shared.holders(name).len()) > tally.majority {
+        if place::majority(shared.holders(name).len()) > acknowledgements.majority {
             return Err(Error::unavailable(
                 "the nodes of this region have changed during the upload; nothing was done",
             ));
         }
-        let result = if queues.push(Bytes::new()).await { tally.until_durable().await } else { Err(tally.error()) };
+        let result = if queues.push(Bytes::new()).await {
+            acknowledgements.until_durable().await
+        } else {
+            Err(acknowledgements.error())
+        };
         if result.is_ok() {
             let _ = kept.send(());
         } else {
             drop(kept);
             // The transfer ends once it has removed the files.
-            while tally.events.recv().await.is_some() {}
+            while acknowledgements.events.recv().await.is_some() {}
         }
         result
     }
 }
 
-impl Tally {
+impl Acknowledgements {
     async fn until_durable(&mut self) -> Result<()> {
         while self.durable < self.majority {
             self.next().await?;

@@ -1,4 +1,4 @@
-//! The state of a tenant after a restore: what it was at the moment, less what was erased since.
+//! The state of a tenant after a restore: what it was at the point in time, less what was erased since.
 
 use super::state::Model;
 use super::table::{Constraint, Presence};

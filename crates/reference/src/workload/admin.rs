@@ -26,8 +26,8 @@ impl Client {
 
     /// Reads the description of a table at a node, which must not be older than the one that it showed before.
     pub async fn describe(&mut self, node: Node, table: usize) -> Option<Value> {
-        let (moment, before) =
-            (self.moment(node, table, None), self.model().tables[table].versions.get(&node).copied());
+        let (baseline, before) =
+            (self.baseline(node, table, None), self.model().tables[table].versions.get(&node).copied());
         let call = self.as_admin(self.call(Route::Table, table, ""));
         match self.run.send(node, &call).await {
             Outcome::Done(response) => {
@@ -42,7 +42,7 @@ impl Client {
                 return Some(response.body);
             }
             // A node that has shown the table may refuse only because the table or tenant was discarded.
-            Outcome::Refused(response) if before.is_some() && !self.is_hidden(&moment, &call, &response) => {
+            Outcome::Refused(response) if before.is_some() && !self.is_hidden(&baseline, &call, &response) => {
                 self.run.unexpected(node, &call, &response);
             }
             _ => {}
@@ -169,7 +169,7 @@ impl Client {
         Some((table, changes))
     }
 
-    /// Copies tables until the run is over. A copy must have its source's records as they were at one moment.
+    /// Copies tables until the run is over. A copy must have its source's records as they were at one point in time.
     pub async fn copy(mut self) {
         for number in 1.. {
             if !self.has(Feature::Copies) || !self.pause(500, 3_000).await {
@@ -182,19 +182,19 @@ impl Client {
             let Some(table) = bank.or_else(|| self.table(Role::Notes)) else { continue };
             let (name, tenant, node) = (format!("copy{number}"), self.tenant().name, self.node());
             self.session = None;
-            let moment = self.moment(node, table, Some(self.tenant().home())).applied_only().unsettled();
+            let baseline = self.baseline(node, table, Some(self.tenant().home())).applied_only().unsettled();
             self.model().tables[table].is_copied = true;
             let call = self.as_admin(self.call(Route::CopyTable, table, "")).json(json!({"name": name}));
             let Outcome::Done(_) = self.run.send(node, &call).await else { continue };
             let Some(records) = self.read_copy(&name).await else { continue };
-            let is_in_place = moment.is_in_place(&self.model());
-            let moment = if is_in_place { moment } else { self.anywhere(moment) };
+            let is_in_place = baseline.is_in_place(&self.model());
+            let baseline = if is_in_place { baseline } else { self.anywhere(baseline) };
             for record in &records {
-                self.judge_record(&moment, record["key"].as_str().unwrap_or_default(), Some(record));
+                self.judge_record(&baseline, record["key"].as_str().unwrap_or_default(), Some(record));
             }
-            self.judge_list(&moment, Query::Prefix(""), &records, true);
+            self.judge_list(&baseline, Query::Prefix(""), &records, true);
             if bank.is_some() && !self.may_be_partial(&self.model()) {
-                self.judge_sum(&moment, &records);
+                self.judge_sum(&baseline, &records);
             }
             self.run.send(node, &self.as_admin(Route::DropTable.call(&[tenant, &name]))).await;
         }
@@ -244,7 +244,7 @@ impl Client {
                 vec![self.key(), self.key()]
             };
             let node = self.node();
-            let (moment, name) = (self.moment(node, table, None), self.model().tables[table].name.clone());
+            let (baseline, name) = (self.baseline(node, table, None), self.model().tables[table].name.clone());
             let call = self.as_admin(Route::Erase.call(&[self.tenant().name])).json(json!({"records": {name: keys}}));
             let (write, index) = {
                 let mut model = self.model();
@@ -262,7 +262,7 @@ impl Client {
                     model.erasures[index].number = response.body["id"].as_u64();
                     model.erasures[index].pending.extend(self.run.positions(&response.body["pending_regions"]));
                     // If no region is pending, and none was lost meanwhile, every region must show the erasure.
-                    let is_certain = moment.is_lossless(&model) && moment.is_in_place(&model);
+                    let is_certain = baseline.is_lossless(&model) && baseline.is_in_place(&model);
                     if model.erasures[index].pending.is_empty() && is_certain {
                         self.tenant()
                             .regions()

@@ -60,7 +60,7 @@ impl Client {
         }
     }
 
-    /// Checks that the tables are those of the moment, and that a legal hold of then is in force.
+    /// Checks that the tables are those of the point in time, and that a legal hold of then is in force.
     async fn judge_restored(&mut self, expected: Vec<Expected>) -> Verdict {
         let (node, name) = (self.node(), self.tenant().name);
         for Expected { table, view, is_exact } in expected {
@@ -110,7 +110,7 @@ impl Workload {
 
     /// Returns the points in time to which the cluster may be restored, in the order in which to try them. The last one
     /// is `None`, for the latest backups.
-    pub fn moments(&self) -> Vec<Option<u64>> {
+    pub fn restore_points(&self) -> Vec<Option<u64>> {
         let mut random = Random::new(self.run.swarm.seed, 0xbac0 + self.run.restores);
         let mut points: Vec<(u64, u64)> =
             self.run.points.lock().iter().map(|point| (random.next_u64(), point.unix_ms)).collect();
@@ -119,7 +119,8 @@ impl Workload {
         points.into_iter().take(count).map(|(_, unix_ms)| Some(unix_ms)).chain([None]).collect()
     }
 
-    /// Rolls the model back to one of the [moments](Self::moments), and compares the restored cluster with it.
+    /// Rolls the model back to one of the [restore points](Self::restore_points), and compares the restored cluster
+    /// with it.
     pub async fn restored(&mut self, at_ms: Option<u64>) {
         if let Err((check, why)) = self.rewind(at_ms).await {
             self.run.violation(check, &why);
@@ -132,7 +133,7 @@ impl Workload {
         run.restores += 1;
         run.report.get_mut().erased.clear();
         run.report.get_mut().purged.clear();
-        // Later moments are of a history that the model does not keep.
+        // Later points in time are of a history that the model does not keep.
         run.points.get_mut().retain(|point| at_ms.is_none_or(|at_ms| point.unix_ms <= at_ms));
         let windows = match run.points.lock().last().filter(|_| at_ms.is_some()) {
             Some(point) => point.windows.clone(),

@@ -31,7 +31,7 @@ pub enum Level {
 
 /// The state of the model when a request was sent, against which its response is judged.
 #[derive(Clone, Debug)]
-pub struct Moment {
+pub struct Baseline {
     pub node: Node,
     pub table: usize,
     /// The region whose acknowledged writes the request must see, if it must see any.
@@ -48,7 +48,7 @@ pub struct Moment {
     moves: u64,
 }
 
-impl Moment {
+impl Baseline {
     /// Returns whether the response can be judged: no region was lost meanwhile, and the table was not discarded.
     pub fn can_judge(&self, model: &Model) -> bool {
         let presence = [model.presence, model.tables[self.table].presence];
@@ -62,7 +62,7 @@ impl Moment {
         self
     }
 
-    /// Returns the moment for records that may have other fields than the table: those of a copy.
+    /// Returns the baseline for records that may have other fields than the table: those of a copy.
     #[must_use]
     pub fn unsettled(self) -> Self {
         Self { settled: None, region: None, ..self }
@@ -161,7 +161,7 @@ impl Client {
     }
 
     /// Notes the state before a request that must see what a region has acknowledged, and the session's writes.
-    pub fn moment(&mut self, node: Node, table: usize, region: Option<usize>) -> Moment {
+    pub fn baseline(&mut self, node: Node, table: usize, region: Option<usize>) -> Baseline {
         let model = self.run.tenants[self.tenant].model.lock();
         // After a restore or the loss of a region, the session's token may name changes that no longer exist.
         if std::mem::replace(&mut self.losses, model.losses) != model.losses {
@@ -174,13 +174,14 @@ impl Client {
         let (settled, presence) = (model.tables[table].settled(node), [model.presence, model.tables[table].presence]);
         // The node that has shown a changed table may not be the one that serves the next relayed request.
         let settled = settled.filter(|_| !self.run.is_elastic() || model.tables[table].changed_from == 0);
-        Moment { node, table, region, applied, seen, settled, presence, losses: model.losses, moves: model.moves }
+        Baseline { node, table, region, applied, seen, settled, presence, losses: model.losses, moves: model.moves }
     }
 
-    /// Returns the moment of a request that an unknown region has served, and that must see only the session's writes.
-    pub fn anywhere(&self, moment: Moment) -> Moment {
+    /// Returns the baseline of a request that an unknown region has served, and that must see only the session's
+    /// writes.
+    pub fn anywhere(&self, baseline: Baseline) -> Baseline {
         let applied = self.session.as_ref().map(|(_, seen)| seen.clone()).unwrap_or_default();
-        Moment { region: None, seen: applied.clone(), applied, ..moment }
+        Baseline { region: None, seen: applied.clone(), applied, ..baseline }
     }
 
     pub fn level(&mut self) -> Level {
@@ -196,28 +197,28 @@ impl Client {
         table: usize,
         level: Option<Level>,
         call: Call,
-    ) -> Option<(Moment, Response)> {
+    ) -> Option<(Baseline, Response)> {
         let region = match level.unwrap_or(Level::Linearizable) {
             Level::Linearizable => Some(node.region),
             Level::Home => Some(self.tenant().home()),
             Level::Session | Level::Local => None,
         };
-        let moment = self.moment(node, table, region);
+        let baseline = self.baseline(node, table, region);
         // The level `session` needs a token.
         let level =
             level.map(|level| if level == Level::Session && self.session.is_none() { Level::Local } else { level });
         let call = level.into_iter().fold(call, |call, level| call.query("level", format!("{level:?}").to_lowercase()));
         let call = self.as_agent(call);
         let outcome = self.run.send(node, &call).await;
-        let is_home_unknown = level == Some(Level::Home) && !moment.is_in_place(&self.model());
-        let moment = if is_home_unknown { self.anywhere(moment) } else { moment };
+        let is_home_unknown = level == Some(Level::Home) && !baseline.is_in_place(&self.model());
+        let baseline = if is_home_unknown { self.anywhere(baseline) } else { baseline };
         match outcome {
             Outcome::Done(response) => {
-                self.update_session(&moment, &moment.applied, &response);
-                Some((moment, response))
+                self.update_session(&baseline, &baseline.applied, &response);
+                Some((baseline, response))
             }
-            Outcome::Refused(response) if self.is_hidden(&moment, &call, &response) => None,
-            Outcome::Refused(response) => Some((moment, response)),
+            Outcome::Refused(response) if self.is_hidden(&baseline, &call, &response) => None,
+            Outcome::Refused(response) => Some((baseline, response)),
             Outcome::Unavailable | Outcome::Unknown => {
                 self.fail_over();
                 None
@@ -226,10 +227,10 @@ impl Client {
     }
 
     /// Records that the region has applied these writes, and takes the consistency token of the response.
-    pub fn update_session(&mut self, moment: &Moment, seen: &Seen, response: &Response) {
+    pub fn update_session(&mut self, baseline: &Baseline, seen: &Seen, response: &Response) {
         let mut model = self.run.tenants[self.tenant].model.lock();
-        if moment.is_lossless(&model) {
-            moment.region.into_iter().for_each(|region| model.apply(region, seen));
+        if baseline.is_lossless(&model) {
+            baseline.region.into_iter().for_each(|region| model.apply(region, seen));
             self.session = response.session.clone().map(|token| (token, seen.clone())).or(self.session.take());
         }
     }
@@ -245,19 +246,19 @@ impl Client {
 
     /// Returns whether a refusal says that the table or the tenant is missing. That is a violation if it was never
     /// discarded.
-    pub fn is_hidden(&self, moment: &Moment, call: &Call, response: &Response) -> bool {
+    pub fn is_hidden(&self, baseline: &Baseline, call: &Call, response: &Response) -> bool {
         let is_missing = response.status == 404 && matches!(response.body["object"].as_str(), Some("table" | "tenant"));
         if !is_missing && response.status != 401 {
             return false;
         }
         let model = self.model();
         // A transaction may name any table.
-        let is_named = |table: &usize| *table == moment.table || call.route == Route::Transact;
+        let is_named = |table: &usize| *table == baseline.table || call.route == Route::Transact;
         let is_discarded =
             (0..model.tables.len()).filter(is_named).any(|table| model.tables[table].presence.discards > 0);
         // A tenant that was ever deleted explains a 401 or a 404; a table that was ever dropped explains only a 404.
         if model.presence.discards == 0 && !(is_missing && is_discarded) {
-            let (node, request) = (self.run.name(moment.node), &call.request);
+            let (node, request) = (self.run.name(baseline.node), &call.request);
             self.run
                 .violation(Check::Control, &format!("{node} has forgotten: {} got {}", request.path, response.body));
         }
@@ -292,15 +293,15 @@ impl Client {
     /// Asks where the session's writes are durable.
     async fn check_durability(&mut self) {
         let node = self.node();
-        let moment = self.moment(node, 0, None);
+        let baseline = self.baseline(node, 0, None);
         let call = self.as_agent(Route::Durability.call(&[self.tenant().name]));
         if self.session.is_some()
             && let Outcome::Done(response) = self.run.send(node, &call).await
         {
             let mut model = self.model();
             let regions = self.run.positions(&response.body["durable_in"]);
-            if moment.is_lossless(&model) {
-                regions.into_iter().for_each(|region| model.apply(region, &moment.applied));
+            if baseline.is_lossless(&model) {
+                regions.into_iter().for_each(|region| model.apply(region, &baseline.applied));
             }
         }
     }

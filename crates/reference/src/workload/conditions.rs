@@ -2,7 +2,7 @@
 //!
 //! The model has a record with a generated key under a key of its own, which is also the end of its `tag`.
 
-use super::client::{Client, Level, Moment};
+use super::client::{Baseline, Client, Level};
 use super::draw::tagged;
 use super::pages::key_of;
 use super::run::{items, next_page};
@@ -59,32 +59,32 @@ impl Client {
         let Some(table) = self.table(Role::Tickets) else { return false };
         let call = self.call(Route::List, table, "").query("limit", 500);
         let read = self.read(node, table, Some(Level::Linearizable), call).await;
-        let Some((moment, page)) = read.filter(|(_, page)| page.status == 200) else { return false };
+        let Some((baseline, page)) = read.filter(|(_, page)| page.status == 200) else { return false };
         let mut missing: BTreeSet<String> = self.model().tables[table].records.keys().cloned().collect();
         for record in items(&page, "records") {
             let key = record["fields"]["tag"].as_str().and_then(|tag| tag.rsplit('~').nth(1)).unwrap_or_default();
             missing.remove(key);
-            self.judge_record(&moment, key, Some(record));
-            self.judge_generated(&moment, key, key_of(record));
+            self.judge_record(&baseline, key, Some(record));
+            self.judge_generated(&baseline, key, key_of(record));
         }
         if next_page(&page).is_none() {
-            missing.iter().for_each(|key| self.judge_record(&moment, key, None));
+            missing.iter().for_each(|key| self.judge_record(&baseline, key, None));
         }
         true
     }
 
     /// Checks that a ticket has one generated key, however often its write was sent, and that no other one has it.
-    pub fn judge_generated(&self, moment: &Moment, key: &str, generated: &str) {
+    pub fn judge_generated(&self, baseline: &Baseline, key: &str, generated: &str) {
         let mut model = self.model();
-        let keys = &mut model.tables[moment.table].generated;
+        let keys = &mut model.tables[baseline.table].generated;
         let other = keys.iter().find(|(of, known)| (*of == key) != (*known == generated));
         let why = other.map(|(of, known)| format!("it has the key '{generated}', and {of} has '{known}'"));
         keys.entry(key.to_owned()).or_insert_with(|| generated.to_owned());
         // A region that has lost its disks does not know the idempotency key.
-        let may_be_lost = model.writers(moment.table, key, "tag").any(|(write, _)| model.writes[write].may_be_lost);
+        let may_be_lost = model.writers(baseline.table, key, "tag").any(|(write, _)| model.writes[write].may_be_lost);
         drop(model);
         if let Some(why) = why.filter(|_| !may_be_lost) {
-            self.violation(Check::Uniqueness, moment, key, &why);
+            self.violation(Check::Uniqueness, baseline, key, &why);
         }
     }
 }

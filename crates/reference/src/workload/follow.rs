@@ -3,7 +3,7 @@
 //! It counts the changes that it gets by key and field, and `catch_up` compares the counts with the model's writes. It
 //! begins anew after a restore or the loss of a region (`losses` counts both), or when its changes are purged (410).
 
-use super::client::{Client, Level, Moment};
+use super::client::{Baseline, Client, Level};
 use super::run::{Outcome, items};
 use crate::model::record::{Change, Effect};
 use crate::model::table::{Rule, rule, stem};
@@ -78,11 +78,11 @@ impl Follower {
             .query("limit", client.random.between(1, 40));
         let call = call.bearer(&client.tenant().agent).header("holdfast-session", token);
         client.session = None;
-        let moment = client.moment(node, TABLE, None);
+        let baseline = client.baseline(node, TABLE, None);
         match client.run.send(node, &call).await {
-            Outcome::Done(response) => return Some(self.consume(&moment, &response)),
+            Outcome::Done(response) => return Some(self.consume(&baseline, &response)),
             Outcome::Refused(response) if response.status == 410 => self.followed = None,
-            Outcome::Refused(response) if !client.is_hidden(&moment, &call, &response) => {
+            Outcome::Refused(response) if !client.is_hidden(&baseline, &call, &response) => {
                 client.run.unexpected(node, &call, &response);
             }
             _ => {}
@@ -92,13 +92,13 @@ impl Follower {
         None
     }
 
-    fn consume(&mut self, moment: &Moment, response: &Response) -> usize {
+    fn consume(&mut self, baseline: &Baseline, response: &Response) -> usize {
         let (changes, Some(followed)) = (items(response, "changes"), &mut self.followed) else { return 0 };
         followed.token = response.session.clone().unwrap_or_default();
         for change in changes {
             let key = change["key"].as_str().unwrap_or_default();
             if !followed.ids.insert(change["id"].to_string()) {
-                self.client.violation(Check::Feed, moment, key, &format!("change {} comes twice", change["id"]));
+                self.client.violation(Check::Feed, baseline, key, &format!("change {} comes twice", change["id"]));
             }
             let names = change["changed"].as_array().into_iter().flatten().filter_map(|name| name.as_str());
             let mut fields: Vec<&str> = names.map(stem).collect();
@@ -106,16 +106,16 @@ impl Follower {
             for field in fields {
                 *followed.counts.entry((key.to_owned(), field.to_owned())).or_default() += 1;
             }
-            self.client.judge_record(moment, key, Some(&change["record"]).filter(|record| !record.is_null()));
+            self.client.judge_record(baseline, key, Some(&change["record"]).filter(|record| !record.is_null()));
         }
         changes.len()
     }
 
     /// Reads all changes that a node has, and checks that none is missing that its region has acknowledged.
     pub async fn catch_up(&mut self, node: Node) {
-        // A linearizable read of any key yields `moment.applied`, the writes that the node must have from now on.
+        // A linearizable read of any key yields `baseline.applied`, the writes that the node must have from now on.
         let call = self.client.call(Route::Get, TABLE, "none");
-        let Some((moment, _)) = self.client.read(node, TABLE, Some(Level::Linearizable), call).await else { return };
+        let Some((baseline, _)) = self.client.read(node, TABLE, Some(Level::Linearizable), call).await else { return };
         loop {
             match self.poll(node, 0).await {
                 Some(0) => break,
@@ -128,7 +128,8 @@ impl Follower {
         let mut expected: BTreeMap<(String, String), usize> = BTreeMap::new();
         // Expect a change for each field that such a write has changed since the beginning, unless it is being retired.
         for (key, entries) in table.records.iter().filter(|_| followed.losses == model.losses) {
-            for entry in entries.iter().filter(|entry| entry.write >= followed.first && moment.applied.has(entry.write))
+            for entry in
+                entries.iter().filter(|entry| entry.write >= followed.first && baseline.applied.has(entry.write))
             {
                 let fields = match &entry.change {
                     Change::Delete => vec![DELETED],
@@ -147,7 +148,7 @@ impl Follower {
         let got = |key_field| followed.counts.get(key_field).copied().unwrap_or(0);
         if let Some((key_field, count)) = expected.iter().find(|(key_field, count)| got(*key_field) < **count) {
             let why = format!("a follower got {} of {count} changes of '{}'", got(key_field), key_field.1);
-            self.client.violation(Check::Feed, &moment, &key_field.0, &why);
+            self.client.violation(Check::Feed, &baseline, &key_field.0, &why);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Reads of the past: versions, conflicts, and the values in the audit log. A write is recognised by its unique `tag`.
 
-use super::client::{Client, Moment};
+use super::client::{Baseline, Client};
 use super::run::{Outcome, items, next_page};
 use crate::model::record::is_same;
 use crate::model::table::{Role, Rule, rule, stem};
@@ -30,25 +30,25 @@ impl Client {
     /// Reads all versions of a record, and one of them by its time. Returns their tags.
     pub async fn versions(&mut self, node: Node, table: usize, key: &str) -> Option<BTreeSet<String>> {
         let call = self.call(Route::Versions, table, key).query("limit", self.random.between(5, 60));
-        let (mut first, mut token, mut versions) = (None::<Moment>, None, Vec::new());
+        let (mut first, mut token, mut versions) = (None::<Baseline>, None, Vec::new());
         loop {
-            let (moment, response) = self.read(node, table, None, call.clone().page(token.as_deref())).await?;
+            let (baseline, response) = self.read(node, table, None, call.clone().page(token.as_deref())).await?;
             (response.status == 200).then_some(())?;
             versions.extend_from_slice(items(&response, "versions"));
-            first.get_or_insert(moment);
+            first.get_or_insert(baseline);
             token = next_page(&response);
             if token.is_none() {
                 break;
             }
         }
-        let (moment, found) = (first?, tags(versions.iter().map(|version| &version["record"]["fields"])));
-        self.judge_past(&moment, key, &found, "its versions");
+        let (baseline, found) = (first?, tags(versions.iter().map(|version| &version["record"]["fields"])));
+        self.judge_past(&baseline, key, &found, "its versions");
         let began = self.random.pick(&versions).and_then(|version| version["began_ms"].as_u64());
         if let Some(began) = began {
             let call = self.call(Route::Get, table, key).query("at", began);
-            let (moment, response) = self.read(node, table, None, call).await?;
+            let (baseline, response) = self.read(node, table, None, call).await?;
             let fields = response.body["fields"].as_object().into_iter().flatten();
-            fields.for_each(|(name, value)| self.judge_written(&moment, key, name, value, "a version"));
+            fields.for_each(|(name, value)| self.judge_written(&baseline, key, name, value, "a version"));
         }
         Some(found)
     }
@@ -56,7 +56,7 @@ impl Client {
     /// Reads the entries of the audit log about a record. Returns the tags in their old and new values.
     pub async fn audited(&mut self, node: Node, table: usize, key: &str) -> Option<BTreeSet<String>> {
         // An entry is found at a node once that has applied it.
-        let (moment, _) = self.read(node, table, None, self.call(Route::Get, table, key)).await?;
+        let (baseline, _) = self.read(node, table, None, self.call(Route::Get, table, key)).await?;
         let name = self.model().tables[table].name.clone();
         let mut found = BTreeSet::new();
         for action in ["record.put", "record.patch", "record.delete"] {
@@ -74,40 +74,40 @@ impl Client {
                 }
             }
         }
-        self.judge_past(&moment, key, &found, AUDIT_LOG);
+        self.judge_past(&baseline, key, &found, AUDIT_LOG);
         Some(found)
     }
 
     /// Checks that a region's past of a record has the tags of that region's writes, and none that nobody wrote.
-    fn judge_past(&self, moment: &Moment, key: &str, found: &BTreeSet<String>, source: &str) {
+    fn judge_past(&self, baseline: &Baseline, key: &str, found: &BTreeSet<String>, source: &str) {
         let model = self.model();
-        let written: Vec<_> = model.writers(moment.table, key, "tag").collect();
+        let written: Vec<_> = model.writers(baseline.table, key, "tag").collect();
         let is_erased =
-            model.erasures.iter().any(|one| one.table == moment.table && one.keys.iter().any(|of| of == key));
+            model.erasures.iter().any(|one| one.table == baseline.table && one.keys.iter().any(|of| of == key));
         // The past must be complete unless the record was erased, a region lost its disks, or the table was created
         // while clients wrote (`is_late`): such a table keeps versions only once its regions know that it does.
         let is_kept =
-            moment.can_judge(&model) && !is_erased && !model.has_lost_past && !model.tables[moment.table].is_late;
-        let is_kept = is_kept && !model.left.contains(&moment.node.region);
+            baseline.can_judge(&model) && !is_erased && !model.has_lost_past && !model.tables[baseline.table].is_late;
+        let is_kept = is_kept && !model.left.contains(&baseline.node.region);
         let is_here =
-            |write| is_kept && moment.applied.has(write) && model.writes[write].region == Some(moment.node.region);
+            |write| is_kept && baseline.applied.has(write) && model.writes[write].region == Some(baseline.node.region);
         let missing =
             written.iter().find(|(write, tag)| is_here(*write) && tag.as_str().is_some_and(|tag| !found.contains(tag)));
         let missing = missing.map(|(_, tag)| format!("{tag} is not in {source}"));
         // The audit log of a restored region goes on to the end of the last backup that was used.
-        let is_undone = |tag: &str| source == AUDIT_LOG && model.had_tag(moment.table, key, tag);
+        let is_undone = |tag: &str| source == AUDIT_LOG && model.had_tag(baseline.table, key, tag);
         let made_up = found.iter().find(|tag| written.iter().all(|(_, value)| value != tag) && !is_undone(tag));
         let wrong = missing.or(made_up.map(|tag| format!("nobody wrote {tag}, which is in {source}")));
         drop(model);
-        wrong.into_iter().for_each(|why| self.violation(Check::History, moment, key, &why));
+        wrong.into_iter().for_each(|why| self.violation(Check::History, baseline, key, &why));
     }
 
     /// Checks that somebody wrote a value of an `lww` field.
-    fn judge_written(&self, moment: &Moment, key: &str, name: &str, value: &Value, source: &str) {
+    fn judge_written(&self, baseline: &Baseline, key: &str, name: &str, value: &Value, source: &str) {
         let is_written =
-            self.model().writers(moment.table, key, stem(name)).any(|(_, of)| is_same(Some(of), Some(value)));
+            self.model().writers(baseline.table, key, stem(name)).any(|(_, of)| is_same(Some(of), Some(value)));
         if rule(stem(name)) == Rule::Lww && !value.is_null() && !is_written {
-            self.violation(Check::History, moment, key, &format!("nobody wrote the '{name}' of {source}"));
+            self.violation(Check::History, baseline, key, &format!("nobody wrote the '{name}' of {source}"));
         }
     }
 
@@ -136,9 +136,9 @@ impl Client {
             else {
                 continue;
             };
-            let moment = self.moment(node, table, None);
+            let baseline = self.baseline(node, table, None);
             let values = [&conflict["lost"], &conflict["won"]];
-            values.iter().for_each(|value| self.judge_written(&moment, key, name, value, "a conflict"));
+            values.iter().for_each(|value| self.judge_written(&baseline, key, name, value, "a conflict"));
             if name == "tag" {
                 tags.extend(values.iter().filter_map(|value| value.as_str()).map(str::to_owned));
                 let model = self.model();
@@ -150,7 +150,7 @@ impl Client {
                 if is_ordered {
                     self.violation(
                         Check::History,
-                        &moment,
+                        &baseline,
                         key,
                         &format!("{} lost to a write that it had seen", values[0]),
                     );

@@ -1,9 +1,10 @@
 //! Reads of single records, and the judgement of any record in a response.
 //!
-//! A `Moment` is the model's state when the request was sent; `history` gives the states that a record may have for it.
-//! Fields are compared by `stem`, the part of the name that a rename keeps. A record's `tag` identifies its last write.
+//! A `Baseline` is the model's state when the request was sent; `history` gives the states that a record may have for
+//! it. Fields are compared by `stem`, the part of the name that a rename keeps. A record's `tag` identifies its last
+//! write.
 
-use super::client::{Client, Moment};
+use super::client::{Baseline, Client};
 use crate::model::table::{Constraint, Role, stem};
 use crate::{Check, Route};
 use serde_json::Value;
@@ -11,32 +12,33 @@ use std::collections::BTreeMap;
 
 impl Client {
     /// Reports a violation that concerns a record.
-    pub fn violation(&self, check: Check, moment: &Moment, key: &str, why: &str) {
+    pub fn violation(&self, check: Check, baseline: &Baseline, key: &str, why: &str) {
         let model = self.model();
-        let writes = model.history(moment.table, key, &moment.seen, self.run.now()).describe();
-        let (node, tenant, table) = (self.run.name(moment.node), self.tenant().name, &model.tables[moment.table].name);
+        let writes = model.history(baseline.table, key, &baseline.seen, self.run.now()).describe();
+        let (node, tenant, table) =
+            (self.run.name(baseline.node), self.tenant().name, &model.tables[baseline.table].name);
         self.run.violation(check, &format!("{node} {tenant}/{table}/{key}: {why}; its last writes: {writes}"));
     }
 
     /// Judges a record with all its fields, or its absence, unless a lost region or a discarded table prevents that.
-    pub fn judge_record(&self, moment: &Moment, key: &str, record: Option<&Value>) {
+    pub fn judge_record(&self, baseline: &Baseline, key: &str, record: Option<&Value>) {
         let (mut model, now) = (self.model(), self.run.now());
-        if !moment.can_judge(&model) {
+        if !baseline.can_judge(&model) {
             return;
         }
-        let (table, history) = (&model.tables[moment.table], model.history(moment.table, key, &moment.seen, now));
+        let (table, history) = (&model.tables[baseline.table], model.history(baseline.table, key, &baseline.seen, now));
         let fields = record.and_then(|record| record["fields"].as_object()).into_iter().flatten();
         let mut fields: BTreeMap<&str, Option<&Value>> =
             fields.map(|(name, value)| (stem(name), Some(value))).collect();
         // A node is settled if it had the table's current schema throughout. It must then show no retired field.
-        let is_settled = moment.is_settled(&model);
+        let is_settled = baseline.is_settled(&model);
         let retired = fields.keys().find(|field| is_settled && table.name_of(field).is_none()).copied();
         // Judge absent fields too. An unsettled node may lack the `extra` fields, which come and go.
         for field in table.names().map(stem).filter(|field| is_settled || !field.starts_with("extra")) {
             fields.entry(field).or_default();
         }
         let is_erased =
-            model.erasures.iter().any(|one| one.table == moment.table && one.keys.iter().any(|of| of == key));
+            model.erasures.iter().any(|one| one.table == baseline.table && one.keys.iter().any(|of| of == key));
         let units = fields.get("units").copied().flatten().and_then(Value::as_i64);
         // Until all regions have erased a record, one region's decrements may show without the stock that they took.
         let may_be_negative = table.constraint != Constraint::Holds || is_erased && !self.run.is_over();
@@ -52,14 +54,14 @@ impl Client {
         };
         let tag = fields.get("tag").copied().flatten();
         let is_tag_of =
-            |write| model.writers(moment.table, key, "tag").any(|(by, value)| by == write && Some(value) == tag);
+            |write| model.writers(baseline.table, key, "tag").any(|(by, value)| by == write && Some(value) == tag);
         match judged {
             Ok(writes) => {
                 // Record the writes that the region has shown, unless it may have only a part of them from a snapshot.
                 let is_whole = !self.may_be_partial(&model);
                 let shown = writes.into_iter().flatten().filter(|write| is_whole && is_tag_of(*write)).collect();
                 drop(history);
-                moment.region.into_iter().for_each(|region| model.shown.entry(region).or_default().join(&shown));
+                baseline.region.into_iter().for_each(|region| model.shown.entry(region).or_default().join(&shown));
             }
             Err((check, why)) => {
                 // A record that shows an erased write, or exists though erased, violates `Removal` instead.
@@ -67,7 +69,7 @@ impl Client {
                 let check = if is_left && record.is_some() { Check::Removal } else { check };
                 drop(history);
                 drop(model);
-                self.violation(check, moment, key, &why);
+                self.violation(check, baseline, key, &why);
             }
         }
     }
@@ -88,10 +90,10 @@ impl Client {
     /// Reads a record, and returns its entity tag.
     pub async fn get_record(&mut self, table: usize, key: &str) -> Option<String> {
         let (node, level, call) = (self.node(), self.level(), self.call(Route::Get, table, key));
-        let (moment, response) = self.read(node, table, Some(level), call.clone()).await?;
+        let (baseline, response) = self.read(node, table, Some(level), call.clone()).await?;
         match response.status {
-            200 => self.judge_record(&moment, key, Some(&response.body)),
-            404 => self.judge_record(&moment, key, None),
+            200 => self.judge_record(&baseline, key, Some(&response.body)),
+            404 => self.judge_record(&baseline, key, None),
             _ => self.run.unexpected(node, &call, &response),
         }
         response.body["etag"].as_str().map(str::to_owned)

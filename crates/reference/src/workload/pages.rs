@@ -1,8 +1,8 @@
 //! Lists over several pages, counts, and the sum of the bank.
 //!
-//! A `Moment` is the model's state when a request was sent, and a `History` the states that a record may have for it.
+//! A `Baseline` is the model's state when a request was sent, and a `History` the states that a record may have for it.
 
-use super::client::{Client, Level, Moment};
+use super::client::{Baseline, Client, Level};
 use super::draw::{BALANCE, GROUPS};
 use super::run::{items, next_page};
 use crate::model::filter::{Filter, compare};
@@ -122,11 +122,11 @@ impl Client {
     pub async fn read_all(&mut self) {
         let Some(table) = self.table(Role::Notes) else { return };
         let (node, level, call) = (self.node(), self.level(), self.call(Route::List, table, "").query("limit", 500));
-        let Some((moment, page)) = self.read(node, table, Some(level), call).await else { return };
+        let Some((baseline, page)) = self.read(node, table, Some(level), call).await else { return };
         if page.status == 200 && next_page(&page).is_none() {
             let records = items(&page, "records");
-            records.iter().for_each(|record| self.judge_record(&moment, key_of(record), Some(record)));
-            self.judge_list(&moment, Query::Prefix(""), records, true);
+            records.iter().for_each(|record| self.judge_record(&baseline, key_of(record), Some(record)));
+            self.judge_list(&baseline, Query::Prefix(""), records, true);
         }
     }
 
@@ -135,12 +135,12 @@ impl Client {
         let Some(table) = self.table(Role::Notes) else { return };
         let (query, limit, level) = (self.query(), self.random.between(2, 6), self.level());
         let call = query.of(self.call(Route::List, table, "")).query("limit", limit);
-        let (mut first, mut token, mut records) = (None::<Moment>, None, Vec::new());
+        let (mut first, mut token, mut records) = (None::<Baseline>, None, Vec::new());
         loop {
             let node = self.node();
             let page = call.clone().page(token.as_deref());
             // A list may end with a refusal, if its index is not ready or was dropped.
-            let Some((moment, response)) = self.read(node, table, Some(level), page).await else { return };
+            let Some((baseline, response)) = self.read(node, table, Some(level), page).await else { return };
             match response.status {
                 200 => records.extend_from_slice(items(&response, "records")),
                 400 | 409 | 410 | 422 => return,
@@ -148,9 +148,9 @@ impl Client {
             }
             items(&response, "records")
                 .iter()
-                .for_each(|record| self.judge_record(&moment, key_of(record), Some(record)));
+                .for_each(|record| self.judge_record(&baseline, key_of(record), Some(record)));
             // Later pages see what the session has seen, not what one region has shown.
-            let first = first.get_or_insert(moment.applied_only());
+            let first = first.get_or_insert(baseline.applied_only());
             token = next_page(&response);
             if token.is_none() {
                 return self.judge_list(first, query, &records, false);
@@ -163,8 +163,8 @@ impl Client {
     }
 
     /// Checks that a list has every record that matched all the time, once and in order. A record that changes may move
-    /// past the cursor of an index, unless the list is of one moment.
-    pub fn judge_list(&self, moment: &Moment, query: Query, records: &[Value], is_one_page: bool) {
+    /// past the cursor of an index, unless the list is from one snapshot.
+    pub fn judge_list(&self, baseline: &Baseline, query: Query, records: &[Value], is_one_page: bool) {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         records.iter().for_each(|record| *counts.entry(key_of(record)).or_default() += 1);
         let is_wrong = |record: &&Value| !query.matches(record);
@@ -173,8 +173,8 @@ impl Client {
         wrong = wrong.or(pairs.next().map(|pair| (key_of(&pair[1]).to_owned(), "is out of order")));
         let model = self.model();
         let mut check = Check::Pages;
-        for key in model.tables[moment.table].records.keys().filter(|_| moment.can_judge(&model)) {
-            let history = model.history(moment.table, key, &moment.seen, self.run.now());
+        for key in model.tables[baseline.table].records.keys().filter(|_| baseline.can_judge(&model)) {
+            let history = model.history(baseline.table, key, &baseline.seen, self.run.now());
             // The record cannot move past the cursor: one page, order by key, or no change during the list.
             let stays = is_one_page || matches!(query, Query::Prefix(_)) || history.is_at_rest();
             match counts.get(key.as_str()) {
@@ -189,7 +189,7 @@ impl Client {
         }
         drop(model);
         if let Some((key, what)) = wrong {
-            self.violation(check, moment, &key, &format!("it {what} in {query:?}"));
+            self.violation(check, baseline, &key, &format!("it {what} in {query:?}"));
         }
     }
 
@@ -201,14 +201,14 @@ impl Client {
         }
         let query = Some(self.query()).filter(|query| !matches!(query, Query::Prefix(_))).unwrap_or(Query::Prefix(""));
         let (node, call) = (self.node(), query.filter(self.call(Route::Count, table, "")));
-        let Some((moment, response)) = self.read(node, table, None, call).await else { return };
+        let Some((baseline, response)) = self.read(node, table, None, call).await else { return };
         let (Some(count), model) = (response.body["count"].as_u64(), self.model()) else { return };
         let (mut least, mut most) = (0, 0);
         for key in model.tables[table].records.keys() {
-            let (must, may) = query.judge(key, &model.history(table, key, &moment.seen, self.run.now()));
+            let (must, may) = query.judge(key, &model.history(table, key, &baseline.seen, self.run.now()));
             (least, most) = (least + u64::from(must), most + u64::from(may));
         }
-        if moment.can_judge(&model) && !(least..=most).contains(&count) {
+        if baseline.can_judge(&model) && !(least..=most).contains(&count) {
             let (node, table) = (self.run.name(node), &model.tables[table].name);
             self.run.violation(
                 Check::Pages,
@@ -221,16 +221,17 @@ impl Client {
         // The route takes no session.
         self.session = None;
         let (node, call) = (self.node(), self.call(Route::Duplicates, table, "").query("fields", "group"));
-        let Some((moment, response)) = self.read(node, table, None, call).await else { return };
+        let Some((baseline, response)) = self.read(node, table, None, call).await else { return };
         for same in items(&response, "duplicates") {
             for key in same["keys"].as_array().into_iter().flatten().filter_map(Value::as_str) {
                 let model = self.model();
-                let judged =
-                    model.history(table, key, &moment.seen, self.run.now()).judge("group", same["fields"].get("group"));
-                let wrong = judged.err().filter(|_| moment.can_judge(&model));
+                let judged = model
+                    .history(table, key, &baseline.seen, self.run.now())
+                    .judge("group", same["fields"].get("group"));
+                let wrong = judged.err().filter(|_| baseline.can_judge(&model));
                 drop(model);
                 if let Some((_, why)) = wrong {
-                    self.violation(Check::Pages, &moment, key, &format!("among the duplicates {why}"));
+                    self.violation(Check::Pages, &baseline, key, &format!("among the duplicates {why}"));
                 }
             }
         }
@@ -241,20 +242,20 @@ impl Client {
         let call = self.call(Route::List, table, "").query("limit", 500);
         let call = if self.random.percent(70) { call.query("order", "balance") } else { call };
         let (node, level) = (self.node(), [Level::Linearizable, Level::Local][self.random.index(2)]);
-        let Some((moment, response)) = self.read(node, table, Some(level), call).await else { return };
+        let Some((baseline, response)) = self.read(node, table, Some(level), call).await else { return };
         if response.status == 200 && next_page(&response).is_none() && !self.may_be_partial(&self.model()) {
-            self.judge_sum(&moment, items(&response, "records"));
+            self.judge_sum(&baseline, items(&response, "records"));
         }
     }
 
     /// Checks that accounts have all the money of the bank.
-    pub fn judge_sum(&self, moment: &Moment, accounts: &[Value]) {
-        let count = self.model().tables[moment.table].records.len();
+    pub fn judge_sum(&self, baseline: &Baseline, accounts: &[Value]) {
+        let count = self.model().tables[baseline.table].records.len();
         let sum: i64 = accounts.iter().filter_map(|account| account["fields"]["balance"].as_i64()).sum();
         if (accounts.len(), sum) != (count, count as i64 * BALANCE) {
             let why = format!(
                 "{} shows {} of {count} accounts, with {sum} together",
-                self.run.name(moment.node),
+                self.run.name(baseline.node),
                 accounts.len()
             );
             self.run.violation(Check::Atomicity, &why);

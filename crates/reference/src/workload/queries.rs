@@ -1,6 +1,6 @@
-//! Reads of one moment beside lists: lookups, exports, queries in SQL, and dry runs of a change of a table.
+//! Reads from one snapshot beside lists: lookups, exports, queries in SQL, and dry runs of a change of a table.
 
-use super::client::{Client, Moment};
+use super::client::{Baseline, Client};
 use super::draw::{BALANCE, note_key};
 use super::pages::{Query, key_of};
 use super::run::{Outcome, items, next_page};
@@ -50,7 +50,7 @@ impl Client {
         let first = self.random.index(keys.len());
         keys.rotate_left(first);
         let (level, call) = (self.level(), self.call(Route::Lookup, table, "").json(json!({"keys": keys})));
-        let Some((moment, response)) = self.read(node, table, Some(level), call.clone()).await else { return };
+        let Some((baseline, response)) = self.read(node, table, Some(level), call.clone()).await else { return };
         if response.status != 200 {
             return self.run.unexpected(node, &call, &response);
         }
@@ -59,12 +59,12 @@ impl Client {
         for key in &keys {
             let record = found.next_if(|record| key_of(record) == key);
             if record.is_none() && absent.next().is_none_or(|next| next != key) {
-                return self.violation(Check::Pages, &moment, key, "a lookup does not have it in its place");
+                return self.violation(Check::Pages, &baseline, key, "a lookup does not have it in its place");
             }
-            self.judge_record(&moment, key, record);
+            self.judge_record(&baseline, key, record);
         }
         if self.is_bank(table) && !self.may_be_partial(&self.model()) {
-            self.judge_sum(&moment, records);
+            self.judge_sum(&baseline, records);
         }
     }
 
@@ -74,7 +74,7 @@ impl Client {
         let query =
             if is_bank || self.random.percent(30) { Query::Prefix("") } else { Query::Search(self.filter(), "") };
         let call = query.of(self.call(Route::Export, table, "")).query("limit", 1 + count / 5);
-        let Some((moment, mut page)) = self.read(node, table, None, call.clone()).await else { return };
+        let Some((baseline, mut page)) = self.read(node, table, None, call.clone()).await else { return };
         if page.status != 200 {
             return self.run.unexpected(node, &call, &page);
         }
@@ -91,13 +91,13 @@ impl Client {
         for record in &records {
             let write = self.model().writer_of(table, key_of(record), &record["fields"]["tag"]);
             if write.is_some_and(|write| write >= later) {
-                self.violation(Check::Atomicity, &moment, key_of(record), "it was written after the export began");
+                self.violation(Check::Atomicity, &baseline, key_of(record), "it was written after the export began");
             }
-            self.judge_record(&moment, key_of(record), Some(record));
+            self.judge_record(&baseline, key_of(record), Some(record));
         }
-        self.judge_list(&moment, query, &records, true);
+        self.judge_list(&baseline, query, &records, true);
         if is_bank && !self.may_be_partial(&self.model()) {
-            self.judge_sum(&moment, &records);
+            self.judge_sum(&baseline, &records);
         }
     }
 
@@ -116,11 +116,11 @@ impl Client {
         let call = Route::Sql.call(&[self.tenant().name]).json(json!({"sql": sql}));
         let read = self.read(node, table, None, call).await;
         // A table that the node does not have is an error of the query.
-        let Some((moment, response)) = read.filter(|(_, response)| response.status == 200) else { return false };
+        let Some((baseline, response)) = read.filter(|(_, response)| response.status == 200) else { return false };
         let (rows, count) = (items(&response, "rows"), self.model().tables[table].records.len() as i64);
         if !is_bank {
             let keys: Vec<&str> = rows.iter().filter_map(|row| row[0].as_str()).collect();
-            self.judge_keys(Check::Pages, &moment, filter, &keys, "a query in SQL");
+            self.judge_keys(Check::Pages, &baseline, filter, &keys, "a query in SQL");
         } else if rows != [json!([count, count * BALANCE])] && !self.may_be_partial(&self.model()) {
             let why = format!("{} sums {count} accounts up as {}", self.run.name(node), Value::from(rows));
             self.run.violation(Check::Atomicity, &why);
@@ -136,7 +136,7 @@ impl Client {
     pub async fn dry_run(&mut self, node: Node, table: usize) -> bool {
         // The route takes no session.
         self.session = None;
-        let (most, moment) = (self.rank(), self.moment(node, table, Some(node.region)));
+        let (most, baseline) = (self.rank(), self.baseline(node, table, Some(node.region)));
         let changes = json!({"change_fields": [{"name": "rank", "kind": "int", "maximum": most}]});
         let call = self.as_admin(self.call(Route::ChangeTable, table, "")).query("dry_run", true).json(changes);
         let Outcome::Done(response) = self.run.send(node, &call).await else { return false };
@@ -145,24 +145,24 @@ impl Client {
         let is_checked = check["complete"] == true && check["unchecked"] == json!([]);
         if is_checked {
             let keys: Vec<&str> = check["obstacles"].as_array().into_iter().flatten().map(key_of).collect();
-            self.judge_keys(Check::Pages, &moment, Filter::Rank(most + 1), &keys, "the records in the way");
+            self.judge_keys(Check::Pages, &baseline, Filter::Rank(most + 1), &keys, "the records in the way");
         }
         is_checked
     }
 
     /// Checks that `source` has the key of each record that must match once, and none of one that cannot.
-    pub fn judge_keys(&self, check: Check, moment: &Moment, filter: Filter, keys: &[&str], source: &str) {
+    pub fn judge_keys(&self, check: Check, baseline: &Baseline, filter: Filter, keys: &[&str], source: &str) {
         let model = self.model();
-        let known = model.tables[moment.table].records.keys().map(String::as_str);
-        let all: BTreeSet<&str> = known.chain(keys.iter().copied()).filter(|_| moment.can_judge(&model)).collect();
+        let known = model.tables[baseline.table].records.keys().map(String::as_str);
+        let all: BTreeSet<&str> = known.chain(keys.iter().copied()).filter(|_| baseline.can_judge(&model)).collect();
         let wrong = all.into_iter().find_map(|key| {
-            let (must, may) = filter.judge(&model.history(moment.table, key, &moment.seen, self.run.now()));
+            let (must, may) = filter.judge(&model.history(baseline.table, key, &baseline.seen, self.run.now()));
             let count = keys.iter().filter(|one| **one == key).count();
             (count < usize::from(must) || count > usize::from(may)).then(|| (key.to_owned(), count))
         });
         drop(model);
         if let Some((key, count)) = wrong {
-            self.violation(check, moment, &key, &format!("it is {count} times in {source} for {filter}"));
+            self.violation(check, baseline, &key, &format!("it is {count} times in {source} for {filter}"));
         }
     }
 }

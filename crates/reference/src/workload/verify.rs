@@ -125,12 +125,12 @@ impl Client {
             (Instant::now() + self.run.settings.patience, None, Vec::new(), None);
         loop {
             match self.read(node, table, Some(Level::Linearizable), call.clone().page(token.as_deref())).await {
-                Some((moment, page)) if page.status == 200 => {
+                Some((baseline, page)) if page.status == 200 => {
                     for record in items(&page, "records") {
-                        self.judge_record(&moment, record["key"].as_str().unwrap_or_default(), Some(record));
+                        self.judge_record(&baseline, record["key"].as_str().unwrap_or_default(), Some(record));
                     }
                     records.extend_from_slice(items(&page, "records"));
-                    let first = first.get_or_insert(moment);
+                    let first = first.get_or_insert(baseline);
                     token = next_page(&page);
                     if token.is_none() {
                         self.judge_list(first, query, &records, true);
@@ -168,8 +168,8 @@ impl Client {
                     }
                 }
                 Role::Bank => {
-                    let moment = self.moment(node, table, None);
-                    self.judge_sum(&moment, &records);
+                    let baseline = self.baseline(node, table, None);
+                    self.judge_sum(&baseline, &records);
                 }
                 _ => {}
             }

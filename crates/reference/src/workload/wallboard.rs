@@ -3,7 +3,7 @@
 //! It fills the set from a list, applies `matches` of each change, and compares the set with the model whenever it has
 //! read all changes. It begins anew after a restore or the loss of a region, and when its changes are purged.
 
-use super::client::{Client, Level, Moment};
+use super::client::{Baseline, Client, Level};
 use super::pages::key_of;
 use super::run::{Outcome, items, next_page};
 use crate::model::filter::Filter;
@@ -54,11 +54,11 @@ impl Client {
         // A read with the position waits for the region: the `record` of one that is behind may undo a later change.
         self.session = Some((board.token.clone(), Seen::default()));
         let call = self.call(Route::Get, TABLE, "none");
-        let Some((moment, read)) = self.read(node, TABLE, Some(Level::Linearizable), call).await else {
+        let Some((baseline, read)) = self.read(node, TABLE, Some(Level::Linearizable), call).await else {
             return Some(board);
         };
         (read.status == 404).then_some(())?;
-        let moment = moment.applied_only();
+        let baseline = baseline.applied_only();
         loop {
             let call = self.call(Route::Changes, TABLE, "").query("filter", board.filter).query("images", true);
             let call = call.query("wait", 0).query("limit", self.random.between(5, 40));
@@ -66,7 +66,7 @@ impl Client {
             let response = match self.run.send(node, &call).await {
                 Outcome::Done(response) => response,
                 Outcome::Refused(response) if response.status == 410 => return None,
-                Outcome::Refused(response) if !self.is_hidden(&moment, &call, &response) => {
+                Outcome::Refused(response) if !self.is_hidden(&baseline, &call, &response) => {
                     self.run.unexpected(node, &call, &response);
                     return None;
                 }
@@ -74,7 +74,7 @@ impl Client {
             };
             board.token = response.session.clone()?;
             for change in items(&response, "changes") {
-                self.judge_images(&moment, board.filter, change);
+                self.judge_images(&baseline, board.filter, change);
                 board.keys.remove(key_of(change));
                 board.keys.extend((change["matches"] == true).then(|| key_of(change).to_owned()));
             }
@@ -85,13 +85,13 @@ impl Client {
         // The effects of a snapshot show before their changes are delivered.
         if !self.may_be_partial(&self.model()) {
             let keys: Vec<&str> = board.keys.iter().map(String::as_str).collect();
-            self.judge_keys(Check::Feed, &moment, board.filter, &keys, "a follower's set");
+            self.judge_keys(Check::Feed, &baseline, board.filter, &keys, "a follower's set");
         }
         Some(board)
     }
 
     /// Checks that the images of a change show that change, and are missing only with a cause.
-    fn judge_images(&self, moment: &Moment, filter: Filter, change: &Value) {
+    fn judge_images(&self, baseline: &Baseline, filter: Filter, change: &Value) {
         let (model, key) = (self.model(), key_of(change));
         let (old, new) = (&change["old"]["fields"], &change["new"]["fields"]);
         let changed = change["changed"].as_array().into_iter().flatten().filter_map(Value::as_str);
@@ -102,7 +102,7 @@ impl Client {
         let is_kept = !is_erased && discards == 0 && model.moves == 0 && !self.may_be_partial(&model);
         // A write never loses in its own region, so the image after it has all its values.
         let is_own =
-            is_kept && change["region"] == self.run.region_name(moment.node.region) && changed.contains(&"tag");
+            is_kept && change["region"] == self.run.region_name(baseline.node.region) && changed.contains(&"tag");
         let write = model.writer_of(TABLE, key, &new["tag"]);
         let is_wrong = |(name, found): &(&String, &Value)| match changed.contains(&name.as_str()) {
             true => model
@@ -123,7 +123,7 @@ impl Client {
         };
         drop(model);
         if let Some(why) = why {
-            self.violation(Check::Feed, moment, key, &format!("change {}: {why}", change["id"]));
+            self.violation(Check::Feed, baseline, key, &format!("change {}: {why}", change["id"]));
         }
     }
 }

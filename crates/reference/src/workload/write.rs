@@ -1,10 +1,10 @@
 //! Sends writes, enters them in the model, and judges their responses.
 //!
-//! `begin` enters a write before it is sent, `acknowledge` and `judge_refusal` judge the response. A `Moment` is the
+//! `begin` enters a write before it is sent, `acknowledge` and `judge_refusal` judge the response. A `Baseline` is the
 //! model's state when the request was sent: `applied` and `seen` are the writes that it must see. A table's
 //! `constraint` is its minimum (stock), or that it is strong: all its writes go through the home region, `regions[0]`.
 
-use super::client::{Client, Moment};
+use super::client::{Baseline, Client};
 use super::run::Outcome;
 use crate::model::filter::{Filter, fold};
 use crate::model::record::{Change, Effect, Effects, Entry};
@@ -111,8 +111,8 @@ impl Operation {
 struct PendingWrite {
     id: WriteId,
     operations: Vec<Operation>,
-    /// The moment of each operation's table.
-    moments: Vec<Moment>,
+    /// The baseline of each operation's table.
+    baselines: Vec<Baseline>,
     /// The number of other regions that have to confirm it.
     remote: usize,
     /// Whether it was sent more than once, perhaps to other nodes.
@@ -127,7 +127,7 @@ impl Client {
         }
         let mut sending = self.begin(operations);
         let call = self.request(&sending);
-        let (mut node, mut is_unknown) = (sending.moments[0].node, false);
+        let (mut node, mut is_unknown) = (sending.baselines[0].node, false);
         for _ in 0..ATTEMPTS {
             match self.run.send(node, &call).await {
                 Outcome::Done(response) => {
@@ -145,7 +145,7 @@ impl Client {
             }
             self.pause(100, 1_500).await;
             // A region that has lost its disks does not know the idempotency key.
-            if !sending.moments[0].is_lossless(&self.model()) {
+            if !sending.baselines[0].is_lossless(&self.model()) {
                 return false;
             }
             (node, sending.is_repeated) = (self.node(), true);
@@ -171,12 +171,12 @@ impl Client {
             () if strong.contains(&Constraint::Requested) => None,
             () => Some(node.region),
         };
-        let moments: Vec<Moment> = operations.iter().map(|one| self.moment(node, one.table, region)).collect();
+        let baselines: Vec<Baseline> = operations.iter().map(|one| self.baseline(node, one.table, region)).collect();
         let waits = self.has(Feature::Durability) && self.random.percent(20) && regions.len() > 1 && !is_moving;
         let remote = if waits { 1 + self.random.index(regions.len() - 1) } else { 0 };
         let (mut model, sent) = (self.model(), self.run.now());
         let id = model.writes.len();
-        model.writes.push(Write { region, sent, saw: moments[0].seen.clone(), ..Write::default() });
+        model.writes.push(Write { region, sent, saw: baselines[0].seen.clone(), ..Write::default() });
         for operation in &mut operations {
             if let Change::Put(fields) | Change::Patch(fields) = &mut operation.change
                 && let Some(tag) = fields.get_mut("tag")
@@ -190,7 +190,7 @@ impl Client {
             let entry = Entry { write: id, change: operation.change.clone(), is_settled: false, creates };
             table.records.entry(operation.key.clone()).or_default().push(entry);
         }
-        PendingWrite { id, operations, moments, remote, is_repeated: false }
+        PendingWrite { id, operations, baselines, remote, is_repeated: false }
     }
 
     fn request(&mut self, sending: &PendingWrite) -> Call {
@@ -222,55 +222,55 @@ impl Client {
         }
     }
 
-    /// Returns the moment of a write. If its table may have become strong meanwhile, or the home may have moved, the
+    /// Returns the baseline of a write. If its table may have become strong meanwhile, or the home may have moved, the
     /// write may have gone to another region, and then needs to see only the writes of its session.
-    fn effective(&self, sending: &PendingWrite) -> Moment {
-        let (mut model, mut moment) = (self.model(), sending.moments[0].clone());
-        let (is_in_place, is_at_home) = (moment.is_in_place(&model), moment.region == Some(self.tenant().home()));
+    fn effective(&self, sending: &PendingWrite) -> Baseline {
+        let (mut model, mut baseline) = (self.model(), sending.baselines[0].clone());
+        let (is_in_place, is_at_home) = (baseline.is_in_place(&model), baseline.region == Some(self.tenant().home()));
         let may_be_elsewhere = |one: &Operation| {
             let table = &model.tables[one.table];
             let may_be_strong = table.role != Role::Stock && table.constraint != Constraint::Absent;
             may_be_strong && (!is_in_place || !is_at_home && !one.is_constrained)
         };
         if sending.operations.iter().any(may_be_elsewhere) {
-            moment = self.anywhere(moment);
-            (model.writes[sending.id].region, model.writes[sending.id].saw) = (None, moment.seen.clone());
+            baseline = self.anywhere(baseline);
+            (model.writes[sending.id].region, model.writes[sending.id].saw) = (None, baseline.seen.clone());
         }
-        moment
+        baseline
     }
 
     fn acknowledge(&mut self, sending: &PendingWrite, response: &Response) {
-        let mut moment = self.effective(sending);
+        let mut baseline = self.effective(sending);
         let (mut model, now) = (self.model(), self.run.now());
-        for (operation, of_table) in sending.operations.iter().zip(&sending.moments) {
+        for (operation, of_table) in sending.operations.iter().zip(&sending.baselines) {
             let is_settled = !sending.is_repeated && of_table.is_settled(&model);
             let entries = model.tables[operation.table].records.get_mut(&operation.key).into_iter().flatten();
             entries.filter(|entry| entry.write == sending.id).for_each(|entry| entry.is_settled = is_settled);
             if of_table.can_judge(&model) {
-                self.judge_success(&mut model, sending.id, operation, &moment);
+                self.judge_success(&mut model, sending.id, operation, &baseline);
             }
         }
         model.writes[sending.id].acknowledged = Some(now);
-        moment.applied.insert(sending.id);
-        moment.seen.insert(sending.id);
+        baseline.applied.insert(sending.id);
+        baseline.seen.insert(sending.id);
         // Other regions confirmed it (202 says they did not). Which ones is known only if it waited for all.
-        if sending.remote > 0 && response.status != 202 && moment.is_lossless(&model) {
+        if sending.remote > 0 && response.status != 202 && baseline.is_lossless(&model) {
             model.writes[sending.id].is_remote = true;
             let regions = self.tenant().regions();
-            if sending.remote + 1 == regions.len() && moment.is_in_place(&model) {
-                regions.into_iter().for_each(|one| model.apply(one, &moment.applied));
+            if sending.remote + 1 == regions.len() && baseline.is_in_place(&model) {
+                regions.into_iter().for_each(|one| model.apply(one, &baseline.applied));
             }
         }
         drop(model);
-        self.update_session(&moment, &moment.applied, response);
+        self.update_session(&baseline, &baseline.applied, response);
         for (index, one) in sending.operations.iter().enumerate().filter(|(_, one)| one.condition == Condition::NewKey)
         {
             let result = response.body["results"].get(index).unwrap_or(&response.body);
-            self.judge_generated(&sending.moments[index], &one.key, result["key"].as_str().unwrap_or_default());
+            self.judge_generated(&sending.baselines[index], &one.key, result["key"].as_str().unwrap_or_default());
         }
         // A returned record is judged like a read, and a counter that was just set must show exactly that value.
         if let (Some(fields), [operation]) = (response.body["record"]["fields"].as_object(), &sending.operations[..]) {
-            self.judge_record(&moment, &operation.key, Some(&response.body["record"]));
+            self.judge_record(&baseline, &operation.key, Some(&response.body["record"]));
             let is_other = |(name, found): &(&String, &Value)| {
                 let is_counter = matches!(rule(stem(name)), Rule::Counter | Rule::Stock) && stem(name) != "score";
                 is_counter && matches!(operation.effect(stem(name)), Some(Effect::Set(value)) if value != *found)
@@ -278,7 +278,7 @@ impl Client {
             if let Some((name, found)) = fields.iter().find(is_other) {
                 self.violation(
                     Check::Counters,
-                    &moment,
+                    &baseline,
                     &operation.key,
                     &format!("'{name}' was set, and reads {found}"),
                 );
@@ -287,9 +287,9 @@ impl Client {
     }
 
     /// Checks that the precondition of an operation could hold, and that it got nothing that another write has.
-    fn judge_success(&self, model: &mut Model, id: WriteId, operation: &Operation, moment: &Moment) {
+    fn judge_success(&self, model: &mut Model, id: WriteId, operation: &Operation, baseline: &Baseline) {
         let Operation { table, key, condition, is_constrained, .. } = operation;
-        let history = model.history(*table, key, &moment.seen, self.run.now()).without(id);
+        let history = model.history(*table, key, &baseline.seen, self.run.now()).without(id);
         let is_possible = match condition {
             Condition::Any | Condition::Create | Condition::NewKey => true,
             Condition::Absent => history.may_be_absent(),
@@ -303,7 +303,7 @@ impl Client {
         }
         // Only one write may match an entity tag in a region, or get a seat or an order's key under the constraint.
         let mut claims = Vec::new();
-        if let (Condition::Matches(tag), Some(region)) = (condition, moment.region) {
+        if let (Condition::Matches(tag), Some(region)) = (condition, baseline.region) {
             claims.push((format!("{path} at {tag} in region {region}"), true));
         }
         if let Some(Effect::Set(seat)) = operation.effect("seat") {
@@ -320,13 +320,13 @@ impl Client {
 
     /// Checks that a refusal has a cause: a discarded table or tenant, or an operation whose conditions may fail.
     fn judge_refusal(&self, sending: &PendingWrite, call: &Call, response: &Response) {
-        let moment = self.effective(sending);
-        if self.is_hidden(&moment, call, response) {
+        let baseline = self.effective(sending);
+        if self.is_hidden(&baseline, call, response) {
             return;
         }
         let (model, now) = (self.model(), self.run.now());
-        let has_cause = |(operation, of_table): (&Operation, &Moment)| {
-            let history = model.history(operation.table, &operation.key, &moment.seen, now).without(sending.id);
+        let has_cause = |(operation, of_table): (&Operation, &Baseline)| {
+            let history = model.history(operation.table, &operation.key, &baseline.seen, now).without(sending.id);
             let is_sold = |seat: &Value| {
                 let mut orders = model.tables[operation.table].records.keys();
                 orders.any(|key| {
@@ -353,7 +353,7 @@ impl Client {
             };
             is_possible || !of_table.can_judge(&model)
         };
-        if !sending.operations.iter().zip(&sending.moments).any(has_cause) {
+        if !sending.operations.iter().zip(&sending.baselines).any(has_cause) {
             let check = match response.status {
                 404 | 412 => Check::Records,
                 409 if sending.operations.iter().any(|one| one.effect("units").is_some()) => Check::Stock,
@@ -361,7 +361,7 @@ impl Client {
             };
             drop(model);
             let why = format!("write {} was refused without a cause: {}", sending.id, response.body);
-            self.violation(check, &moment, &sending.operations[0].key, &why);
+            self.violation(check, &baseline, &sending.operations[0].key, &why);
         }
     }
 }

@@ -66,7 +66,7 @@ impl Node {
         for Held { grant, access, withheld, .. } in control.roles(account, self.world.clock.wall_ms()) {
             let reads = grant.role.includes(Role::Reader) && !grant.omits(Action::RecordRead);
             let access = access.filter(|_| reads && withheld.is_none() && grant.cover(table) != Cover::None);
-            accesses.extend(access.map(|access| format!("access/{}:{}", access.id, access.wish.purpose)));
+            accesses.extend(access.map(|access| format!("access/{}:{}", access.id, access.request.purpose)));
         }
         accesses.sort();
         accesses.dedup();

@@ -2,19 +2,19 @@
 //! decides what it may do. Accounts and grants are managed in the crate `iam`.
 
 mod access_keys;
+mod account_cache;
 pub mod authorize;
 pub mod confirmation;
 pub mod quota;
 pub mod session;
-mod standings;
 pub mod uses;
 
+use account_cache::AccountCache;
 use confirmation::Confirmation;
 use identity::{Capability, Policy, SessionKeys};
 use model::UserId;
 use parking_lot::Mutex;
 use quota::Usage;
-use standings::Standings;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, OnceLock};
 use uses::Uses;
@@ -37,7 +37,7 @@ pub struct Auth {
     /// that reason.
     pub confirmation: OnceLock<Confirmation>,
     /// A cache of each caller's account with the roles that count now.
-    standings: Standings,
+    accounts: AccountCache,
     /// A cache of each caller's permissions, so that a request need not evaluate [`POLICY`]. [`authorize`] fills it,
     /// and clears it when it is full.
     capabilities: Mutex<BTreeMap<CapabilityKey, Arc<Capability>>>,

@@ -1,6 +1,6 @@
 //! Authentication of requests: verifies the session, applies the quota, and records refusals.
 //!
-//! A token is a user's signed session or a service account's secret. Both are checked against the account's *standing*
+//! A token is a user's signed session or a service account's secret. Both are checked against the *effective account*
 //! (its current roles and password expiry) and the revocations. If no majority of all nodes has confirmed this node's
 //! copy of the accounts for [`VALIDITY`], the node is *cut off*, and honours only the sessions configured for that.
 //! An access key stands for the token that it was made from, and passes the same checks.
@@ -46,7 +46,7 @@ impl Node {
             // If the revocations cannot be read, treat the session as revoked.
             !self.platform_records(platform::REVOCATIONS, &key).is_ok_and(|found| found.records.is_empty())
         };
-        let account = |user: UserId| self.auth.standings.get(&control, user, now_ms);
+        let account = |user: UserId| self.auth.accounts.get(&control, user, now_ms);
         let with_profile = |user: UserId| Some((account(control.account(user)?.id)?, control.profile(user)));
         let token = caller.bearer.as_deref().unwrap_or_default();
         let verify = |address| match &caller.access_key {

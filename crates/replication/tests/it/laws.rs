@@ -160,7 +160,7 @@ fn double_counting(old: Option<&Record>, writer: Writer<'_>, op: &Op) -> Merged 
         };
         let counted = old.and_then(|record| record.fields.get(id)).is_some_and(|state| match state {
             FieldState::Counter { added, .. } => {
-                added.get(&account).is_some_and(|tally| tally.sequence >= writer.stamp.sequence)
+                added.get(&account).is_some_and(|running| running.sequence >= writer.stamp.sequence)
             }
             _ => false,
         });

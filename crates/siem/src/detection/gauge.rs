@@ -102,7 +102,7 @@ pub(crate) fn counters(counts: Counts) -> [(&'static str, u64); 18] {
         late_unseen,
         not_numbers,
         behind,
-        standing,
+        stalled,
         rows_lost,
         keys: _,
         remembered: _,
@@ -124,7 +124,7 @@ pub(crate) fn counters(counts: Counts) -> [(&'static str, u64); 18] {
         ("late_unseen", late_unseen),
         ("not_numbers", not_numbers),
         ("behind", behind),
-        ("standing", standing),
+        ("standing", stalled),
         ("rows_lost", rows_lost),
     ]
 }

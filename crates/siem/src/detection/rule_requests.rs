@@ -214,11 +214,11 @@ fn on_trial(id: &str, statuses: &[Option<Status>]) -> Option<RuleTrial> {
     let of = |status: &Status| {
         let trial: &InRollout = status.trial.as_ref()?;
         let (_, alerts, allowed) = trial.first.iter().find(|(rule, ..)| **rule == *id)?;
-        let standing = trial.standing.get(id);
+        let rule_phase = trial.phases.get(id);
         Some(RuleTrial {
-            phase: standing.map_or(&status.phase, |standing| &standing.phase).clone(),
-            since_ms: standing.map_or(trial.since_ms, |standing| standing.since_ms),
-            until_ms: standing.map_or(trial.since_ms, |standing| standing.until_ms),
+            phase: rule_phase.map_or(&status.phase, |rule_phase| &rule_phase.phase).clone(),
+            since_ms: rule_phase.map_or(trial.since_ms, |rule_phase| rule_phase.since_ms),
+            until_ms: rule_phase.map_or(trial.since_ms, |rule_phase| rule_phase.until_ms),
             alerts: *alerts,
             allowed: *allowed,
         })

@@ -55,12 +55,12 @@ pub(crate) struct InRollout {
     /// The rules in rollout with the most alerts: id, alerts in this phase, and the number allowed until now.
     pub(crate) first: Vec<(Arc<str>, u64, Option<u64>)>,
     /// The phase of each of these rules.
-    #[serde(default)]
-    pub(crate) standing: BTreeMap<Arc<str>, Standing>,
+    #[serde(default, rename = "standing")]
+    pub(crate) phases: BTreeMap<Arc<str>, RulePhase>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Standing {
+pub(crate) struct RulePhase {
     /// The phase: `shadow` or `watched`.
     pub(crate) phase: String,
     /// The start of the phase, in milliseconds since 1970.

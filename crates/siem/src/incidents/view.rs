@@ -263,7 +263,7 @@ fn clock_view(clock: &Clock, now_ms: u64) -> ClockView {
 }
 
 pub(super) fn timeline(timeline: line::Timeline) -> Timeline {
-    let moment = |line::Moment { time_ms, what }| match what {
+    let view = |line::Item { time_ms, what }| match what {
         What::Event { event, alerts } => Moment::Event {
             time_ms,
             text: event_text(&event),
@@ -279,7 +279,7 @@ pub(super) fn timeline(timeline: line::Timeline) -> Timeline {
         },
         What::Act { entry } => Moment::Act { time_ms, incident: entry.change.incident.to_string(), note: note(&entry) },
     };
-    Timeline { moments: timeline.moments.into_iter().map(moment).collect(), left_out: timeline.left_out }
+    Timeline { moments: timeline.items.into_iter().map(view).collect(), left_out: timeline.left_out }
 }
 
 fn note(entry: &Entry) -> IncidentNote {

@@ -27,7 +27,7 @@ use topology::RunningPipeline;
 /// The handlers of requests that bring events, and of those about the pipeline.
 pub struct Ingestion {
     node: Arc<Node>,
-    /// The tally of the events that this node receives.
+    /// The counts of the events that this node receives.
     pub sources: Arc<Sources>,
     /// The running pipeline. Simulated nodes have none.
     piped: OnceLock<RunningPipeline>,

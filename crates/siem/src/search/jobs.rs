@@ -37,10 +37,11 @@ const AUDITS_AT_ONCE: usize = 64;
 
 /// If nothing was found, returns a note with the tenant and the time span that were searched.
 pub(super) fn empty_result_note(name: &str, span: Span, has_found: bool) -> Option<String> {
-    let moment =
+    let format_ms =
         |ms: u64| jiff::Timestamp::from_millisecond(ms.cast_signed()).map_or("now".into(), |at| at.to_string());
     let of = if name == ALL { String::new() } else { format!(" of {name}") };
-    let note = || format!("only events{of} from {} to {} were looked at", moment(span.from_ms), moment(span.to_ms));
+    let note =
+        || format!("only events{of} from {} to {} were looked at", format_ms(span.from_ms), format_ms(span.to_ms));
     (!has_found).then(note)
 }
 

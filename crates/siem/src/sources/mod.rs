@@ -1,37 +1,37 @@
 //! Sources: the share of their events that parsers understand, and the rules whose events or fields never arrive.
 //!
-//! Start at [`Sources::count`]. Each node keeps a `tally` of the events that it receives, in memory and without their
-//! values. [`report`] collects the tallies of the region, and [`watch`] records when a source gets worse.
+//! Start at [`Sources::count`]. Each node keeps `counts` of the events that it receives, in memory and without their
+//! values. [`report`] collects the counts of the region, and [`watch`] records when a source gets worse.
 
+mod counts;
 mod fields;
 pub mod report;
 pub mod routes;
 mod share;
-mod tally;
 pub mod watch;
 
 use crate::rules::snapshot::RuleSnapshot;
+use counts::SourceCounts;
 use detection::Event;
 use parking_lot::Mutex;
 use replica::Node;
 use std::sync::Arc;
-use tally::Tally;
 
 /// The beginning of the names of sources that send to `POST /v1/events`. No name in a topology has a slash.
 pub(crate) const API_PREFIX: &str = "api/";
 /// The owner of events whose source has no tenant.
 const PLATFORM: &str = "platform";
 
-/// The tally of this node's sources, and the handlers of requests about them.
+/// The counts of this node's sources, and the handlers of requests about them.
 pub struct Sources {
     node: Arc<Node>,
     rules: tokio::sync::watch::Receiver<RuleSnapshot>,
-    tally: Mutex<Tally>,
+    counts: Mutex<SourceCounts>,
 }
 
 impl Sources {
     pub fn new(node: Arc<Node>, rules: tokio::sync::watch::Receiver<RuleSnapshot>) -> Self {
-        Self { node, rules, tally: Mutex::default() }
+        Self { node, rules, counts: Mutex::default() }
     }
 
     /// Counts an event on its way to detection, or with `None` one that became a dead letter.
@@ -41,6 +41,6 @@ impl Sources {
         let label = if source.starts_with(API_PREFIX) { API_PREFIX } else { source };
         self.node.metrics.source_events.with_label_values(&[label, what]).inc();
         let now_ms = self.node.world.clock.wall_ms();
-        self.tally.lock().count(now_ms, tenant.unwrap_or(PLATFORM), source, event);
+        self.counts.lock().count(now_ms, tenant.unwrap_or(PLATFORM), source, event);
     }
 }

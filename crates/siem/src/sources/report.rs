@@ -1,7 +1,7 @@
-//! The report on a region's sources: asks its nodes for their tallies, and judges the loaded rules by them.
+//! The report on a region's sources: asks its nodes for their counts, and judges the loaded rules by them.
 
 use super::Sources;
-use super::tally::Reading;
+use super::counts::Reading;
 use crate::permission::may_see_alerts;
 use api::ApiResult;
 use api::types::{SourceReport, SourceView, UnfedRules, Who};
@@ -71,14 +71,14 @@ impl Sources {
     }
 
     fn own(&self, tenant: Option<&str>) -> Reading {
-        self.tally.lock().read(self.node.world.clock.wall_ms(), &self.node.local.name, tenant)
+        self.counts.lock().read(self.node.world.clock.wall_ms(), &self.node.local.name, tenant)
     }
 }
 
 /// Adds log sources with their fields.
 pub(super) fn with_samples(mut known: Known, samples: Vec<(LogSource, BTreeSet<String>)>) -> Known {
     for (source, mut fields) in samples {
-        // Detection sets this field, after the tally has seen the event.
+        // Detection sets this field, after the event was counted.
         fields.insert(TENANT_FIELD.to_owned());
         known.sources.push(source.clone());
         known.samples.push((source, fields));

@@ -1,7 +1,7 @@
 //! The task that writes an audit log entry when a source of this node gets worse. A rule makes an alert of it.
 
+use super::counts::{Change, Loss};
 use super::report::with_samples;
-use super::tally::{Change, Loss};
 use super::{PLATFORM, Sources};
 use detection::LogSource;
 use detection::report::{Known, unfed};
@@ -39,9 +39,9 @@ pub async fn run(topic: Arc<Sources>) {
 impl Sources {
     fn changes(&self) -> Vec<Change> {
         let (now_ms, control) = (self.node.world.clock.wall_ms(), self.node.control());
-        let mut tally = self.tally.lock();
-        tally.expire(now_ms, |tenant| tenant == PLATFORM || control.tenant(tenant).is_some());
-        if control.edition < since::REGISTERS { Vec::new() } else { tally.take_changes(now_ms) }
+        let mut counts = self.counts.lock();
+        counts.expire(now_ms, |tenant| tenant == PLATFORM || control.tenant(tenant).is_some());
+        if control.edition < since::REGISTERS { Vec::new() } else { counts.take_changes(now_ms) }
     }
 }
 

@@ -24,15 +24,15 @@ const NAMED_MAX: usize = 5;
 /// events, each once and in the order in which they happened, then learns that no more will come. Another reads the
 /// events of all regions for the rule that correlates across them.
 pub fn undisturbed(nodes: &[Arc<replica::Node>]) -> BTreeSet<String> {
-    let mut standing = BTreeSet::new();
+    let mut current = BTreeSet::new();
     let mut all = Vec::new();
     for node in nodes {
         let events = deduplicated(node);
-        standing.extend(detect(events.clone()).filter(|(_, rule)| &**rule != setup::ACROSS).map(|(id, _)| id));
+        current.extend(detect(events.clone()).filter(|(_, rule)| &**rule != setup::ACROSS).map(|(id, _)| id));
         all.extend(events);
     }
-    standing.extend(detect(all).filter(|(_, rule)| &**rule == setup::ACROSS).map(|(id, _)| id));
-    standing
+    current.extend(detect(all).filter(|(_, rule)| &**rule == setup::ACROSS).map(|(id, _)| id));
+    current
 }
 
 /// Returns the alerts that are not superseded in the end, each with the id of its rule.
@@ -47,19 +47,19 @@ fn detect(mut events: Vec<Event>) -> impl Iterator<Item = (String, Arc<str>)> {
         detector.step(now_ms, Input::Event(event), &mut effects);
     }
     detector.finish(now_ms, &mut effects);
-    let mut standing = BTreeMap::new();
+    let mut current = BTreeMap::new();
     for effect in effects {
         match effect {
             Effect::Alert(alert) => {
-                standing.insert(alert.id.to_string(), alert.rule.id.clone());
+                current.insert(alert.id.to_string(), alert.rule.id.clone());
             }
             Effect::Superseded { old, .. } => {
-                standing.remove(&old.to_string());
+                current.remove(&old.to_string());
             }
             Effect::Extended { .. } => {}
         }
     }
-    standing.into_iter()
+    current.into_iter()
 }
 
 /// Returns a region's events. Of events with the same source id it keeps the first.
@@ -105,16 +105,16 @@ pub fn stored(node: &replica::Node) -> BTreeMap<String, StoredAlert> {
 }
 
 /// Returns the ids of a node's alerts that are not superseded.
-pub fn standing(node: &replica::Node) -> BTreeSet<String> {
+pub fn current(node: &replica::Node) -> BTreeSet<String> {
     stored(node).into_iter().filter(|(_, alert)| alert.superseded_by.is_none()).map(|(id, _)| id).collect()
 }
 
 /// Describes how a node's alerts differ from those of an undisturbed run.
 pub fn difference(expected: &BTreeSet<String>, node: &replica::Node) -> Option<String> {
-    let (stored, standing) = (stored(node), standing(node));
+    let (stored, current) = (stored(node), current(node));
     let named = |id: &String| format!("{id} ({})", stored.get(id).map_or("unknown", |alert| alert.rule.as_str()));
-    let missing: Vec<String> = expected.difference(&standing).map(named).collect();
-    let excess: Vec<String> = standing.difference(expected).map(named).collect();
+    let missing: Vec<String> = expected.difference(&current).map(named).collect();
+    let excess: Vec<String> = current.difference(expected).map(named).collect();
     (missing.len() + excess.len() > 0)
         .then(|| format!("alerts: missing {}, too many {}", list(&missing), list(&excess)))
 }

@@ -126,7 +126,7 @@ impl Leader {
     }
 
     fn stage(&self, partition: PartitionId) -> Stage {
-        self.node.data[&self.group].machine.tenure(partition).stage
+        self.node.data[&self.group].machine.ownership(partition).stage
     }
 }
 

@@ -46,7 +46,7 @@ fn misplaced(node: &Node, topology: &Topology) -> Option<String> {
         let Some(data) = node.data.get(&id) else { continue };
         let is_wrong = |partition: &PartitionId| data.machine.owns(*partition) != (topology.group_of(*partition) == id);
         if let Some(partition) = partitions(topology).find(is_wrong).or(data.machine.moving().first().copied()) {
-            return Some(format!("has {partition} in group {name} as {:?}", data.machine.tenure(partition)));
+            return Some(format!("has {partition} in group {name} as {:?}", data.machine.ownership(partition)));
         }
     }
     let partition = partitions(topology).find(|one| node.group_of_partition(*one) != topology.group_of(*one))?;
@@ -101,7 +101,7 @@ fn replica(node: &Node, group: &Group, topology: &Topology) -> String {
     if let Some(data) = node.data.get(&id) {
         let open: Vec<PartitionId> = partitions(topology).filter(|one| data.machine.owns(*one)).collect();
         let moving: Vec<(PartitionId, Stage)> =
-            data.machine.moving().into_iter().map(|one| (one, data.machine.tenure(one).stage)).collect();
+            data.machine.moving().into_iter().map(|one| (one, data.machine.ownership(one).stage)).collect();
         line += &format!(", open {open:?}, moving {moving:?}");
         if group.is_leader() {
             line += &format!(", vectors {:?}", data.machine.vectors());

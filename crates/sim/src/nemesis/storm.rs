@@ -188,7 +188,7 @@ fn withhold(world: &World) {
 /// Returns a node that leads a group with a sealed partition.
 fn sealing_leader(world: &World) -> Option<NodeId> {
     let has_sealed = |data: &replica::node::DataGroup| {
-        let is_sealed = |partition| matches!(data.machine.tenure(partition).stage, Stage::Sealed(_));
+        let is_sealed = |partition| matches!(data.machine.ownership(partition).stage, Stage::Sealed(_));
         data.group.is_leader() && data.machine.moving().into_iter().any(is_sealed)
     };
     world.nodes().find(|node| node.data.values().any(has_sealed)).map(|node| node.local.id)

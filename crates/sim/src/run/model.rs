@@ -78,7 +78,7 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
             break;
         }
         // Take the first point in time that the backups of all regions cover; `None` is the latest backups.
-        let at_ms = workload.moments().into_iter().find(|at_ms| world.is_covered(*at_ms)).flatten();
+        let at_ms = workload.restore_points().into_iter().find(|at_ms| world.is_covered(*at_ms)).flatten();
         if round == restores {
             world.rebuild(at_ms)?;
             break;

@@ -26,7 +26,7 @@ impl World {
         }
     }
 
-    /// Returns whether the backups of all regions claim to cover a moment.
+    /// Returns whether the backups of all regions claim to cover a point in time.
     pub fn is_covered(&self, at_ms: Option<u64>) -> bool {
         let mut chains = self.cluster.regions.iter().map(|region| self.source(region, at_ms).catalog.chain(at_ms));
         !chains.any(|chain| chain.is_err_and(|broken| matches!(broken.cause, ManifestError::Nothing(_))))
@@ -64,11 +64,11 @@ impl World {
         let buckets = Buckets::find(&source, &chain, engine).map_err(|error| format!("{error:#}"))?;
         let Some(buckets) = buckets else { return Ok(()) };
         let files: &dyn blobs::files::Files = &*self.machines[&to].blobs;
-        let tally = buckets.restore(Some(files), &|_| {}).map_err(|error| format!("{error:#}"))?;
-        if tally.damaged.count == 0 { Ok(()) } else { Err(tally.notes().join(" ")) }
+        let counts = buckets.restore(Some(files), &|_| {}).map_err(|error| format!("{error:#}"))?;
+        if counts.damaged.count == 0 { Ok(()) } else { Err(counts.notes().join(" ")) }
     }
 
-    /// Destroys all nodes, and waits until the cluster is back as it was at a moment.
+    /// Destroys all nodes, and waits until the cluster is back as it was at a point in time.
     ///
     /// # Errors
     /// The finding, if a region cannot be restored.

@@ -5,7 +5,7 @@ use super::propose::{MoveError, RETRY_PAUSE, commit, complete, expect, next_chan
 use crate::replication::share::throttled;
 use futures::future::select_all;
 use machine::data::DataMachine;
-use machine::partitions::{Export, Move, TenureCommand, TenureOutcome};
+use machine::partitions::{Export, Move, MoveCommand, MoveOutcome};
 use model::{GroupId, NodeId, PartitionId};
 use replica::call::{Call, Calls};
 use replica::wait::aside;
@@ -88,10 +88,10 @@ async fn relocate(node: &Node, data: &DataGroup, partition: PartitionId) -> Resu
     if destination(node, data, partition) != Some(to) {
         return Ok(());
     }
-    let begin = TenureCommand::Begin { partition, from: data.group.id(), generation, epoch };
+    let begin = MoveCommand::Begin { partition, from: data.group.id(), generation, epoch };
     match commit(node, to, begin).await? {
-        TenureOutcome::Begun(of) => Attempt { node, data, of, target_served: AtomicU64::new(0) }.run().await,
-        TenureOutcome::Refused => Err(MoveError::Later("the target has not ended its last move of the partition")),
+        MoveOutcome::Begun(of) => Attempt { node, data, of, target_served: AtomicU64::new(0) }.run().await,
+        MoveOutcome::Refused => Err(MoveError::Later("the target has not ended its last move of the partition")),
         other => Err(MoveError::Unexpected(other)),
     }
 }
@@ -127,13 +127,13 @@ impl Attempt<'_> {
                 (false, true) => break,
             };
         }
-        expect(node, of.from, TenureCommand::Seal(of), TenureOutcome::Done).await?;
+        expect(node, of.from, MoveCommand::Seal(of), MoveOutcome::Done).await?;
         let mut has_sent = true;
         while has_sent {
             (export, has_sent) = self.send(export).await?;
         }
         let open = self.read(move |machine| machine.close_export(&export)).await?;
-        expect(node, of.to, open, TenureOutcome::Opened).await?;
+        expect(node, of.to, open, MoveOutcome::Opened).await?;
         complete(node, of).await
     }
 
@@ -148,7 +148,7 @@ impl Attempt<'_> {
         let has_sent = !pieces.is_empty();
         for piece in pieces {
             match commit(self.node, self.of.to, piece).await? {
-                TenureOutcome::Imported(served) => self.target_served.store(served, Relaxed),
+                MoveOutcome::Imported(served) => self.target_served.store(served, Relaxed),
                 other => return Err(MoveError::Unexpected(other)),
             }
         }

@@ -1,7 +1,7 @@
 //! The proposals and the waiting that the mover and the recovery share.
 
 use machine::command::{Command, Outcome};
-use machine::partitions::{Move, TenureCommand, TenureOutcome};
+use machine::partitions::{Move, MoveCommand, MoveOutcome};
 use model::GroupId;
 use replica::raft::batch::ProposeFailed;
 use replica::{DataGroup, Node};
@@ -21,24 +21,24 @@ pub(super) enum MoveError {
     #[error(transparent)]
     Failed(#[from] ProposeFailed),
     #[error("a group has answered {0:?}")]
-    Unexpected(TenureOutcome),
+    Unexpected(MoveOutcome),
     #[error("{0}")]
     Later(&'static str),
 }
 
 /// Commits a command. It is repeated after an unknown outcome, which is safe for each of them.
-pub(super) async fn commit(node: &Node, group: GroupId, command: TenureCommand) -> Result<TenureOutcome, MoveError> {
+pub(super) async fn commit(node: &Node, group: GroupId, command: MoveCommand) -> Result<MoveOutcome, MoveError> {
     // No later step reads the target's state on this node, and the seal must not wait for it.
-    let is_awaited = !matches!(command, TenureCommand::Import { .. } | TenureCommand::Open(..));
-    let (command, mut tries) = (Command::Tenure(command), 1);
+    let is_awaited = !matches!(command, MoveCommand::Import { .. } | MoveCommand::Open(..));
+    let (command, mut tries) = (Command::Move(command), 1);
     loop {
         let outcome = match is_awaited {
             true => node.propose_and_apply(group, &command).await,
             false => node.propose(group, &command).await,
         };
         match outcome {
-            Ok(Outcome::Tenure(outcome)) => return Ok(outcome),
-            Ok(_) => return Err(MoveError::Unexpected(TenureOutcome::Refused)),
+            Ok(Outcome::Move(outcome)) => return Ok(outcome),
+            Ok(_) => return Err(MoveError::Unexpected(MoveOutcome::Refused)),
             Err(ProposeFailed::Unknown | ProposeFailed::NoLeader | ProposeFailed::Busy) if tries < TRIES => tries += 1,
             Err(failed) => return Err(failed.into()),
         }
@@ -50,8 +50,8 @@ pub(super) async fn commit(node: &Node, group: GroupId, command: TenureCommand) 
 pub(super) async fn expect(
     node: &Node,
     group: GroupId,
-    command: TenureCommand,
-    expected: TenureOutcome,
+    command: MoveCommand,
+    expected: MoveOutcome,
 ) -> Result<(), MoveError> {
     let outcome = commit(node, group, command).await?;
     if outcome == expected { Ok(()) } else { Err(MoveError::Unexpected(outcome)) }
@@ -59,21 +59,22 @@ pub(super) async fn expect(
 
 /// Ends a move whose target has opened: requests go there, then the source deletes its rows.
 pub(super) async fn complete(node: &Node, of: Move) -> Result<(), MoveError> {
-    let route = TenureCommand::Route { partition: of.partition, group: of.to, generation: of.generation };
-    expect(node, node.home_id(), route, TenureOutcome::Done).await?;
-    expect(node, of.from, TenureCommand::Release(of), TenureOutcome::Done).await?;
+    let route = MoveCommand::Route { partition: of.partition, group: of.to, generation: of.generation };
+    expect(node, node.home_id(), route, MoveOutcome::Done).await?;
+    expect(node, of.from, MoveCommand::Release(of), MoveOutcome::Done).await?;
     tracing::info!(partition = of.partition.get(), from = of.from.get(), to = of.to.get(), "a partition has moved");
     Ok(())
 }
 
-/// Returns a future that ends once a group's tenures or leader, a route or the topology have changed after this call.
+/// Returns a future that ends once a group's ownerships or leader, a route or the topology have changed after this
+/// call.
 pub(super) fn next_change(node: &Node, data: &DataGroup) -> impl Future<Output = ()> + Send + use<> {
-    let (mut tenures, mut routes) = (data.machine.tenure_changes(), node.home().machine.tenure_changes());
+    let (mut ownerships, mut routes) = (data.machine.ownership_changes(), node.home().machine.ownership_changes());
     let (mut leader, mut topology) = (data.group.changes(), node.known.changes());
     async move {
         tokio::select! {
             biased;
-            Ok(()) = tenures.changed() => {}
+            Ok(()) = ownerships.changed() => {}
             Ok(()) = routes.changed() => {}
             Ok(()) = leader.changed() => {}
             Ok(()) = topology.changed() => {}

@@ -2,7 +2,7 @@
 
 use super::propose::{MoveError, RETRY_PAUSE, commit, complete, expect, next_change};
 use crate::defects;
-use machine::partitions::{Move, Stage, TenureCommand, TenureOutcome};
+use machine::partitions::{Move, MoveCommand, MoveOutcome, Stage};
 use model::PartitionId;
 use replica::{DataGroup, Node};
 
@@ -23,19 +23,19 @@ pub(super) async fn run(node: &Node, data: &DataGroup) {
 }
 
 async fn recover(node: &Node, data: &DataGroup, partition: PartitionId) -> Result<(), MoveError> {
-    let (group, tenure) = (data.group.id(), data.machine.tenure(partition));
-    match tenure.stage {
+    let (group, ownership) = (data.group.id(), data.machine.ownership(partition));
+    match ownership.stage {
         Stage::Sealed(of) if data.machine.exported() != Some(of) && !data.machine.has(defects::SEAL_ABANDONED) => {
             resolve(node, of).await
         }
-        Stage::Open if node.home().machine.full_route(partition).yields_to(group, tenure.generation) => {
-            let route = TenureCommand::Route { partition, group, generation: tenure.generation };
-            expect(node, node.home_id(), route, TenureOutcome::Done).await
+        Stage::Open if node.home().machine.full_route(partition).yields_to(group, ownership.generation) => {
+            let route = MoveCommand::Route { partition, group, generation: ownership.generation };
+            expect(node, node.home_id(), route, MoveOutcome::Done).await
         }
         Stage::Importing(import) => {
             let topology = node.topology();
             if topology.epoch > import.epoch && topology.group_of(partition) != group {
-                commit(node, group, TenureCommand::Abort(import.of)).await?;
+                commit(node, group, MoveCommand::Abort(import.of)).await?;
             }
             Ok(())
         }
@@ -45,10 +45,10 @@ async fn recover(node: &Node, data: &DataGroup, partition: PartitionId) -> Resul
 
 /// Lets the target decide a sealed move, and follows its decision.
 async fn resolve(node: &Node, of: Move) -> Result<(), MoveError> {
-    match commit(node, of.to, TenureCommand::Abort(of)).await? {
-        TenureOutcome::Opened => complete(node, of).await,
+    match commit(node, of.to, MoveCommand::Abort(of)).await? {
+        MoveOutcome::Opened => complete(node, of).await,
         // It is refused if another leader was faster.
-        TenureOutcome::Aborted => commit(node, of.from, TenureCommand::Unseal(of)).await.map(drop),
+        MoveOutcome::Aborted => commit(node, of.from, MoveCommand::Unseal(of)).await.map(drop),
         other => Err(MoveError::Unexpected(other)),
     }
 }

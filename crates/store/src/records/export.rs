@@ -6,7 +6,7 @@
 use super::cursor::invalid_token;
 use super::pins::Snapshot;
 use super::report::copy_target;
-use super::standing::Standing;
+use super::validity::Validity;
 use super::{Records, filter, find, read};
 use api::ApiResult;
 use api::problem::Problem;
@@ -94,17 +94,17 @@ impl Records {
     ) -> ApiResult<Snapshot> {
         let target = copy_target(&reading.target);
         let filter = text.map(|text| filter::resolve(&target, text, "filter")).transpose()?;
-        let standing = Standing::of(&self.node, target.tenant.id, &[target.table.id]);
+        let validity = Validity::of(&self.node, target.tenant.id, &[target.table.id]);
         let token = options.token.as_deref();
         let reader = self.report_snapshot(&reading.who, &target.tenant, token, target.resource("*")).await?;
-        Ok(Snapshot { reader, target, filter, standing })
+        Ok(Snapshot { reader, target, filter, validity })
     }
 
     /// Ends an export unless the session sees the table as at its beginning, and nothing was erased or moved since.
     fn check_export(&self, pinned: Option<u64>, snapshot: &Snapshot, now: &Target) -> ApiResult<()> {
         let before = &snapshot.target;
         let is_same = before.table == now.table && before.mask == now.mask && before.details == now.details;
-        if is_same && Standing::of(&self.node, now.tenant.id, &[now.table.id]) == snapshot.standing {
+        if is_same && Validity::of(&self.node, now.tenant.id, &[now.table.id]) == snapshot.validity {
             return Ok(());
         }
         let Some(id) = pinned else { return Err(rights_changed()) };

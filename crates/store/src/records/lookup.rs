@@ -1,4 +1,4 @@
-//! Lookups: reads of several records by their keys, all at one moment.
+//! Lookups: reads of several records by their keys, all from one snapshot.
 
 use super::Records;
 use super::find::with_mask;

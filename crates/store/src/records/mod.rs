@@ -23,7 +23,7 @@ mod report;
 pub mod routes;
 mod slots;
 mod sql;
-mod standing;
+mod validity;
 mod versions;
 mod write;
 

@@ -1,7 +1,7 @@
 //! The snapshots of unfinished exports. Storage keeps replaced rows for a snapshot, and a rotation of keys waits for
 //! it, so they are limited in number and time.
 
-use super::standing::Standing;
+use super::validity::Validity;
 use api::ApiResult;
 use api::problem::Problem;
 use machine::reads::reader::Reader;
@@ -28,7 +28,7 @@ pub(super) struct Snapshot {
     pub(super) reader: Reader,
     pub(super) target: Target,
     pub(super) filter: Option<Filter>,
-    pub(super) standing: Standing,
+    pub(super) validity: Validity,
 }
 
 struct Pin<T> {

@@ -8,7 +8,7 @@ mod rows;
 
 use super::Records;
 use super::report::copy_target;
-use super::standing::Standing;
+use super::validity::Validity;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::{Read, ReadOptions, SQL_BYTES_MAX, SqlColumn, SqlQuery, SqlResult, ValueForm, Who};
@@ -70,7 +70,7 @@ impl Records {
         let (names, mut program) = self.in_background(move || (program.tables(), program)).await?;
         let mut readings = self.open_tables(who, &tenant.name, &names?).await?;
         let tables: Vec<TableId> = readings.iter().map(|reading| reading.target.table.id).collect();
-        let standing = Standing::of(&self.node, tenant.id, &tables);
+        let validity = Validity::of(&self.node, tenant.id, &tables);
         let resource = format!("tenants/{}/sql", tenant.name);
         let reader = self.report_snapshot(who, &tenant, options.token.as_deref(), resource).await?;
         let token = self.sign(tenant.id, reader.vector())?;
@@ -87,7 +87,7 @@ impl Records {
                 return Err(rights_changed());
             }
         }
-        if Standing::of(&self.node, tenant.id, &tables) != standing {
+        if Validity::of(&self.node, tenant.id, &tables) != validity {
             let detail = "records were erased or moved while the query ran: retry";
             return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
         }

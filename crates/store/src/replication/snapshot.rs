@@ -111,18 +111,18 @@ pub async fn answer(node: &Arc<Node>, links: &Links, peer: &Peer, request: &[u8]
         !node.is_adopted() || data.machine.presence(*tenant).is_ok_and(|own| own.is_none_or(|own| own.role.is_whole()))
     };
     // Compared before and after the read: the receiver takes records that a piece lacks for deleted.
-    let tenure = || {
+    let ownership = || {
         let is_here = node.holds(group) && data.machine.owns(partition) && scope.tenants.iter().all(is_whole);
         is_here.then(|| (data.machine.generation(partition), data.group.deletions()))
     };
-    let before = tenure()?;
+    let before = ownership()?;
     if epoch != control.topology.epoch || !data.machine.vector(partition).covers(&seen) {
         return None;
     }
     let piece = data.machine.piece(partition, &scope, &at);
     let (piece, next, summary) =
         piece.inspect_err(|error| tracing::error!(%error, %partition, "a snapshot cannot be read")).ok()?;
-    if tenure() != Some(before) || node.topology().epoch != epoch {
+    if ownership() != Some(before) || node.topology().epoch != epoch {
         return None;
     }
     Some(Bytes::from(if option.is_some() { encode(&(piece, next, summary)) } else { encode(&(piece, next)) }))

@@ -3,8 +3,8 @@
 //! Once no group pulls from the region any more, content only moves between the survivors. A change that none of its
 //! tenant's regions has then stays so, however far they have levelled, and in whatever order they are asked.
 
+use super::positions::{self, Awaited, Vectors, behind, furthest, last_of, made_by};
 use super::roster;
-use super::standing::{self, Awaited, Vectors, behind, furthest, last_of, made_by};
 use crate::manager::Manager;
 use crate::plan::Facts;
 use futures::future::join_all;
@@ -92,7 +92,7 @@ pub(super) async fn cuts(
     region: RegionId,
     survivors: &[RegionId],
 ) -> Awaited<Cuts> {
-    let all = standing::of_regions(manager, facts, survivors, Some(region)).await?;
+    let all = positions::of_regions(manager, facts, survivors, Some(region)).await?;
     Ok(all.iter().map(|(survivor, vectors)| (*survivor, made_by(vectors, region))).collect())
 }
 
@@ -132,7 +132,7 @@ pub(super) fn lagging(
 
 impl Cut {
     pub async fn take(manager: &Manager, facts: Facts<'_>, region: RegionId, survivors: &[RegionId]) -> Awaited<Self> {
-        standing::require(roster::unaware(facts, region))?;
+        positions::require(roster::unaware(facts, region))?;
         let cuts = cuts(manager, facts, region, survivors).await?;
         let (wanted, mut tails) = (tails(&cuts), Vec::new());
         for some in wanted.chunks(CALLS_AT_ONCE) {

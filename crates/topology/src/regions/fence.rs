@@ -1,8 +1,8 @@
 //! Fences a region, so that the others take nothing from it any more, and lets it return.
 
 use super::cut::{Cut, lagging};
+use super::positions::{self, Awaited, Vectors, behind, furthest, made_by, require};
 use super::roster::{self, dependants, fence_of, name_of, names, other_fenced, others, responding};
-use super::standing::{self, Awaited, Vectors, behind, furthest, made_by, require};
 use crate::manager::Manager;
 use crate::place::refill_control;
 use crate::plan::{Facts, Plan, Refusal, Step, group_waits};
@@ -99,7 +99,7 @@ pub(super) async fn step_return(
 ) -> Awaited<Step> {
     let (topology, name) = (facts.topology, facts.topology.region_name(region));
     if running.stage == 0 {
-        let own = made_by(&standing::of_region(manager, facts, region, None).await?, region);
+        let own = made_by(&positions::of_region(manager, facts, region, None).await?, region);
         let late = fence_of(topology, region).map_or(0, |(_, cuts)| behind(&furthest(cuts.values()), &own));
         let mut next = topology.next();
         next.losses.entry(region).and_modify(|losses| losses.late_changes = Some(late));
@@ -112,7 +112,7 @@ pub(super) async fn step_return(
     peers.retain(|peer| responding(facts, *peer).is_some() && other_fenced(topology, region).is_empty());
     for peer in peers {
         for (to, from) in [(peer, region), (region, peer)] {
-            let groups = standing::of_groups(manager, facts, to, None).await?;
+            let groups = positions::of_groups(manager, facts, to, None).await?;
             let changes = made_by(&furthest(groups.values().map(|group| &group.vectors)), from);
             if !groups.values().all(|group| group.caught_up.contains(&from)) {
                 let (to, from, has) =

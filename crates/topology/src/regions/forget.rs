@@ -1,10 +1,10 @@
 //! Forgets a fenced region for good. Tombstones and erasures stop waiting for it, and its lost changes are passed over.
 
 use super::cut::{self, Cut, lagging};
+use super::positions::{Awaited, furthest, require};
 use super::roster::{
     dependants, fence_of, name_of, names, other_fenced, others, responding, stopped_writes, strike_region,
 };
-use super::standing::{Awaited, furthest, require};
 use crate::manager::Manager;
 use crate::plan::{Facts, Plan, Refusal, Step};
 use model::RegionId;

@@ -1,8 +1,8 @@
 //! The route that lists the known losses of fenced regions. They were recorded with each cut, except for
 //! recordings without bytes, which the other regions count anew.
 
+use super::positions::furthest;
 use super::roster::fence_of;
-use super::standing::furthest;
 use crate::manager::Manager;
 use api::ApiResult;
 use api::extract::{NoQuery, State};

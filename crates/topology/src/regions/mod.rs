@@ -4,9 +4,9 @@ mod cut;
 mod fence;
 mod forget;
 mod losses;
+mod positions;
 mod remove;
 mod roster;
-mod standing;
 #[cfg(test)]
 mod tests;
 
@@ -23,7 +23,7 @@ use std::sync::Arc;
 const OTHER_CHANGE: &str = "this is no change of a region";
 
 pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
-    standing::register(calls, manager);
+    positions::register(calls, manager);
     cut::register(calls, &manager.node);
     remove::register(calls, &manager.node);
 }
@@ -64,7 +64,7 @@ pub(crate) fn cancel(facts: Facts<'_>, running: &Running) -> Result<Update, Refu
 /// so it gets there under any load.
 pub(crate) async fn lacking(manager: &Manager, facts: Facts<'_>, region: RegionId) -> Vec<String> {
     let (topology, name) = (facts.topology, facts.topology.region_name(region));
-    let groups = match standing::of_groups(manager, facts, region, None).await {
+    let groups = match positions::of_groups(manager, facts, region, None).await {
         Ok(groups) => groups,
         Err(waiting) => return waiting,
     };

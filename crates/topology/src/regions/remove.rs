@@ -1,8 +1,8 @@
 //! Removes a region that runs, or one that has never served.
 
 use super::cut::lagging;
+use super::positions::{self, Awaited, require};
 use super::roster::{self, name_of, names, other_fenced, others, residents, strike_region};
-use super::standing::{self, Awaited, require};
 use crate::manager::Manager;
 use crate::nodes::{set_state, strike_off};
 use crate::place::refill_control;
@@ -154,10 +154,10 @@ async fn flush_all(node: &Node, topology: &Topology, region: RegionId) -> Awaite
 async fn hand_over(manager: &Manager, facts: Facts<'_>, region: RegionId) -> Awaited<()> {
     let topology = facts.topology;
     flush_all(&manager.node, topology, region).await?;
-    let (goal, heirs) = (standing::of_region(manager, facts, region, None).await?, others(topology, region));
+    let (goal, heirs) = (positions::of_region(manager, facts, region, None).await?, others(topology, region));
     let mut waiting = Vec::new();
     for _ in 0..CHECKS {
-        let has = standing::of_regions(manager, facts, &heirs, None).await?;
+        let has = positions::of_regions(manager, facts, &heirs, None).await?;
         waiting = lagging(topology, region, &has, |_| goal.clone());
         if waiting.is_empty() {
             break;

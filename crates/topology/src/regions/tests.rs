@@ -1,7 +1,7 @@
 //! The plans of regions, and the losses that a cut shows.
 
 use super::cut::{Cut, Seen, Tail};
-use super::standing::Vectors;
+use super::positions::Vectors;
 use super::{cancel, losses, plan, roster};
 use crate::plan::{Facts, Plan, Refusal, review};
 use crate::survey::{Report, Survey};

@@ -32,7 +32,7 @@ enum Work {
 }
 
 #[derive(Default)]
-struct Tally {
+struct Results {
     /// The numbers of the acknowledged writes.
     acknowledged: Vec<usize>,
     failures: Vec<String>,
@@ -43,7 +43,7 @@ struct Tally {
 struct Writer {
     work: Work,
     cluster: Cluster,
-    tally: Mutex<Tally>,
+    results: Mutex<Results>,
 }
 
 pub struct Load {
@@ -57,8 +57,8 @@ fn key(number: usize) -> String {
 }
 
 impl Writer {
-    fn tally(&self) -> MutexGuard<'_, Tally> {
-        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+    fn results(&self) -> MutexGuard<'_, Results> {
+        self.results.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn run(self: Arc<Self>, ends: Arc<AtomicBool>) {
@@ -74,14 +74,14 @@ impl Writer {
     }
 
     fn note(&self, number: usize, took: Duration, outcome: Result<(), String>) {
-        let mut tally = self.tally();
-        tally.slowest = tally.slowest.max(took);
+        let mut results = self.results();
+        results.slowest = results.slowest.max(took);
         if let Err(why) = outcome {
             let failure = format!("{:?} number {number}, after {took:.1?}: {why}", self.work);
-            if tally.failures.len() < PRINTED_MAX {
+            if results.failures.len() < PRINTED_MAX {
                 eprintln!("FAILED REQUEST {failure}");
             }
-            tally.failures.push(failure);
+            results.failures.push(failure);
         }
     }
 
@@ -95,7 +95,7 @@ impl Writer {
             Work::Count => table.update(&key, Update::new().add("visits", 1)).await,
         };
         written.map_err(|error| format!("the write: {error}"))?;
-        self.tally().acknowledged.push(number);
+        self.results().acknowledged.push(number);
         let found = table.get(&key).await.map_err(|error| format!("the read: {error}"))?;
         let fields = Value::Object(found.ok_or("the read finds no record")?.fields);
         let is_right = match self.work {
@@ -107,14 +107,14 @@ impl Writer {
 
     /// Whether a counter has each acknowledged increment, and no more than were sent.
     fn is_count(&self, visits: &Value, sent: usize) -> bool {
-        let least = self.tally().acknowledged.len();
+        let least = self.results().acknowledged.len();
         visits.as_u64().is_some_and(|visits| (least as u64..=sent as u64).contains(&visits))
     }
 
     /// Checks the writes in the region of a node. The writer's session makes that region wait until it has them.
     async fn verify(&self, node: &str) {
         let there = self.cluster.at(node).unwrap().discovering(false);
-        let acknowledged = self.tally().acknowledged.clone();
+        let acknowledged = self.results().acknowledged.clone();
         let Work::Create(table) = self.work else {
             let found = there.table(TENANT, CONTACTS).get(EARLY).await.unwrap().expect("the counter is there");
             assert_eq!(found.fields["visits"], acknowledged.len(), "the counter at {node}");
@@ -144,7 +144,7 @@ impl Load {
         };
         connect().table(TENANT, CONTACTS).create(EARLY, json!({"name": EARLY, "visits": 0})).await.unwrap();
         let writers = [Work::Create(CONTACTS), Work::Create(ORDERS), Work::Count]
-            .map(|work| Arc::new(Writer { work, cluster: connect(), tally: Mutex::default() }));
+            .map(|work| Arc::new(Writer { work, cluster: connect(), results: Mutex::default() }));
         let (mut tasks, ends) = (JoinSet::new(), Arc::new(AtomicBool::new(false)));
         for writer in &writers {
             tasks.spawn(Arc::clone(writer).run(Arc::clone(&ends)));
@@ -162,10 +162,10 @@ impl Load {
         if self.ends.load(Ordering::Relaxed) {
             return;
         }
-        let counts: Vec<usize> = self.writers.iter().map(|writer| writer.tally().acknowledged.len()).collect();
+        let counts: Vec<usize> = self.writers.iter().map(|writer| writer.results().acknowledged.len()).collect();
         for (writer, count) in self.writers.iter().zip(counts) {
             let what = format!("the writer {:?} goes on", writer.work);
-            until(&what, async || (writer.tally().acknowledged.len() > count).then_some(())).await;
+            until(&what, async || (writer.results().acknowledged.len() > count).then_some(())).await;
         }
     }
 
@@ -173,10 +173,10 @@ impl Load {
     pub fn progress(&self) -> String {
         let (mut written, mut failed, mut slowest) = (0, 0, Duration::ZERO);
         for writer in &self.writers {
-            let mut tally = writer.tally();
-            written += tally.acknowledged.len();
-            failed += tally.failures.len();
-            slowest = slowest.max(std::mem::take(&mut tally.slowest));
+            let mut results = writer.results();
+            written += results.acknowledged.len();
+            failed += results.failures.len();
+            slowest = slowest.max(std::mem::take(&mut results.slowest));
         }
         format!("{written} writes and {failed} failures so far; the slowest write with its read took {slowest:.1?}")
     }
@@ -185,7 +185,7 @@ impl Load {
     pub fn failures(&self) -> Vec<String> {
         let mut first = Vec::new();
         for writer in &self.writers {
-            first.extend(writer.tally().failures.iter().take(PRINTED_MAX).cloned());
+            first.extend(writer.results().failures.iter().take(PRINTED_MAX).cloned());
         }
         first
     }

@@ -160,9 +160,9 @@ impl Cells {
                 None => return Err(format!("'{text}' is not a number")),
             },
             FieldKind::Int | FieldKind::Decimal => plain_number(text, format.mark)?.into(),
-            FieldKind::Date => strip_midnight(&self.moment(text, format)?).into(),
+            FieldKind::Date => strip_midnight(&self.timestamp(text, format)?).into(),
             FieldKind::Time => {
-                times::to_utc(&self.moment(text, format)?, self.zone.as_ref(), self.repeated_times)?.into()
+                times::to_utc(&self.timestamp(text, format)?, self.zone.as_ref(), self.repeated_times)?.into()
             }
             FieldKind::List | FieldKind::Map => serde_json::from_str(text).unwrap_or_else(|_| text.into()),
             _ => text.into(),
@@ -170,9 +170,9 @@ impl Cells {
     }
 
     /// Rewrites a date or a time in ISO 8601, or as milliseconds.
-    fn moment(&self, text: &str, format: Format) -> Result<String, String> {
+    fn timestamp(&self, text: &str, format: Format) -> Result<String, String> {
         match times::from_number(text, self.times, format.counts)? {
-            Some(moment) => Ok(moment),
+            Some(timestamp) => Ok(timestamp),
             None => to_iso(text, format.order, format.dotted, self.years_from),
         }
     }

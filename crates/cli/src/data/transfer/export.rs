@@ -17,7 +17,7 @@ use serde_json::{Map, Value as Json};
 use std::io::{BufWriter, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
 
-/// The routes below a table: for the records of one moment, and for those of the moment of each page.
+/// The routes below a table: for the records of one snapshot, and for a new snapshot with each page.
 const SNAPSHOT: &str = "export";
 const LIST: &str = "records";
 /// The number of times that an export to a file begins if its snapshot is lost.

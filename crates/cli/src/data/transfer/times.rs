@@ -142,7 +142,7 @@ pub(super) fn to_utc(text: &str, zone: Option<&TimeZone>, repeated: Option<Repea
         return Err(format!("'{text}' has no zone; --zone names that of all such times, for example --zone UTC"));
     };
     let found = zone.to_ambiguous_timestamp(local);
-    let moment = match (found.offset(), repeated) {
+    let timestamp = match (found.offset(), repeated) {
         (AmbiguousOffset::Gap { .. }, _) => {
             return Err(format!("'{text}' does not exist in this zone, whose clocks go forward then: check --zone"));
         }
@@ -154,5 +154,5 @@ pub(super) fn to_utc(text: &str, zone: Option<&TimeZone>, repeated: Option<Repea
         (_, Some(Repeated::Later)) => found.later(),
         _ => found.earlier(),
     };
-    moment.map(|moment| moment.to_string()).map_err(|error| format!("'{text}': {error}"))
+    timestamp.map(|timestamp| timestamp.to_string()).map_err(|error| format!("'{text}': {error}"))
 }

@@ -3,7 +3,7 @@
 use crate::sigma::encode::{ENCODINGS_MAX, Encoding};
 use crate::sigma::error::Reason;
 use crate::sigma::matcher::{Order, Part};
-use crate::sigma::moment::MomentPart;
+use crate::sigma::time_part::TimePart;
 
 #[derive(Debug, Default)]
 pub(super) struct Modifiers {
@@ -18,7 +18,7 @@ pub(super) struct Modifiers {
     pub(super) expand: bool,
     pub(super) encodings: Vec<Encoding>,
     pub(super) special: Option<Special>,
-    pub(super) moment: Option<MomentPart>,
+    pub(super) time_part: Option<TimePart>,
 }
 
 /// An operation that is not a comparison of texts.
@@ -71,8 +71,8 @@ impl Modifiers {
             "gte" => self.special.replace(Special::Compare(Order::GreaterOrEqual)).is_none(),
             "lt" => self.special.replace(Special::Compare(Order::Less)).is_none(),
             "lte" => self.special.replace(Special::Compare(Order::LessOrEqual)).is_none(),
-            other => match (MomentPart::from_modifier(other), Encoding::from_modifier(other)) {
-                (Some(moment), _) => self.moment.replace(moment).is_none(),
+            other => match (TimePart::from_modifier(other), Encoding::from_modifier(other)) {
+                (Some(time_part), _) => self.time_part.replace(time_part).is_none(),
                 (None, Some(encoding)) => {
                     self.encodings.push(encoding);
                     self.encodings.len() <= ENCODINGS_MAX
@@ -86,8 +86,8 @@ impl Modifiers {
     /// Returns a modifier that has no effect in combination with the others.
     fn without_effect(&self) -> Option<&'static str> {
         // `re`, encodings and `windash` need a comparison of texts; `contains` and `cased` also work with `fieldref`.
-        let is_text = self.special.is_none() && self.moment.is_none();
-        let is_reference = self.special == Some(Special::FieldReference) && self.moment.is_none();
+        let is_text = self.special.is_none() && self.time_part.is_none();
+        let is_reference = self.special == Some(Special::FieldReference) && self.time_part.is_none();
         let compares = matches!(self.special, None | Some(Special::Compare(_)));
         let is_value = matches!(self.special, None | Some(Special::Cidr | Special::FieldReference));
         let is_regex = self.regex.is_some();
@@ -95,11 +95,11 @@ impl Modifiers {
         let wrong = [
             ("re", is_regex && (!is_text || self.part.is_some() || !self.encodings.is_empty() || self.windash)),
             ("contains", self.part.is_some() && !is_text && !is_reference),
-            ("a part of a time", self.moment.is_some() && !compares),
+            ("a part of a time", self.time_part.is_some() && !compares),
             ("an encoding", !self.encodings.is_empty() && !is_text),
             ("windash", self.windash && !is_text),
             ("cased", self.cased && (!is_text && !is_reference || ignores_case)),
-            ("expand", self.expand && (!is_value || self.moment.is_some())),
+            ("expand", self.expand && (!is_value || self.time_part.is_some())),
             ("all", self.all && (self.negated || self.special == Some(Special::Exists))),
         ];
         wrong.into_iter().find(|(_, is_wrong)| *is_wrong).map(|(word, _)| word)

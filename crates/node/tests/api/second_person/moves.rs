@@ -30,8 +30,8 @@ pub const MOVES: &[(&str, usize, fn(&mut Draw) -> Arguments)] = &[
     ("POST /v1/programs/{program}/secret", 6, Draw::secret),
     ("PATCH /v1/access/people/{login}", 7, Draw::person_change),
     ("PUT /v1/access/concept", 7, Draw::policy),
-    ("POST /v1/access/requests", 7, Draw::wish),
-    ("PUT /v1/access/requests/{number}", 1, Draw::wish),
+    ("POST /v1/access/requests", 7, Draw::access_request),
+    ("PUT /v1/access/requests/{number}", 1, Draw::access_request),
     ("POST /v1/access/requests/{number}", 10, Draw::decision),
     ("POST /v1/access/proposals/{number}", 7, Draw::vote),
     ("PATCH /v1/tenants/{tenant}/strict", 4, Draw::strict),
@@ -224,7 +224,7 @@ impl Draw {
         (String::new(), policy)
     }
 
-    fn wish(&mut self) -> Arguments {
+    fn access_request(&mut self) -> Arguments {
         let (group, until_ms) = (self.one(&GROUPS), self.now_ms + DAY_MS);
         // No group can be taken in an emergency, so these are refused.
         let (emergency, draft) = (self.percent(5), self.percent(5));

@@ -64,7 +64,7 @@ impl Change {
 
     /// Returns whether the rollout failed, as opposed to being replaced or reverted by newer rules.
     fn is_failure(&self) -> bool {
-        self.faults.iter().any(|fault| !fault.is_wish())
+        self.faults.iter().any(|fault| !fault.is_intended())
     }
 
     /// Returns the reason why the new rules failed, or `None` if they did not.

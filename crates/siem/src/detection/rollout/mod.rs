@@ -158,7 +158,7 @@ impl Rollouts {
             is_foretold: trials().all(rollout::Trial::is_foretold),
             new: self.parts.iter().filter(|part| part.trial().is_some()).map(|part| part.raises.len() as u64).sum(),
             first: first.iter().map(allowed).collect(),
-            standing: first.iter().filter_map(|(rule, _)| Some((rule.clone(), part_of(rule)?.standing()?))).collect(),
+            phases: first.iter().filter_map(|(rule, _)| Some((rule.clone(), part_of(rule)?.rule_phase()?))).collect(),
         });
         Status {
             active: Some(self.active_id),

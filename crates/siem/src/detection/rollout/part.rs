@@ -4,7 +4,7 @@
 //! so that its previous rules stay active, while it is in shadow and after it has failed.
 
 use super::change::{Change, Kind, fault_text};
-use crate::detection::status::Standing;
+use crate::detection::status::RulePhase;
 use crate::rules::snapshot::Forecasts;
 use detection::SemanticHash;
 use detection::rollout::{self, Effect, Fault, Input, Phase, Rollout, RolloutLimits, SetId};
@@ -110,12 +110,12 @@ impl Part {
     }
 
     /// Returns the phase, with its start and its planned end.
-    pub fn standing(&self) -> Option<Standing> {
+    pub fn rule_phase(&self) -> Option<RulePhase> {
         let trial = self.trial()?;
         let (phase, takes_ms) =
             if self.is_in_shadow() { ("shadow", self.limits.shadow_ms) } else { ("watched", self.limits.watch_ms) };
         let since_ms = trial.since_ms();
-        Some(Standing { phase: phase.into(), since_ms, until_ms: since_ms.saturating_add(takes_ms) })
+        Some(RulePhase { phase: phase.into(), since_ms, until_ms: since_ms.saturating_add(takes_ms) })
     }
 }
 

@@ -135,8 +135,8 @@ fn an_edit_of_another_rule_neither_begins_a_trial_again_nor_ends_it() {
     shard.propose(9_000, &last);
     shard.settle();
     let trial = shard.rollouts.status(9_000).trial.unwrap();
-    let standing = |rule: &str| (trial.standing[rule].since_ms, trial.standing[rule].until_ms);
-    assert_eq!((standing("d2"), standing("d1")), ((0, 10_000), (8_000, 18_000)));
+    let rule_phase = |rule: &str| (trial.phases[rule].since_ms, trial.phases[rule].until_ms);
+    assert_eq!((rule_phase("d2"), rule_phase("d1")), ((0, 10_000), (8_000, 18_000)));
     shard.rollouts.tick(10_000, 10_000);
     assert_eq!(shard.settle(), ["in charge, and watched: d2"]);
     assert_eq!((shard.knock(10_001, 2).len(), shard.knock(10_001, 9).len()), (1, 0));

@@ -9,7 +9,7 @@ use api::problem::{Problem, Violation};
 use api::types::{
     ApplyPolicy, EscalationList, EscalationView, Etag, OnCallList, OnCallView, PolicyView, Precondition, Who,
 };
-use incidents::escalation::{EscalationConfig, Run, Standing, Stop};
+use incidents::escalation::{EscalationConfig, Run, RunStatus, Stop};
 use machine::command::Condition;
 use machine::control::platform;
 use machine::draft::AuditDraft;
@@ -78,7 +78,7 @@ impl Incidents {
         let runs = self.node.json_records::<Run>(platform::ESCALATIONS, "")?;
         let mut runs: Vec<Run> = runs.into_iter().map(|(_, _, run)| run).collect();
         runs.sort_by_key(|run| {
-            let is_over = matches!(run.standing, Standing::Stopped(_));
+            let is_over = matches!(run.status, RunStatus::Stopped(_));
             (is_over, std::cmp::Reverse(run.begun_ms), run.incident)
         });
         Ok(EscalationList { escalations: runs.into_iter().take(SHOWN_MAX).map(view).collect() })
@@ -134,19 +134,19 @@ impl Incidents {
 }
 
 fn view(run: Run) -> EscalationView {
-    let (standing, stopped_by) = match run.standing {
-        Standing::Running => ("running", None),
-        Standing::Quiet => ("quiet", None),
-        Standing::NoPolicy => ("no_policy", None),
-        Standing::Exhausted => ("exhausted", None),
-        Standing::Stopped(Stop::Acknowledged) => ("stopped", Some("acknowledged")),
-        Standing::Stopped(Stop::Ended) => ("stopped", Some("ended")),
-        Standing::Stopped(Stop::Merged) => ("stopped", Some("merged")),
+    let (status, stopped_by) = match run.status {
+        RunStatus::Running => ("running", None),
+        RunStatus::Quiet => ("quiet", None),
+        RunStatus::NoPolicy => ("no_policy", None),
+        RunStatus::Exhausted => ("exhausted", None),
+        RunStatus::Stopped(Stop::Acknowledged) => ("stopped", Some("acknowledged")),
+        RunStatus::Stopped(Stop::Ended) => ("stopped", Some("ended")),
+        RunStatus::Stopped(Stop::Merged) => ("stopped", Some("merged")),
     };
     EscalationView {
         incident: run.incident.to_string(),
         policy: run.policy.map(|name| name.to_string()),
-        standing: standing.to_owned(),
+        standing: status.to_owned(),
         stopped_by: stopped_by.map(str::to_owned),
         begun_ms: run.begun_ms,
         round: run.reached.map(|reached| reached.round + 1),

@@ -4,7 +4,7 @@
 //! state of an escalation, the notifications of its next step and their entries in the incident's history are stored
 //! atomically under the lease. Only stored notifications are sent. The next leaseholder continues from the records.
 //!
-//! A `Run` is the stored state of one incident's escalation, and its `Standing` says whether it goes on. Reminders are
+//! A `Run` is the stored state of one incident's escalation, and its `RunStatus` says whether it goes on. Reminders are
 //! pages about an incident's legal reporting deadlines (its `clocks`), and are independent of runs.
 
 use super::policy::{active_mutes, policy_document};
@@ -19,7 +19,7 @@ use async_trait::async_trait;
 use detection::{IncidentId, NotificationId, entity};
 use incidents::breach::{Clock, ClockState};
 use incidents::escalation::{
-    Advance, Channel, DuePage, EscalationConfig, Mark, Reminder, Run, Standing, State, Stop, advance, remind,
+    Advance, Channel, DuePage, EscalationConfig, Mark, Reminder, Run, RunStatus, State, Stop, advance, remind,
 };
 use incidents::mute::{Mute, quiet_until_ms};
 use incidents::risk::Weights;
@@ -128,8 +128,8 @@ type PlannedStep = (Step, Vec<Notification>);
 /// The changes of one step, which are stored atomically.
 struct Step {
     run: Run,
-    /// The standing of the stored run, if there is one.
-    previous: Option<Standing>,
+    /// The status of the stored run, if there is one.
+    previous: Option<RunStatus>,
     notifications: Vec<DuePage>,
     /// The targets of earlier pages that no sink accepted in time.
     missed: Vec<String>,
@@ -180,7 +180,7 @@ impl Planner {
         // merged (`stop`), and those whose stored run has yet to be stopped.
         let candidates = task.cache.look(|engine| {
             observe(node, config, engine.iter(), now_ms);
-            let is_running = |id| runs.get(&id).is_some_and(|run| !matches!(run.standing, Standing::Stopped(_)));
+            let is_running = |id| runs.get(&id).is_some_and(|run| !matches!(run.status, RunStatus::Stopped(_)));
             let all = engine.iter().map(|incident| Candidate::of(incident, (&mutes[..], weights.as_ref()), now_ms));
             let candidates = all.filter(|item| item.state.stop.is_none() || is_running(item.state.incident));
             let reminded = engine.iter().filter(|incident| incident.merged_into.is_none());
@@ -212,9 +212,9 @@ impl Planner {
             next = next.min(next_ms.map_or(u64::MAX, |next_ms| next_ms.saturating_add(wait_ms)));
             // There is a step to store if `advance` has changed the run, or else if `heard` has.
             if let Some(run) = run.or_else(|| known.filter(|known| Some(known) != stored)) {
-                let is_over = matches!(run.standing, Standing::Stopped(_));
+                let is_over = matches!(run.status, RunStatus::Stopped(_));
                 let missed = late.iter().filter(|_| !is_over).map(|id| target_of(node, *id)).collect();
-                steps.push((Step { run, previous: stored.map(|known| known.standing), notifications, missed }, item));
+                steps.push((Step { run, previous: stored.map(|known| known.status), notifications, missed }, item));
             }
         }
         // Each page says how many go to its channel at once, so that the outbox can combine them.
@@ -318,7 +318,7 @@ async fn store(cache: &Cache, lease: &mut LeaseHandle, (step, pages): PlannedSte
     });
     let missed = step.missed.iter().map(|target| page::not_notified(id, BY, target.clone(), "no sink took it in time"));
     let inputs: Vec<Input> = notified.chain(missed).collect();
-    let stops = matches!(step.run.standing, Standing::Stopped(_));
+    let stops = matches!(step.run.status, RunStatus::Stopped(_));
     let is_as_planned =
         |engine: &IncidentEngine| engine.get(id).is_some_and(|now| State::of(now).stop.is_some() == stops);
     let writes = vec![transact(operations, draft.clone())];
@@ -337,12 +337,12 @@ fn count(node: &Node, step: &Step) {
     for target in &step.missed {
         tracing::error!(incident = %id, target_of_call = target, "no sink accepted a page in time");
     }
-    let was_running = step.previous.is_some_and(|previous| !matches!(previous, Standing::Stopped(_)));
-    if was_running && step.run.standing == Standing::Stopped(Stop::Acknowledged) {
+    let was_running = step.previous.is_some_and(|previous| !matches!(previous, RunStatus::Stopped(_)));
+    if was_running && step.run.status == RunStatus::Stopped(Stop::Acknowledged) {
         pages.with_label_values(&["acknowledged"]).inc();
     }
     // Nobody has acknowledged, whether or not there is a fallback.
-    if step.run.standing == Standing::Exhausted && step.previous != Some(Standing::Exhausted) {
+    if step.run.status == RunStatus::Exhausted && step.previous != Some(RunStatus::Exhausted) {
         tracing::error!(incident = %id, "all escalation steps are over and nobody has acknowledged");
         pages.with_label_values(&["exhausted"]).inc();
     }

@@ -1,4 +1,4 @@
-//! The route that exports the records of one moment.
+//! The route that exports the records of one snapshot.
 
 use super::records::read_options;
 use crate::records::Records;

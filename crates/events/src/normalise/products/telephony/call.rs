@@ -1,7 +1,7 @@
 //! Records of finished calls, and the decision about their direction.
 
 use super::number::{country, international, is_extension, is_public};
-use super::text::{Moment, set_address, set_time};
+use super::text::{SenderTime, set_address, set_time};
 use crate::normalise::draft::Draft;
 use model::duration::DAY_MS;
 
@@ -108,11 +108,11 @@ impl Call<'_> {
         }
         // Records are written at the end of a call. Timed by their start, long calls would arrive late for detection.
         let has_end = set_time(draft, self.end);
-        let Some(start) = Moment::read(self.start, draft.received_ms) else { return };
+        let Some(start) = SenderTime::read(self.start, draft.received_ms) else { return };
         if !has_end {
-            Moment { ms: start.ms.saturating_add(duration.or(billed).unwrap_or(0) * 1_000), ..start }.write(draft);
+            SenderTime { ms: start.ms.saturating_add(duration.or(billed).unwrap_or(0) * 1_000), ..start }.write(draft);
         }
-        let clock_ms = Moment::read(self.local_start, draft.received_ms).unwrap_or(start).clock_ms;
+        let clock_ms = SenderTime::read(self.local_start, draft.received_ms).unwrap_or(start).clock_ms;
         draft.set("call.start_ms", start.ms);
         draft.set("call.start_hour", clock_ms % DAY_MS / (DAY_MS / 24));
         // The first day of 1970 was a Thursday.

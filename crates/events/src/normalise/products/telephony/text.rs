@@ -15,7 +15,7 @@ const CUT_BYTES: usize = 7_800;
 
 /// A time that an exchange wrote.
 #[derive(Clone, Copy)]
-pub struct Moment {
+pub struct SenderTime {
     /// Milliseconds since 1970. A time without a zone is read as UTC.
     pub ms: u64,
     /// The reading of the exchange's own clock, as if it were UTC.
@@ -23,7 +23,7 @@ pub struct Moment {
     pub has_zone: bool,
 }
 
-impl Moment {
+impl SenderTime {
     pub fn read(text: &str, received_ms: u64) -> Option<Self> {
         let ms = time::of_text(text, received_ms.into())?;
         if text.bytes().take(10).all(|byte| byte.is_ascii_digit()) {
@@ -45,8 +45,8 @@ impl Moment {
 
 /// Sets the time of an event, and returns whether it was readable. The text stays, so that a topology can add a zone.
 pub fn set_time(draft: &mut Draft, text: &str) -> bool {
-    let Some(moment) = Moment::read(text, draft.received_ms) else { return false };
-    moment.write(draft);
+    let Some(time) = SenderTime::read(text, draft.received_ms) else { return false };
+    time.write(draft);
     draft.set("metadata.original_time", text);
     true
 }

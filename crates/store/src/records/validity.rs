@@ -7,14 +7,14 @@ use replica::Node;
 
 /// The facts that must stay as they are for as long as a snapshot is read. Otherwise it could show erased records.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct Validity {
     /// Differs after each move or deletion of the tenant's data on this node.
     place: Option<(u16, u64, u64)>,
     /// The erasures in the tables, each with whether this region has finished it.
     erasures: Vec<(u64, bool)>,
 }
 
-impl Standing {
+impl Validity {
     pub(super) fn of(node: &Node, tenant: TenantId, tables: &[TableId]) -> Self {
         let place = if let Place::Here { version, .. } = node.place(tenant) { Some(version) } else { None };
         let concerns = |subject: &Subject| match subject {

@@ -1,4 +1,4 @@
-//! The tallies of a node's sources, in memory. Every tenant has its own bounds, so none can crowd out another.
+//! The counts of a node's sources, in memory. Every tenant has its own bounds, so none can crowd out another.
 
 use super::fields::Fields;
 use super::share::Share;
@@ -18,7 +18,7 @@ const LABELS_BYTES_MAX: usize = 512;
 const NAMES_MAX: usize = 20_000;
 
 #[derive(Default)]
-pub(super) struct Tally {
+pub(super) struct SourceCounts {
     tenants: BTreeMap<String, Tenant>,
 }
 
@@ -36,7 +36,7 @@ struct Source {
     log_sources: BTreeMap<LogSource, Fields>,
 }
 
-/// The part of a tally that a node shows to the others of its region.
+/// The part of the counts that a node shows to the others of its region.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Reading {
     pub sources: Vec<SourceView>,
@@ -56,7 +56,7 @@ pub(super) enum Loss {
     Fields { log_source: LogSource, stopped: BTreeSet<String>, arriving: BTreeSet<String> },
 }
 
-impl Tally {
+impl SourceCounts {
     /// Counts an event, or with `None` one that became a dead letter.
     pub fn count(&mut self, now_ms: u64, tenant: &str, source: &str, event: Option<&Event>) {
         let tenant = entry(&mut self.tenants, tenant);
@@ -162,15 +162,15 @@ mod tests {
 
     #[test]
     fn a_tenant_with_too_many_sources_takes_no_place_of_another() {
-        let mut tally = Tally::default();
-        (0..SOURCES_MAX + 7).for_each(|number| tally.count(0, "acme", &format!("s{number}"), None));
-        tally.count(0, "bolt", "pbx", None);
-        let acme = tally.read(0, "eu-1", Some("acme")).sources;
+        let mut counts = SourceCounts::default();
+        (0..SOURCES_MAX + 7).for_each(|number| counts.count(0, "acme", &format!("s{number}"), None));
+        counts.count(0, "bolt", "pbx", None);
+        let acme = counts.read(0, "eu-1", Some("acme")).sources;
         assert_eq!((acme.len(), acme[0].source.as_str(), acme[0].events), (SOURCES_MAX + 1, OTHERS, 7));
-        tally.expire(1, |tenant| tenant == "bolt");
-        let left = tally.read(1, "eu-1", None).sources;
+        counts.expire(1, |tenant| tenant == "bolt");
+        let left = counts.read(1, "eu-1", None).sources;
         assert_eq!((left.len(), left[0].source.as_str(), left[0].understood), (1, "pbx", 0));
-        tally.expire(DAY_MS, |_| true);
-        assert!(tally.tenants.is_empty());
+        counts.expire(DAY_MS, |_| true);
+        assert!(counts.tenants.is_empty());
     }
 }

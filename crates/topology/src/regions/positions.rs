@@ -17,7 +17,7 @@ pub(super) type Vectors = BTreeMap<PartitionId, VersionVector>;
 /// A result, or the reasons to wait for it.
 pub(super) type Awaited<T> = Result<T, Vec<String>>;
 
-/// Asks the leader of a group for its [`Standing`]. Any other node refuses, and so does one before `epoch`.
+/// Asks the leader of a group for its [`Positions`]. Any other node refuses, and so does one before `epoch`.
 #[derive(Serialize, Deserialize)]
 struct Inquire {
     group: GroupId,
@@ -27,7 +27,7 @@ struct Inquire {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Standing {
+pub(super) struct Positions {
     /// The versions of all partitions that the group has, also of those without changes.
     pub vectors: Vectors,
     /// The regions of which it has all that they had when their link began.
@@ -37,14 +37,14 @@ pub(super) struct Standing {
 impl Call for Inquire {
     const NAME: &'static str = "regions.standing";
     const CROSSES_REGIONS: bool = true;
-    type Response = Standing;
+    type Response = Positions;
 }
 
 pub(super) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
     calls.on(manager, answer);
 }
 
-async fn answer(manager: Arc<Manager>, _: Peer, request: Inquire) -> Option<Standing> {
+async fn answer(manager: Arc<Manager>, _: Peer, request: Inquire) -> Option<Positions> {
     let (node, Inquire { group, epoch, fenced }) = (&manager.node, request);
     let data = node.data.get(&group).filter(|data| data.group.is_leader() && node.topology().epoch >= epoch)?;
     if let Some(region) = fenced {
@@ -66,23 +66,28 @@ async fn answer(manager: Arc<Manager>, _: Peer, request: Inquire) -> Option<Stan
     }
     let views = manager.links.views.lock().clone();
     let caught_up = views.iter().filter(|((of, _), link)| *of == group && link.has_caught_up);
-    Some(Standing { vectors, caught_up: caught_up.map(|((_, from), _)| *from).collect() })
+    Some(Positions { vectors, caught_up: caught_up.map(|((_, from), _)| *from).collect() })
 }
 
-async fn of_group(manager: &Manager, facts: Facts<'_>, region: RegionId, request: Inquire) -> Result<Standing, String> {
+async fn of_group(
+    manager: &Manager,
+    facts: Facts<'_>,
+    region: RegionId,
+    request: Inquire,
+) -> Result<Positions, String> {
     let name = format!("group {} of {}", request.group.get(), facts.topology.region_name(region));
     let leader = facts.survey.leader(facts.topology, region, request.group).map(|(leader, _)| leader);
     let leader = leader.ok_or_else(|| format!("{name} has no leader with a majority"))?;
     manager.node.call(leader, &request).await.map_err(|_| format!("{name} has not confirmed the change yet"))
 }
 
-/// Returns the standing of each group of a region.
+/// Returns the positions of each group of a region.
 pub(super) async fn of_groups(
     manager: &Manager,
     facts: Facts<'_>,
     region: RegionId,
     fenced: Option<RegionId>,
-) -> Awaited<BTreeMap<GroupId, Standing>> {
+) -> Awaited<BTreeMap<GroupId, Positions>> {
     let epoch = facts.topology.running.as_ref().map_or(0, |running| running.id);
     let mut asked = Vec::new();
     for group in 0..facts.topology.cluster.groups {
@@ -91,7 +96,7 @@ pub(super) async fn of_groups(
     let (responses, mut groups, mut waiting) = (join_all(asked).await, BTreeMap::new(), Vec::new());
     for (group, response) in (0..).map(GroupId::new).zip(responses) {
         match response {
-            Ok(standing) => drop(groups.insert(group, standing)),
+            Ok(positions) => drop(groups.insert(group, positions)),
             Err(reason) => waiting.push(reason),
         }
     }

@@ -1,4 +1,4 @@
-//! The standing of an account: the account as requests see it, with the roles that [`identity::rights`] lets count.
+//! The effective account: an account as requests see it, with the roles that [`identity::rights`] lets count.
 
 use super::state::Control;
 use super::user::FALLBACK;
@@ -17,7 +17,7 @@ static NO_POLICY: LazyLock<AccessPolicy> = LazyLock::new(Default::default);
 impl Control {
     /// Returns the effective account at a time. Every loss of an access increases its epoch, so that sessions from
     /// before it end. `must_change` is also set if its password has expired, or in strict mode was generated.
-    pub fn standing(&self, user: UserId, now_ms: u64) -> Option<Arc<Account>> {
+    pub fn effective_account(&self, user: UserId, now_ms: u64) -> Option<Arc<Account>> {
         let stored = self.account(user)?;
         let mut grants: Vec<Grant> = Vec::with_capacity(stored.grants.len());
         for Held { grant, access, withheld, .. } in self.roles(stored, now_ms) {
@@ -27,33 +27,34 @@ impl Control {
         }
         let losses: u32 = self.access.of(user).map(|access| access.losses(now_ms)).sum();
         let is_factor_required = self.is_strict(stored.tenant) && self.profile_of(user).program.is_none();
-        let mut standing = Arc::clone(stored);
+        let mut effective = Arc::clone(stored);
         if losses > 0 || is_factor_required || grants != stored.grants {
             let epoch = stored.epoch + losses;
-            standing = Arc::new(Account { grants, epoch, is_factor_required, ..Account::clone(stored) });
+            effective = Arc::new(Account { grants, epoch, is_factor_required, ..Account::clone(stored) });
         }
         // Passwords of the first release, which applications may use, do not expire until their account is changed.
         let can_expire = self.profiles.contains_key(&user);
         let is_expired =
-            can_expire && self.password_expires_ms(&standing).is_some_and(|expires_ms| expires_ms <= now_ms);
-        if (is_expired || is_factor_required && self.has_generated_password(stored)) && !standing.must_change {
-            Arc::make_mut(&mut standing).must_change = true;
+            can_expire && self.password_expires_ms(&effective).is_some_and(|expires_ms| expires_ms <= now_ms);
+        if (is_expired || is_factor_required && self.has_generated_password(stored)) && !effective.must_change {
+            Arc::make_mut(&mut effective).must_change = true;
         }
-        Some(standing)
+        Some(effective)
     }
 
-    /// Returns the next time after `now_ms` at which a standing can change by the clock alone, in Unix milliseconds.
-    pub fn standing_changes_ms(&self, standing: &Account, now_ms: u64) -> u64 {
-        let profile = self.profile_of(standing.id);
+    /// Returns the next time after `now_ms` at which an effective account can change by the clock alone, in Unix
+    /// milliseconds.
+    pub fn effective_until_ms(&self, effective: &Account, now_ms: u64) -> u64 {
+        let profile = self.profile_of(effective.id);
         let owner = profile.program.as_ref().map(|program| self.profile_of(program.owner));
         let attestations = [profile].into_iter().chain(owner).flat_map(|person| person.attested.values());
-        let accesses = self.access.of(standing.id).flat_map(|access| match access.stage {
-            Stage::Granted(from_ms) => [from_ms, access.wish.until_ms],
-            _ => [access.wish.until_ms; 2],
+        let accesses = self.access.of(effective.id).flat_map(|access| match access.stage {
+            Stage::Granted(from_ms) => [from_ms, access.request.until_ms],
+            _ => [access.request.until_ms; 2],
         });
         let times =
-            attestations.filter_map(|one| one.until_ms).chain(accesses).chain(self.password_expires_ms(standing));
-        times.chain(self.register_times(standing)).filter(|at_ms| *at_ms > now_ms).min().unwrap_or(u64::MAX)
+            attestations.filter_map(|one| one.until_ms).chain(accesses).chain(self.password_expires_ms(effective));
+        times.chain(self.register_times(effective)).filter(|at_ms| *at_ms > now_ms).min().unwrap_or(u64::MAX)
     }
 
     /// Returns the roles that a stored account was given, also those that are withheld, as its tenant's instructions

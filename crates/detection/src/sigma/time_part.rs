@@ -7,11 +7,11 @@ use jiff::tz::TimeZone;
 /// The limit below which a number means seconds since 1970 instead of milliseconds.
 const SECONDS_BELOW: f64 = 1e11;
 /// The last millisecond of the year 9999.
-const MOMENT_MAX_MS: f64 = 253_402_300_799_999.0;
+const TIME_MAX_MS: f64 = 253_402_300_799_999.0;
 
 /// A part of a point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MomentPart {
+pub(crate) enum TimePart {
     Minute,
     Hour,
     /// The day of the month.
@@ -22,7 +22,7 @@ pub(crate) enum MomentPart {
     Year,
 }
 
-impl MomentPart {
+impl TimePart {
     /// Returns the part that a modifier names.
     pub(crate) fn from_modifier(word: &str) -> Option<Self> {
         Some(match word {
@@ -54,7 +54,7 @@ impl MomentPart {
 fn milliseconds(text: &str) -> Option<i64> {
     if let Ok(number) = text.parse::<f64>() {
         let ms = if number < SECONDS_BELOW { number * 1_000.0 } else { number };
-        return (0.0..=MOMENT_MAX_MS).contains(&ms).then_some(ms as i64);
+        return (0.0..=TIME_MAX_MS).contains(&ms).then_some(ms as i64);
     }
     // A time without a year is not accepted here.
     i64::try_from(time::of_text(text, 0.into())?).ok()
@@ -65,18 +65,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_of_a_moment_are_those_of_the_calendar() {
-        let parts = [
-            MomentPart::Minute,
-            MomentPart::Hour,
-            MomentPart::Day,
-            MomentPart::Week,
-            MomentPart::Month,
-            MomentPart::Year,
-        ];
+    fn parts_of_a_time_are_those_of_the_calendar() {
+        let parts = [TimePart::Minute, TimePart::Hour, TimePart::Day, TimePart::Week, TimePart::Month, TimePart::Year];
         for text in ["2026-11-24T01:07:09Z", "2026-11-24 01:07:09", "1795482429", "1795482429000"] {
             assert_eq!(parts.map(|part| part.of(text)), [7, 1, 24, 48, 11, 2026].map(|n| Some(f64::from(n))), "{text}");
         }
-        assert_eq!(MomentPart::Hour.of("noon"), None);
+        assert_eq!(TimePart::Hour.of("noon"), None);
     }
 }
