@@ -121,7 +121,7 @@ fn joins_of(space: &dyn StateStore, ownerships: &Ownerships) -> io::Result<[u8; 
 fn is_imported(ownerships: &Ownerships, keyspace: Keyspace, key: &[u8]) -> bool {
     let has = |import: &Import| match owner_of(keyspace, key) {
         Some(Owner::Tenant(tenant)) => import.tenants.contains(&tenant),
-        Some(Owner::Partition(partition)) => partition == import.of.partition,
+        Some(Owner::Partition(partition)) => partition == import.attempt.partition,
         Some(Owner::Shared) | None => false,
     };
     ownerships.imports().any(has)

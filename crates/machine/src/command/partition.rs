@@ -16,7 +16,7 @@ pub struct Move {
     /// The generation that the partition has after the move: higher than any that either group has known.
     pub generation: u64,
     /// The number that the target has given to the attempt. A higher one ends all earlier attempts.
-    pub attempt: u64,
+    pub number: u64,
 }
 
 /// New variants go last.
@@ -32,7 +32,7 @@ pub enum MoveCommand {
         epoch: u64,
     },
     /// To the target: the next piece of an encoded batch of writes, which takes effect with its last piece.
-    Import { of: Move, sequence: u64, bytes: Bytes, is_last: bool },
+    Import { attempt: Move, sequence: u64, bytes: Bytes, is_last: bool },
     /// To the source: stops serving.
     Seal(Move),
     /// To the target: begins to serve, if its records are those of the source.
@@ -50,15 +50,20 @@ pub enum MoveCommand {
 /// The state of a sealed partition beside its imported rows.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Closing {
-    /// The number of pieces.
+    /// The number of pieces, by which the target knows that it has the last one.
     pub(crate) pieces: u64,
-    /// The sum of the records' hashes.
+    /// The sum of the records' hashes. The target computes its own from the imported rows, and opens only if they
+    /// agree.
     pub(crate) sum: Sum,
+    /// The source's clock, so that the target's next stamps follow those in the records.
     pub(crate) hlc: Hlc,
+    /// The last change of each origin, from which the target continues its sequence and hash chain.
     pub(crate) positions: BTreeMap<Origin, Position>,
+    /// The changes whose effects snapshots of other regions may have put into the records, ahead of `positions`.
     pub(crate) joined: Option<VersionVector>,
-    /// The encoded progress of snapshots from other regions.
+    /// The encoded progress of snapshots from other regions, so that they resume in the target.
     pub(crate) transfers: BTreeMap<RegionId, Vec<u8>>,
+    /// The changes that each other region has confirmed. Remote durability and purges go by them.
     pub(crate) progress: BTreeMap<RegionId, VersionVector>,
 }
 

@@ -2,6 +2,9 @@
 //!
 //! No snapshot is held. A [`Tap`] notes each key that is written after the start, and its row is sent again with the
 //! value that it has then. Once the partition is sealed and the tap is empty, the copy is exact.
+//!
+//! The mover calls `begin_export`, then `next_pieces` until few rows are left, seals the partition, calls `next_pieces`
+//! until it returns none, and ends with `close_export`.
 
 use crate::command::partition::{Closing, Move, MoveCommand};
 use crate::data::DataMachine;
@@ -10,7 +13,7 @@ use crate::reads::internal::has_more;
 use crate::state::ownership::{Ownerships, Stage};
 use crate::state::rows::{self, Range};
 use crate::state::tap::Tap;
-use crate::state::values::Applied;
+use crate::state::values::{Applied, Values};
 use bytes::Bytes;
 use model::RegionId;
 use replication::convergence::Sum;
@@ -31,11 +34,11 @@ const PIECE_BYTES_MAX: usize = if cfg!(test) { 8 << 10 } else { 2 << 20 };
 
 /// The progress of reading a partition.
 pub struct Export {
-    of: Move,
+    attempt: Move,
     /// The rows that have not been scanned yet.
     ranges: VecDeque<Range>,
     /// The sequence number of the next piece.
-    next: u64,
+    next_sequence: u64,
 }
 
 impl Export {
@@ -45,49 +48,53 @@ impl Export {
     }
 }
 
-fn tap_of(applied: &mut Applied, of: Move) -> io::Result<&mut Tap> {
+fn tap_of(applied: &mut Applied, attempt: Move) -> io::Result<&mut Tap> {
     let lost = || io::Error::other("the copy has fallen too far behind the writes, or the state was replaced");
-    applied.tap.as_mut().filter(|tap| tap.of == of).ok_or_else(lost)
+    applied.tap.as_mut().filter(|tap| tap.attempt == attempt).ok_or_else(lost)
 }
 
 impl DataMachine {
     /// Begins to read an open partition, and ends any other export. [`DataMachine::end_export`] must follow.
-    pub fn begin_export(&self, of: Move) -> io::Result<Export> {
-        self.applied.lock().tap = Some(Tap::new(of, self.partitions));
+    pub fn begin_export(&self, attempt: Move) -> io::Result<Export> {
+        // The tap comes before the scan, so that no write falls between them.
+        self.applied.lock().tap = Some(Tap::new(attempt, self.partitions));
         // Tenants whose first rows come later are in the tap.
-        let scan = || rows::of_tenants_in(&*self.space, of.partition, self.partitions);
-        let ranges = self.while_open(of.partition, scan)?.into_iter();
+        let scan = || rows::of_tenants_in(&*self.space, attempt.partition, self.partitions);
+        let ranges = self.while_open(attempt.partition, scan)?.into_iter();
         Ok(Export {
-            of,
-            ranges: ranges.chain(rows::of_partition(of.partition)).chain(rows::shared()).collect(),
-            next: 0,
+            attempt,
+            ranges: ranges.chain(rows::of_partition(attempt.partition)).chain(rows::shared()).collect(),
+            next_sequence: 0,
         })
     }
 
-    pub fn end_export(&self, of: Move) {
-        self.applied.lock().tap.take_if(|tap| tap.of == of);
+    pub fn end_export(&self, attempt: Move) {
+        self.applied.lock().tap.take_if(|tap| tap.attempt == attempt);
+        // A sealed partition that nobody sends any more is for the recovery to decide, so it is woken.
         self.ownership_changed.send_replace(());
     }
 
     /// Returns the move whose rows this node is sending.
     pub fn exported(&self) -> Option<Move> {
-        self.applied.lock().tap.as_ref().map(|tap| tap.of)
+        self.applied.lock().tap.as_ref().map(|tap| tap.attempt)
     }
 
     /// Returns whether the rewritten rows exceed one batch.
     pub fn is_behind(&self, export: &Export) -> io::Result<bool> {
-        Ok(tap_of(&mut self.applied.lock(), export.of)?.backlog_bytes > BACKLOG_BYTES)
+        Ok(tap_of(&mut self.applied.lock(), export.attempt)?.backlog_bytes > BACKLOG_BYTES)
     }
 
     /// Returns the commands with the next batch, all of which must reach the target; none if it has every row.
     pub fn next_pieces(&self, export: &mut Export) -> io::Result<Vec<MoveCommand>> {
-        let (ranges, written) = tap_of(&mut self.applied.lock(), export.of)?.take(BACKLOG_BYTES);
+        let (ranges, written) = tap_of(&mut self.applied.lock(), export.attempt)?.take(BACKLOG_BYTES);
         let mut batch = Batch::default();
         ranges.into_iter().for_each(|(keyspace, from, to)| batch.delete_range(keyspace, from, to));
+        // The present value is sent, not the one that was written. If it changes again, its key is in the tap again.
         for (keyspace, key) in written {
             let value = self.space.get(keyspace, &key)?;
             batch.push((keyspace, &key, value.as_deref().map_or(Update::Delete, Update::Put)));
         }
+        // The scan waits for the backlog, which costs memory and ends the attempt if it grows too large.
         if !self.is_behind(export)? {
             self.scan_into(&mut batch, &mut export.ranges)?;
         }
@@ -95,8 +102,13 @@ impl DataMachine {
         let count = bytes.len().div_ceil(PIECE_BYTES_MAX);
         for (piece, number) in bytes.chunks(PIECE_BYTES_MAX).zip(1..) {
             let (bytes, is_last) = (Bytes::copy_from_slice(piece), number == count);
-            pieces.push(MoveCommand::Import { of: export.of, sequence: export.next, bytes, is_last });
-            export.next += 1;
+            pieces.push(MoveCommand::Import {
+                attempt: export.attempt,
+                sequence: export.next_sequence,
+                bytes,
+                is_last,
+            });
+            export.next_sequence += 1;
         }
         Ok(pieces)
     }
@@ -111,6 +123,7 @@ impl DataMachine {
             let rows = self.space.scan_within(keyspace, start, end, false, SCAN_ROWS, left_bytes)?;
             rows.iter().for_each(|(key, value)| batch.put(keyspace, key, value));
             if let Some((last, _)) = rows.last().filter(|_| has_more(&rows, SCAN_ROWS, left_bytes)) {
+                // A key with a zero byte appended is the first one after it.
                 ranges.push_front((keyspace, [last.as_slice(), &[0]].concat(), to));
             }
         }
@@ -120,28 +133,37 @@ impl DataMachine {
     /// Returns the command that opens the partition in the target. Fails unless this node has applied the seal of this
     /// attempt, and has sent every row.
     pub fn close_export(&self, export: &Export) -> io::Result<MoveCommand> {
-        let (of, partition, mut applied) = (export.of, export.of.partition, self.applied.lock());
-        let is_sent = tap_of(&mut applied, of)?.is_empty() && export.is_scanned();
+        let (attempt, partition) = (export.attempt, export.attempt.partition);
+        // Held to the end, so that no entry is applied between the reads below.
+        let mut applied = self.applied.lock();
+        let is_sent = tap_of(&mut applied, attempt)?.is_empty() && export.is_scanned();
+        let closing = self.closing(export, &applied.values)?;
+        // The store is asked, and last, because a snapshot replaces it before the values in memory.
+        let stage = Ownerships::load(&*self.space)?.ownership(partition, self.group, self.groups).stage;
+        if !is_sent || stage != Stage::Sealed(attempt) {
+            return Err(io::Error::other("the partition is not sealed for this attempt, or rows are left"));
+        }
+        Ok(MoveCommand::Open(attempt, closing))
+    }
+
+    /// Gathers what the target needs beside the pieces: the means to verify its copy, and the partition's share of
+    /// `meta`. Pieces do not carry that share, because the target must not act on it before it opens the partition.
+    fn closing(&self, export: &Export, values: &Values) -> io::Result<Closing> {
+        let partition = export.attempt.partition;
         let sum = self.buckets(partition)?.into_values().fold(Sum::ZERO, Sum::plus);
         let key = |region| keys::transfer(partition, RegionId::new(region));
         let (from, to) = (key(0), key(u16::MAX));
         let transfers = self.space.scan(keys::META, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
-        // The store is asked, because a snapshot replaces it before the values in memory.
-        let stage = Ownerships::load(&*self.space)?.ownership(partition, self.group, self.groups).stage;
-        if !is_sent || stage != Stage::Sealed(of) {
-            return Err(io::Error::other("the partition is not sealed for this attempt, or rows are left"));
-        }
-        let values = &applied.values;
+        // A region's row of progress covers all partitions of the group, so only this one's vector is taken.
         let progress = values.progress.iter().filter_map(|(region, all)| Some((*region, all.get(&partition)?.clone())));
-        let closing = Closing {
-            pieces: export.next,
+        Ok(Closing {
+            pieces: export.next_sequence,
             sum,
             hlc: values.scalars.hlc,
             positions: values.positions.get(&partition).cloned().unwrap_or_default(),
             joined: values.joined.get(&partition).cloned(),
             transfers: transfers.into_iter().map(|(key, row)| (keys::transfer_region(&key), row)).collect(),
             progress: progress.collect(),
-        };
-        Ok(MoveCommand::Open(of, closing))
+        })
     }
 }

@@ -72,7 +72,7 @@ impl DataMachine {
         let (exported, ownerships) = (self.exported(), self.ownerships.load());
         let rows =
             ownerships.rows.iter().filter(|(_, row)| matches!(row.stage, Stage::Importing(_) | Stage::Sealed(_)));
-        rows.map(|(partition, _)| *partition).chain(exported.map(|of| of.partition)).collect()
+        rows.map(|(partition, _)| *partition).chain(exported.map(|attempt| attempt.partition)).collect()
     }
 
     /// Notifies after an ownership or a route has changed, or an export has ended.

@@ -83,12 +83,14 @@ impl Step<'_> {
             MoveCommand::Begin { partition, from, generation, epoch } => {
                 self.begin_import(partition, from, generation, epoch)
             }
-            MoveCommand::Import { of, sequence, bytes, is_last } => self.import_piece(of, sequence, &bytes, is_last)?,
-            MoveCommand::Seal(of) => self.seal_partition(of),
-            MoveCommand::Open(of, closing) => self.open_partition(of, closing)?,
-            MoveCommand::Abort(of) => self.abort_import(of),
-            MoveCommand::Unseal(of) => self.unseal_partition(of),
-            MoveCommand::Release(of) => self.release_partition(of)?,
+            MoveCommand::Import { attempt, sequence, bytes, is_last } => {
+                self.import_piece(attempt, sequence, &bytes, is_last)?
+            }
+            MoveCommand::Seal(attempt) => self.seal_partition(attempt),
+            MoveCommand::Open(attempt, closing) => self.open_partition(attempt, closing)?,
+            MoveCommand::Abort(attempt) => self.abort_import(attempt),
+            MoveCommand::Unseal(attempt) => self.unseal_partition(attempt),
+            MoveCommand::Release(attempt) => self.release_partition(attempt)?,
             MoveCommand::Route { partition, group, generation } => self.put_route(partition, group, generation),
         }))
     }
@@ -98,6 +100,10 @@ impl Step<'_> {
     }
 
     fn put_ownership(&mut self, partition: PartitionId, ownership: Ownership) {
+        // Each command checks the present row first, so no command, however late or wrong, gets here with these.
+        let old = self.ownership_of(partition);
+        assert!(old.stage.may_become(&ownership.stage), "a move skips no stage: {old:?} to {ownership:?}");
+        assert!(old.generation <= ownership.generation, "a generation never falls: {old:?} to {ownership:?}");
         self.view.put(keys::META, keys::ownership(partition), encode(&ownership));
         Arc::make_mut(&mut self.state.values.ownerships).rows.insert(partition, ownership);
     }
@@ -109,36 +115,43 @@ impl Step<'_> {
             Stage::Importing(earlier) => self.discard_import(earlier),
             Stage::Gone => {}
         }
-        let (generation, attempt) = (generation.max(old.generation) + 1, old.attempt + 1);
-        let of = Move { partition, from, to: self.machine.group, generation, attempt };
-        let stage = Stage::Importing(Import { of, epoch, next: 0, tenants: BTreeSet::new() });
-        self.put_ownership(partition, Ownership { attempt, stage, ..old });
-        MoveOutcome::Begun(of)
+        // Either group may have had the partition in a later generation than the other knows of.
+        let (generation, number) = (generation.max(old.generation) + 1, old.last_attempt + 1);
+        let attempt = Move { partition, from, to: self.machine.group, generation, number };
+        let stage = Stage::Importing(Import { attempt, epoch, next: 0, tenants: BTreeSet::new() });
+        self.put_ownership(partition, Ownership { last_attempt: number, stage, ..old });
+        MoveOutcome::Begun(attempt)
     }
 
-    fn import_piece(&mut self, of: Move, sequence: u64, bytes: &[u8], is_last: bool) -> io::Result<MoveOutcome> {
-        let Ownership { generation, attempt, stage: Stage::Importing(mut import) } = self.ownership_of(of.partition)
+    fn import_piece(&mut self, attempt: Move, sequence: u64, bytes: &[u8], is_last: bool) -> io::Result<MoveOutcome> {
+        let Ownership { generation, last_attempt, stage: Stage::Importing(mut import) } =
+            self.ownership_of(attempt.partition)
         else {
             return Ok(MoveOutcome::Refused);
         };
-        if import.of != of || sequence > import.next {
+        if import.attempt != attempt || sequence > import.next {
             return Ok(MoveOutcome::Refused);
         }
+        // A lower number is a repetition, which gets the same answer.
         if sequence == import.next {
             if !is_last {
-                self.view.put(keys::DUTY, keys::import_piece(of.partition, sequence), bytes);
+                // Kept in the state, not in memory, so that every replica has it after a restart or a snapshot.
+                self.view.put(keys::DUTY, keys::import_piece(attempt.partition, sequence), bytes);
             } else if !self.import_batch(&mut import, bytes)? {
                 return Ok(MoveOutcome::Refused);
             }
             import.next += 1;
-            self.put_ownership(of.partition, Ownership { generation, attempt, stage: Stage::Importing(import) });
+            self.put_ownership(
+                attempt.partition,
+                Ownership { generation, last_attempt, stage: Stage::Importing(import) },
+            );
         }
         Ok(MoveOutcome::Imported(self.state.log_writer.head().0))
     }
 
     /// Writes the batch that ends with this piece. Returns false, and writes nothing, if it is not sound.
     fn import_batch(&mut self, import: &mut Import, last: &[u8]) -> io::Result<bool> {
-        let (partition, partitions) = (import.of.partition, self.machine.partitions);
+        let (partition, partitions) = (import.attempt.partition, self.machine.partitions);
         let (keyspace, from, to) = pieces(partition);
         let earlier = self.view.scan(keyspace, Bound::Included(&from), Bound::Excluded(&to), usize::MAX)?;
         let bytes: Vec<&[u8]> = earlier.iter().map(|(_, piece)| piece.as_slice()).chain([last]).collect();
@@ -150,6 +163,7 @@ impl Step<'_> {
             if let Owner::Tenant(tenant) = owner {
                 import.tenants.insert(tenant);
             }
+            // The hashes are computed here and not copied, so that `open_partition` finds a record that was lost.
             if keyspace == keys::DATA {
                 let (tenant, table, name) = keys::parse_record(key);
                 let old = convergence::row_sum(tenant, table, name, self.load(tenant, table, name)?.as_ref());
@@ -157,6 +171,7 @@ impl Step<'_> {
             }
             match update {
                 Update::Put(value) if owner == Owner::Shared => self.import_erasure(key, value)?,
+                // Other partitions of this group may need a shared row, so none is deleted.
                 _ if owner == Owner::Shared => {}
                 Update::Put(value) => self.view.put(keyspace, key, value),
                 Update::Delete => self.view.delete(keyspace, key),
@@ -182,12 +197,14 @@ impl Step<'_> {
         Ok(())
     }
 
-    fn open_partition(&mut self, of: Move, closing: Closing) -> io::Result<MoveOutcome> {
-        let (partition, old) = (of.partition, self.ownership_of(of.partition));
-        if old.generation >= of.generation {
+    fn open_partition(&mut self, attempt: Move, closing: Closing) -> io::Result<MoveOutcome> {
+        let (partition, old) = (attempt.partition, self.ownership_of(attempt.partition));
+        // A repetition must get the same answer, also if the partition has moved on since.
+        if old.generation >= attempt.generation {
             return Ok(MoveOutcome::Opened);
         }
-        if !matches!(&old.stage, Stage::Importing(import) if import.of == of && import.next == closing.pieces) {
+        if !matches!(&old.stage, Stage::Importing(import) if import.attempt == attempt && import.next == closing.pieces)
+        {
             return Ok(MoveOutcome::Refused);
         }
         let (keyspace, from, to) = rows::buckets(partition);
@@ -214,62 +231,63 @@ impl Step<'_> {
             known.insert(partition, vector);
             self.view.put(keys::META, keys::progress(region), encode(known));
         }
-        self.put_ownership(partition, Ownership { generation: of.generation, stage: Stage::Open, ..old });
+        self.put_ownership(partition, Ownership { generation: attempt.generation, stage: Stage::Open, ..old });
         self.clear_caches(partition);
         Ok(MoveOutcome::Opened)
     }
 
-    fn abort_import(&mut self, of: Move) -> MoveOutcome {
-        let mut ownership = self.ownership_of(of.partition);
+    fn abort_import(&mut self, attempt: Move) -> MoveOutcome {
+        let mut ownership = self.ownership_of(attempt.partition);
         // The partition may have moved on since; its generation here never falls.
-        if ownership.generation >= of.generation {
+        if ownership.generation >= attempt.generation {
             return MoveOutcome::Opened;
         }
+        // A late abort spares the import of a later attempt.
         if let Stage::Importing(import) = &ownership.stage
-            && import.of.attempt <= of.attempt
+            && import.attempt.number <= attempt.number
         {
             self.discard_import(import);
             ownership.stage = Stage::Gone;
         }
-        ownership.attempt = ownership.attempt.max(of.attempt);
-        self.put_ownership(of.partition, ownership);
+        ownership.last_attempt = ownership.last_attempt.max(attempt.number);
+        self.put_ownership(attempt.partition, ownership);
         MoveOutcome::Aborted
     }
 
     fn discard_import(&mut self, import: &Import) {
         let of_tenants = import.tenants.iter().flat_map(|tenant| rows::of_tenant(*tenant));
-        self.delete_partition(import.of.partition, of_tenants.chain([pieces(import.of.partition)]).collect());
+        self.delete_partition(import.attempt.partition, of_tenants.chain([pieces(import.attempt.partition)]).collect());
     }
 
-    fn seal_partition(&mut self, of: Move) -> MoveOutcome {
-        let old = self.ownership_of(of.partition);
-        let may_move = of.from == self.machine.group
-            && of.to != of.from
-            && of.generation > old.generation
-            && of.partition != TenantId::PLATFORM.partition(self.machine.partitions);
+    fn seal_partition(&mut self, attempt: Move) -> MoveOutcome {
+        let old = self.ownership_of(attempt.partition);
+        let may_move = attempt.from == self.machine.group
+            && attempt.to != attempt.from
+            && attempt.generation > old.generation
+            && attempt.partition != TenantId::PLATFORM.partition(self.machine.partitions);
         match old.stage {
-            Stage::Sealed(known) if known == of => MoveOutcome::Done,
+            Stage::Sealed(known) if known == attempt => MoveOutcome::Done,
             Stage::Open if may_move => {
-                self.put_ownership(of.partition, Ownership { stage: Stage::Sealed(of), ..old });
+                self.put_ownership(attempt.partition, Ownership { stage: Stage::Sealed(attempt), ..old });
                 MoveOutcome::Done
             }
             _ => MoveOutcome::Refused,
         }
     }
 
-    fn unseal_partition(&mut self, of: Move) -> MoveOutcome {
-        let old = self.ownership_of(of.partition);
-        if old.stage != Stage::Sealed(of) {
+    fn unseal_partition(&mut self, attempt: Move) -> MoveOutcome {
+        let old = self.ownership_of(attempt.partition);
+        if old.stage != Stage::Sealed(attempt) {
             return MoveOutcome::Refused;
         }
-        self.put_ownership(of.partition, Ownership { stage: Stage::Open, ..old });
+        self.put_ownership(attempt.partition, Ownership { stage: Stage::Open, ..old });
         MoveOutcome::Done
     }
 
-    fn release_partition(&mut self, of: Move) -> io::Result<MoveOutcome> {
-        let (partition, old) = (of.partition, self.ownership_of(of.partition));
-        if old.stage != Stage::Sealed(of) {
-            return Ok(if old.generation >= of.generation { MoveOutcome::Done } else { MoveOutcome::Refused });
+    fn release_partition(&mut self, attempt: Move) -> io::Result<MoveOutcome> {
+        let (partition, old) = (attempt.partition, self.ownership_of(attempt.partition));
+        if old.stage != Stage::Sealed(attempt) {
+            return Ok(if old.generation >= attempt.generation { MoveOutcome::Done } else { MoveOutcome::Refused });
         }
         // The seal was applied before the target opened, so no write of the partition is pending.
         let of_tenants = rows::of_tenants_in(&*self.machine.space, partition, self.machine.partitions)?;
@@ -291,7 +309,7 @@ impl Step<'_> {
         for (key, _) in self.view.scan(keys::META, Bound::Included(&from), Bound::Included(&to), usize::MAX)? {
             self.view.delete(keys::META, key);
         }
-        self.put_ownership(partition, Ownership { generation: of.generation, stage: Stage::Gone, ..old });
+        self.put_ownership(partition, Ownership { generation: attempt.generation, stage: Stage::Gone, ..old });
         Ok(MoveOutcome::Done)
     }
 
@@ -304,7 +322,7 @@ impl Step<'_> {
 
     fn clear_caches(&mut self, partition: PartitionId) {
         let partitions = self.machine.partitions;
-        self.state.sums.retain(|(of, _), _| *of != partition);
+        self.state.sums.retain(|(owner, _), _| *owner != partition);
         self.state.derived.retain(|(tenant, _), _| tenant.partition(partitions) != partition);
         self.state.fences.retain(|(tenant, _), _| tenant.partition(partitions) != partition);
     }

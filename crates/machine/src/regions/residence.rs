@@ -56,6 +56,7 @@ impl Step<'_> {
         let is_later = is_absent || epoch > old.epoch;
         let with = |role: Role| Some(Presence { epoch, role, ..old.clone() });
         Ok(match (action, &old.role) {
+            // A copy that is under way keeps its progress.
             (Action::Begin, Role::Filling(_)) => None,
             (Action::Begin, _) if is_later => with(Role::Filling(Fill::begin(tenant, applied))),
             (Action::Copy(piece), Role::Filling(fill)) => self.fill(tenant, piece, fill.clone(), old.clone())?,
@@ -64,6 +65,7 @@ impl Step<'_> {
                 let joined = self.state.values.joined.get(&tenant.partition(self.machine.partitions));
                 with(Role::Serving).filter(|_| applied.covers(&cut) && joined.is_none_or(|far| applied.covers(far)))
             }
+            // A repeated barrier keeps its first cut, which other regions may be waiting for.
             (Action::Bar { .. }, role) if role.is_whole() && old.barrier == epoch => Some(old.clone()),
             (Action::Bar { leaves }, role) if role.is_whole() && is_later => {
                 let role = if leaves { Role::Closed } else { Role::Serving };

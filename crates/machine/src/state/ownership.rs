@@ -18,7 +18,7 @@ pub struct Ownership {
     /// The generation of the last completed move to or from this group; 0 before the first.
     pub generation: u64,
     /// The highest attempt to move the partition here that has begun or was aborted.
-    pub attempt: u64,
+    pub last_attempt: u64,
     pub stage: Stage,
 }
 
@@ -35,10 +35,24 @@ pub enum Stage {
     Sealed(Move),
 }
 
+impl Stage {
+    /// Returns whether one command can lead from this stage to another. A target goes from `Gone` over `Importing` to
+    /// `Open`, a source from `Open` over `Sealed` to `Gone`, and an abort takes either back.
+    pub(crate) const fn may_become(&self, next: &Self) -> bool {
+        matches!(
+            (self, next),
+            (Self::Gone, Self::Gone | Self::Importing(_))
+                | (Self::Importing(_), Self::Importing(_) | Self::Open | Self::Gone)
+                | (Self::Open, Self::Open | Self::Sealed(_))
+                | (Self::Sealed(_), Self::Sealed(_) | Self::Gone | Self::Open)
+        )
+    }
+}
+
 /// The progress of a move in its target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Import {
-    pub of: Move,
+    pub attempt: Move,
     /// The epoch of the topology that has asked for the move.
     pub epoch: u64,
     /// The sequence number of the next piece.
@@ -109,7 +123,7 @@ impl Ownerships {
     pub(crate) fn ownership(&self, partition: PartitionId, group: GroupId, groups: u16) -> Ownership {
         self.rows.get(&partition).cloned().unwrap_or_else(|| {
             let stage = if partition.group(groups) == group { Stage::Open } else { Stage::Gone };
-            Ownership { generation: 0, attempt: 0, stage }
+            Ownership { generation: 0, last_attempt: 0, stage }
         })
     }
 

@@ -13,7 +13,7 @@ const MEMORY_BYTES_MAX: usize = 32 << 20;
 const ENTRY_BYTES: usize = 96;
 
 pub(crate) struct Tap {
-    pub(crate) of: Move,
+    pub(crate) attempt: Move,
     partitions: u16,
     /// The written keys, each with the size of its last value.
     keys: BTreeMap<(Keyspace, Vec<u8>), usize>,
@@ -24,14 +24,14 @@ pub(crate) struct Tap {
 }
 
 impl Tap {
-    pub(crate) fn new(of: Move, partitions: u16) -> Self {
-        Self { of, partitions, keys: BTreeMap::new(), ranges: Vec::new(), memory_bytes: 0, backlog_bytes: 0 }
+    pub(crate) fn new(attempt: Move, partitions: u16) -> Self {
+        Self { attempt, partitions, keys: BTreeMap::new(), ranges: Vec::new(), memory_bytes: 0, backlog_bytes: 0 }
     }
 
     /// Notes the partition's writes in a batch. Returns false if the copy cannot follow them.
     pub(crate) fn record(&mut self, batch: &Batch) -> bool {
         for (keyspace, key, update) in batch.writes() {
-            if !owner_of(keyspace, key).is_some_and(|owner| owner.moves_with(self.of.partition, self.partitions)) {
+            if !owner_of(keyspace, key).is_some_and(|owner| owner.moves_with(self.attempt.partition, self.partitions)) {
                 continue;
             }
             match update {
@@ -71,6 +71,9 @@ impl Tap {
             self.memory_bytes -= ENTRY_BYTES + key.1.len();
             keys.push(key);
         }
+        // The loop above goes by the backlog, so a key that it does not count would never be sent.
+        assert_eq!(self.keys.is_empty(), self.backlog_bytes == 0, "the backlog is the size of the noted rows");
+        assert_eq!(self.is_empty(), self.memory_bytes == 0, "the memory is that of the noted keys and ranges");
         (ranges, keys)
     }
 }

@@ -67,8 +67,8 @@ fn run(group: &mut Fixture, command: MoveCommand) -> MoveOutcome {
 fn begin(source: &Fixture, target: &mut Fixture) -> (Move, Export) {
     let (partition, from) = (partition(), source.machine.group());
     let begin = MoveCommand::Begin { partition, from, generation: source.machine.generation(partition), epoch: 1 };
-    let Begun(of) = run(target, begin) else { panic!("the target refuses") };
-    (of, source.machine.begin_export(of).unwrap())
+    let Begun(attempt) = run(target, begin) else { panic!("the target refuses") };
+    (attempt, source.machine.begin_export(attempt).unwrap())
 }
 
 /// Sends the next batch, each piece twice. Returns the number of pieces.
@@ -81,17 +81,17 @@ fn send(source: &Fixture, target: &mut Fixture, export: &mut Export) -> usize {
 }
 
 /// Seals, sends the rest, and returns the command that opens.
-fn seal(source: &mut Fixture, target: &mut Fixture, (of, mut export): (Move, Export)) -> MoveCommand {
-    assert_eq!(run(source, MoveCommand::Seal(of)), Done);
+fn seal(source: &mut Fixture, target: &mut Fixture, (attempt, mut export): (Move, Export)) -> MoveCommand {
+    assert_eq!(run(source, MoveCommand::Seal(attempt)), Done);
     while send(source, target, &mut export) > 0 {}
     source.machine.close_export(&export).unwrap()
 }
 
 fn relocate(source: &mut Fixture, target: &mut Fixture) {
-    let (of, export) = begin(source, target);
-    let open = seal(source, target, (of, export));
+    let (attempt, export) = begin(source, target);
+    let open = seal(source, target, (attempt, export));
     assert_eq!(run(target, open), Opened);
-    assert_eq!(run(source, MoveCommand::Release(of)), Done);
+    assert_eq!(run(source, MoveCommand::Release(attempt)), Done);
 }
 
 /// Returns the rows that belong to the partition.
@@ -118,7 +118,7 @@ fn a_partition_that_is_written_while_it_moves_arrives_exactly_and_leaves_nothing
     }
     let vectors = [(partition, source.machine.vector(partition))].into();
     source.one(Command::Progress { region: RegionId::new(2), vectors });
-    let (of, mut export) = begin(&source, &mut target);
+    let (attempt, mut export) = begin(&source, &mut target);
     send(&source, &mut target, &mut export);
     assert!(!export.is_scanned() && target.machine.vectors().is_empty());
     write(&mut source, tenant, "k0", "after it was sent");
@@ -134,11 +134,11 @@ fn a_partition_that_is_written_while_it_moves_arrives_exactly_and_leaves_nothing
         (rows(group), digest, group.machine.positions().remove(&partition), group.machine.progress())
     };
     let before = summary(&source);
-    let open = seal(&mut source, &mut target, (of, export));
+    let open = seal(&mut source, &mut target, (attempt, export));
     assert_eq!(write(&mut source, tenant, "k2", "sealed"), Outcome::Moved);
     assert_eq!(write(&mut target, tenant, "k2", "importing"), Outcome::Moved);
     assert_eq!([run(&mut target, open.clone()), run(&mut target, open)], [Opened; 2]);
-    assert_eq!(run(&mut source, MoveCommand::Release(of)), Done);
+    assert_eq!(run(&mut source, MoveCommand::Release(attempt)), Done);
     for _ in 0..2 {
         assert_eq!(summary(&target), before);
         assert!(rows(&source).is_empty() && !source.machine.vectors().contains_key(&partition));
@@ -157,16 +157,16 @@ fn the_target_either_opens_an_attempt_or_aborts_it() {
     for is_open_first in [false, true] {
         let [mut source, mut target] = groups();
         write(&mut source, tenant(), "a", "one");
-        let (of, export) = begin(&source, &mut target);
-        let open = seal(&mut source, &mut target, (of, export));
+        let (attempt, export) = begin(&source, &mut target);
+        let open = seal(&mut source, &mut target, (attempt, export));
         if is_open_first {
             assert_eq!(run(&mut target, open.clone()), Opened);
         }
         [&mut source, &mut target].into_iter().for_each(Fixture::reopen);
         assert_eq!(source.machine.moving(), BTreeSet::from([partition()]));
-        let outcomes = [run(&mut target, MoveCommand::Abort(of)), run(&mut target, open)];
+        let outcomes = [run(&mut target, MoveCommand::Abort(attempt)), run(&mut target, open)];
         assert_eq!(outcomes, if is_open_first { [Opened, Opened] } else { [Aborted, Refused] });
-        run(&mut source, if is_open_first { MoveCommand::Release(of) } else { MoveCommand::Unseal(of) });
+        run(&mut source, if is_open_first { MoveCommand::Release(attempt) } else { MoveCommand::Unseal(attempt) });
         let (owner, other) = if is_open_first { (&target, &source) } else { (&source, &target) };
         assert_eq!(owner.value(tenant(), "a", NAME), Some(text("one")));
         assert!(!other.machine.owns(partition()) && rows(other).is_empty() && other.machine.moving().is_empty());
@@ -179,10 +179,10 @@ fn commands_of_an_earlier_attempt_change_nothing() {
     write(&mut source, tenant(), "a", "one");
     let (stale, mut export) = begin(&source, &mut target);
     let piece = source.machine.next_pieces(&mut export).unwrap().remove(0);
-    let (of, current) = begin(&source, &mut target);
+    let (attempt, current) = begin(&source, &mut target);
     assert!(source.machine.next_pieces(&mut export).is_err(), "it would take the keys of the later attempt");
     assert_eq!([run(&mut target, piece), run(&mut target, MoveCommand::Abort(stale))], [Refused, Aborted]);
-    let open = seal(&mut source, &mut target, (of, current));
+    let open = seal(&mut source, &mut target, (attempt, current));
     for command in [MoveCommand::Seal(stale), MoveCommand::Unseal(stale), MoveCommand::Release(stale)] {
         assert_eq!(run(&mut source, command), Refused);
     }

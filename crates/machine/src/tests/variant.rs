@@ -345,24 +345,24 @@ fn variants_of_registers_keep_their_numbers() {
 #[test]
 fn variants_of_moves_keep_their_numbers() {
     let (partition, from, to) = (PartitionId::new(0), model::GroupId::new(0), model::GroupId::new(1));
-    let of = Move { partition, from, to, generation: 1, attempt: 1 };
+    let attempt = Move { partition, from, to, generation: 1, number: 1 };
     let residence = ResidenceCommand { tenant: TENANT, epoch: 1, action: Action::Begin };
-    assert_eq!([Command::Move(MoveCommand::Seal(of)), Command::Residence(residence)].map(number), [18, 19]);
+    assert_eq!([Command::Move(MoveCommand::Seal(attempt)), Command::Residence(residence)].map(number), [18, 19]);
     let outcomes = [Outcome::Moved, Outcome::Move(MoveOutcome::Done), Outcome::Residence(ResidenceOutcome::Ignored)];
     assert_eq!(outcomes.map(number), [13, 14, 15]);
     let commands = [
         MoveCommand::Begin { partition, from, generation: 0, epoch: 1 },
-        MoveCommand::Import { of, sequence: 0, bytes: bytes::Bytes::new(), is_last: true },
-        MoveCommand::Seal(of),
-        MoveCommand::Abort(of),
-        MoveCommand::Unseal(of),
-        MoveCommand::Release(of),
+        MoveCommand::Import { attempt, sequence: 0, bytes: bytes::Bytes::new(), is_last: true },
+        MoveCommand::Seal(attempt),
+        MoveCommand::Abort(attempt),
+        MoveCommand::Unseal(attempt),
+        MoveCommand::Release(attempt),
         MoveCommand::Route { partition, group: to, generation: 1 },
     ];
     assert_eq!(commands.map(number), [0, 1, 2, 4, 5, 6, 7]);
     let outcomes = [
         MoveOutcome::Done,
-        MoveOutcome::Begun(of),
+        MoveOutcome::Begun(attempt),
         MoveOutcome::Imported(0),
         MoveOutcome::Opened,
         MoveOutcome::Aborted,
@@ -371,7 +371,7 @@ fn variants_of_moves_keep_their_numbers() {
     ];
     assert_eq!(outcomes.map(number), [0, 1, 2, 3, 4, 5, 6]);
     assert_eq!(
-        [partitions::Stage::Gone, partitions::Stage::Open, partitions::Stage::Sealed(of)].map(number),
+        [partitions::Stage::Gone, partitions::Stage::Open, partitions::Stage::Sealed(attempt)].map(number),
         [0, 2, 3]
     );
     let actions = [

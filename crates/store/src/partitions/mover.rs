@@ -85,39 +85,42 @@ async fn relocate(node: &Node, data: &DataGroup, partition: PartitionId) -> Resu
         return Err(MoveError::Later("the control group has not confirmed the topology"));
     }
     let (epoch, generation) = (node.topology().epoch, data.machine.generation(partition));
+    // The topology or the leader may have changed during the waits above.
     if destination(node, data, partition) != Some(to) {
         return Ok(());
     }
     let begin = MoveCommand::Begin { partition, from: data.group.id(), generation, epoch };
     match commit(node, to, begin).await? {
-        MoveOutcome::Begun(of) => Attempt { node, data, of, target_served: AtomicU64::new(0) }.run().await,
+        MoveOutcome::Begun(attempt) => Mover { node, data, attempt, target_served: AtomicU64::new(0) }.run().await,
         MoveOutcome::Refused => Err(MoveError::Later("the target has not ended its last move of the partition")),
         other => Err(MoveError::Unexpected(other)),
     }
 }
 
-struct Attempt<'a> {
+/// Carries out one attempt. However it ends, dropping it ends the export, and `recover` then decides a sealed
+/// partition.
+struct Mover<'a> {
     node: &'a Node,
     data: &'a DataGroup,
-    of: Move,
+    attempt: Move,
     /// The size of the target's audit log, as it last reported.
     target_served: AtomicU64,
 }
 
-impl Drop for Attempt<'_> {
+impl Drop for Mover<'_> {
     fn drop(&mut self) {
-        self.data.machine.end_export(self.of);
+        self.data.machine.end_export(self.attempt);
     }
 }
 
-impl Attempt<'_> {
+impl Mover<'_> {
     async fn run(self) -> Result<(), MoveError> {
-        let (node, machine, of) = (self.node, &self.data.machine, self.of);
-        let mut export = self.read(move |machine| machine.begin_export(of)).await?;
+        let (node, machine, attempt) = (self.node, &self.data.machine, self.attempt);
+        let mut export = self.read(move |machine| machine.begin_export(attempt)).await?;
         // A small partition fits into the first batch, and never pauses.
         export = self.send(export).await?.0;
         loop {
-            if destination(node, self.data, of.partition) != Some(of.to) {
+            if destination(node, self.data, attempt.partition) != Some(attempt.to) {
                 return Err(MoveError::Later("the leader or the topology has changed"));
             }
             // Catching up costs no more than the writes that caused it, and with pauses it might never end.
@@ -127,14 +130,15 @@ impl Attempt<'_> {
                 (false, true) => break,
             };
         }
-        expect(node, of.from, MoveCommand::Seal(of), MoveOutcome::Done).await?;
+        // The partition's clients wait from here until it is routed, so only the last backlog is sent, and unthrottled.
+        expect(node, attempt.from, MoveCommand::Seal(attempt), MoveOutcome::Done).await?;
         let mut has_sent = true;
         while has_sent {
             (export, has_sent) = self.send(export).await?;
         }
         let open = self.read(move |machine| machine.close_export(&export)).await?;
-        expect(node, of.to, open, MoveOutcome::Opened).await?;
-        complete(node, of).await
+        expect(node, attempt.to, open, MoveOutcome::Opened).await?;
+        complete(node, attempt).await
     }
 
     /// Returns a number that rises while either group serves clients.
@@ -147,7 +151,7 @@ impl Attempt<'_> {
         let (pieces, export) = self.read(move |machine| Ok((machine.next_pieces(&mut export)?, export))).await?;
         let has_sent = !pieces.is_empty();
         for piece in pieces {
-            match commit(self.node, self.of.to, piece).await? {
+            match commit(self.node, self.attempt.to, piece).await? {
                 MoveOutcome::Imported(served) => self.target_served.store(served, Relaxed),
                 other => return Err(MoveError::Unexpected(other)),
             }

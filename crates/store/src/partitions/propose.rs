@@ -58,11 +58,16 @@ pub(super) async fn expect(
 }
 
 /// Ends a move whose target has opened: requests go there, then the source deletes its rows.
-pub(super) async fn complete(node: &Node, of: Move) -> Result<(), MoveError> {
-    let route = MoveCommand::Route { partition: of.partition, group: of.to, generation: of.generation };
+pub(super) async fn complete(node: &Node, attempt: Move) -> Result<(), MoveError> {
+    let route = MoveCommand::Route { partition: attempt.partition, group: attempt.to, generation: attempt.generation };
     expect(node, node.home_id(), route, MoveOutcome::Done).await?;
-    expect(node, of.from, MoveCommand::Release(of), MoveOutcome::Done).await?;
-    tracing::info!(partition = of.partition.get(), from = of.from.get(), to = of.to.get(), "a partition has moved");
+    expect(node, attempt.from, MoveCommand::Release(attempt), MoveOutcome::Done).await?;
+    tracing::info!(
+        partition = attempt.partition.get(),
+        from = attempt.from.get(),
+        to = attempt.to.get(),
+        "a partition has moved"
+    );
     Ok(())
 }
 

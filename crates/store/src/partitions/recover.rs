@@ -25,17 +25,22 @@ pub(super) async fn run(node: &Node, data: &DataGroup) {
 async fn recover(node: &Node, data: &DataGroup, partition: PartitionId) -> Result<(), MoveError> {
     let (group, ownership) = (data.group.id(), data.machine.ownership(partition));
     match ownership.stage {
-        Stage::Sealed(of) if data.machine.exported() != Some(of) && !data.machine.has(defects::SEAL_ABANDONED) => {
-            resolve(node, of).await
+        // This leader is not sending it: the mover has failed, or ran on an earlier leader.
+        Stage::Sealed(attempt)
+            if data.machine.exported() != Some(attempt) && !data.machine.has(defects::SEAL_ABANDONED) =>
+        {
+            resolve(node, attempt).await
         }
+        // The mover has stopped before it recorded the route, or a restore has left the route in doubt.
         Stage::Open if node.home().machine.full_route(partition).yields_to(group, ownership.generation) => {
             let route = MoveCommand::Route { partition, group, generation: ownership.generation };
             expect(node, node.home_id(), route, MoveOutcome::Done).await
         }
         Stage::Importing(import) => {
             let topology = node.topology();
+            // Only a newer topology proves that the import is unwanted; this node's may be older than the mover's.
             if topology.epoch > import.epoch && topology.group_of(partition) != group {
-                commit(node, group, MoveCommand::Abort(import.of)).await?;
+                commit(node, group, MoveCommand::Abort(import.attempt)).await?;
             }
             Ok(())
         }
@@ -44,11 +49,12 @@ async fn recover(node: &Node, data: &DataGroup, partition: PartitionId) -> Resul
 }
 
 /// Lets the target decide a sealed move, and follows its decision.
-async fn resolve(node: &Node, of: Move) -> Result<(), MoveError> {
-    match commit(node, of.to, MoveCommand::Abort(of)).await? {
-        MoveOutcome::Opened => complete(node, of).await,
+async fn resolve(node: &Node, attempt: Move) -> Result<(), MoveError> {
+    // Asking would not do: an `Open` may still be on its way. The abort is ordered with it in the target's log.
+    match commit(node, attempt.to, MoveCommand::Abort(attempt)).await? {
+        MoveOutcome::Opened => complete(node, attempt).await,
         // It is refused if another leader was faster.
-        MoveOutcome::Aborted => commit(node, of.from, MoveCommand::Unseal(of)).await.map(drop),
+        MoveOutcome::Aborted => commit(node, attempt.from, MoveCommand::Unseal(attempt)).await.map(drop),
         other => Err(MoveError::Unexpected(other)),
     }
 }

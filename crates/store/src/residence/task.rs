@@ -97,6 +97,7 @@ async fn next_of_member(node: &Node, owner: &Tenant, residence: &Residence, own:
         return Ok(if is_lost { recover(node, owner, 0).await } else { None });
     };
     Ok(match &own.role {
+        // A copy in a region that is a member already has no barrier to wait for.
         Role::Filling(Fill { next: None, .. }) => Some((residence.epoch, Action::Confirm(VersionVector::new()))),
         Role::Filling(fill) => next_piece(node, owner, own.epoch, fill).await?,
         Role::Closed if residence.epoch > own.epoch => Some((residence.epoch, Action::Open)),

@@ -98,6 +98,7 @@ impl Step<'_> {
             return Ok(None);
         }
         fill.needs_content = true;
+        // Without the missed changes the piece cannot be brought up to date. The raised floor asks for a newer one.
         let Some(missed) = self.missed(tenant, &piece.seen)? else {
             return Ok(Some(Presence { role: Role::Filling(Fill { floor: applied, ..fill }), ..presence }));
         };
