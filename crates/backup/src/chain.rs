@@ -112,6 +112,7 @@ impl Catalog {
         let (mut links, mut archive, mut before) = (Vec::new(), None, None::<Manifest>);
         for (number, manifest) in self.manifests(base..=number) {
             let manifest = manifest.map_err(|cause| self.broken(number, cause))?;
+            // Each manifest names the digest of the one before, so that no backup of another history gets in between.
             match &before {
                 None => archive.clone_from(&manifest.archive),
                 Some(before) if manifest.previous == Some(before.digest()) => {}
@@ -156,7 +157,7 @@ impl Catalog {
 fn link(before: Option<&Manifest>, manifest: &Manifest) -> Link {
     let steps = manifest.parts.iter().map(|(name, part)| {
         let objects = before.and_then(|before| before.parts.get(name)).map(|part| &part.state.objects);
-        let segment = if before.is_none() { &part.whole } else { &part.increment };
+        let segment = if before.is_none() { &part.full_state } else { &part.increment };
         let has_objects = objects != Some(&part.state.objects);
         (name.clone(), Step { segment: segment.clone(), state: part.state.digest(), has_objects })
     });

@@ -69,7 +69,8 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Part {
     /// The segment with the whole state, in a full backup.
-    pub whole: Option<Segment>,
+    #[serde(rename = "whole")]
+    pub full_state: Option<Segment>,
     /// The increment: the changes since the previous backup, if any. A full backup has them too if it `continues`.
     #[serde(rename = "news")]
     pub increment: Option<Segment>,
@@ -82,14 +83,15 @@ pub struct Part {
 /// The [lists](crate::blob::list) of the blobs in a part's segments. A segment without blobs has none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Lists {
-    pub whole: Option<Segment>,
+    #[serde(rename = "whole")]
+    pub full_state: Option<Segment>,
     #[serde(rename = "news")]
     pub increment: Option<Segment>,
 }
 
 impl Lists {
     pub const fn is_empty(&self) -> bool {
-        self.whole.is_none() && self.increment.is_none()
+        self.full_state.is_none() && self.increment.is_none()
     }
 }
 
@@ -175,7 +177,7 @@ impl Manifest {
         let parts = self
             .parts
             .values()
-            .flat_map(|part| [&part.whole, &part.increment, &part.blobs.whole, &part.blobs.increment]);
+            .flat_map(|part| [&part.full_state, &part.increment, &part.blobs.full_state, &part.blobs.increment]);
         parts.flatten().chain(&self.archive)
     }
 

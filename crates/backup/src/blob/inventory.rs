@@ -60,7 +60,7 @@ pub fn walk(
                 walk.tags.extend(manifest.recipients.map(Tag::from));
                 for part in manifest.parts.into_values() {
                     lists.extend(
-                        part.blobs.whole.filter(|_| !is_increments_only).into_iter().chain(part.blobs.increment),
+                        part.blobs.full_state.filter(|_| !is_increments_only).into_iter().chain(part.blobs.increment),
                     );
                 }
             }
@@ -76,7 +76,7 @@ pub fn walk(
 
 /// Returns the slots of each pass over the blobs of a full backup and its increments.
 pub fn passes(full: &Manifest) -> Vec<RangeInclusive<u8>> {
-    let count: u64 = full.parts.values().filter_map(|part| part.blobs.whole.as_ref()).map(|list| list.rows).sum();
+    let count: u64 = full.parts.values().filter_map(|part| part.blobs.full_state.as_ref()).map(|list| list.rows).sum();
     let slots = Vec::from_iter(0..=u8::MAX);
     let width = (256 * PASS_BLOBS / count.max(1)).clamp(1, 256) as usize;
     slots.chunks(width).map(|slots| slots[0]..=slots[slots.len() - 1]).collect()

@@ -38,7 +38,7 @@ fn back_up(catalog: &Catalog, number: u64, blobs: &[u8], tag: Tag) -> Manifest {
     let name = || format!("c/eu/{number:010}.list");
     let mut list = ListWriter::new(&*catalog.store, &name);
     blobs.iter().for_each(|number| list.push(&blob(*number).0).unwrap());
-    let part = Part { blobs: Lists { whole: list.finish().unwrap(), increment: None }, ..Part::default() };
+    let part = Part { blobs: Lists { full_state: list.finish().unwrap(), increment: None }, ..Part::default() };
     let manifest = Manifest {
         version: VERSION,
         cluster: "c".into(),
@@ -101,7 +101,7 @@ fn passes_cover_each_slot_once() {
     let folder = tempfile::tempdir().unwrap();
     let mut full = back_up(&written(folder.path(), 0, &[]), 1, &[1], tag(1));
     for (rows, count) in [(1, 1), (1_400_000, 3), (u64::MAX, 256)] {
-        full.parts.values_mut().flat_map(|part| &mut part.blobs.whole).for_each(|list| list.rows = rows);
+        full.parts.values_mut().flat_map(|part| &mut part.blobs.full_state).for_each(|list| list.rows = rows);
         assert_eq!(passes(&full).len(), count);
         assert!(passes(&full).into_iter().flatten().eq(0..=u8::MAX));
     }

@@ -73,6 +73,7 @@ impl Source {
                 first_entry = Summary::of(&**space)?.audit_size;
                 before = space.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)?;
             }
+            // A segment lists the objects that exist, and has no deletions.
             if step.has_objects && !self.defect.has(defects::DELETION_NOT_RESTORED) {
                 rows.clear_objects();
             }
@@ -123,6 +124,7 @@ impl Source {
             && next.continues
             && next.previous == Some(before.digest())
         {
+            // Read whole before any row is stored, so that damage leaves the state of the backup before.
             let (part, mut increment) = (&next.parts[CONTROL], Batch::default());
             let read = part
                 .increment

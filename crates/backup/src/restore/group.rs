@@ -36,7 +36,7 @@ struct Mark {
 struct Loader<'a> {
     rebuild: &'a mut Rebuild,
     /// Whether the segment has a whole state instead of an increment.
-    is_whole: bool,
+    is_full_state: bool,
     /// The mark of an earlier attempt. Its hash is cleared once it has been compared.
     resume: Mark,
     count: u64,
@@ -45,8 +45,8 @@ struct Loader<'a> {
 }
 
 impl<'a> Loader<'a> {
-    fn new(rebuild: &'a mut Rebuild, is_whole: bool, resume: Mark) -> Self {
-        Self { rebuild, is_whole, resume, count: 0, hasher: blake3::Hasher::new(), chunk: Batch::default() }
+    fn new(rebuild: &'a mut Rebuild, is_full_state: bool, resume: Mark) -> Self {
+        Self { rebuild, is_full_state, resume, count: 0, hasher: blake3::Hasher::new(), chunk: Batch::default() }
     }
 
     fn push(&mut self, batch: &Batch) -> io::Result<()> {
@@ -67,9 +67,9 @@ impl<'a> Loader<'a> {
         }
         // The mark precedes the chunk, so that a crash in the middle of it resumes here.
         self.rebuild.mark(&encode(&Mark { pieces, hash, ..self.resume }))?;
-        chunk
-            .writes()
-            .try_for_each(|row| if self.is_whole { self.rebuild.whole(row) } else { self.rebuild.increment(row) })
+        chunk.writes().try_for_each(|row| {
+            if self.is_full_state { self.rebuild.put_full_state(row) } else { self.rebuild.put_increment(row) }
+        })
     }
 
     /// Applies the rest, after the file was found to be the signed one.
@@ -100,6 +100,7 @@ impl Source {
         let done = chain.links.iter().take(mark.segment).filter_map(|link| link.steps.get(&name)?.segment.as_ref());
         progress(done.map(|segment| segment.size_bytes).sum());
         self.steps(chain, (&name, mark.segment), |index, step, file| {
+            assert_eq!(index, mark.segment, "links are applied in order, and a mark resumes only its own");
             // Apply this link's changes of how long tables keep earlier versions, for the tenants of this group.
             let history = plane.history.get(&index).filter(|_| !self.defect.has(defects::VERSIONS_NOT_RESTORED));
             for ((tenant, table), days) in history.into_iter().flatten() {
@@ -125,6 +126,7 @@ impl Source {
                 )));
             }
             mark = Mark { segment: index + 1, ..Mark::default() };
+            // A link without rows needs no stored mark: repeating it changes nothing.
             if step.segment.is_some() { rebuild.mark(&encode(&mark)) } else { Ok(()) }
         })?;
         Ok(rebuild)

@@ -69,9 +69,8 @@ impl Source {
             let part = manifest.parts.get(CONTROL).context("a backup has no control plane")?;
             match runs.last_mut().filter(|run| run.last.parts[CONTROL].state.objects == part.state.objects) {
                 Some(run) => run.last = manifest,
-                None => {
-                    runs.push(Run { segment: part.whole.clone().or_else(|| part.increment.clone()), last: manifest })
-                }
+                None => runs
+                    .push(Run { segment: part.full_state.clone().or_else(|| part.increment.clone()), last: manifest }),
             }
         }
         Ok(runs)

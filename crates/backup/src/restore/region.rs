@@ -94,6 +94,7 @@ pub fn rebuild(
     }
     // A summary by which `misfit` later tells whether another region's backups know more than these.
     let knowledge = Knowledge::of(&plane.control, &latest.control, latest.manifest.parts[CONTROL].state.audit_size);
+    // The id 0 stands for a cluster that was never restored.
     let restore =
         Restore { id: u64::from_le_bytes(id).max(1), from: chain.last.timeline, at_ms: source.at_ms, knowledge };
     // New incarnations must be higher than any that was ever used, also after the restored point in time.

@@ -4,7 +4,7 @@
 //! together. A state that nobody asks for is released.
 
 use super::destination::Destination;
-use super::part::{Order, PartWriter, Segments, Source};
+use super::part::{PartOptions, PartWriter, Segments, Source};
 use crate::manifest::Lists;
 use consensus::Group;
 use model::{GroupId, NodeId, PartitionId, VersionVector};
@@ -23,7 +23,7 @@ use transport::Peer;
 
 /// The time that a group has to confirm that this node has all its entries.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time for which a state waits for its order. Then it is released, because it keeps deleted data on the disk.
+/// The time for which a state waits to be written. Then it is released, because it keeps deleted data on the disk.
 const ORDER_WAIT: Duration = Duration::from_secs(60);
 /// The time for which one [`Write`] waits for the files.
 const WRITE_WAIT: Duration = Duration::from_secs(2);
@@ -92,7 +92,7 @@ impl Call for Take {
 pub(super) struct Write {
     pub(super) group: GroupId,
     pub(super) ticket: u64,
-    pub(super) order: Order,
+    pub(super) options: PartOptions,
 }
 
 impl Call for Write {
@@ -156,7 +156,7 @@ impl Failure {
 /// A state that was taken, with the task that has it.
 struct Job {
     ticket: u64,
-    order: Option<oneshot::Sender<Order>>,
+    options: Option<oneshot::Sender<PartOptions>>,
     written: watch::Receiver<Option<Written>>,
     _task: JoinSet<()>,
 }
@@ -205,10 +205,14 @@ impl Holder {
         let take = move |_| Source::of_group(&node, group, serde_json::from_str(&before)?, is_full);
         let source = to.with(&self.node, take).await?;
         let taken = (serde_json::to_string(&source.now)?, source.owned.clone());
-        let ((order, ordered), (done, written)) = (oneshot::channel(), watch::channel(None));
+        let ((options, sent_options), (done, written)) = (oneshot::channel(), watch::channel(None));
         let mut task = JoinSet::new();
-        task.spawn_on(write_on_order(Arc::clone(&self.node), to, source, ordered, done), &self.node.world.background);
-        self.jobs.lock().insert((sender, group), Job { ticket, order: Some(order), written, _task: task });
+        task.spawn_on(
+            write_on_order(Arc::clone(&self.node), to, source, sent_options, done),
+            &self.node.world.background,
+        );
+        // Replacing the sender's earlier job ends its task, and so releases the state that it had taken.
+        self.jobs.lock().insert((sender, group), Job { ticket, options: Some(options), written, _task: task });
         Ok(taken)
     }
 
@@ -218,12 +222,12 @@ impl Holder {
         (!is_gone).then(|| written.borrow().clone())
     }
 
-    /// Gives a job its order, unless it has it. Returns its result, or `None` if there is no such job.
+    /// Orders a job to write, unless it was ordered to. Returns its result, or `None` if there is no such job.
     fn pass_on(&self, sender: NodeId, request: Write) -> Option<watch::Receiver<Option<Written>>> {
         let mut jobs = self.jobs.lock();
         let job = jobs.get_mut(&(sender, request.group)).filter(|job| job.ticket == request.ticket)?;
-        if let Some(order) = job.order.take() {
-            order.send(request.order).ok()?;
+        if let Some(options) = job.options.take() {
+            options.send(request.options).ok()?;
         }
         Some(job.written.clone())
     }
@@ -233,13 +237,13 @@ async fn write_on_order(
     node: Arc<Node>,
     to: Arc<Destination>,
     source: Source,
-    ordered: oneshot::Receiver<Order>,
+    sent_options: oneshot::Receiver<PartOptions>,
     done: watch::Sender<Option<Written>>,
 ) {
-    let Ok(Ok(order)) = timeout(ORDER_WAIT, ordered).await else { return };
+    let Ok(Ok(options)) = timeout(ORDER_WAIT, sent_options).await else { return };
     let (own, destination) = (Arc::clone(&node), Arc::clone(&to));
     let write = move |all: crate::Catalog| {
-        PartWriter { node: &own, to: &destination, store: &*all.store, order: &order }.write(&source)
+        PartWriter { node: &own, to: &destination, store: &*all.store, options: &options }.write(&source)
     };
     let written = to.with(&node, write).await;
     done.send_replace(Some(Written::of(&node, written)));

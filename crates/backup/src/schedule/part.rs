@@ -1,6 +1,11 @@
-//! Writes one part of a backup: a group's increment (`increment`), its whole state, or both.
+//! Writes one part of a backup: a group's increment, its full state, or both.
 //!
-//! A `Summary` is a group's log positions and hashes; the control plane's objects are its tenants, tables and accounts.
+//! A full backup has both, because its state is only that of its own time: the points in time since the previous backup
+//! are restored from the increment.
+//!
+//! A [`Summary`] is a group's log positions and hashes, and a [`State`] is its form in a manifest. An increment is
+//! everything between two of them. The control plane's objects are its tenants, tables and accounts.
+//!
 //! A group that this node does not hold has an empty state, which is never written. Runs on a thread for blocking work.
 
 use super::destination::Destination;
@@ -53,6 +58,8 @@ impl Source {
         let data = node.data.get(&group).ok_or_else(|| io::Error::other("there is no such group"))?;
         let (deletions, mut space) = (data.group.deletions(), data.machine.read_space());
         check_held(node, group, deletions)?;
+        // A full backup scans rows that change, so it needs a frozen state. An increment reads numbered rows up to its
+        // summary, which later entries leave alone; if they are purged meanwhile, it fails.
         let now = if is_full {
             space = space.frozen()?;
             Summary::of(&*space)?
@@ -63,6 +70,7 @@ impl Source {
             true => partitions::owned_in(&*space, group, node.shape.partitions, node.shape.groups)?,
             false => BTreeSet::new(),
         };
+        // Again, because a replica that was deleted meanwhile reads as an empty state, not as an error.
         check_held(node, group, deletions)?;
         Ok(Self { group, space, before, now: state_of(&now), owned, deletions })
     }
@@ -89,20 +97,21 @@ fn check_held(node: &Node, group: GroupId, deletions: u64) -> io::Result<()> {
 
 /// The members of a manifest that decide how its parts are written.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Order {
+pub(super) struct PartOptions {
+    /// The beginning of the names of the files.
     pub(super) prefix: String,
     pub(super) is_full: bool,
-    pub(super) continues: bool,
+    /// Whether the state follows from that in the last backup, so that an increment can lead from there to here.
+    pub(super) wants_increment: bool,
 }
 
 /// The files of a part.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Segments {
-    pub(super) whole: Option<Segment>,
-    #[serde(rename = "news")]
+    pub(super) full_state: Option<Segment>,
     pub(super) increment: Option<Segment>,
-    /// Whether they have everything since the last backup.
-    pub(super) continues: bool,
+    /// False if an increment was wanted, but its rows are not kept any more. It clears the manifest's `continues`.
+    pub(super) is_gapless: bool,
     /// The lists travel apart, and only if there are any, because nodes of earlier versions do not know them.
     #[serde(skip)]
     pub(super) blobs: Lists,
@@ -110,7 +119,7 @@ pub(super) struct Segments {
 
 impl Segments {
     pub(super) fn into_part(self, state: State) -> Part {
-        Part { whole: self.whole, increment: self.increment, state, blobs: self.blobs }
+        Part { full_state: self.full_state, increment: self.increment, state, blobs: self.blobs }
     }
 }
 
@@ -118,7 +127,7 @@ pub(super) struct PartWriter<'a> {
     pub(super) node: &'a Node,
     pub(super) to: &'a Destination,
     pub(super) store: &'a dyn Store,
-    pub(super) order: &'a Order,
+    pub(super) options: &'a PartOptions,
 }
 
 impl PartWriter<'_> {
@@ -127,28 +136,31 @@ impl PartWriter<'_> {
     /// # Errors
     /// Has the kind `NotFound` if rows since the last backup are not kept any more: then only a full one is possible.
     pub(super) fn write(&self, source: &Source) -> io::Result<Segments> {
-        let (mut increment, mut continues, mut blobs) = (None, true, Lists::default());
-        if self.order.continues && summary_of(&source.before) != summary_of(&source.now) {
+        let (mut increment, mut is_gapless, mut blobs) = (None, true, Lists::default());
+        // A group in which nothing has happened needs no segment.
+        if self.options.wants_increment && summary_of(&source.before) != summary_of(&source.now) {
             match self.write_increment(source) {
                 Ok((segment, list)) => (increment, blobs.increment) = (Some(segment), list),
                 // A full backup does without the increment. Only points in time since the previous backup are then
                 // lost.
-                Err(error) if self.order.is_full && error.kind() == io::ErrorKind::NotFound => continues = false,
+                Err(error) if self.options.is_full && error.kind() == io::ErrorKind::NotFound => is_gapless = false,
                 Err(error) => return Err(error),
             }
         }
-        let mut whole = None;
-        if self.order.is_full {
+        let mut full_state = None;
+        if self.options.is_full {
             let name = format!("{}-whole", part_name(source.group));
             let mut out = self.create_segment(&name)?;
             self.write_description(source, &mut out)?;
-            blobs.whole = self.with_list(source, &name, keys::DATA, &mut out, |emit| {
-                dump::whole(&*source.space, source.is_control(), emit)
+            blobs.full_state = self.with_list(source, &name, keys::DATA, &mut out, |emit| {
+                dump::full_state(&*source.space, source.is_control(), emit)
             })?;
-            whole = Some(out.finish()?);
+            full_state = Some(out.finish()?);
         }
+        // Checked last, so that no rows from after a deletion of the replica pass for the group's.
         check_held(self.node, source.group, source.deletions)?;
-        Ok(Segments { whole, increment, continues, blobs })
+        assert!(is_gapless || full_state.is_some(), "only a full state can make up for a missing increment");
+        Ok(Segments { full_state, increment, is_gapless, blobs })
     }
 
     pub(super) fn create_segment(&self, name: &str) -> io::Result<SegmentWriter> {
@@ -160,7 +172,7 @@ impl PartWriter<'_> {
         // files of its own attempt.
         let mut tag = [0; 4];
         self.node.world.entropy.fill(&mut tag);
-        format!("{}-{name}-{}.{ending}", self.order.prefix, hex::encode(tag))
+        format!("{}-{name}-{}.{ending}", self.options.prefix, hex::encode(tag))
     }
 
     /// Writes the rows that `read` emits to `out`. Returns the list of the blobs in those of one keyspace.
@@ -204,6 +216,7 @@ impl PartWriter<'_> {
             dump::increment(&*source.space, (&before, &now), self.node.region.origin(), emit)
         })?;
         if source.is_control() {
+            // Objects are stored as of now. A restore to an earlier point in time undoes their changes with this log.
             undo::increment(&*source.space, before.audit_size..now.audit_size, |row| out.push(row))?;
         } else {
             self.write_fences(source, &mut out)?;
@@ -211,7 +224,10 @@ impl PartWriter<'_> {
         Ok((out.finish()?, list))
     }
 
-    /// Adds the erasure fences that the control plane does not know of yet. They separate erased records from new ones.
+    /// Adds the erasure fences that the control plane does not know of yet.
+    ///
+    /// A fence is this region's version vector at the erasure. A restored region that repeats the erasure needs it to
+    /// tell erased records from new ones with the same keys. It is no change, so the increment would lack it otherwise.
     fn write_fences(&self, source: &Source, out: &mut SegmentWriter) -> io::Result<()> {
         let (control, here) = (self.node.control(), self.node.region.id);
         let mut open =

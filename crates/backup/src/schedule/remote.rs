@@ -1,7 +1,7 @@
 //! Has other nodes of the region back up the groups that this node does not hold. `holder` is the other side.
 
 use super::holder::{CatchUp, Failure, Take, Write};
-use super::part::{Order, Segments, delayed};
+use super::part::{PartOptions, Segments, delayed};
 use crate::manifest::State;
 use futures::future::try_join_all;
 use model::{GroupId, NodeId, PartitionId};
@@ -72,8 +72,8 @@ impl Remote {
     }
 
     /// Has the holder write the state that it has taken. Waits for as long as it responds.
-    pub(super) async fn write(self, node: &Node, order: Order) -> io::Result<Segments> {
-        let (request, mut misses) = (Write { group: self.group, ticket: self.ticket, order }, 0);
+    pub(super) async fn write(self, node: &Node, options: PartOptions) -> io::Result<Segments> {
+        let (request, mut misses) = (Write { group: self.group, ticket: self.ticket, options }, 0);
         loop {
             match node.call(self.holder, &request).await {
                 Ok(Some(written)) => return written.into_result(),

@@ -7,7 +7,7 @@
 use super::Events;
 use super::destination::Destination;
 use super::holder::{Look, Positions};
-use super::part::{CONTROL, Order, PartWriter, Segments, Source, delayed, part_name, summary_of};
+use super::part::{CONTROL, PartOptions, PartWriter, Segments, Source, delayed, part_name, summary_of};
 use super::remote::Remote;
 use crate::blob::file::Tag;
 use crate::manifest::{Manifest, Part, State, VERSION};
@@ -118,6 +118,7 @@ impl BackupWriter {
     }
 
     async fn attempt(self: Arc<Self>) -> io::Result<Manifest> {
+        // Two rounds: all nodes take their states, and write only after `check` has found that these fit together.
         let (mut manifest, mut states, mut taking) = (self.manifest(), States::new(), Vec::new());
         for remote in &self.remote {
             taking.push(remote.take(&self.node, state_in(self.last.as_ref(), remote.group), self.is_full));
@@ -128,13 +129,14 @@ impl BackupWriter {
         let local = self.to.with(&self.node, move |_| writer.take(has_archive)).await?;
         states.extend(local.sources.iter().map(|one| (one.group, (one.now.clone(), one.owned.clone()))));
         self.check(&mut manifest, &states)?;
-        let order = Order { prefix: manifest.prefix(), is_full: self.is_full, continues: manifest.continues };
+        let options =
+            PartOptions { prefix: manifest.prefix(), is_full: self.is_full, wants_increment: manifest.continues };
         let mut writing = Vec::new();
         for remote in &self.remote {
-            writing.push(self.write_remote(*remote, order.clone()));
+            writing.push(self.write_remote(*remote, options.clone()));
         }
         let writer = Arc::clone(&self);
-        let write = move |all: Catalog| writer.write(&*all.store, &order, local);
+        let write = move |all: Catalog| writer.write(&*all.store, &options, local);
         // Waits for this node's own files even if another node fails, so that the next attempt does not overlap.
         let (own, others) = join(self.to.with(&self.node, write), try_join_all(writing)).await;
         let (mut written, archive) = own?;
@@ -143,7 +145,8 @@ impl BackupWriter {
         let unchanged = Part { state: state_in(self.last.as_ref(), GroupId::CONTROL), ..Part::default() };
         manifest.parts.insert(CONTROL.into(), unchanged);
         for (group, segments) in written {
-            manifest.continues &= segments.continues;
+            // One group with a gap is enough: a restore needs all groups at the same point in time.
+            manifest.continues &= segments.is_gapless;
             manifest.parts.insert(part_name(group), segments.into_part(states[&group].0.clone()));
         }
         let has_blobs = manifest.parts.values().any(|part| !part.blobs.is_empty())
@@ -226,10 +229,10 @@ impl BackupWriter {
     fn write(
         &self,
         store: &dyn Store,
-        order: &Order,
+        options: &PartOptions,
         local: Local,
     ) -> io::Result<(Vec<(GroupId, Segments)>, Option<Segment>)> {
-        let (writer, mut parts) = (PartWriter { node: &self.node, to: &self.to, store, order }, Vec::new());
+        let (writer, mut parts) = (PartWriter { node: &self.node, to: &self.to, store, options }, Vec::new());
         for source in local.sources {
             parts.push((source.group, writer.write(&source)?));
         }
@@ -240,9 +243,10 @@ impl BackupWriter {
     }
 
     /// Has another node write a part, and makes sure that its files are where the manifest will be.
-    async fn write_remote(&self, remote: Remote, order: Order) -> io::Result<(GroupId, Segments)> {
-        let segments = remote.write(&self.node, order).await?;
-        let files: Vec<String> = segments.whole.iter().chain(&segments.increment).map(|one| one.file.clone()).collect();
+    async fn write_remote(&self, remote: Remote, options: PartOptions) -> io::Result<(GroupId, Segments)> {
+        let segments = remote.write(&self.node, options).await?;
+        let files: Vec<String> =
+            segments.full_state.iter().chain(&segments.increment).map(|one| one.file.clone()).collect();
         let find = move |all: Catalog| files.iter().try_for_each(|file| all.store.open(file, None).map(drop));
         match self.to.with(&self.node, find).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {

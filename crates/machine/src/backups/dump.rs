@@ -1,5 +1,5 @@
-//! Reading a group's state for backups: all rows for a full backup ([`whole`]), or those written between two
-//! [`Summary`]s for an increment ([`increment`]).
+//! Reading a group's state for backups: all rows for a full backup ([`full_state`]), or those written between two
+//! [summaries](Summary) for an [`increment`].
 //!
 //! Changes, audit log entries and received events are numbered without gaps, so an increment needs no full scan.
 
@@ -135,7 +135,7 @@ fn sum_of(space: &dyn StateStore, partition: PartitionId) -> io::Result<[u8; 32]
 }
 
 /// Passes all rows of a frozen state to `emit`. A row of an unknown kind is kept. Imports are left out.
-pub fn whole(
+pub fn full_state(
     frozen: &dyn StateStore,
     is_control: bool,
     mut emit: impl FnMut(Write<'_>) -> io::Result<()>,
@@ -154,6 +154,7 @@ pub fn whole(
         rows(frozen, keyspace, Bound::Unbounded, Bound::Unbounded, |key, value| {
             match keys::parse_ownership(key).filter(|_| keyspace == keys::META).and_then(|id| ownerships.rows.get(&id))
             {
+                // The imported rows are left out, so the row that announces them must be too.
                 Some(ownership) => emit((keyspace, key, Update::Put(&encode(&ownership.without_import())))),
                 None if is_kept(keyspace, key) => emit((keyspace, key, Update::Put(value))),
                 None => Ok(()),
@@ -191,6 +192,7 @@ pub fn increment(
             count += 1;
             emit((keyspace, key, Update::Put(value)))
         })?;
+        // A purge may run meanwhile, and a scan does not notice missing rows.
         if is_dense && count != end.saturating_sub(first) {
             return Err(missing(keys::KEYSPACES[usize::from(keyspace.0)]));
         }

@@ -1,8 +1,9 @@
 //! Rebuilds the state of a group from backups.
 //!
-//! The rows of a full backup ([`Rebuild::whole`]) are stored as they are; convergence hashes and the audit log's tree
-//! are recomputed, so that they can be compared with the manifest. The changes of increments ([`Rebuild::increment`])
-//! are merged like those of another region. Nothing is proposed: the state belongs to no group yet.
+//! The rows of a full backup ([`Rebuild::put_full_state`]) are stored as they are; convergence hashes and the audit
+//! log's tree are recomputed, so that they can be compared with the manifest. The changes of increments
+//! ([`Rebuild::put_increment`]) are merged like those of another region. Nothing is proposed: the state belongs to no
+//! group yet.
 //!
 //! A mark is a checkpoint: the position in the backups. Hashes and the tree's frontier are stored only together with a
 //! mark, and all other writes are idempotent. So an interrupted rebuild resumes from its last mark.
@@ -197,6 +198,7 @@ impl Rebuild {
 
     /// Begins an increment that the region `here` has written. Changes that were made after `until` are left out.
     pub fn begin(&mut self, here: Origin, until: Option<Hlc>) {
+        assert!(self.changes.is_empty(), "a mark ends each increment, so none is merged by the clock of the next");
         (self.here, self.until, self.began) = (here, until, self.machine.hlc());
         self.clocks.clear();
     }
@@ -214,6 +216,7 @@ impl Rebuild {
     fn step(machine: &DataMachine, work: impl FnOnce(&mut Step<'_>) -> io::Result<()>) -> io::Result<()> {
         let (mut state, mut view) = (machine.state.lock(), View::new(Arc::clone(&machine.space)));
         machine.refresh(&mut state)?;
+        // No entry will confirm these writes, so the next step loads the state again.
         state.basis = Basis::Unknown;
         let (edition, begun, position) = (Edition::NEWEST, Begun::default(), Some(&Vec::new as _));
         let (state, view) = (&mut *state, &mut view);
@@ -233,12 +236,12 @@ impl Rebuild {
     }
 
     /// Stores a row of a full backup.
-    pub fn whole(&mut self, row: Write<'_>) -> io::Result<()> {
+    pub fn put_full_state(&mut self, row: Write<'_>) -> io::Result<()> {
         self.rows.put(row)
     }
 
     /// Stores a row of an increment. Changes are queued, and merged in batches.
-    pub fn increment(&mut self, (keyspace, key, value): Write<'_>) -> io::Result<()> {
+    pub fn put_increment(&mut self, (keyspace, key, value): Write<'_>) -> io::Result<()> {
         let (keys::CHANGE, Update::Put(value)) = (keyspace, value) else {
             return self.rows.put((keyspace, key, value));
         };
@@ -299,6 +302,7 @@ impl Rebuild {
             return Err(invalid("a change follows one that is missing"));
         }
         self.rows.settle(Some(mark))?;
+        // `rows` writes past the machine, whose values in memory are outdated now.
         self.machine.reloaded()
     }
 

@@ -224,7 +224,7 @@ fn backups_leave_an_import_out_and_begin_anew_after_a_move() {
         let (id, space) = (group.machine.group(), empty());
         let origin = Origin::new(HERE.region, 1);
         let mut rebuild = Rebuild::new(id, origin, 4, Arc::clone(&space), log_writer(id)).unwrap();
-        dump::whole(&*group.machine.read_space(), false, |row| rebuild.whole(row)).unwrap();
+        dump::full_state(&*group.machine.read_space(), false, |row| rebuild.put_full_state(row)).unwrap();
         rebuild.mark(b"end").unwrap();
         assert_eq!(*rebuild.reached().unwrap(), now(group));
         assert!(rebuild.machine().moving().is_empty());

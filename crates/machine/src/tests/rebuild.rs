@@ -62,7 +62,7 @@ fn back_up(fixture: &Fixture, before: Option<&Summary>) -> Backup {
     };
     let Some(before) = before else {
         let frozen = space.frozen().unwrap();
-        dump::whole(&*frozen, false, keep).unwrap();
+        dump::full_state(&*frozen, false, keep).unwrap();
         return (rows, Summary::of(&*frozen).unwrap());
     };
     let now = fixture.machine.summary(before).unwrap();
@@ -84,7 +84,7 @@ fn restore_with_cuts(backups: &[Backup], cuts: &[usize]) -> Rebuild {
             rebuild.begin(HERE, None);
             for (number, row) in rows.writes().enumerate().filter(|(number, _)| (place, *number) >= marked) {
                 left = left.checked_sub(1)?;
-                if place == 0 { rebuild.whole(row) } else { rebuild.increment(row) }.unwrap();
+                if place == 0 { rebuild.put_full_state(row) } else { rebuild.put_increment(row) }.unwrap();
                 if number % 5 == 4 {
                     rebuild.mark(&encode(&(place, number + 1))).unwrap();
                 }
@@ -156,7 +156,7 @@ fn later_changes_are_left_out_and_missing_ones_are_noticed() {
     let counted = |rebuilt: &Rebuild| rows(&*rebuilt.machine().read_space(), keys::CHANGE).len();
     let mut rebuilt = restore(std::slice::from_ref(&whole));
     rebuilt.begin(HERE, Some(until));
-    increment.0.writes().for_each(|row| rebuilt.increment(row).unwrap());
+    increment.0.writes().for_each(|row| rebuilt.put_increment(row).unwrap());
     rebuilt.mark(b"").unwrap();
     assert_ne!(*rebuilt.reached().unwrap(), increment.1);
     assert!(increment.1.has_all_of(&whole.1) && !whole.1.has_all_of(&increment.1));
@@ -166,7 +166,7 @@ fn later_changes_are_left_out_and_missing_ones_are_noticed() {
     let mut changes = 0;
     let done: std::io::Result<()> = increment.0.writes().try_for_each(|row| {
         changes += usize::from(row.0 == keys::CHANGE);
-        if row.0 == keys::CHANGE && changes == 1 { Ok(()) } else { gap.increment(row) }
+        if row.0 == keys::CHANGE && changes == 1 { Ok(()) } else { gap.put_increment(row) }
     });
     assert!(done.and_then(|()| gap.mark(b"")).is_err());
 }
