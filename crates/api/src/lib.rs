@@ -16,7 +16,6 @@
 #![warn(missing_docs)]
 
 mod coding;
-mod console;
 mod cors;
 pub mod extract;
 mod gateway;

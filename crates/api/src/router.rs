@@ -4,9 +4,9 @@ use crate::cors::Origins;
 use crate::extract::NoQuery;
 use crate::gateway::Gateway;
 use crate::guard::{Guard, Guarded};
+use crate::openapi;
 use crate::problem::Problem;
 use crate::response::raw;
-use crate::{console, openapi};
 use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
@@ -43,6 +43,13 @@ impl<N: 'static> Routes<N> {
         self
     }
 
+    /// Adds routes that need no state and are not in the OpenAPI document.
+    #[must_use]
+    pub fn undocumented(mut self, router: Router) -> Self {
+        self.topics.push(Box::new(move |_| router.clone()));
+        self
+    }
+
     /// Returns the OpenAPI document.
     pub fn document(&self) -> OpenApi {
         openapi::finished(self.described.clone())
@@ -51,7 +58,7 @@ impl<N: 'static> Routes<N> {
     /// Returns the router of a node. `origins` is for CORS. Requests need a [`crate::Peer`] among their extensions.
     pub fn router(&self, node: &N, gateway: Arc<dyn Gateway>, origins: Origins) -> Router {
         let json = || self.document().to_json().expect("the document has only strings for keys").into();
-        let base = self.document_route.clone().with_state(self.json.get_or_init(json).clone()).merge(console::router());
+        let base = self.document_route.clone().with_state(self.json.get_or_init(json).clone());
         let guard = Arc::new(Guard { gateway, origins });
         let router = self.topics.iter().fold(base, |router, topic| router.merge(topic(node)));
         router

@@ -1,7 +1,7 @@
 //! The Core API of a node: the routes of all topics, behind one gateway.
 
 use crate::topics::Topics;
-use crate::{cluster, keys};
+use crate::{cluster, console, keys};
 use api::relay::{Place, RelayFailed, RelayedRequest, RelayedResponse};
 use api::types::{Caller, TraceParent, Who};
 use api::{ApiResult, Origins, Router, Routes};
@@ -47,6 +47,7 @@ pub static ROUTES: LazyLock<Routes<Topics>> = LazyLock::new(|| {
         .topic(controls::releases::routes::router(), |topics| &topics.releases)
         .topic(controls::continuity::routes::router(), |topics| &topics.continuity)
         .topic(controls::reports::routes::router(), |topics| &topics.reports)
+        .undocumented(console::router())
 });
 
 /// Returns the router of a node, which web pages of `origins` may call too, and its gateway.

@@ -9,6 +9,7 @@
 pub mod bootstrap;
 pub mod cluster;
 pub mod config;
+mod console;
 mod health;
 pub mod host;
 pub mod http;

@@ -1,8 +1,9 @@
 //! The files of the web console. They contain no data and need no session: the console gets everything from the API.
 //!
-//! `npm run build` in `crates/console` makes them.
+//! `npm run build` in `crates/console` makes them. They are included here and not in `api`, so that a change of them
+//! rebuilds no topic.
 
-use crate::response::raw;
+use api::response::raw;
 use axum::Router;
 use axum::response::{Redirect, Response};
 use axum::routing::get;
