@@ -57,6 +57,7 @@ fuzz_target!(|bytes: &[u8]| {
     runtime.block_on(check(&client, request));
     // A request may have deleted the tenant with its users.
     let control = client.node.control();
-    let has_user = control.user("alice").and_then(|alice| control.effective_account(alice.id, fixture::BEGIN_MS)).is_some();
+    let has_user =
+        control.user("alice").and_then(|alice| control.effective_account(alice.id, fixture::BEGIN_MS)).is_some();
     NODE.set((has_user && count < REQUESTS_MAX).then_some((client, runtime, count + 1)));
 });

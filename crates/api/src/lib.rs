@@ -1,15 +1,15 @@
-//! The HTTP layer of the Core API: its types, the server, and the parts from which the topics build their routes.
+//! The HTTP layer of the Core API: shared types, the server, and the parts from which the topics build their routes.
 //!
 //! It decides nothing and stores nothing. Read first:
 //!
-//! - [`types`]: the bodies of requests and responses, and [`Problem`], every error;
+//! - [`types`]: the types that are not a single topic's, and [`Problem`], every error;
 //! - [`types::Who`]: a caller with a verified [`identity::Session`], without which no handler reaches a tenant's data;
 //! - [`Routes`], which puts the topics' routes behind the guard, and [`serve`].
 //!
 //! Rules for every handler:
 //!
 //! - An object of another tenant and one that does not exist give the same [`Problem::NotFound`].
-//! - A write returns only when it is as durable as requested, or says that it is not ([`types::Durable`]).
+//! - A write returns only when it is as durable as requested, or says that it is not (`store::types::Durable`).
 //! - Its future may be dropped at any await, when the client disconnects or the time limit is reached. A command that
 //!   was proposed is still applied, so nothing may be left half done.
 

@@ -1,98 +1,20 @@
-//! The bodies of requests and responses: plain data, no behaviour beyond their own syntax.
+//! The types that this crate or `replica` needs. Every other body of a request or response is in the module `types` of
+//! its topic's crate, so that a change of it does not rebuild the other topics.
 //!
-//! The command line reads responses into these types, also those of a node of the last release. A member that is added
-//! to a response therefore is an `Option`, or has `#[serde(default)]`.
+//! All of them are plain data, with no behaviour beyond their own syntax. The command line reads responses into them,
+//! also those of a node of the last release. A member that is added to a response therefore is an `Option`, or has
+//! `#[serde(default)]`.
 
-mod access;
-mod admin;
-mod alert;
 mod audit;
-mod bia;
-mod block;
 mod caller;
-mod cluster;
-mod detection;
-mod erasure;
-mod escalation;
-mod export;
 mod feed;
-mod incident;
-mod incident_act;
-mod keys;
-mod log_review;
-mod losses;
-mod measure;
-mod metrics;
-mod notice;
-mod oidc;
-mod passkey;
-mod pipeline;
-mod probe;
-mod processing;
-mod program;
-mod query;
+mod health;
 mod record;
-mod recording;
-mod register;
-mod release;
-mod retention;
-mod s3;
-mod saved_search;
-mod scim;
-mod search;
-mod severity;
-mod site;
-mod sql;
-mod strict;
-mod subject;
 mod table;
-mod ticket;
-mod topology;
-mod trust;
 
-pub use access::*;
-pub use admin::*;
-pub use alert::*;
 pub use audit::*;
-pub use bia::*;
-pub use block::*;
 pub use caller::*;
-pub use cluster::*;
-pub use detection::*;
-pub use erasure::*;
-pub use escalation::*;
-pub use export::*;
 pub use feed::*;
-pub use incident::*;
-pub use incident_act::*;
-pub use keys::*;
-pub use log_review::*;
-pub use losses::*;
-pub use measure::*;
-pub use metrics::*;
-pub use notice::*;
-pub use oidc::*;
-pub use passkey::*;
-pub use pipeline::*;
-pub use probe::*;
-pub use processing::*;
-pub use program::*;
-pub use query::*;
+pub use health::*;
 pub use record::*;
-pub use recording::*;
-pub use register::*;
-pub use release::*;
-pub use retention::*;
-pub use s3::*;
-pub use saved_search::*;
-pub use scim::*;
-pub use search::*;
-pub use severity::*;
-pub use site::*;
-pub use sql::*;
-pub use strict::*;
-pub use subject::*;
 pub use table::*;
-pub use ticket::*;
-pub use topology::*;
-pub use trust::*;

@@ -18,6 +18,7 @@ pub mod schedule;
 pub mod segment;
 mod signed;
 pub mod store;
+pub mod types;
 
 pub use bucket::{Access, BucketStore, Credentials};
 pub use catalog::Catalog;

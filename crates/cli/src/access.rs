@@ -10,12 +10,12 @@ use crate::accounts::service_accounts;
 use crate::connection::{Client, Remote, Response};
 use crate::terminal::show::{self, cells, list, now_ms, pair, parse_span, parse_time, time, when};
 use anyhow::Result;
-use api::types::{
+use clap::{ArgGroup, Args, Subcommand};
+use holdfast_client::encode;
+use iam::types::{
     AccessAct, AccessDecision, AccessList, AccessPeople, AccessPerson, AccessPersonChanges, AccessRole, AccessStep,
     AccessView, AccessWish, Attestation, ProgramChanges, ProgramList, ProgramView,
 };
-use clap::{ArgGroup, Args, Subcommand};
-use holdfast_client::encode;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

@@ -18,14 +18,16 @@ use crate::connection::{Client, Remote};
 use crate::controls::bia;
 use crate::terminal::show::{list, plain};
 use anyhow::{Context as _, Result, ensure};
-use api::types::{ClusterStatus, DrillList, NewDrills, NodeList};
 use audit::bia::{Asset, Bia, Disruption};
 use audit::recovery::verdict::Verdict;
 use commands::{Interrupt, say};
+use controls::types::{DrillList, NewDrills};
+use node::types::ClusterStatus;
 use plan::{Drill, Plan};
 use report::Report;
 use stage::Stage;
 use std::path::PathBuf;
+use topology::types::NodeList;
 
 const DRILLS: &str = "/v1/bia/drills";
 

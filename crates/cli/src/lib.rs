@@ -3,7 +3,7 @@
 //! Read these first:
 //! - `command::Command` lists all commands, and names the module of each.
 //! - `connection::Remote` has the options that choose a cluster and an account, and gives a `connection::Client`.
-//! - `data::tenants` is a short command to copy from. It sends and reads the types of `api::types`.
+//! - `data::tenants` is a short command to copy from. It sends and reads the types of `store::types`.
 //! - `released` translates the spellings of earlier releases, so that no other module knows them.
 //!
 //! Each folder has the commands under one heading of `holdfast --help`; `connection` and `terminal` serve them all.

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 static OPENAPI: LazyLock<Value> = LazyLock::new(|| serde_json::to_value(node::http::ROUTES.document()).unwrap());
 
-/// Returns one of `api::types`. Required members that `value` lacks are empty.
+/// Returns one of the API's types. Required members that `value` lacks are empty.
 pub fn of<T: DeserializeOwned>(mut value: Value) -> T {
     let name = std::any::type_name::<T>().rsplit("::").next().unwrap();
     complete(&OPENAPI["components"]["schemas"][name], &mut value);

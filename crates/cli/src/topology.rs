@@ -10,9 +10,11 @@ use crate::connection::{Client, Remote, Response};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, time};
 use anyhow::{Context as _, Result};
-use api::types::{InvitationView, NewDestruction, NewInvitation, TopologyCancellation, TopologyChange, TopologyView};
 use clap::Subcommand;
 use std::time::Duration;
+use topology::types::{
+    InvitationView, NewDestruction, NewInvitation, TopologyCancellation, TopologyChange, TopologyView,
+};
 
 #[derive(Subcommand)]
 pub enum Command {

@@ -1,6 +1,6 @@
 //! The catalogue of measures, from `cluster/controls/measures/`. It is part of the program, so no cluster can weaken it.
 
-use api::types::MeasureClass;
+use crate::types::MeasureClass;
 use serde::{Deserialize, Deserializer};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

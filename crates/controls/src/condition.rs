@@ -2,7 +2,7 @@
 //!
 //! Each folder has its own in a file `conditions.rs`, and `status` looks them up by name.
 
-use api::types::CheckState;
+use crate::types::CheckState;
 use machine::control::Control;
 use model::cluster::{Node as NodeConfig, Region};
 use model::topology::{NodeState, RegionState};

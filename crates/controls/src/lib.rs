@@ -16,3 +16,4 @@ pub mod reports;
 pub mod sites;
 pub mod status;
 pub mod subjects;
+pub mod types;

@@ -10,4 +10,5 @@ pub mod access;
 pub mod accounts;
 pub mod audit;
 pub mod defects;
+pub mod types;
 pub mod view;

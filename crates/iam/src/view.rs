@@ -1,8 +1,8 @@
 //! Conversion of accounts and grants from and to their form in the API.
 
+use crate::types::{Grant as GrantView, HeldRole, UserView};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Grant as GrantView, HeldRole, UserView};
 use identity::rights::Held;
 use identity::{Account, Grant, Role};
 use machine::compat::since;

@@ -1,8 +1,9 @@
 //! Measures the processor time of access control: of all threads of a node on RocksDB, without HTTP.
 
 use anyhow::{Context as _, Result, ensure};
-use api::types::{Caller, Login};
+use api::types::Caller;
 use futures::future::try_join_all;
+use iam::types::Login;
 use identity::access::{AccessPolicy, AccessRequest, Act, Attestation, Group, GroupRole, Office, Term};
 use identity::password::{self, Cost, PasswordHash};
 use identity::strict::StrictChange;

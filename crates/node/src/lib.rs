@@ -21,6 +21,7 @@ pub mod start;
 #[cfg(test)]
 mod tests;
 mod topics;
+pub mod types;
 mod zones;
 
 pub use start::{Running, Start, StartFailed};

@@ -19,6 +19,7 @@ pub mod repair;
 pub mod routes;
 pub mod row;
 pub mod rows;
+pub mod types;
 
 pub use blobs::Id;
 pub use error::{Error, Result};

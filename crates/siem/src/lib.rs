@@ -21,3 +21,4 @@ pub mod permission;
 pub mod rules;
 pub mod search;
 pub mod sources;
+pub mod types;

@@ -9,16 +9,16 @@ use crate::trace::Trace;
 use crate::world::{NodeHandle, NodeHandles};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
-use api::types::{
-    Caller, Change, Level, Login, Operation, Patch, Precondition, ReadOptions, RecordAt, Traffic, WriteOptions,
-};
+use api::types::{Caller, Precondition, RecordAt, Traffic, WriteOptions};
 use bytes::Bytes;
+use iam::types::Login;
 use node::Topics;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use store::types::{Change, Level, Operation, Patch, ReadOptions};
 
 /// The time that a client waits for a response.
 pub const TIMEOUT: Duration = Duration::from_secs(9);

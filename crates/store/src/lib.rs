@@ -16,3 +16,4 @@ pub mod records;
 pub mod replication;
 pub mod residence;
 pub mod retention;
+pub mod types;

@@ -3,9 +3,9 @@
 use crate::join::{Addresses, Applicant, hash};
 use crate::manager::Manager;
 use crate::trust;
+use crate::types::{JoinRequest, JoinResponse};
 use api::extract::{AnonymousJson, Anyone, NoQuery, State};
 use api::response::json;
-use api::types::{JoinRequest, JoinResponse};
 use api::{ApiResult, Problem, Unavailable};
 use axum::response::Response;
 use http::StatusCode;

@@ -31,6 +31,7 @@ mod tenants;
 #[cfg(test)]
 mod tests;
 pub mod trust;
+pub mod types;
 mod view;
 
 pub use manager::Manager;

@@ -1,13 +1,14 @@
 //! Routes for the topology.
 
 use crate::manager::Manager;
+use crate::types::{
+    InvitationView, NewDestruction, NewInvitation, NewTopologyChange, NodeList, TopologyCancellation, TopologyChange,
+    TopologyPlan, TopologyView,
+};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, State};
 use api::response::json;
-use api::types::{
-    InvitationView, NewDestruction, NewInvitation, NewTopologyChange, NodeList, TopologyCancellation, TopologyChange,
-    TopologyPlan, TopologyView, Who,
-};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;

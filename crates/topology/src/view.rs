@@ -4,10 +4,11 @@ use crate::coordinator::Waiting;
 use crate::manager::{Manager, Progress};
 use crate::plan::Plan;
 use crate::survey::{Replica, Survey};
-use api::types::{
+use crate::types::{
     InvitationView, ListedNode, NodeList, RemovedNode, TopologyChangeView, TopologyNode, TopologyPlan, TopologyRegion,
-    TopologyView, Who,
+    TopologyView,
 };
+use api::types::Who;
 use model::cluster::{Node as NodeConfig, Region};
 use model::topology::{Finished, FormerNode, JoinToken, KeyDestruction, NodeState, RegionState, Running};
 use model::{GroupId, TenantId, Topology};

@@ -39,15 +39,6 @@ pub struct ProposalDoc {
     number: u64,
 }
 
-/// The log in a path.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Path)]
-pub struct LogKindDoc {
-    /// The log.
-    #[param(inline)]
-    kind: crate::types::LogKind,
-}
-
 /// The service account in a path.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Path)]

@@ -1,22 +1,8 @@
-//! The change feed of a table.
+//! Changes of records, as a change feed delivers them.
 
 use super::RecordView;
 use serde::Serialize;
-use std::time::Duration;
 use utoipa::ToSchema;
-
-/// The options of a consumer of changes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Follow {
-    /// The time to wait for the first change.
-    pub wait: Duration,
-    /// The highest number of changes, unless one transaction has more.
-    pub limit: usize,
-    /// The filter that a record must match before or after a change, as received.
-    pub filter: Option<String>,
-    /// Whether each change comes with the record before and after it.
-    pub images: bool,
-}
 
 /// The record at one moment; `None` if it did not exist.
 pub type Image = Option<RecordView>;
@@ -51,13 +37,4 @@ pub struct ChangeView {
     /// and `new` are absent, the change is delivered whatever the filter, and `matches` is about `record`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub images_missing: Option<bool>,
-}
-
-/// Changes of a table, in the order in which they happened.
-#[derive(Clone, Debug, PartialEq, Default, Serialize, ToSchema)]
-pub struct ChangeList {
-    /// The changes. If there are none, nothing has changed in the time waited, or only what the session may not see.
-    pub changes: Vec<ChangeView>,
-    /// Whether the node has later changes already, which may be of this table: retry at once.
-    pub more: bool,
 }

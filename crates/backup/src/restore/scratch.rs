@@ -7,7 +7,6 @@ use super::{Progress, Source};
 use crate::Chain;
 use crate::schedule::part::{CONTROL, part_name};
 use anyhow::{Context as _, bail};
-use api::types::TableView;
 use archive::Archive;
 use encryption::key_file::KeyFile;
 use encryption::{Files, RootKey};
@@ -25,6 +24,7 @@ use std::path::Path;
 use std::sync::Arc;
 use storage::rocks::Options;
 use storage::{Engine as _, RocksEngine};
+use store::types::TableView;
 use tempfile::TempDir;
 
 const PAGE_RECORDS: u32 = 1_000;

@@ -4,7 +4,7 @@ use super::audit_log::{draft, record};
 use super::destination::Destination;
 use super::status::{Requested, Status};
 use crate::rehearsal::{Outcome, Rehearsal};
-use api::types::TestRestores;
+use crate::types::TestRestores;
 use async_trait::async_trait;
 use audit::Action;
 use keyring::VerifyingKey;

@@ -3,9 +3,10 @@
 use super::plan::Plan;
 use super::status::{BlobStatus, Requested, Status};
 use super::{Scheduler, rehearsals, upkeep};
+use crate::types::{BackupClass, Backups, LastBackup, RecordingBackups, RegionBackups};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{BackupClass, Backups, LastBackup, RecordingBackups, RegionBackups, Who};
+use api::types::Who;
 use futures::future::join_all;
 use identity::Action;
 use machine::draft::AuditDraft;

@@ -1,10 +1,11 @@
 //! The routes for backups.
 
 use super::Scheduler;
+use crate::types::Backups;
 use api::ApiResult;
 use api::extract::{Query, State};
 use api::response::json;
-use api::types::{Backups, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;

@@ -3,8 +3,8 @@
 use crate::connection::{Client, Remote, Response, query};
 use crate::terminal::show::{self, cells, parse_time, text, time, when, word};
 use anyhow::{Context as _, Result};
-use api::types::{LogDecision, LogItem, LogKind, LogReview, SignLogReview};
 use clap::Args;
+use iam::types::{LogDecision, LogItem, LogKind, LogReview, SignLogReview};
 
 #[derive(Args)]
 pub struct Review {

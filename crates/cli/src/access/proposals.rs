@@ -5,8 +5,8 @@ use crate::connection::{Client, Remote, Response};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, plain, time, when};
 use anyhow::Result;
-use api::types::{ProposalDecision, ProposalList, ProposalView};
 use clap::{Args, Subcommand};
+use iam::types::{ProposalDecision, ProposalList, ProposalView};
 use serde_json::Value;
 
 const PATH: &str = "/v1/access/proposals";

@@ -4,9 +4,9 @@ use crate::connection::{Client, Remote};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, list, parse_span, time, when};
 use anyhow::{Context as _, Result};
-use api::types::{StrictChanges, StrictView};
 use clap::{Args, Subcommand, ValueEnum};
 use holdfast_client::encode;
+use iam::types::{StrictChanges, StrictView};
 use identity::strict::DELEGATION_HOURS_MAX;
 use model::duration::HOUR_MS;
 

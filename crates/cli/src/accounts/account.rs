@@ -5,9 +5,9 @@ use crate::connection::{Client, Remote, Response, kind};
 use crate::terminal::prompt::{self, Confirmation, Secrets};
 use crate::terminal::show::{self, cells, list, plain, time};
 use anyhow::{Result, ensure};
-use api::types::{ChangePassword, ChangeSecondFactor, HeldRole, Me, PasskeyList, PasswordChanged, RecoveryCodes};
 use clap::{Args, Subcommand};
 use holdfast_client::{Kind, Method, Request, encode};
+use iam::types::{ChangePassword, ChangeSecondFactor, HeldRole, Me, PasskeyList, PasswordChanged, RecoveryCodes};
 use identity::totp::TotpSecret;
 use replica::world::SystemEntropy;
 

@@ -3,7 +3,7 @@
 use crate::connection::Client;
 use crate::terminal::show::{self, cells, list};
 use anyhow::{Result, ensure};
-use api::types::Grant;
+use iam::types::Grant;
 use identity::Role;
 
 /// Returns the tenant of a new account: the named one, or the caller's. The platform is `None`.

@@ -6,9 +6,9 @@ use crate::connection::{Client, Remote, Response, kind, remind};
 use crate::terminal::prompt::{self, Secrets};
 use crate::terminal::show::{now_ms, time};
 use anyhow::{Context as _, Result};
-use api::types::{ChangePassword, Me, RecoveryCodes};
 use clap::Args;
 use holdfast_client::{Kind, StatusCode};
+use iam::types::{ChangePassword, Me, RecoveryCodes};
 use identity::totp::TotpSecret;
 use serde_json::{Value, json};
 

@@ -2,8 +2,8 @@
 
 use crate::connection::Remote;
 use crate::terminal::show::time;
-use api::types::S3Credentials;
 use clap::Args;
+use iam::types::S3Credentials;
 use std::path::Path;
 
 pub const PATH: &str = "/v1/s3-credentials";

@@ -3,9 +3,9 @@
 use super::grants::{self, roles};
 use crate::connection::{Client, Remote};
 use crate::terminal::show::{self, cells, parse_time, plain, time, when};
-use api::types::{NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView};
 use clap::{Args, Subcommand};
 use holdfast_client::encode;
+use iam::types::{NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView};
 
 pub const PATH: &str = "/v1/programs";
 

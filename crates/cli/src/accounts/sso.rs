@@ -3,7 +3,7 @@
 use crate::connection::Client;
 use crate::terminal::show::plain;
 use anyhow::{Context as _, bail};
-use api::types::{LoggedIn, OidcLogin, OidcOptions, OidcStart};
+use iam::types::{LoggedIn, OidcLogin, OidcOptions, OidcStart};
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;

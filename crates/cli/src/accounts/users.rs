@@ -6,9 +6,9 @@ use crate::host::recover::Recover;
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells};
 use anyhow::{Result, bail};
-use api::types::{CreatedUser, NewUser, UserChanges, UserList, UserView};
 use clap::{Args, Subcommand};
 use holdfast_client::{Kind, encode};
+use iam::types::{CreatedUser, NewUser, UserChanges, UserList, UserView};
 use model::entropy::Entropy as _;
 use replica::world::SystemEntropy;
 

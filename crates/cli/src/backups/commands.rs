@@ -5,9 +5,9 @@ use super::zone;
 use crate::connection::{Remote, Response};
 use crate::terminal::show::{self, cells, plain, span, time};
 use anyhow::{Context as _, Result, bail, ensure};
-use api::types::{LastBackup, RecordingBackups};
 use backup::blob::inventory;
 use backup::restore::scratch;
+use backup::types::{LastBackup, RecordingBackups};
 use backup::{Catalog, Manifest, ManifestError};
 use clap::Subcommand;
 use serde_json::json;
@@ -92,7 +92,7 @@ async fn status(remote: &Remote, explain: bool) -> Result<()> {
     if remote.json {
         return remote.print(&response, |()| String::new());
     }
-    let found: api::types::Backups = response.read()?;
+    let found: backup::types::Backups = response.read()?;
     let (region, every) = (found.region, span(found.every_seconds * 1_000));
     let to = found.to.with_context(|| {
         format!("region {region} is not backed up: add a section [backup] to node.toml of its nodes")
@@ -142,7 +142,7 @@ fn remarks(RecordingBackups { missing, purged, failed, .. }: &RecordingBackups) 
 
 async fn create(remote: &Remote, is_full: bool) -> Result<()> {
     let client = remote.connect().await?;
-    let before: api::types::Backups =
+    let before: backup::types::Backups =
         client.trigger(if is_full { "/v1/backups?full=true" } else { "/v1/backups" }).await?.read()?;
     // A backup that was already running lacks the last writes, so wait for one that covers the time of the request. If
     // the node does not report that time, any later backup counts.
@@ -156,7 +156,7 @@ async fn create(remote: &Remote, is_full: bool) -> Result<()> {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let mut response = client.get("/v1/backups").await?;
-            let found: api::types::Backups = response.read()?;
+            let found: backup::types::Backups = response.read()?;
             // An unchanged `failed_ms` is a failure from before the request, which is ignored.
             if let Some(reason) = found.failed.filter(|_| found.failed_ms != before.failed_ms) {
                 bail!("the backup failed, and will be retried: {reason}");

@@ -7,7 +7,6 @@ use super::options::bar;
 use crate::connection::Client;
 use crate::connection::kind;
 use anyhow::{Context as _, Result, bail};
-use api::types::{ErasureList, FieldSpec, NewTable, TableChanges, TableSource, TableView};
 use backup::restore::Source;
 use backup::restore::scratch::Scratch;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -16,6 +15,7 @@ use model::{Record, Table};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
+use store::types::{ErasureList, FieldSpec, NewTable, TableChanges, TableSource, TableView};
 use tokio::task::block_in_place;
 
 /// The number of records in a transaction.

@@ -3,8 +3,8 @@
 use super::discovery::Discovery;
 use super::stored::Stored;
 use anyhow::{Context as _, Result, ensure};
-use api::types::{Me, NodeList};
 use holdfast_client::{Answer, Cluster, Kind, Method, Request, StatusCode, encode};
+use iam::types::Me;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use topology::types::NodeList;
 
 /// The time limit of a request; nodes respond earlier.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,7 +27,7 @@ const PAGES_MAX: usize = 10_000;
 pub struct Response(pub Value);
 
 impl Response {
-    /// Reads the body as one of `api::types`.
+    /// Reads the body as one of the API's types.
     pub fn read<T: DeserializeOwned>(&self) -> Result<T> {
         T::deserialize(&self.0).context("the response cannot be read: use `holdfast` of the node's version")
     }
@@ -324,6 +325,6 @@ mod tests {
     fn backups_of_the_second_release_are_read() {
         let released = serde_json::json!({"region": "eu", "signer": "k", "every_seconds": 4, "full_every_days": 7,
             "keep_days": 35, "classes": []});
-        assert!(Response(released).read::<api::types::Backups>().unwrap().concerns.is_empty());
+        assert!(Response(released).read::<backup::types::Backups>().unwrap().concerns.is_empty());
     }
 }

@@ -1,11 +1,11 @@
 //! The nodes that a command has learnt from the cluster, and falls back to when the given ones do not respond.
 
 use anyhow::{Context as _, Result};
-use api::types::NodeList;
 use holdfast_client::Cluster;
 use serde::{Deserialize, Serialize};
 use std::io::Write as _;
 use std::path::Path;
+use topology::types::NodeList;
 
 /// The knowledge of the cluster's nodes. It is stored with a login.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

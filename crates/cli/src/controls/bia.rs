@@ -3,10 +3,10 @@
 use crate::connection::{Client, Remote, Response, kind};
 use crate::terminal::show::{self, cells, list, plain, span, time, when};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use api::types::{BiaDiff, BiaFirewalls, BiaInUse, BiaView, DrillList, DrillView, NewBia, NewDrills};
 use audit::bia::{Asset, Bia, DerivedMeasure, Flow, Threat};
 use clap::Subcommand;
 use controls::continuity;
+use controls::types::{BiaDiff, BiaFirewalls, BiaInUse, BiaView, DrillList, DrillView, NewBia, NewDrills};
 use holdfast_client::Kind;
 use model::cluster::Cluster;
 use serde_json::json;

@@ -3,8 +3,8 @@
 use crate::connection::{Remote, query};
 use crate::terminal::show::{self, cells, list};
 use anyhow::{Context as _, Result};
-use api::types::{DeliveryList, DeliveryView};
 use clap::Args;
+use controls::types::{DeliveryList, DeliveryView};
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use model::duration::DAY_MS;

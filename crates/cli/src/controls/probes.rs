@@ -3,8 +3,8 @@
 use crate::connection::{Client, Remote, Response};
 use crate::terminal::show::{self, cells};
 use anyhow::{Result, ensure};
-use api::types::{CheckState, ProbeNames, ProbeResult, ProbeRun, ProbeTenant};
 use clap::Subcommand;
+use controls::types::{CheckState, ProbeNames, ProbeResult, ProbeRun, ProbeTenant};
 
 const PROBES: &str = "/v1/controls/probes";
 

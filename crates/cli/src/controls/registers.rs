@@ -4,11 +4,11 @@ use crate::connection::{Client, Remote, query};
 use crate::terminal::show::{self, cells, left, now_ms, pair, span, time, when, word};
 use anyhow::{Context as _, Result, ensure};
 use api::limit::BODY_BYTES_MAX;
-use api::types::{
+use clap::{Args, Subcommand};
+use controls::types::{
     DateOrder, RegisterAcknowledgement, RegisterDueList, RegisterEntryInput, RegisterEntryList, RegisterEntryView,
     RegisterEvidenceInput, RegisterFieldView, RegisterImported, RegisterKindList, RegisterKindView,
 };
-use clap::{Args, Subcommand};
 use holdfast_client::{Method, encode};
 use std::path::{Path, PathBuf};
 

@@ -3,8 +3,8 @@
 use crate::connection::Remote;
 use crate::terminal::show::{self, cells, time};
 use anyhow::{Context as _, Result, ensure};
-use api::types::{NewRelease, ReleaseList, ReleaseView};
 use clap::{Args, Subcommand};
+use controls::types::{NewRelease, ReleaseList, ReleaseView};
 use std::path::{Path, PathBuf};
 
 const PATH: &str = "/v1/releases";

@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn each_format_is_one_of_the_api() {
         for format in Format::value_variants() {
-            show::word::<api::types::ControlsExport>(format.to_possible_value().unwrap().get_name()).unwrap();
+            show::word::<controls::types::ControlsExport>(format.to_possible_value().unwrap().get_name()).unwrap();
         }
     }
 

@@ -4,8 +4,8 @@ use crate::connection::{Remote, query};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, left, list, now_ms, parse_span, parse_time, section, span, time, when};
 use anyhow::{Context as _, Result};
-use api::types::{SignSiteReview, SiteDevice, SiteDeviceState, SiteList, SiteReconciliation, SiteView, SiteVisit};
 use clap::{Args, Subcommand};
+use controls::types::{SignSiteReview, SiteDevice, SiteDeviceState, SiteList, SiteReconciliation, SiteView, SiteVisit};
 use holdfast_client::encode;
 
 #[derive(Subcommand)]

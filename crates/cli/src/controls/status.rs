@@ -3,8 +3,8 @@
 use crate::connection::{Remote, query};
 use crate::terminal::show::{self, list, span, text, time, when};
 use anyhow::{Result, ensure};
-use api::types::{Assessment, CheckKind, CheckView, MeasureClass, MeasureDetail, MeasureState, MeasureView};
 use clap::Args;
+use controls::types::{Assessment, CheckKind, CheckView, MeasureClass, MeasureDetail, MeasureState, MeasureView};
 use holdfast_client::encode;
 
 const STATES: [MeasureState; 6] = [

@@ -4,13 +4,12 @@ use crate::connection::{Client, Remote, Response};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, left, time};
 use anyhow::{Context as _, Result, ensure};
-use api::types::{
-    NewSubjectRequest, SubjectAct, SubjectRequest, SubjectRequestList, SubjectRight, SubjectStep, TableList,
-};
 use clap::Subcommand;
+use controls::types::{NewSubjectRequest, SubjectAct, SubjectRequest, SubjectRequestList, SubjectRight, SubjectStep};
 use holdfast_client::{Error, Find, Kind, encode};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+use store::types::TableList;
 
 const PATH: &str = "/v1/subject-requests";
 /// The shortest value that is searched for. Shorter ones match other people.

@@ -3,9 +3,9 @@
 use crate::connection::Remote;
 use crate::terminal::show::{self, cells, text, time, word};
 use anyhow::{Context as _, Result, bail, ensure};
-use api::types::{BucketChanges, BucketList, BucketRetention, BucketVersioning, BucketView, NewBucket};
 use clap::{Args, Subcommand};
 use holdfast_client::encode;
+use recordings::types::{BucketChanges, BucketList, BucketRetention, BucketVersioning, BucketView, NewBucket};
 use std::fmt;
 use std::str::FromStr;
 
@@ -152,7 +152,7 @@ fn describe(tenant: &str, buckets: &[BucketView]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use api::types::RetentionMode;
+    use recordings::types::RetentionMode;
 
     #[test]
     fn a_default_retention_has_a_mode_and_whole_days() {

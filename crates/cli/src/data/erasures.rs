@@ -7,11 +7,11 @@ use crate::connection::{Client, Remote, Response};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, text, time};
 use anyhow::{Context as _, Result, ensure};
-use api::types::{ErasedRecordings, ErasedRegion, ErasureList, ErasureView, NewErasure, TableList, TableView};
 use clap::{ArgGroup, Args, Subcommand};
 use holdfast_client::Find;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use store::types::{ErasedRecordings, ErasedRegion, ErasureList, ErasureView, NewErasure, TableList, TableView};
 
 #[derive(Subcommand)]
 #[command(after_help = "Example:\n  \

@@ -9,8 +9,10 @@ use crate::connection::{Client, Remote, Response, query};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, list, parse_time, text, time, when, word};
 use anyhow::Result;
-use api::types::{RecordingList, RecordingLock, RecordingLockChange, RecordingRetention, RecordingView, RetentionMode};
 use clap::{Args, Subcommand};
+use recordings::types::{
+    RecordingList, RecordingLock, RecordingLockChange, RecordingRetention, RecordingView, RetentionMode,
+};
 use serde_json::json;
 
 #[derive(Subcommand)]

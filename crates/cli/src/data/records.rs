@@ -9,11 +9,12 @@ use crate::connection::{Client, Remote, Response, kind, query};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, list, pair, plain, text, time, when};
 use anyhow::{Context as _, Result, anyhow, bail};
-use api::types::{Fields, PutBody, RecordList, RecordView, TableView};
+use api::types::{Fields, RecordList, RecordView};
 use clap::{Args, Subcommand};
 use holdfast_client::{Kind, Method, Request, encode};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use store::types::{PutBody, TableView};
 
 #[derive(Subcommand)]
 #[command(after_help = "Examples:\n  \

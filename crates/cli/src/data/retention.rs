@@ -5,9 +5,9 @@ use crate::connection::Remote;
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, pair, parse_span, span};
 use anyhow::{Context as _, Result, ensure};
-use api::types::{LegalHold, LogRetention, RetentionChanges, RetentionView, TableRetention};
 use clap::Subcommand;
 use model::duration::DAY_MS;
+use store::types::{LegalHold, LogRetention, RetentionChanges, RetentionView, TableRetention};
 
 const PATH: &str = "/v1/retention";
 

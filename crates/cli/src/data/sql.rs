@@ -3,11 +3,11 @@
 use crate::connection::Remote;
 use crate::terminal::show::{frame, plain, text};
 use anyhow::{Context as _, Result};
-use api::types::{SqlQuery, SqlResult};
 use clap::Args;
 use holdfast_client::{Method, Request, encode};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use store::types::{SqlQuery, SqlResult};
 
 #[derive(Args)]
 #[command(after_help = "Examples:\n  \

@@ -5,14 +5,13 @@ use crate::connection::{Client, Remote, Response, query};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, list, pair, text, time, when, word};
 use anyhow::{Context as _, Result, bail, ensure};
-use api::types::{
-    Duplicate, DuplicateList, FieldSpec, NewCopy, NewTable, TableChanges, TableCheck, TableList, TableView,
-};
+use api::types::Duplicate;
 use clap::{Args, Subcommand};
 use holdfast_client::encode;
 use model::column::ColumnName;
 use serde_json::json;
 use std::time::Duration;
+use store::types::{DuplicateList, FieldSpec, NewCopy, NewTable, TableChanges, TableCheck, TableList, TableView};
 
 /// The interval between requests for the progress of a copy.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

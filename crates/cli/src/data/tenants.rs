@@ -3,9 +3,10 @@
 use crate::connection::Remote;
 use crate::terminal::show::{self, cells, time};
 use crate::topology;
-use api::types::{ErasureView, NewTenant, Quota, TenantChanges, TenantList, TenantView, TopologyChange};
+use ::topology::types::TopologyChange;
 use clap::{ArgGroup, Subcommand};
 use holdfast_client::encode;
+use store::types::{ErasureView, NewTenant, Quota, TenantChanges, TenantList, TenantView};
 
 #[derive(Subcommand)]
 #[command(after_help = "Examples:\n  \

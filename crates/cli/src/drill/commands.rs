@@ -1,12 +1,12 @@
 //! The operator's commands, and the signals that must not come between a fault and its healing.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use api::types::ListedNode;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::io::Write as _;
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::signal::unix::{self, SignalKind};
+use topology::types::ListedNode;
 
 /// The signals that ask the program to end. Once this exists they end only work that runs in [`Interrupt::unless`].
 pub struct Interrupt([unix::Signal; 3]);

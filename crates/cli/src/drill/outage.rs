@@ -5,14 +5,15 @@ use super::load::{Load, micros};
 use super::outcome::{Measured, Outcome, clients, has_all};
 use super::stage::{LOOK, PAUSE, STATUS, Stage, within};
 use anyhow::{Context as _, Result, ensure};
-use api::types::{ClusterStatus, ListedNode};
 use audit::bia::Disruption;
 use audit::recovery::history::Operation;
 use audit::recovery::measure::Window;
 use futures::future::join_all;
+use node::types::ClusterStatus;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
+use topology::types::ListedNode;
 
 /// The time within which a fault has to show, unless it is held longer.
 const BITE_WITHIN: Duration = Duration::from_secs(10);

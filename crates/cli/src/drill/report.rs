@@ -6,8 +6,8 @@ use super::plot;
 use super::stage::Stage;
 use crate::terminal::show::{list, now_ms, plain, time};
 use anyhow::{Context as _, Result};
-use api::types::ClusterStatus;
 use audit::recovery::measure::{Loss, Recovery};
+use node::types::ClusterStatus;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 

@@ -3,14 +3,16 @@
 use super::plan::{Drill, Pace};
 use crate::connection::{Client, query};
 use anyhow::{Context as _, Result, bail, ensure};
-use api::types::{ClusterStatus, DrillAccess, ListedNode, NodeList};
 use audit::bia::{Disruption, Target};
+use controls::types::DrillAccess;
 use holdfast_client::{Method, Request};
+use node::types::ClusterStatus;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
+use topology::types::{ListedNode, NodeList};
 
 pub const STATUS: &str = "/v1/cluster/status";
 pub const NODES: &str = "/v1/nodes";

@@ -6,8 +6,8 @@ use crate::connection::Remote;
 use crate::terminal::show::{self, cells, now_ms, span};
 use crate::topology;
 use anyhow::bail;
-use api::types::ClusterStatus;
 use clap::Subcommand;
+use node::types::ClusterStatus;
 
 #[derive(Subcommand)]
 pub enum Command {

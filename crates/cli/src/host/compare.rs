@@ -2,8 +2,8 @@
 
 use crate::connection::{Client, Remote};
 use anyhow::bail;
-use api::types::{Convergence, Endpoints, PartitionHash as Partition, RegionEndpoints};
 use futures::future::join_all;
+use node::types::{Convergence, Endpoints, PartitionHash as Partition, RegionEndpoints};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;

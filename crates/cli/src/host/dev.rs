@@ -11,9 +11,9 @@ use crate::accounts::s3_credentials;
 use crate::connection::Client;
 use crate::terminal::show::now_ms;
 use anyhow::{Context, bail};
-use api::types::{CreatedUser, NewTenant, NewUser, S3Credentials};
 use clap::Args;
 use encryption::key_file::replace_secret;
+use iam::types::{CreatedUser, NewUser, S3Credentials};
 use identity::totp::{STEP_SECONDS, TotpSecret};
 use model::time::Clock as _;
 use node::bootstrap::Bootstrap;
@@ -29,6 +29,7 @@ use serde_json::{Value, json};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use store::types::NewTenant;
 
 /// The disk space that recordings leave free.
 const RESERVE_MIB: u32 = 256;

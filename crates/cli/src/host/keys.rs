@@ -3,8 +3,8 @@
 use crate::connection::{Remote, Response};
 use crate::terminal::show::{self, cells, list, time};
 use anyhow::{Result, ensure};
-use api::types::{NewRotation, RotationList, RotationView};
 use clap::Subcommand;
+use node::types::{NewRotation, RotationList, RotationView};
 use std::time::Duration;
 use tokio::time::Instant;
 

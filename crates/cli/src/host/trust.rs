@@ -4,8 +4,8 @@ use crate::connection::Remote;
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, list, time};
 use anyhow::{Result, ensure};
-use api::types::{CertificateView, NewAuditKey, NewAuthority, NewRevocation, NewSessionKey, NodeList, TrustView};
 use clap::Subcommand;
+use topology::types::{CertificateView, NewAuditKey, NewAuthority, NewRevocation, NewSessionKey, NodeList, TrustView};
 
 #[derive(Subcommand)]
 pub enum TrustCommand {

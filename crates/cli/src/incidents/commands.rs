@@ -8,12 +8,12 @@ use crate::connection::{Client, Remote};
 use crate::security::searches;
 use crate::terminal::show::{parse_span, parse_time, plain, text, time, word};
 use anyhow::{Context as _, Result, ensure};
-use api::types::{
+use clap::{Args, Subcommand};
+use serde_json::json;
+use siem::types::{
     Assign, ClockKind, Close, Comment, IncidentList, IncidentView, MeetClock, Merge, SetPriority, SetSeverity,
     SetStatus, Split, StartClock, StopClock, Undo,
 };
-use clap::{Args, Subcommand};
-use serde_json::json;
 
 #[derive(Subcommand)]
 #[command(after_help = "An id may be shortened if it begins only one incident.\n\nExamples:\n  \

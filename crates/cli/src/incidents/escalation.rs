@@ -3,9 +3,9 @@
 use crate::connection::{Remote, query};
 use crate::terminal::show::{self, cells, now_ms, parse_time, plain, short, text, time};
 use anyhow::{Context, bail};
-use api::types::{ApplyPolicy, EscalationList, EscalationView, OnCallList, OnCallView, PolicyView};
 use clap::Subcommand;
 use holdfast_client::Method;
+use siem::types::{ApplyPolicy, EscalationList, EscalationView, OnCallList, OnCallView, PolicyView};
 use std::path::{Path, PathBuf};
 
 const POLICY: &str = "/v1/escalation/policy";

@@ -2,8 +2,8 @@
 
 use crate::connection::{Client, query};
 use crate::terminal::show;
-use api::types::{EntityView, EventSearch, IncidentList, IncidentView};
 use holdfast_client::encode;
+use siem::types::{EntityView, EventSearch, IncidentList, IncidentView};
 
 /// The length of a full id of an incident or a ticket.
 pub const ID_CHARACTERS: usize = 32;

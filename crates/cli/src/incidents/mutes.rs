@@ -5,9 +5,9 @@ use super::target::One;
 use crate::connection::{Remote, Response};
 use crate::terminal::show::{self, cells, now_ms, parse_span, plain, short, time};
 use anyhow::Context as _;
-use api::types::{MuteList, MuteView, NewMute, Suppress};
 use clap::Subcommand;
 use serde_json::{Value, json};
+use siem::types::{MuteList, MuteView, NewMute, Suppress};
 
 #[derive(Subcommand)]
 #[command(after_help = "A mute stops pages. Alerts and incidents are still raised, and their risk still counts.\n\n\

@@ -3,8 +3,8 @@
 use crate::connection::{Remote, query};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, time, when};
-use api::types::{ChosenNotices, NoticesDone, RefusedList, RefusedNotice};
 use clap::{Args, Subcommand};
+use siem::types::{ChosenNotices, NoticesDone, RefusedList, RefusedNotice};
 
 const PATH: &str = "/v1/notices/refused";
 

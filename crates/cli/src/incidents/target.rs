@@ -5,10 +5,10 @@ use super::view::{changed, table};
 use crate::connection::{Client, Remote, Response};
 use crate::terminal::show;
 use anyhow::{Result, ensure};
-use api::types::{IncidentList, IncidentView};
 use clap::Args;
 use serde::Serialize;
 use serde_json::{Value, json};
+use siem::types::{IncidentList, IncidentView};
 
 #[derive(Args)]
 pub struct One {

@@ -3,9 +3,9 @@
 use super::lookup::{ID_CHARACTERS, find};
 use crate::connection::{Client, Remote, query};
 use crate::terminal::show::{self, cells, pair, short, text, time, word};
-use api::types::{ChangeTicket, NewTicket, TicketList, TicketState, TicketSync, TicketView};
 use clap::{Args, Subcommand};
 use holdfast_client::encode;
+use siem::types::{ChangeTicket, NewTicket, TicketList, TicketState, TicketSync, TicketView};
 use std::collections::BTreeMap;
 
 #[derive(Subcommand)]

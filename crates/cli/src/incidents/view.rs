@@ -1,7 +1,7 @@
 //! Formats incidents for people: tables and sections of text.
 
 use crate::terminal::show::{self, about, cells, list, now_ms, plain, section, short, span, text, time, when};
-use api::types::{ClockView, EntityGraph, IncidentNote, IncidentSummary, IncidentView, Moment, RuleNote, Timeline};
+use siem::types::{ClockView, EntityGraph, IncidentNote, IncidentSummary, IncidentView, Moment, RuleNote, Timeline};
 use std::collections::BTreeSet;
 
 /// The maximum number of listed entities. `--json` has all.

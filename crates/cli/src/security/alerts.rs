@@ -3,10 +3,10 @@
 use super::exception::Exception;
 use crate::connection::{Client, Remote, query};
 use crate::terminal::show::{self, about, cells, list, now_ms, plain, short, text, time, when};
-use api::types::{AlertDetail, AlertList, AlertView};
 use clap::{Args, Subcommand};
 use holdfast_client::encode;
 use serde_json::Value;
+use siem::types::{AlertDetail, AlertList, AlertView};
 use std::collections::BTreeSet;
 
 #[derive(Subcommand)]

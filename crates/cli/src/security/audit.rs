@@ -3,12 +3,14 @@
 use crate::connection::{Client, Remote, query};
 use crate::terminal::show::{self, cells, now_ms, parse_span, parse_time, text, time, when};
 use anyhow::{Context, bail};
-use api::types::{AuditEntry, AuditList, AuditLogView, AuditLogs, AuditVerification, Endpoints};
+use api::types::AuditEntry;
 use audit::checkpoint::NoteKey;
 use audit::verify::{Source, verify_log};
 use audit::{AuditEvent, Tile};
 use clap::{Args, Subcommand};
+use iam::types::{AuditList, AuditLogView, AuditLogs, AuditVerification};
 use model::time::Clock as _;
+use node::types::Endpoints;
 use replica::world::SystemClock;
 use serde::Deserialize as _;
 use serde_json::{Value, json};

@@ -2,9 +2,9 @@
 
 use crate::connection::{Remote, Response};
 use crate::terminal::show::{self, cells, now_ms, parse_span, time};
-use api::types::{BlockFormat, BlockList, BlockView, NewBlock};
 use clap::Subcommand;
 use serde_json::{Value, json};
+use siem::types::{BlockFormat, BlockList, BlockView, NewBlock};
 use std::io::Write as _;
 use std::net::IpAddr;
 

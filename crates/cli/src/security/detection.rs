@@ -2,10 +2,10 @@
 
 use crate::connection::Remote;
 use crate::terminal::show::{self, cells, list, plain, short, span, time, when};
-use api::types::{
+use clap::Subcommand;
+use siem::types::{
     DetectionStatus, ShardReport, ShardStatus, SourceReport, SourceView, StreamStatus, TenantLimits, UnfedRules,
 };
-use clap::Subcommand;
 
 /// The number of rules that a row of a table names.
 const RULES_NAMED_MAX: usize = 3;

@@ -5,10 +5,10 @@ use crate::connection::Remote;
 use crate::host::root_key::files_of;
 use crate::terminal::show::{self, cells, now_ms, parse_span};
 use anyhow::{Context as _, Result, bail, ensure};
-use api::types::{ArchiveTenant, ArchiveView, EventHunt, EventSearch};
 use clap::{Args, Subcommand};
 use detection::packs::PACKS_FILE;
 use indicatif::ProgressBar;
+use siem::types::{ArchiveTenant, ArchiveView, EventHunt, EventSearch};
 use std::path::{Path, PathBuf};
 
 /// The maximum size of the rules for a hunt, in bytes.

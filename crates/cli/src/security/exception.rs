@@ -3,12 +3,12 @@
 use crate::connection::Client;
 use crate::terminal::show::{plain, text};
 use anyhow::{Context, bail, ensure};
-use api::types::{AlertView, RuleDetail};
 use clap::Args;
 use detection::EntityKind;
 use detection::alert::fields_of;
 use holdfast_client::encode;
 use serde_json::{Map, Value};
+use siem::types::{AlertView, RuleDetail};
 use std::collections::BTreeMap;
 
 /// The kinds of entities that an exception can be for.

@@ -3,12 +3,12 @@
 use crate::connection::{Client, Remote, Response};
 use crate::terminal::show::{self, cells, message, plain, text, time, when};
 use anyhow::{Context as _, Result, bail, ensure};
-use api::types::{JobList, JobState, JobView};
 use clap::Subcommand;
 use detection::Alert;
 use holdfast_client::encode;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
+use siem::types::{JobList, JobState, JobView};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);

@@ -3,12 +3,12 @@
 pub use model::duration::{format as span, parse as parse_span};
 
 use anyhow::{Context, bail};
-use api::types::About;
 use model::time::Clock as _;
 use replica::world::SystemClock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use siem::types::About;
 
 /// The length of a shortened id. It is long enough to tell incidents apart.
 const ID_CHARACTERS: usize = 8;

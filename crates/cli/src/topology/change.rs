@@ -5,9 +5,9 @@ use crate::connection::{Client, Remote, Response, kind};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::plain;
 use anyhow::{Context as _, Result, bail, ensure};
-use api::types::{NewTopologyChange, TopologyChange, TopologyPlan, TopologyView};
 use clap::Args;
 use holdfast_client::Kind;
+use topology::types::{NewTopologyChange, TopologyChange, TopologyPlan, TopologyView};
 
 /// The number of attempts to begin a change while others keep changing the topology.
 const ATTEMPTS_MAX: usize = 8;

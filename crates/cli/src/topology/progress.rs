@@ -4,10 +4,10 @@ use super::view;
 use crate::connection::{Client, Remote, Response};
 use crate::terminal::show;
 use anyhow::Result;
-use api::types::TopologyView;
 use holdfast_client::Error;
 use std::time::Duration;
 use tokio::time::Instant;
+use topology::types::TopologyView;
 
 /// The pause between two requests doubles from the first to the second, because the audit log has each one.
 const PAUSE_MIN: Duration = Duration::from_millis(100);

@@ -1,8 +1,8 @@
 //! The topology, plans and losses as text.
 
 use crate::terminal::show::{self, cells, list, time, when};
-use api::types::{LossList, RemovedNode, TenantLoss, TopologyNode, TopologyPlan, TopologyRegion, TopologyView};
 use indicatif::DecimalBytes;
+use topology::types::{LossList, RemovedNode, TenantLoss, TopologyNode, TopologyPlan, TopologyRegion, TopologyView};
 
 /// The number of ended changes that are shown without `--json`.
 const FINISHED_MAX: usize = 5;

@@ -1,8 +1,8 @@
 //! Compares the applied analysis with this cluster: its nodes, tables and listeners, and the recovery points in use.
 
 use super::stored::{self, NodeReport};
+use crate::types::BiaInUse;
 use api::ApiResult;
-use api::types::BiaInUse;
 use audit::bia::{Bia, Difference, Inventory, Subject};
 use replica::Node;
 

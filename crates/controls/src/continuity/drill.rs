@@ -1,6 +1,6 @@
 //! Reads the JSON report of a drill, and puts it beside the targets of an analysis.
 
-use api::types::{DrillReport, DrillView};
+use crate::types::{DrillReport, DrillView};
 use audit::bia::{Bia, Disruption};
 use serde::Deserialize;
 

@@ -12,7 +12,6 @@ pub mod routes;
 mod stored;
 mod tenant;
 
-pub use api::types::DrillReport;
 pub use drill::parse_drill_report;
 pub use stored::{check_entry, is_wanted, lint, publish};
 

@@ -3,9 +3,10 @@
 use super::stored::{self, Applied, DRILLS};
 use super::{Continuity, comparison, drill};
 use crate::permission::require_upgraded;
+use crate::types::{BiaDiff, BiaDifference, BiaFirewalls, BiaView, DrillList, DrillReport, NewBia, NewDrills};
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use api::types::{BiaDiff, BiaDifference, BiaFirewalls, BiaView, DrillList, DrillReport, NewBia, NewDrills, Who};
+use api::types::Who;
 use audit::bia::{Bia, BiaError, Difference, Disruption, Subject};
 use identity::Action;
 use machine::command::Condition;

@@ -1,10 +1,11 @@
 //! Routes for the business impact analysis and its drills.
 
 use super::Continuity;
+use crate::types::{BiaDiff, BiaFirewalls, BiaView, DrillAccess, DrillList, NewBia, NewDrills};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, State};
 use api::response::json;
-use api::types::{BiaDiff, BiaFirewalls, BiaView, DrillAccess, DrillList, NewBia, NewDrills, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;

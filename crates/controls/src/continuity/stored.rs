@@ -2,9 +2,9 @@
 
 use crate::catalogue;
 use crate::condition::established_nodes;
+use crate::types::DrillReport;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::DrillReport;
 use audit::bia::{Bia, BiaError, Class, Listener};
 use machine::command::Condition;
 use machine::control::platform::CONTINUITY;

@@ -5,7 +5,8 @@
 
 use super::Continuity;
 use crate::permission::require_upgraded;
-use api::types::{DrillAccess, Who};
+use crate::types::DrillAccess;
+use api::types::Who;
 use api::{ApiResult, Problem};
 use identity::password::PasswordHash;
 use identity::service_account::{Network, ServiceAccount};

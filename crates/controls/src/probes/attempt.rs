@@ -6,7 +6,7 @@ use super::canary;
 use super::cast::{ANONYMOUS, Actor, Cast};
 use super::probe::{Probe, Step, fill};
 use crate::condition::Finding;
-use api::types::CheckState;
+use crate::types::CheckState;
 use api::{Peer, Router};
 use axum::body::{Body, to_bytes};
 use http::header::{AUTHORIZATION, CONTENT_TYPE};

@@ -242,7 +242,7 @@ fn none_of(count: usize, things: &str) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use api::types::CheckState::{Failed, Missing, Passed};
+    use crate::types::CheckState::{Failed, Missing, Passed};
     use identity::access::{AccessPolicy, Group};
     use identity::strict::StrictMode;
     use std::sync::Arc;

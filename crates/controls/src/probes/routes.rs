@@ -1,10 +1,11 @@
 //! Routes for setting the probes up and running them.
 
 use super::Prober;
+use crate::types::{ProbeNames, ProbeRun, ProbeTenant};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, State};
 use api::response::json;
-use api::types::{ProbeNames, ProbeRun, ProbeTenant, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 use super::Prober;
 use super::probe::{Probe, all};
 use super::requests::observation_of;
+use crate::types::CheckState;
 use api::ApiResult;
-use api::types::CheckState;
 use async_trait::async_trait;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
 use replica::observation::REFRESH_MS;

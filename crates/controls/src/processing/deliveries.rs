@@ -2,9 +2,10 @@
 
 use super::Processing;
 use crate::permission::scope;
+use crate::types::{DeliveryList, DeliveryView};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{DeliveryList, DeliveryView, Page, Who};
+use api::types::{Page, Who};
 use model::duration::DAY_MS;
 use model::{Tenant, TenantId};
 use replica::ledger::{Amount, BACKUP, Delivery};

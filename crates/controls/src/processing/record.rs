@@ -3,8 +3,8 @@
 
 use super::Processing;
 use super::deliveries::{date, days};
+use crate::types::{ProcessingActivity, ProcessingRecord, TenantProcessing};
 use api::ApiResult;
-use api::types::{ProcessingActivity, ProcessingRecord, TenantProcessing};
 use machine::control::Control;
 use model::register::Entry;
 use model::{Table, Tenant, TenantId, duration};

@@ -1,12 +1,13 @@
 //! The route that lists deliveries.
 
 use super::Processing;
+use crate::types::DeliveryList;
 use api::ApiResult;
 use api::extract::{Query, State};
 use api::list::{bounded, page, seal_next};
 use api::page::Seal;
 use api::response::json;
-use api::types::{DeliveryList, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use model::duration::DAY_MS;

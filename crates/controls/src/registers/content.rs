@@ -3,8 +3,8 @@
 use super::kinds::{ENTRY_REVIEW, Expiry, Field, Form, Kind};
 use super::rules;
 use super::values::{self, Context, quoted, wrong};
+use crate::types::{RegisterEntryInput, RegisterEvidenceInput};
 use api::problem::Violation;
-use api::types::{RegisterEntryInput, RegisterEvidenceInput};
 use model::duration::MINUTE_MS;
 use model::register::{Content, Evidence, kind};
 use std::collections::BTreeMap;

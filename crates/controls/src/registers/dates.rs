@@ -1,6 +1,6 @@
 //! Dates as people and spreadsheets write them. A date that can be read in two ways is refused, never guessed.
 
-use api::types::DateOrder;
+use crate::types::DateOrder;
 use jiff::Timestamp;
 use jiff::civil::Time;
 

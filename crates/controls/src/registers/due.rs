@@ -1,7 +1,7 @@
 //! The entries and the evidence that expire soon or have expired.
 
 use super::kinds::{ANSWER, ENQUIRY};
-use api::types::RegisterDueView;
+use crate::types::RegisterDueView;
 use model::duration::DAY_MS;
 use model::register::{Entry, Register};
 

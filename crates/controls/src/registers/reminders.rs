@@ -4,7 +4,7 @@
 //! entry covers a whole kind, so that a thousand devices are not a thousand alerts.
 
 use super::{dates, due};
-use api::types::RegisterDueView;
+use crate::types::RegisterDueView;
 use machine::control::{Control, ControlCommand};
 use machine::draft::AuditDraft;
 use model::NodeId;

@@ -5,12 +5,13 @@ use super::rights::{Sight, require_complete_login};
 use super::values::{Context, wrong};
 use super::view::{self, Depth};
 use super::{Registers, content, due, import};
+use crate::types::{
+    RegisterDueList, RegisterDueView, RegisterEntryInput, RegisterEntryList, RegisterEntryView, RegisterEvidenceInput,
+    RegisterImported,
+};
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use api::types::{
-    Page, RegisterDueList, RegisterDueView, RegisterEntryInput, RegisterEntryList, RegisterEntryView,
-    RegisterEvidenceInput, RegisterImported, Who,
-};
+use api::types::{Page, Who};
 use identity::Action;
 use machine::control::Control;
 use model::TenantId;

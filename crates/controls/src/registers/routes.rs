@@ -2,16 +2,17 @@
 
 use super::kinds::{self, Kind};
 use super::{Registers, content, import, view};
+use crate::types::{
+    DateOrder, RegisterAcknowledgement, RegisterDueList, RegisterEntryInput, RegisterEntryList, RegisterEntryView,
+    RegisterEvidenceInput, RegisterImported, RegisterKindList,
+};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Path, Query, State, body, is_of};
 use api::list::{ListQuery, page, seal_next};
 use api::page::Seal;
 use api::problem::Problem;
 use api::response::json;
-use api::types::{
-    DateOrder, RegisterAcknowledgement, RegisterDueList, RegisterEntryInput, RegisterEntryList, RegisterEntryView,
-    RegisterEvidenceInput, RegisterImported, RegisterKindList, Who,
-};
+use api::types::Who;
 use axum::extract::Request;
 use axum::response::Response;
 use http::StatusCode;

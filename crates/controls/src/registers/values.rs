@@ -2,8 +2,8 @@
 
 use super::dates;
 use super::kinds::{Field, Form, fold};
+use crate::types::DateOrder;
 use api::problem::Violation;
-use api::types::DateOrder;
 use identity::Account;
 use machine::control::Control;
 use model::TenantId;

@@ -2,7 +2,7 @@
 
 use super::due;
 use super::kinds::{Expiry, Field, Kind};
-use api::types::{RegisterEntryView, RegisterEvidenceView, RegisterFieldView, RegisterKindView};
+use crate::types::{RegisterEntryView, RegisterEvidenceView, RegisterFieldView, RegisterKindView};
 use machine::control::Control;
 use model::register::{Entry, Evidence};
 use model::{TenantId, UserId};

@@ -1,10 +1,11 @@
 //! Routes for releases.
 
 use super::Releases;
+use crate::types::{NewRelease, ReleaseList, ReleaseView};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, State};
 use api::response::json;
-use api::types::{NewRelease, ReleaseList, ReleaseView, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 
 use super::reviews::{self, MissedReview};
 use crate::status::Assessor;
+use crate::types::{Assessment, MeasureGap};
 use api::ApiResult;
-use api::types::{Assessment, MeasureGap};
 use machine::control::Control;
 use model::register::{Entry, kind};
 use model::{Tenant, TenantId};

@@ -2,7 +2,7 @@
 
 use super::dossier::Dossier;
 use super::words::{self, SAMPLE, instant};
-use api::types::{Assessment, CheckKind, MeasureState, MeasureView};
+use crate::types::{Assessment, CheckKind, MeasureState, MeasureView};
 use serde_json::{Value, json};
 
 const OSCAL_VERSION: &str = "1.2.1";

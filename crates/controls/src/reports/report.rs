@@ -4,7 +4,7 @@ use super::dossier::Dossier;
 use super::html::Html;
 use super::words::{self, SAMPLE, day, minute};
 use crate::status::NOT_ASSESSED;
-use api::types::{MeasureGap, MeasureState, MeasureView};
+use crate::types::{MeasureGap, MeasureState, MeasureView};
 use model::register::Entry;
 use std::collections::BTreeSet;
 

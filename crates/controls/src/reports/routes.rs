@@ -1,12 +1,13 @@
 //! The route that exports documents about the measures.
 
 use super::Reports;
+use crate::types::ControlsExport;
 use api::ApiResult;
 use api::extract::{Path, Query, State};
 use api::openapi::parameters::Octets;
 use api::problem::Problem;
 use api::response::{header, raw};
-use api::types::{ControlsExport, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use http::header::CONTENT_DISPOSITION;

@@ -3,7 +3,7 @@
 //! It has ids only, because the standard's titles are under copyright. It must never claim a control without a measure.
 
 use super::{sheet, words};
-use api::types::{Assessment, MeasureState, MeasureView};
+use crate::types::{Assessment, MeasureState, MeasureView};
 use std::collections::BTreeSet;
 
 /// The clauses of Annex A, each with its theme and its number of controls.

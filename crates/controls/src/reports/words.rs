@@ -1,7 +1,7 @@
 //! The words for states, kinds of checks and times, which all documents share.
 
 pub(super) use crate::registers::dates::day;
-use api::types::{Assessment, CheckKind, CheckState, MeasureClass, MeasureState, MeasureView};
+use crate::types::{Assessment, CheckKind, CheckState, MeasureClass, MeasureState, MeasureView};
 
 /// The mark of documents that rest on a sample company.
 pub(super) const SAMPLE: &str = "SAMPLE COMPANY: made-up entries, no evidence about a real one";

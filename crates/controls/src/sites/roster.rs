@@ -2,7 +2,7 @@
 
 use super::absence::Absences;
 use super::signal::Swipe;
-use api::types::{BadgeRevocation, VisitVerdict};
+use crate::types::{BadgeRevocation, VisitVerdict};
 use identity::Account;
 use identity::access::Access;
 use machine::control::Control;

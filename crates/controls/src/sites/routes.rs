@@ -1,11 +1,12 @@
 //! The routes for sites, their visits and their reviews.
 
 use super::Sites;
+use crate::types::{SignSiteReview, SiteList, SiteReconciliation, SiteView};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Path, Query, State};
 use api::problem::Problem;
 use api::response::{check_reason_size, json};
-use api::types::{SignSiteReview, SiteList, SiteReconciliation, SiteView, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;

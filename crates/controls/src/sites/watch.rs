@@ -2,8 +2,8 @@
 
 use super::ledger::{self, Latest};
 use super::roster::{SENSOR, is_server};
+use crate::types::{SiteDevice, SiteDeviceState};
 use api::ApiResult;
-use api::types::{SiteDevice, SiteDeviceState};
 use machine::control::platform::VISITS;
 use model::duration::{self, DAY_MS, HOUR_MS};
 use model::register::{Entry, Register};

@@ -9,9 +9,9 @@ use super::round::Round;
 use crate::catalogue::{Check, Measure};
 use crate::condition::Finding;
 use crate::registers::kinds;
+use crate::types::{Assessment, CheckKind, CheckState, CheckView, MeasureException, MeasureState, MeasureView};
 use crate::{probes, releases};
 use api::ApiResult;
-use api::types::{Assessment, CheckKind, CheckState, CheckView, MeasureException, MeasureState, MeasureView};
 use model::duration::DAY_MS;
 use model::{Tenant, TenantId, UserId};
 

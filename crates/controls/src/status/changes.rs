@@ -3,8 +3,8 @@
 use super::history::{Change, Mark, Marks, Row, Scope, ScopeMarks, assessed_slot, exception_slot};
 use super::plan::PLAN;
 use super::round::Round;
+use crate::types::{CheckState, MeasureState};
 use api::ApiResult;
-use api::types::{CheckState, MeasureState};
 use machine::control::platform::ASSESSMENTS;
 use model::TenantId;
 use replica::Node;

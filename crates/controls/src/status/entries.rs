@@ -68,7 +68,7 @@ fn acknowledgements(entry: &Entry, readers: &[&Account], now_ms: u64) -> Finding
 #[cfg(test)]
 mod tests {
     use super::*;
-    use api::types::CheckState::{self, Failed, Missing, Passed};
+    use crate::types::CheckState::{self, Failed, Missing, Passed};
     use model::register::{Content, Evidence};
 
     fn site(evidence: Evidence) -> Entry {

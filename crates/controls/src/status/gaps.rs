@@ -3,8 +3,8 @@
 use super::history::{Marks, Row, Scope, ScopeMarks, assessed_slot};
 use super::plan::{self, PLAN};
 use super::{Assessor, heartbeat};
+use crate::types::{CheckState, MeasureGap, MeasureState};
 use api::ApiResult;
-use api::types::{CheckState, MeasureGap, MeasureState};
 use machine::control::platform::ASSESSMENTS;
 use model::Tenant;
 use std::collections::BTreeMap;

@@ -5,7 +5,7 @@
 
 use super::outcome;
 use super::plan::PLAN;
-use api::types::{CheckState, MeasureState};
+use crate::types::{CheckState, MeasureState};
 use model::TenantId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

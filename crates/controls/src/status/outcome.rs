@@ -3,7 +3,7 @@
 use crate::catalogue::Measure;
 use crate::condition::Finding;
 pub(super) use crate::registers::dates::day as date;
-use api::types::{CheckState, MeasureState};
+use crate::types::{CheckState, MeasureState};
 
 /// The number of tenants, entries or nodes that a finding names. The others are counted.
 pub(super) const NAMED_MAX: usize = 3;

@@ -4,7 +4,7 @@ use super::plan::CONDITIONS;
 use crate::catalogue::{Check, Measure, measures};
 use crate::probes;
 use crate::registers::kinds;
-use api::types::MeasureClass;
+use crate::types::MeasureClass;
 use std::collections::BTreeSet;
 
 /// The ids of the specification, in its order.

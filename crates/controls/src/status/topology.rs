@@ -120,7 +120,7 @@ fn recovery_point(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use api::types::CheckState::{Failed, Missing, Passed};
+    use crate::types::CheckState::{Failed, Missing, Passed};
     use model::cluster::Cluster;
     use model::topology::FormerNode;
 

@@ -3,14 +3,12 @@
 use super::Subjects;
 use super::entry::{KIND, Keys, due_ms, keys, named};
 use crate::permission;
+use crate::types::{NewSubjectRequest, SubjectAct, SubjectRequest, SubjectRequestList, SubjectStep};
 use api::ApiResult;
 use api::extract::check_key;
 use api::problem::Problem;
 use api::relay::Place;
-use api::types::{
-    Etag, Level, NewErasure, NewSubjectRequest, ReadOptions, RecordAt, RecordView, SubjectAct, SubjectRequest,
-    SubjectRequestList, SubjectStep, Who,
-};
+use api::types::{Etag, RecordAt, RecordView, Who};
 use identity::Action;
 use machine::control::register::restriction_id;
 use machine::control::{Control, ControlCommand};
@@ -23,6 +21,7 @@ use replica::raft::batch::ProposeFailed;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use store::retention::{Located, Wanted};
+use store::types::{Level, NewErasure, ReadOptions};
 
 const RESOURCE: &str = "subject-requests";
 /// The highest number of records of a request, which is that of an erasure.

@@ -1,11 +1,12 @@
 //! Routes for the requests of data subjects.
 
 use super::Subjects;
+use crate::types::{NewSubjectRequest, SubjectAct, SubjectRequest, SubjectRequestList};
 use api::ApiResult;
 use api::extract::{Id, Json, NoQuery, State};
 use api::openapi::parameters::IdDoc;
 use api::response::{check_reason_size, json};
-use api::types::{NewSubjectRequest, SubjectAct, SubjectRequest, SubjectRequestList, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;

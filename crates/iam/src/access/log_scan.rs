@@ -5,7 +5,7 @@
 
 use super::log_summary::{Selection, Summary};
 use crate::audit::reader::LogReader;
-use api::types::LogItem;
+use crate::types::LogItem;
 use parking_lot::Mutex;
 use std::io;
 use std::ops::Range;

@@ -1,6 +1,6 @@
 //! The items of a log review: entries of the audit log, counted by user and by table or address, in bounded memory.
 
-use api::types::LogItem;
+use crate::types::LogItem;
 use audit::Outcome;
 use identity::access::LogKind;
 use memchr::memmem::Finder;

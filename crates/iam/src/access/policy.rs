@@ -2,12 +2,12 @@
 //! policy `concept`, its separation of duties `apart`, and the role that a custom role narrows `like`.
 
 use super::Workflow;
+use crate::types::{
+    AccessGroup, AccessRole, ConceptView, CustomRole, Deputy as DeputyView, Grant as GrantView, Term as TermView,
+};
 use crate::view::{parse_grants, table_list};
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use api::types::{
-    AccessGroup, AccessRole, ConceptView, CustomRole, Deputy as DeputyView, Grant as GrantView, Term as TermView,
-};
 use identity::access::{AccessPolicy, Deputy, Group, GroupRole, Office, Term};
 use identity::role::GRANTS_MAX;
 use identity::{Action, Grant, Role};

@@ -1,9 +1,10 @@
 //! Handlers for proposals. The state machine opens one when strict mode puts a request off.
 
 use super::Workflow;
+use crate::types::{ProposalDecision, ProposalList, ProposalView};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{ProposalDecision, ProposalList, ProposalView, Who};
+use api::types::Who;
 use identity::Session;
 use identity::strict::{Proposal, ProposalStage};
 use machine::control::CLOSED_KEPT;

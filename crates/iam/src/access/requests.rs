@@ -8,13 +8,14 @@ use super::Workflow;
 use super::notifications::deciders;
 use super::policy::role_view;
 use super::uses::used_ms;
+use crate::types::{
+    AccessAct, AccessDecision, AccessList, AccessOf, AccessPeople, AccessPerson, AccessPersonChanges, AccessStep,
+    AccessView, AccessWish, Attestation as AttestationView, ConceptView,
+};
 use crate::view::user_view;
 use api::ApiResult;
 use api::problem::{Problem, Unauthenticated};
-use api::types::{
-    AccessAct, AccessDecision, AccessList, AccessOf, AccessPeople, AccessPerson, AccessPersonChanges, AccessStep,
-    AccessView, AccessWish, Attestation as AttestationView, ConceptView, Who,
-};
+use api::types::Who;
 use identity::access::{Access, AccessRequest, Act, Attestation, Refused, Stage};
 use identity::{Account, Action, Profile, ScopeError, Session};
 use machine::control::access::AccessOrder;

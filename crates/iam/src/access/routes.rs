@@ -1,16 +1,17 @@
 //! Routes for access: requests, decisions, reviews, the access policy, and strict mode.
 
 use super::Workflow;
-use api::ApiResult;
-use api::extract::{InTenant, InUser, Json, NoQuery, Path, Query, State};
-use api::openapi::parameters::{AccessDoc, LogKindDoc, ProposalDoc, TenantDoc, UserDoc};
-use api::problem::Problem;
-use api::response::{check_reason_size, json};
-use api::types::{
+use crate::types::{
     AccessAct, AccessList, AccessOf, AccessPeople, AccessPerson, AccessPersonChanges, AccessView, AccessWish,
     ConceptView, LogKind, LogReview, ProposalDecision, ProposalList, ProposalView, SignLogReview, StrictChanges,
-    StrictView, Who,
+    StrictView,
 };
+use api::ApiResult;
+use api::extract::{InTenant, InUser, Json, NoQuery, Path, Query, State};
+use api::openapi::parameters::{AccessDoc, ProposalDoc, TenantDoc, UserDoc};
+use api::problem::Problem;
+use api::response::{check_reason_size, json};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -30,6 +31,16 @@ pub fn router() -> OpenApiRouter<Arc<Workflow>> {
         .routes(routes!(proposals))
         .routes(routes!(proposal, decide_proposal))
         .routes(routes!(strict_mode, change_strict_mode))
+}
+
+/// The log in a path.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Path)]
+#[allow(dead_code, reason = "only its description is used")]
+struct LogKindDoc {
+    /// The log.
+    #[param(inline)]
+    kind: LogKind,
 }
 
 /// The parameters of a list of accesses.

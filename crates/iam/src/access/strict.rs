@@ -1,9 +1,10 @@
 //! Handlers for strict mode: its switch, delegations to the platform, and the list of what it refuses.
 
 use super::Workflow;
+use crate::types::{StrictChanges, StrictRefusal, StrictView};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{StrictChanges, StrictRefusal, StrictView, Who};
+use api::types::Who;
 use identity::rights::{Held, Holder, Withheld};
 use identity::strict::{DELEGATION_HOURS_MAX, Scope, StrictChange};
 use identity::{Account, Action, Role};

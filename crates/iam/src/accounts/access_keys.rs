@@ -1,9 +1,10 @@
 //! The request for the access key of a session or of a service account's secret.
 
 use super::Accounts;
+use crate::types::S3Credentials;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{S3Credentials, Who};
+use api::types::Who;
 use machine::compat::since;
 use machine::draft::AuditDraft;
 use replica::control::OLD_NODES;

@@ -3,9 +3,10 @@
 use super::Accounts;
 use super::provider::{MatchBy, Provider};
 use super::scim::with_external_id;
+use crate::types::{LoggedIn, OidcLogin, OidcOptions, OidcProviders, OidcStart};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
-use api::types::{Caller, LoggedIn, OidcLogin, OidcOptions, OidcProviders, OidcStart};
+use api::types::Caller;
 use identity::Account;
 use identity::challenge::Purpose;
 use identity::oidc::{self, Expected, Flow, Identified};

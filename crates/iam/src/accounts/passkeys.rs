@@ -6,11 +6,10 @@
 use super::Accounts;
 use super::credentials::number;
 use super::service_accounts::next_profile;
+use crate::types::{EnrolledPasskey, LoggedIn, NewPasskey, PasskeyList, PasskeyLogin, PasskeyOptions, PasskeyView};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{
-    Caller, EnrolledPasskey, LoggedIn, NewPasskey, PasskeyList, PasskeyLogin, PasskeyOptions, PasskeyView, Who,
-};
+use api::types::{Caller, Who};
 use identity::challenge::{Occasion, Purpose};
 use identity::passkey::{PASSKEYS_MAX, Passkey, Verified};
 use identity::{Account, RecoveryCode};

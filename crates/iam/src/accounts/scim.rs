@@ -3,9 +3,10 @@
 
 use super::Accounts;
 use super::service_accounts::next_profile;
+use crate::types::{ScimChange, ScimUser};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{ScimChange, ScimUser, Who};
+use api::types::Who;
 use identity::password::PasswordHash;
 use identity::scim::User;
 use identity::{Account, Action, Profile};

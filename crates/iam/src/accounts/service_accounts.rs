@@ -4,10 +4,11 @@
 //! tenant is checked as `ABSENT`, and a missing account as the platform's, so that a refusal does not reveal them.
 
 use super::Accounts;
+use crate::types::{Grant as GrantView, NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView, UserView};
 use crate::view::{check_separation, parse_grants, user_view};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Grant as GrantView, NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView, UserView, Who};
+use api::types::Who;
 use identity::password::PasswordHash;
 use identity::service_account::{self, LIFETIME_MS_MAX, NETWORKS_MAX, Network, ServiceAccount};
 use identity::{Account, Action, Grant, Login, Profile, Role, Session};

@@ -4,12 +4,11 @@
 
 use super::credentials::NewPassword;
 use super::{Accounts, open_sessions};
+use crate::types::{ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes};
 use crate::view::{held_roles, user_view};
 use api::ApiResult;
 use api::problem::{Problem, Unauthenticated};
-use api::types::{
-    Caller, ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes, Who,
-};
+use api::types::{Caller, Who};
 use identity::password::is_similar;
 use identity::totp::TotpSecret;
 use identity::{Account, Profile, RecoveryCode, Session};

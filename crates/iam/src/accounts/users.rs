@@ -6,10 +6,11 @@
 use super::Accounts;
 use super::credentials::NewPassword;
 use crate::defects;
+use crate::types::{CreatedUser, NewUser, UserChanges, UserList};
 use crate::view::{check_separation, parse_grants, user_view};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{CreatedUser, NewUser, UserChanges, UserList, Who};
+use api::types::Who;
 use identity::account::PERSON_BYTES_MAX;
 use identity::password::{self, PasswordHash};
 use identity::profile::{NAME_BYTES_MAX, is_email, is_name};

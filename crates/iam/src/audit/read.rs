@@ -2,9 +2,10 @@
 
 use super::reader::{LogReader, log_name};
 use super::{Auditor, blocking};
+use crate::types::{AuditFilter, AuditList, AuditLogView, AuditLogs, AuditProof, LogFile};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{AuditEntry, AuditFilter, AuditList, AuditLogView, AuditLogs, AuditProof, LogFile, Who};
+use api::types::{AuditEntry, Who};
 use audit::{AuditEvent, Hash, tile};
 use bytes::Bytes;
 use futures::future::join_all;

@@ -1,6 +1,7 @@
 //! Routes for the audit log: its entries, the files of its Merkle logs, and verification.
 
 use super::Auditor;
+use crate::types::{AuditFilter, AuditList, AuditLogs, AuditProof, AuditVerification, LogFile};
 use api::ApiResult;
 use api::extract::{NoQuery, Path, Query, State};
 use api::list::{page, seal_next};
@@ -8,7 +9,7 @@ use api::openapi::parameters::{LogDoc, Octets, TileDoc};
 use api::page::Seal;
 use api::problem::Problem;
 use api::response::{json, raw};
-use api::types::{AuditFilter, AuditList, AuditLogs, AuditProof, AuditVerification, LogFile, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use model::limit::{KEY_BYTES_MAX, NAME_BYTES_MAX};

@@ -3,8 +3,9 @@
 use super::reader::LogReader;
 use super::verify::{IDLE_TIMEOUT, Progress, Run, is_over, problem, view};
 use super::{Auditor, blocking};
+use crate::types::AuditVerification;
 use api::ApiResult;
-use api::types::{AuditVerification, Who};
+use api::types::Who;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use parking_lot::Mutex;

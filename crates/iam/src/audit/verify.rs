@@ -5,7 +5,7 @@
 //! entries read so far: it gives their number and their root hash.
 
 use super::reader::LogReader;
-use api::types::LogVerification;
+use crate::types::LogVerification;
 use audit::event::DetailDigest;
 use audit::merkle::leaf_hash;
 use audit::{AuditEvent, Frontier};

@@ -1,8 +1,9 @@
 //! Health, endpoints, and metrics of groups and links.
 
 use super::Overview;
+use crate::types::{Endpoints, RegionEndpoints};
 use api::ApiResult;
-use api::types::{Endpoints, Health, RegionEndpoints};
+use api::types::Health;
 use model::cluster::{Node as NodeConfig, Region};
 use model::topology::NodeState;
 use store::replication::links::link_state;

@@ -2,7 +2,7 @@
 //! A [`Reading`] has a node's counters since its start; the difference between two readings gives a [`Point`].
 
 use super::reading::Reading;
-use api::types::{ClusterMetrics, NodeMetrics};
+use crate::types::{ClusterMetrics, NodeMetrics};
 use model::NodeId;
 use model::cluster::{Cluster, Region};
 use replica::telemetry::metrics::SECONDS;

@@ -1,7 +1,7 @@
 //! The bytes of recordings in the cluster's status. They travel apart from their rows, and may lag behind them.
 
 use super::report::Probe;
-use api::types::Stuck;
+use crate::types::Stuck;
 use model::{GroupId, NodeId, RegionId, TenantId};
 use replica::Node;
 use replica::backlog::{self, Arrears, Backlog, Scope};

@@ -4,7 +4,7 @@ use super::Overview;
 use super::reading::Reading;
 use super::recordings::Backlogs;
 use super::report::Probe;
-use api::types::RegionLink;
+use crate::types::RegionLink;
 use audit::bia::{Bia, Class, Disruption};
 use backup::schedule::destination::CONTINUITY;
 use model::cluster::Region;

@@ -1,10 +1,11 @@
 //! Routes for the cluster: health, endpoints, status and the comparison of regions.
 
 use super::Overview;
+use crate::types::{ClusterMetrics, ClusterStatus, Convergence, Endpoints};
 use api::ApiResult;
 use api::extract::{NoQuery, Query, State};
 use api::response::json;
-use api::types::{ClusterMetrics, ClusterStatus, Convergence, Endpoints, Health, Who};
+use api::types::{Health, Who};
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;

@@ -6,11 +6,11 @@ use super::recordings::Backlogs;
 use super::report::{Probe, probe_all};
 use super::sampler::read_all;
 use crate::health::Report;
-use api::ApiResult;
-use api::types::{
+use crate::types::{
     ClusterMetrics, ClusterStatus, Convergence, DutyStatus, GroupStatus, LinkStatus, NodeStatus, PartitionHash, Stuck,
-    Who,
 };
+use api::ApiResult;
+use api::types::Who;
 use backup::schedule::status::Status;
 use consensus::Role;
 use futures::future::join_all;

@@ -2,8 +2,9 @@
 
 use super::Rotations;
 use super::rotation::RESOURCE;
+use crate::types::{NewRotation, RotatedNode, RotationList, RotationView};
 use api::ApiResult;
-use api::types::{NewRotation, RotatedNode, RotationList, RotationView, Who};
+use api::types::Who;
 use identity::Action;
 use machine::control::rotation::{Rotation, RotationChange};
 use machine::control::{ControlCommand, ControlOutcome};

@@ -1,10 +1,11 @@
 //! Routes for the keys of the nodes' disks.
 
 use super::Rotations;
+use crate::types::{NewRotation, RotationList, RotationView};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, State};
 use api::response::json;
-use api::types::{NewRotation, RotationList, RotationView, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;

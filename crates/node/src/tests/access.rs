@@ -2,8 +2,8 @@
 
 use super::fixture::until;
 use super::soc::{Fixture, Scripted};
-use api::types::AccessView;
 use iam::access::{notifications, uses};
+use iam::types::AccessView;
 use identity::access::{AccessPolicy, Group, GroupRole};
 use identity::{Account, Action, Grant, Profile, Role};
 use machine::control::ControlCommand;

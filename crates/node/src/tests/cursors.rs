@@ -3,11 +3,12 @@
 use super::shop::{ACME, PEOPLE, Shop, names, text_field};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Change, KeyRange, Page, Patch, ReadOptions, RecordAt, RecordPage};
+use api::types::{Page, RecordAt};
 use machine::control::table::TableChange;
 use model::limit::VALUE_BYTES_MAX;
 use model::{Defect, FieldKind, Merge};
 use serde_json::json;
+use store::types::{Change, KeyRange, Patch, ReadOptions, RecordPage};
 
 impl Shop {
     async fn with_people(defect: Option<Defect>) -> Self {

@@ -2,11 +2,12 @@
 
 use crate::start::{Disk, Running, Start};
 use crate::{Settings, Topics};
-use api::types::{Caller, Login, Who};
+use api::types::{Caller, Who};
 use bytes::Bytes;
 use detection::rollout::RolloutLimits;
 use detection::rules::RuleSet;
 use detection::{Alert, RawEvent, SourceKind};
+use iam::types::Login;
 use identity::password::{Cost, PasswordHash};
 use identity::token::KeyId;
 use identity::{Account, Grant, Role, SessionKey};

@@ -2,7 +2,6 @@
 
 use super::fixture::until;
 use super::soc::Fixture;
-use api::types::{Assign, Close, IncidentAction, IncidentStatus, SetStatus};
 use audit::AuditEvent;
 use detection::engine::COVERAGE_DEGRADED;
 use detection::{Alert, EventSummary, RuleReference, SemanticHash, Severity};
@@ -12,6 +11,7 @@ use machine::control::platform;
 use machine::draft::AuditDraft;
 use machine::keys;
 use siem::incidents::cache::{Stored, stored_alerts};
+use siem::types::{Assign, Close, IncidentAction, IncidentStatus, SetStatus};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 

@@ -2,13 +2,13 @@
 
 use super::fixture::until;
 use super::soc::{Fixture, Scripted};
-use api::types::{ChosenNotices, ClockKind, IncidentAction, StartClock};
 use detection::Severity;
 use machine::control::platform;
 use machine::keys;
 use model::TenantId;
 use pipeline::sink::{Notification, Refused, Sink, Topic};
 use siem::incidents::outbox::rejected::{RejectedNotification, letters};
+use siem::types::{ChosenNotices, ClockKind, IncidentAction, StartClock};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::Batch;

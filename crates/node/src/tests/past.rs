@@ -2,13 +2,14 @@
 
 use super::shop::{ACME, PEOPLE, Shop, draft};
 use api::problem::Problem;
-use api::types::{Change, Page, Precondition, ReadOptions, RecordAt, WriteOptions};
+use api::types::{Page, Precondition, RecordAt, WriteOptions};
 use machine::control::ControlCommand;
 use machine::control::erasure::ErasureChange;
 use machine::control::table::TableChange;
 use model::TableId;
 use serde_json::json;
 use std::time::Duration;
+use store::types::{Change, ReadOptions};
 
 fn ann() -> RecordAt {
     RecordAt { tenant: ACME.into(), table: PEOPLE.into(), key: "ann".into() }

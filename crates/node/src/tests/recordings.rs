@@ -3,9 +3,11 @@
 use super::fixture::{Counted, PASSWORD, account, bootstrap, log_in, start_of, until};
 use super::shop::draft;
 use crate::start::{Running, Start};
-use api::types::{Caller, Login, NewErasure, NewSubjectRequest, SubjectAct, SubjectRight, SubjectStep, Who};
+use api::types::{Caller, Who};
 use blobs::files::{Files, Memory};
+use controls::types::{NewSubjectRequest, SubjectAct, SubjectRight, SubjectStep};
 use futures::TryStreamExt as _;
+use iam::types::Login;
 use identity::{Account, Action, Role};
 use machine::control::destroy::Discarded;
 use machine::control::retention::{Kept, RetentionChange};
@@ -28,6 +30,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::{Keyspace, MemoryEngine, StateStore};
+use store::types::NewErasure;
 use tokio::time::{Instant, sleep};
 use transport::MemoryNetwork;
 

@@ -4,7 +4,7 @@ use super::fixture::{account, log_in, until};
 use super::machines::Machines;
 use super::shop::{draft, text_field};
 use api::ApiResult;
-use api::types::{Change, Durability, Durable, Operation, Precondition, Who, WriteOptions};
+use api::types::{Durability, Precondition, Who, WriteOptions};
 use identity::Role;
 use machine::command::Condition;
 use machine::control::ControlCommand;
@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use std::cell::Cell;
 use std::time::Duration;
 use store::records::recovery_point::ANALYSIS;
+use store::types::{Change, Durable, Operation};
 use tokio::time::{Instant, sleep};
 
 const BIA: &str = include_str!("../../../../cluster/bia.toml");

@@ -3,9 +3,10 @@
 use super::fixture::{Counted, PASSWORD, account, until};
 use super::logins::kind;
 use super::soc::Fixture;
-use api::types::{Caller, ChangePassword, Login, Who};
+use api::types::{Caller, Who};
 use audit::AuditEvent;
 use iam::accounts::{Accounts, open_sessions};
+use iam::types::{ChangePassword, Login};
 use identity::access::{AccessPolicy, Group, GroupRole};
 use identity::password::Cost;
 use identity::strict::StrictChange;

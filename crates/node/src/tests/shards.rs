@@ -1,7 +1,6 @@
 //! Tests of a shard on a node: robustness, reports and rule changes.
 
 use super::fixture::{BEGIN_MS, Fixture, FixtureOptions, rules_of};
-use api::types::{RuleFilter, ShardReport};
 use detection::engine::COVERAGE_DEGRADED;
 use detection::rollout::RolloutLimits;
 use machine::command::Command;
@@ -13,6 +12,7 @@ use siem::detection::segments::SEGMENT;
 use siem::detection::shard::{task_of, would_raise};
 use siem::ingest::streams::TURN;
 use siem::rules::snapshot::RuleSnapshot;
+use siem::types::{RuleFilter, ShardReport};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use super::fixture::{Fixture, FixtureOptions, account, until};
 use crate::Topics;
 use api::ApiResult;
-use api::types::{Change, ChangeList, Follow, Operation, Precondition, Read, ReadOptions, Who, WriteOptions};
+use api::types::{Precondition, Who, WriteOptions};
 use identity::Role;
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
@@ -14,6 +14,7 @@ use replica::Node;
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
+use store::types::{Change, ChangeList, Follow, Operation, Read, ReadOptions};
 
 pub(super) const ACME: &str = "acme";
 pub(super) const PEOPLE: &str = "people";

@@ -2,7 +2,7 @@
 
 use super::fixture::{self, FixtureOptions, account, until};
 use crate::Topics;
-use api::types::{ApplyPolicy, IncidentAction, IncidentView, Precondition, Who};
+use api::types::{Precondition, Who};
 use async_trait::async_trait;
 use detection::{Alert, Entity, EntityKind, EventId, EventSummary, IncidentId, RuleReference, SemanticHash, Severity};
 use identity::Role;
@@ -13,6 +13,7 @@ use model::TenantId;
 use parking_lot::Mutex;
 use pipeline::sink::{Notification, Refused, Sink, Topic};
 use replica::Node;
+use siem::types::{ApplyPolicy, IncidentAction, IncidentView};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 
 use super::fixture::until;
 use super::machines::Machines;
-use api::types::ClusterStatus;
+use crate::types::ClusterStatus;
 
 /// Returns the problems that a node reports.
 async fn stuck(machines: &Machines, at: u64) -> Vec<String> {

@@ -4,10 +4,11 @@ use super::fixture::until;
 use super::soc::{Fixture, Scripted};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{ChangeTicket, ChosenNotices, Etag, NewTicket, Precondition, TicketSync, TicketView};
+use api::types::{Etag, Precondition};
 use detection::Severity;
 use pipeline::sink::{Refused, Sink, Topic};
 use siem::incidents::outbox::rejected::letters;
+use siem::types::{ChangeTicket, ChosenNotices, NewTicket, TicketSync, TicketView};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::shop::{ACME, PEOPLE, Shop, draft, text_field};
 use api::problem::Problem;
-use api::types::{Change, ReadOptions, RecordAt};
+use api::types::RecordAt;
 use identity::Account;
 use machine::command::{Command, Condition, OperationChange, Outcome, record};
 use machine::control::ControlCommand;
@@ -10,6 +10,7 @@ use machine::control::erasure::ErasureChange;
 use machine::control::table::TableChange;
 use model::{FieldId, Merge, TableId, Value};
 use serde_json::json;
+use store::types::{Change, ReadOptions};
 
 impl Shop {
     /// Writes a field of `ann`, as another node does that may know more than this one.

@@ -4,7 +4,8 @@ use super::fixture::{PASSWORD, account, log_in, until};
 use super::machines::Machines;
 use super::shop::{ACME, PEOPLE, Shop, draft, names};
 use api::problem::Problem;
-use api::types::{Caller, Change, Login, Patch, Precondition, ReadOptions, RecordAt, TableCheck, Who, WriteOptions};
+use api::types::{Caller, Precondition, RecordAt, Who, WriteOptions};
+use iam::types::Login;
 use identity::totp::TotpSecret;
 use identity::{Account, Role};
 use machine::control::retention::RetentionChange;
@@ -15,6 +16,7 @@ use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 use store::catalog::Check;
+use store::types::{Change, Patch, ReadOptions, TableCheck};
 use tokio::time::{Instant, sleep};
 
 fn at(key: &str) -> RecordAt {

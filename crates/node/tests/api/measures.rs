@@ -2,7 +2,7 @@
 
 use crate::fixture::{BEGIN_MS, Client};
 use crate::globex::{Globex, accepted};
-use api::types::MeasureState;
+use controls::types::MeasureState;
 use machine::command::Condition;
 use machine::control::platform::OBSERVATIONS;
 use machine::control::{ControlCommand, ControlOutcome};

@@ -2,8 +2,8 @@
 
 use crate::fixture::{Client, until};
 use crate::globex::{GIVEN, accepted, assert_refused};
-use api::types::{CheckState, ProbeResult, ProbeRun};
 use controls::probes::{Prober, all, find};
+use controls::types::{CheckState, ProbeResult, ProbeRun};
 use identity::strict::StrictChange;
 use identity::{Grant, Role};
 use machine::control::ControlCommand;

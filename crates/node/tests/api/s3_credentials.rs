@@ -1,7 +1,8 @@
 //! Tests of the credentials for S3, and of the sessions that their keys yield.
 
 use crate::fixture::Client;
-use api::types::{Caller, S3Credentials};
+use api::types::Caller;
+use iam::types::S3Credentials;
 use serde_json::json;
 
 const PATH: &str = "/v1/s3-credentials";

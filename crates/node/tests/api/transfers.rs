@@ -102,8 +102,8 @@ async fn the_record_has_what_was_observed_and_flags_the_differences() {
     alice.node.flush_ledger().await.unwrap();
     let lines = |period_ms| {
         let record = alice.topics.processing.record(None, period_ms).unwrap();
-        assert!(record.rows().iter().all(|row| row.len() == api::types::ProcessingRecord::COLUMNS.len()));
-        let line = |one: &api::types::ProcessingActivity| {
+        assert!(record.rows().iter().all(|row| row.len() == controls::types::ProcessingRecord::COLUMNS.len()));
+        let line = |one: &controls::types::ProcessingActivity| {
             let (categories, differences) = (one.categories.join(","), one.differences.join(";"));
             format!("{}|{}|{}{}|{categories}|{differences}", one.operation, one.purpose, one.table, one.recipient)
         };

@@ -3,10 +3,11 @@
 use super::parameters::{InBucket, enter};
 use super::views;
 use crate::Recordings;
+use crate::types::{BucketChanges, BucketList, BucketView, NewBucket};
 use api::extract::{InTenant, Json, NoQuery, State};
 use api::openapi::parameters::TenantDoc;
 use api::response::{empty, json};
-use api::types::{BucketChanges, BucketList, BucketView, NewBucket, Who};
+use api::types::Who;
 use api::{ApiResult, Problem};
 use axum::response::Response;
 use http::StatusCode;

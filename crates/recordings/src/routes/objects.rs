@@ -6,14 +6,15 @@ use crate::Recordings;
 use crate::lifecycle::lock::LockChange;
 use crate::objects::{Deleted, Listed, Listing, NewObject, Page, Precondition, resolve};
 use crate::row::{Metadata, NULL};
+use crate::types::{
+    NewRecording, RECORDING_BYTES_MAX, RecordingContent, RecordingDeletion, RecordingList, RecordingLockChange,
+    RecordingView,
+};
 use api::extract::{Json, NoQuery, Query, State};
 use api::list::page;
 use api::page::Seal;
 use api::response::{empty, json};
-use api::types::{
-    NewRecording, RECORDING_BYTES_MAX, RecordingContent, RecordingDeletion, RecordingList, RecordingLockChange,
-    RecordingView, Who,
-};
+use api::types::Who;
 use api::{ApiResult, Problem};
 use axum::response::Response;
 use base64::Engine as _;

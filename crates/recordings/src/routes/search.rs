@@ -2,7 +2,7 @@
 //!
 //! Entries stay in the log that got them, so each group that has ever had the tenant is searched, on one of its nodes.
 
-use api::types::{Listen, ListenList};
+use crate::types::{Listen, ListenList};
 use audit::{AuditEvent, Detail, Outcome};
 use blobs::Id;
 use futures::future::join_all;

@@ -2,7 +2,7 @@
 
 use crate::objects::{Bucket, Listed};
 use crate::row::{Lock, Retention, Version};
-use api::types::{BucketRetention, BucketView, RecordingLock, RecordingRetention, RecordingView};
+use crate::types::{BucketRetention, BucketView, RecordingLock, RecordingRetention, RecordingView};
 use model::bucket::DefaultRetention;
 use replica::Node;
 

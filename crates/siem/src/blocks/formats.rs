@@ -1,6 +1,6 @@
 //! Writes blocked addresses as other programs load them. Only parsed addresses and numbers get into these texts.
 
-use api::types::BlockFormat;
+use crate::types::BlockFormat;
 use model::duration::SECOND_MS;
 use std::collections::BTreeMap;
 use std::net::IpAddr;

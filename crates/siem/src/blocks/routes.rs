@@ -1,10 +1,11 @@
 //! Routes for blocks.
 
 use super::Blocks;
+use crate::types::{BlockFormat, BlockList, BlockView, NewBlock};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Path, Query, State};
 use api::response::{empty, json, raw};
-use api::types::{BlockFormat, BlockList, BlockView, NewBlock, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;

@@ -5,11 +5,12 @@ use super::status::Status;
 use super::{Detection, shard};
 use crate::ingest::streams;
 use crate::permission::{may_manage, may_see, may_see_alerts};
-use api::ApiResult;
-use api::types::{
-    ChargeRule, DetectionStatus, KnownRules, Page, RejectedRules, RuleCount, RuleDetail, RuleExceptionList, RuleFilter,
-    RuleList, RuleOnTrial, RulesOnTrial, ShardReport, ShardStatus, StreamStatus, TenantLimits, Who,
+use crate::types::{
+    ChargeRule, DetectionStatus, KnownRules, RejectedRules, RuleCount, RuleDetail, RuleExceptionList, RuleFilter,
+    RuleList, RuleOnTrial, RulesOnTrial, ShardReport, ShardStatus, StreamStatus, TenantLimits,
 };
+use api::ApiResult;
+use api::types::{Page, Who};
 use detection::SemanticHash;
 use detection::report::{TenantRules, tenants};
 use replica::audit_log::holder::{Freshness, GroupLog, unreadable};

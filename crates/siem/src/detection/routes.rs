@@ -1,12 +1,13 @@
 //! Routes for the status of detection and for its rules.
 
 use super::Detection;
+use crate::types::{ChargeRule, DetectionStatus, RuleDetail, RuleExceptionList, RuleFilter, RuleList};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Path, Query, State};
 use api::list::{ListQuery, seal_next};
 use api::page::Seal;
 use api::response::{check_reason_size, json};
-use api::types::{ChargeRule, DetectionStatus, RuleDetail, RuleExceptionList, RuleFilter, RuleList, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;

@@ -11,12 +11,13 @@ use crate::incidents::about::other_name;
 use crate::incidents::kinds::severity;
 use crate::list::paged;
 use crate::rules::snapshot::RuleSnapshot;
+use crate::types::{
+    ChargeRule, Concerned, RuleDetail, RuleException, RuleExceptionList, RuleFilter, RuleList, RuleSource, RuleTrial,
+    RuleView, WouldRaise,
+};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{
-    ChargeRule, Concerned, Page, RuleDetail, RuleException, RuleExceptionList, RuleFilter, RuleList, RuleSource,
-    RuleTrial, RuleView, Who, WouldRaise,
-};
+use api::types::{Page, Who};
 use detection::alert::fields_of;
 use detection::report::{Listed, listing};
 use detection::sigma::{Audience, Filter, FilterTarget, Header, Rule};

@@ -1,7 +1,7 @@
 //! Summaries of the entities in alerts and incidents, descriptions of their rules, and related incidents.
 
 use super::kinds::status;
-use api::types::{About, Concerned, IncidentSummary, RelatedIncident, RuleNote};
+use crate::types::{About, Concerned, IncidentSummary, RelatedIncident, RuleNote};
 use detection::rules::RuleSet;
 use detection::{Entity, EntityCounts, EntityKind, IncidentId, entity};
 use incidents::{Incident, IncidentIndex};

@@ -1,8 +1,9 @@
 //! Conversion of API actions to commands of the incident engine. A clock is a legal deadline for reporting an incident.
 
+use crate::types as wire;
+use crate::types::IncidentAction;
+use api::ApiResult;
 use api::problem::Problem;
-use api::types::IncidentAction;
-use api::{ApiResult, types as wire};
 use detection::{IncidentId, Severity};
 use incidents::breach::ClockKind;
 use incidents::{IncidentCommand, Priority, Status};

@@ -1,6 +1,6 @@
 //! The API's words for the severities, priorities, statuses and deadlines of the incident engine.
 
-use api::types::{ClockKind, IncidentStatus, Priority, Severity};
+use crate::types::{ClockKind, IncidentStatus, Priority, Severity};
 use incidents::{Status, breach};
 
 pub(super) const fn status(status: Status) -> IncidentStatus {

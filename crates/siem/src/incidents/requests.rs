@@ -6,11 +6,10 @@ use super::escalation::policy::{active_mutes, policy_document};
 use super::{Incidents, about, escalation, view};
 use crate::list::{paged, resource};
 use crate::permission::{may_manage, may_see};
+use crate::types::{IncidentAction, IncidentFilter, IncidentList, IncidentView, IncidentsRevision, Timeline};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{
-    IncidentAction, IncidentFilter, IncidentList, IncidentView, IncidentsRevision, Precondition, Timeline, Who,
-};
+use api::types::{Precondition, Who};
 use detection::{EntityKind, IncidentId, VersionId};
 use identity::Action;
 use incidents::{ChangeKind, Effect, Entry, Incident, Input, Refusal, timeline};

@@ -6,12 +6,13 @@ use super::about::{about, other_name, related, rule_notes};
 use super::cache::Stored;
 use super::event_text::event_text;
 use super::kinds::{clock_kind, priority, severity, status};
+use crate::types::{
+    AlertView, AttackView, ClockView, EntityEdge, EntityGraph, EntityView, IncidentFilter, IncidentNote, IncidentSort,
+    IncidentSummary, IncidentView, Moment, RenamedTechnique, RiskView, Timeline,
+};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{
-    AlertView, AttackView, ClockView, EntityEdge, EntityGraph, EntityView, Etag, IncidentFilter, IncidentNote,
-    IncidentSort, IncidentSummary, IncidentView, Moment, RenamedTechnique, RiskView, Timeline,
-};
+use api::types::Etag;
 use detection::attack::Mapping;
 use detection::rules::RuleSet;
 use detection::{AlertId, Entity, EntityCounts, VersionId, entity};

@@ -6,11 +6,12 @@ use super::Ingestion;
 use super::topology::RunningPipeline;
 use crate::list::{paged, resource};
 use crate::permission::{may_manage, may_see};
+use crate::types::{
+    ChosenLetters, ComponentStatus, DeadLetterFilter, DeadLetterList, DeadLetterView, LettersDone, PipelineStatus,
+};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
-use api::types::{
-    ChosenLetters, ComponentStatus, DeadLetterFilter, DeadLetterList, DeadLetterView, LettersDone, PipelineStatus, Who,
-};
+use api::types::Who;
 use encryption::Files;
 use pipeline::dead::{self, DeadLetter, Doing, LetterId, Wanted};
 use pipeline::record::Record;

@@ -3,9 +3,10 @@
 use super::Ingestion;
 use super::event_log::{Dedup, PLATFORM, Taken, append};
 use crate::sources::API_PREFIX;
+use crate::types::Ingested;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Ingested, Who};
+use api::types::Who;
 use bytes::Bytes;
 use detection::normalise::{has_timestamp, normalise};
 use detection::rules::TENANT_FIELD;

@@ -1,6 +1,7 @@
 //! The routes for events of other systems, the pipeline and its dead letters.
 
 use super::Ingestion;
+use crate::types::{ChosenLetters, DeadLetterFilter, DeadLetterList, Ingested, LettersDone, PipelineStatus};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Query, State, body, is_of};
 use api::headers::{IdempotencyDoc, IdempotencyKey};
@@ -10,7 +11,7 @@ use api::openapi::parameters::EventListDoc;
 use api::page::Seal;
 use api::problem::{Problem, Violation};
 use api::response::json;
-use api::types::{ChosenLetters, DeadLetterFilter, DeadLetterList, Ingested, LettersDone, PipelineStatus, Who};
+use api::types::Who;
 use axum::extract::{FromRequest, Request};
 use axum::response::Response;
 use bytes::Bytes;

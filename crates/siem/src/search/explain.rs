@@ -2,9 +2,10 @@
 
 use super::Search;
 use super::scope::{ALL, Scope};
+use crate::types::{EventExplanation, FieldMatch, RuleMatch};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{EventExplanation, FieldMatch, RuleMatch, Who};
+use api::types::Who;
 use archive::merge::Merge;
 use archive::question::Progress;
 use archive::{Archive, Span, Tenants};

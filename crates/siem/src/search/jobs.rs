@@ -3,9 +3,10 @@
 use super::Search;
 use super::scope::{ALL, Scope};
 use super::worker::ArchiveWorker;
+use crate::types::{ArchiveTenant, ArchiveView, EventSearch, JobList, JobState, JobView};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
-use api::types::{ArchiveTenant, ArchiveView, EventSearch, JobList, JobState, JobView, Who};
+use api::types::Who;
 use archive::job::{About, Job, Outcome};
 use archive::layout::day_text;
 use archive::question::{self, Ask, Limits, Progress, Question};

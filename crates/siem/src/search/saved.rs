@@ -2,9 +2,10 @@
 
 use super::Search;
 use crate::list::resource;
+use crate::types::{NewSavedSearch, SavedSearch, SavedSearchList};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{NewSavedSearch, SavedSearch, SavedSearchList, Who};
+use api::types::Who;
 use identity::{Action, Session};
 use machine::command::{Condition, OperationChange, RecordOperation};
 use machine::control::platform::SEARCHES;

@@ -2,7 +2,7 @@
 
 use super::fields::Fields;
 use super::share::Share;
-use api::types::SourceView;
+use crate::types::SourceView;
 use detection::{Event, LogSource};
 use model::duration::DAY_MS;
 use serde::{Deserialize, Serialize};

@@ -3,8 +3,9 @@
 use super::Sources;
 use super::counts::Reading;
 use crate::permission::may_see_alerts;
+use crate::types::{SourceReport, SourceView, UnfedRules};
 use api::ApiResult;
-use api::types::{SourceReport, SourceView, UnfedRules, Who};
+use api::types::Who;
 use bytes::Bytes;
 use detection::LogSource;
 use detection::report::{Known, unfed};

@@ -1,10 +1,11 @@
 //! The route of the report on sources.
 
 use super::Sources;
+use crate::types::SourceReport;
 use api::ApiResult;
 use api::extract::{NoQuery, State};
 use api::response::json;
-use api::types::{SourceReport, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;

@@ -5,9 +5,10 @@
 
 use super::Catalog;
 use super::obstacles::{Schema, Survey, Test};
+use crate::types::TableCheck;
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use api::types::{Obstacle, TableCheck, Who};
+use api::types::{Obstacle, Who};
 use identity::Action;
 use machine::command::Select;
 use machine::compat::since;

@@ -1,9 +1,10 @@
 //! Requests for copies of tables.
 
 use super::Catalog;
+use crate::types::{NewCopy, TableCopy};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{NewCopy, TableCopy, Who};
+use api::types::Who;
 use identity::{Action, Capability};
 use machine::control::{ControlCommand, ControlOutcome};
 use model::schema::check_name;

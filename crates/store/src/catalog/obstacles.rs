@@ -3,7 +3,8 @@
 //! It reads nothing itself, and knows no permissions: the caller gives it only tests and records that may be seen.
 
 use crate::patterns::Patterns;
-use api::types::{Obstacle, TableCheck};
+use crate::types::TableCheck;
+use api::types::Obstacle;
 use machine::control::table::TableDetails;
 use model::index::{append, value_of};
 use model::{EvolvedFields, Field, FieldId, FieldRule, Index, Record, Table, TableId, Value};

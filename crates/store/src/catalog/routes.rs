@@ -1,15 +1,15 @@
 //! The routes for tenants and tables.
 
 use super::{Catalog, Check};
+use crate::types::{
+    NewCopy, NewTable, NewTenant, TableChanges, TableCopy, TableList, TableView, TenantChanges, TenantList, TenantView,
+};
 use api::ApiResult;
 use api::extract::{InTable, InTenant, Json, NoQuery, Query, State};
 use api::openapi::parameters::{TableDoc, TenantDoc};
 use api::problem::Problem;
 use api::response::{empty, json};
-use api::types::{
-    NewCopy, NewTable, NewTenant, TableChanges, TableCopy, TableList, TableView, TenantChanges, TenantList, TenantView,
-    Who,
-};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;

@@ -3,9 +3,9 @@
 use super::Catalog;
 use super::purge::TenantIn;
 use crate::replication::fence;
+use crate::types::{TableChanges, TableView};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{TableChanges, TableView};
 use identity::{Action, Capability};
 use machine::command::Select;
 use machine::compat::since;

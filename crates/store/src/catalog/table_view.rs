@@ -1,6 +1,6 @@
 //! Converts a table definition to its API representation.
 
-use api::types::{FieldSpec, IndexView, TableSource, TableView};
+use crate::types::{FieldSpec, IndexView, TableSource, TableView};
 use machine::control::Control;
 use model::{Column, Field, Index, Table, TenantId, Value};
 

@@ -4,9 +4,10 @@
 use super::Catalog;
 use super::check::Check;
 use crate::replication::fence;
+use crate::types::{DroppedTable, FieldSpec, NewTable, TableChanges, TableList, TableView};
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use api::types::{DroppedTable, FieldSpec, NewTable, TableChanges, TableList, TableView, Who};
+use api::types::Who;
 use identity::{Action, Capability};
 use machine::compat::since;
 use machine::control::destroy::Discarded;

@@ -1,9 +1,10 @@
 //! Requests on tenants and their quotas.
 
 use super::Catalog;
+use crate::types::{NewTenant, Quota as QuotaView, TenantChanges, TenantList, TenantView};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{NewTenant, Quota as QuotaView, TenantChanges, TenantList, TenantView, Who};
+use api::types::Who;
 use identity::Action;
 use machine::control::{ControlCommand, ControlOutcome};
 use model::{Quota, Tenant, TenantId};

@@ -3,9 +3,10 @@
 use super::{Records, etag, filter};
 use crate::defects;
 use crate::patterns::Patterns;
+use crate::types::{Change, Patch};
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use api::types::{Change, Fields, Patch, Precondition, Who};
+use api::types::{Fields, Precondition, Who};
 use identity::{Action, Capability, FieldMask, Session};
 use machine::command::{Condition, KnownTable, OnValues, OperationChange, RecordOperation};
 use machine::compat::since;

@@ -2,8 +2,9 @@
 
 use super::Records;
 use super::cursor::{Basis, bind, invalid_token, unbind};
+use crate::types::{ConflictList, ValueForm};
 use api::ApiResult;
-use api::types::{ConflictList, ConflictView, Page, ValueForm, Who};
+use api::types::{ConflictView, Page, Who};
 use identity::{Action, Capability};
 use machine::draft::AuditDraft;
 use machine::reads::page::PAGE_BYTES;

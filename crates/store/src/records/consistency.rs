@@ -3,9 +3,10 @@
 use super::Records;
 use super::cursor::TABLE_SEPARATOR;
 use super::recovery_point::REMOTE_WAIT_MS;
+use crate::types::Durable;
 use api::ApiResult;
 use api::problem::{Missing, Problem};
-use api::types::{Durability, Durable, Who};
+use api::types::{Durability, Who};
 use identity::VectorToken;
 use model::{RegionId, Stamp, Tenant, TenantId, VersionVector};
 use replica::problems::{RETRY_AFTER, internal, starting};

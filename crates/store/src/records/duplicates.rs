@@ -3,9 +3,10 @@
 use super::Records;
 use super::cursor::{Basis, bind, parse_index_position, unbind};
 use super::find::{check_pinned, fields_basis};
+use crate::types::DuplicateList;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Duplicate, DuplicateList, Page};
+use api::types::{Duplicate, Page};
 use machine::records::index::{IndexState, Phase};
 use model::column::ColumnName;
 use model::{Column, Index, Value};

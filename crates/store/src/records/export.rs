@@ -8,9 +8,10 @@ use super::pins::Snapshot;
 use super::report::copy_target;
 use super::validity::Validity;
 use super::{Records, filter, find, read};
+use crate::types::{Read, ReadOptions, RecordPage};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Read, ReadOptions, RecordPage, RecordView, Who};
+use api::types::{RecordView, Who};
 use machine::draft::AuditDraft;
 use model::Record;
 use replica::auth::authorize::Target;
@@ -137,7 +138,7 @@ impl Records {
 const GONE: &str = "this node does not have the snapshot: it has expired, or the first page came from another node";
 
 fn ended(why: &str) -> Problem {
-    Problem::invalid("page_token", format!("{why}: {}", api::types::EXPORT_ENDED))
+    Problem::invalid("page_token", format!("{why}: {}", crate::types::EXPORT_ENDED))
 }
 
 fn parse_position(position: &str) -> ApiResult<(u64, Vec<u8>)> {

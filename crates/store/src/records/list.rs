@@ -5,9 +5,10 @@ use super::cursor::{Basis, Position, bind, outdated, parse_index_position, unbin
 use super::find::{Asked, Finder, PLAN_MARK, fields_basis, with_mask};
 use super::read::{requested_fields, unsortable, view};
 use crate::defects;
+use crate::types::{KeyRange, Read, ReadOptions, RecordPage};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{KeyRange, Read, ReadOptions, RecordPage, Who};
+use api::types::Who;
 use machine::command::{Found, IndexRange, Plan, Select};
 use machine::compat::since;
 use machine::draft::AuditDraft;

@@ -3,9 +3,10 @@
 use super::Records;
 use super::find::with_mask;
 use super::read::{requested_fields, unsortable, view};
+use crate::types::{LookupResult, Read, ReadOptions};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{LookupResult, Read, ReadOptions, RecordView, Who};
+use api::types::{RecordView, Who};
 use machine::command::Select;
 use machine::compat::since;
 use machine::reads::page::LOOKUP_BYTES_MAX;

@@ -4,12 +4,13 @@
 
 use super::{Records, etag};
 use crate::replication::home::{self, remote_problem};
+use crate::types::{
+    ChangeList, DuplicateList, DurabilityView, Follow, KeyRange, Level, Read, ReadOptions, RecordCount, ValueForm,
+    VersionPage,
+};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{
-    ChangeList, DuplicateList, DurabilityView, Follow, KeyRange, Level, Page, Read, ReadOptions, RecordAt, RecordCount,
-    RecordView, ValueForm, VersionPage, Who,
-};
+use api::types::{Page, RecordAt, RecordView, Who};
 use machine::command::{Command, Found, Outcome, Read as ReadCommand, Refusal, Select};
 use machine::compat::since;
 use machine::draft::AuditDraft;

@@ -7,9 +7,10 @@
 pub use super::recovery_limits::ANALYSIS;
 
 use super::Records;
+use crate::types::Durable;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
-use api::types::{Durable, Who};
+use api::types::Who;
 use machine::draft::AuditDraft;
 use model::register::safeguard;
 use model::{RegionId, Stamp, Tenant, VersionVector};

@@ -10,12 +10,10 @@ use super::replay::idempotency;
 use super::{Records, etag};
 use crate::defects;
 use crate::replication::home::{self, HomeFailed, remote_problem};
+use crate::types::{Change, Durable, Operation, OperationResult, Transacted, ValueForm, Written};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
-use api::types::{
-    Change, Durable, Operation, OperationResult, Precondition, RecordAt, Transacted, ValueForm, Who, WriteOptions,
-    Written,
-};
+use api::types::{Precondition, RecordAt, Who, WriteOptions};
 use identity::Action;
 use machine::command::{
     Command, Condition, Deferral, Exact, KnownTables, OperationChange, Outcome, RecordOperation, Refusal, Transact,

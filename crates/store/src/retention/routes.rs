@@ -1,12 +1,13 @@
 //! The routes for retention and erasure.
 
 use super::Retention;
+use crate::types::{ErasureList, ErasureView, NewErasure, RetentionChanges, RetentionView, TenantView};
 use api::ApiResult;
 use api::extract::{InTenant, Json, NoQuery, State};
 use api::openapi::parameters::TenantDoc;
 use api::problem::Problem;
 use api::response::json;
-use api::types::{ErasureList, ErasureView, NewErasure, RetentionChanges, RetentionView, TenantView, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;

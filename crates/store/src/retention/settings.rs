@@ -1,9 +1,10 @@
 //! Handlers that read and change retention periods and legal holds.
 
 use super::Retention;
+use crate::types::{LegalHold, LogRetention, RetentionChanges, RetentionView, TableRetention as TableView};
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use api::types::{LegalHold, LogRetention, RetentionChanges, RetentionView, TableRetention as TableView, Who};
+use api::types::Who;
 use identity::Action;
 use machine::compat::since;
 use machine::control::retention::{Kept, RetentionChange};

@@ -4,10 +4,11 @@
 use super::positions::furthest;
 use super::roster::fence_of;
 use crate::manager::Manager;
+use crate::types::{CutPosition, LossList, RecordingLoss, RegionLoss, TenantLoss};
 use api::ApiResult;
 use api::extract::{NoQuery, State};
 use api::response::json;
-use api::types::{CutPosition, LossList, RecordingLoss, RegionLoss, TenantLoss, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use identity::Action;

@@ -6,7 +6,8 @@
 use super::report::{self, Reports};
 use super::submit::{RESOURCE, submit};
 use crate::manager::Manager;
-use api::types::{NewAuthority, Who};
+use crate::types::NewAuthority;
+use api::types::Who;
 use api::{ApiResult, Problem};
 use machine::control::Control;
 use machine::control::secrets::{Hidden, SecretChange};

@@ -2,7 +2,8 @@
 
 use super::report;
 use crate::manager::Manager;
-use api::types::{NewRevocation, Who};
+use crate::types::NewRevocation;
+use api::types::Who;
 use api::{ApiResult, Problem};
 use machine::draft::AuditDraft;
 use model::topology::{Fingerprint, SignedBy};

@@ -2,7 +2,8 @@
 
 use super::submit::{RESOURCE, submit};
 use crate::manager::Manager;
-use api::types::{NewAuditKey, NewSessionKey, Who};
+use crate::types::{NewAuditKey, NewSessionKey};
+use api::types::Who;
 use api::{ApiResult, Problem, Unavailable};
 use audit::checkpoint::CosignerKey;
 use identity::SessionKey;

@@ -2,7 +2,9 @@
 
 use super::{authority, report};
 use crate::manager::Manager;
-use api::types::{AuthorityRotationView, AuthorityView, CertificateView, NodeCertificates, RegionAuditKeys, TrustView};
+use crate::types::{
+    AuthorityRotationView, AuthorityView, CertificateView, NodeCertificates, RegionAuditKeys, TrustView,
+};
 use model::NodeId;
 use model::topology::{CertificateUse, HeldCertificate, Root, SignedBy};
 

@@ -3,8 +3,8 @@
 use crate::connection::{Client, kind, query};
 use crate::data::buckets::BucketName;
 use anyhow::Result;
-use api::types::{BucketList, RecordingList, RecordingView};
 use holdfast_client::{Kind, encode};
+use recordings::types::{BucketList, RecordingList, RecordingView};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 

@@ -5,7 +5,7 @@ use crate::connection::{Client, kind, query};
 use crate::data::name::TableName;
 use anyhow::{Context as _, Result, ensure};
 use api::headers::NO_RECIPIENT;
-use api::types::{EXPORT_ENDED, FieldSpec as Field, RecordList, TableView};
+use api::types::RecordList;
 use archive::table;
 use clap::{Args, ValueEnum};
 use holdfast_client::{Kind, Method, Request};
@@ -16,6 +16,7 @@ use pipeline::sheet::is_normal;
 use serde_json::{Map, Value as Json};
 use std::io::{BufWriter, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
+use store::types::{EXPORT_ENDED, FieldSpec as Field, TableView};
 
 /// The routes below a table: for the records of one snapshot, and for a new snapshot with each page.
 const SNAPSHOT: &str = "export";

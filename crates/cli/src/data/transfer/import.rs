@@ -15,7 +15,6 @@ use crate::connection::Client;
 use crate::data::name::TableName;
 use crate::terminal::show::plain;
 use anyhow::{Context as _, Result, bail};
-use api::types::{FieldSpec as Field, TableView};
 use clap::Args;
 use futures::{StreamExt as _, stream};
 use holdfast_client::{Kind, Problem, Violation};
@@ -26,6 +25,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use store::types::{FieldSpec as Field, TableView};
 
 /// The number of records, or of refused values, at which a batch is full.
 const BATCH_RECORDS: usize = 100;

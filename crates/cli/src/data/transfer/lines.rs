@@ -6,7 +6,6 @@ use super::progress::Refused;
 use super::widths::Outline;
 use crate::terminal::show::plain;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use api::types::FieldSpec as Field;
 use archive::table::{Kind, Table};
 use indicatif::ProgressBar;
 use model::FieldKind;
@@ -16,6 +15,7 @@ use serde::Deserializer as _;
 use serde::de::{MapAccess, Visitor};
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
+use store::types::FieldSpec as Field;
 
 /// The beginning of the names of columns that pandas adds for its row numbers.
 const INDEX: &str = "__index_level_";

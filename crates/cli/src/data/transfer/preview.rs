@@ -7,9 +7,9 @@ use super::numbers::Mark;
 use super::rows::RowReader;
 use crate::terminal::show::{self, plain};
 use anyhow::Result;
-use api::types::FieldSpec as Field;
 use indicatif::ProgressBar;
 use model::{FieldKind, Value};
+use store::types::FieldSpec as Field;
 
 const ROWS: usize = 10;
 

@@ -7,8 +7,8 @@ use super::numbers::{self, Mark};
 use super::times::Counts;
 use super::widths::Widths;
 use anyhow::{Result, ensure};
-use api::types::FieldSpec as Field;
 use model::FieldKind;
+use store::types::FieldSpec as Field;
 
 pub(super) struct Survey {
     pub(super) style: Style,

@@ -7,13 +7,13 @@ use super::lines::Layout;
 use super::rows::{Checked, RowReader};
 use super::times::{Length, Repeated, Unit};
 use anyhow::Result;
-use api::types::FieldSpec as Field;
 use indicatif::ProgressBar;
 use jiff::tz::TimeZone;
 use model::{FieldKind as Kind, Value};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Map, Value as Json, json};
+use store::types::FieldSpec as Field;
 
 /// The fields of the table. Those of `tests/tables/make.py` come first.
 const FIELDS: [(&str, Kind); 16] = [

@@ -3,8 +3,8 @@
 use crate::connection::Client;
 use crate::host::init;
 use anyhow::Context as _;
-use api::types::{ChangePassword, PasswordChanged};
 use holdfast_client::{Method, Request};
+use iam::types::{ChangePassword, PasswordChanged};
 use replica::world::SystemEntropy;
 
 pub(super) const USER: &str = "dev";

@@ -6,7 +6,6 @@ use super::machines::{DATA, Endpoints, Member, PORTS};
 use super::plan;
 use crate::connection::kind;
 use anyhow::{Context as _, Result, bail, ensure};
-use api::types::{JoinRequest, JoinResponse};
 use clap::Args;
 use encryption::key_file::replace_secret;
 use holdfast_client::{Error, Kind, Method, Request};
@@ -21,6 +20,7 @@ use std::io::Read as _;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use topology::types::{JoinRequest, JoinResponse};
 use transport::join::{Token, generate_key, signing_request};
 
 /// The file with the hash of the token. It shows that this command has written the folder's keys.

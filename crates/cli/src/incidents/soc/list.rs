@@ -3,12 +3,12 @@
 use super::state::State;
 use crate::incidents::view::title;
 use crate::terminal::show::{self, about, plain, short, span, text, when};
-use api::types::IncidentSummary;
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Rect};
 use ratatui::style::{Color, Modifier, Style, Stylize as _};
 use ratatui::text::Span;
 use ratatui::widgets::{Block, Cell, Paragraph, Row, Table, TableState};
+use siem::types::IncidentSummary;
 use std::collections::BTreeSet;
 
 /// The minimum width of the incident's title, in cells.

@@ -4,12 +4,12 @@ use super::list::{self, colour, due};
 use super::state::{Events, Open, State, Tab, Typing};
 use crate::incidents::view::{is_open, note};
 use crate::terminal::show::{self, plain, short, text, time};
-use api::types::{EntityGraph, IncidentStatus, IncidentSummary, IncidentView, Moment, Severity, Timeline};
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Stylize as _};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Block, Paragraph, Wrap};
+use siem::types::{EntityGraph, IncidentStatus, IncidentSummary, IncidentView, Moment, Severity, Timeline};
 
 /// The help screen: each key with its explanation.
 const KEYS: [(&str, &str); 19] = [

@@ -5,12 +5,12 @@
 
 use crate::connection::query;
 use crate::terminal::show::{now_ms, parse_span, short, text};
-use api::types::{
+use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
+use serde_json::{Value, json};
+use siem::types::{
     Assign, Close, Comment, IncidentList, IncidentStatus, IncidentSummary, IncidentView, Merge, SetStatus, Suppress,
     Timeline,
 };
-use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
-use serde_json::{Value, json};
 
 /// The maximum number of rows in the list.
 pub const SHOWN_MAX: usize = 200;

@@ -2,9 +2,9 @@
 
 use crate::connection::Remote;
 use crate::terminal::show::{self, cells, list, plain, text, time};
-use api::types::{ChargeRule, RuleDetail, RuleList, RuleView, WouldRaise};
 use clap::Subcommand;
 use holdfast_client::encode;
+use siem::types::{ChargeRule, RuleDetail, RuleList, RuleView, WouldRaise};
 
 const PATH: &str = "/v1/detection/rules";
 

@@ -4,7 +4,7 @@ use super::row::{Line, ROWS_MAX, Row};
 use crate::registers::dates;
 use crate::registers::kinds::{Kind, fold};
 use crate::registers::values::{flag, quoted};
-use api::types::{DateOrder, RegisterEvidenceInput};
+use crate::types::{DateOrder, RegisterEvidenceInput};
 use pipeline::sheet::{self, File};
 use std::io::Cursor;
 

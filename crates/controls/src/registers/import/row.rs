@@ -1,6 +1,6 @@
 //! The rows of an imported file, before they are checked against the register.
 
-use api::types::RegisterEvidenceInput;
+use crate::types::RegisterEvidenceInput;
 use std::collections::BTreeMap;
 
 /// The highest number of rows or findings in one file. A larger file is refused.

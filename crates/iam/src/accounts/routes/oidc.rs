@@ -1,10 +1,10 @@
 //! Routes for logins at an identity provider.
 
 use crate::accounts::Accounts;
+use crate::types::{LoggedIn, OidcLogin, OidcOptions, OidcProviders, OidcStart};
 use api::ApiResult;
 use api::extract::{AnonymousJson, Anyone, NoQuery, State};
 use api::response::json;
-use api::types::{LoggedIn, OidcLogin, OidcOptions, OidcProviders, OidcStart};
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;

@@ -1,11 +1,12 @@
 //! Routes for passkeys: logins, and those of the current user.
 
 use crate::accounts::Accounts;
+use crate::types::{EnrolledPasskey, LoggedIn, NewPasskey, PasskeyList, PasskeyLogin, PasskeyOptions};
 use api::ApiResult;
 use api::extract::{AnonymousJson, Anyone, Json, NoQuery, Path, State};
 use api::openapi::parameters::IdDoc;
 use api::response::{empty, json};
-use api::types::{EnrolledPasskey, LoggedIn, NewPasskey, PasskeyList, PasskeyLogin, PasskeyOptions, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;

@@ -2,11 +2,12 @@
 //! OpenAPI document.
 
 use crate::accounts::Accounts;
+use crate::types::{ScimChange, ScimUser};
 use api::ApiResult;
 use api::extract::{Path, State, body, is_of, parse_json};
 use api::problem::Problem;
 use api::response::{empty, header, raw};
-use api::types::{ScimChange, ScimUser, Who};
+use api::types::Who;
 use axum::extract::Request;
 use axum::response::Response;
 use http::StatusCode;

@@ -1,12 +1,13 @@
 //! Routes for service accounts.
 
 use crate::accounts::Accounts;
+use crate::types::{NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView};
 use api::ApiResult;
 use api::extract::{InUser, Json, NoQuery, State};
 use api::openapi::parameters::ProgramDoc;
 use api::problem::Problem;
 use api::response::json;
-use api::types::{NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;

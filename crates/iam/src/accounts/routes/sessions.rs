@@ -1,13 +1,14 @@
 //! Routes for sessions: login, logout, the current user and their password.
 
 use crate::accounts::Accounts;
+use crate::types::{
+    ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes, S3Credentials,
+};
 use api::ApiResult;
 use api::extract::{AnonymousJson, Anyone, Json, NoQuery, State};
 use api::headers::{PREFERENCE_APPLIED, PreferDoc, wants_representation};
 use api::response::{empty, json};
-use api::types::{
-    ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes, S3Credentials, Who,
-};
+use api::types::Who;
 use axum::response::Response;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use std::sync::Arc;

@@ -1,12 +1,13 @@
 //! The routes for users.
 
 use crate::accounts::Accounts;
+use crate::types::{CreatedUser, NewUser, UserChanges, UserList};
 use api::ApiResult;
 use api::extract::{InUser, Json, NoQuery, State};
 use api::openapi::parameters::UserDoc;
 use api::problem::Problem;
 use api::response::json;
-use api::types::{CreatedUser, NewUser, UserChanges, UserList, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;

@@ -4,11 +4,10 @@ use super::policy::{PolicyDocument, VERSION, policy_document};
 use super::reach::unreached;
 use crate::incidents::Incidents;
 use crate::permission::{may_manage, may_see};
+use crate::types::{ApplyPolicy, EscalationList, EscalationView, OnCallList, OnCallView, PolicyView};
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use api::types::{
-    ApplyPolicy, EscalationList, EscalationView, Etag, OnCallList, OnCallView, PolicyView, Precondition, Who,
-};
+use api::types::{Etag, Precondition, Who};
 use incidents::escalation::{EscalationConfig, Run, RunStatus, Stop};
 use machine::command::Condition;
 use machine::control::platform;

@@ -5,16 +5,17 @@
 
 use super::incidents::tagged;
 use crate::incidents::Incidents;
+use crate::types::{
+    Assign, Close, Comment, IncidentAction, IncidentView, MeetClock, Merge, SetPriority, SetSeverity, SetStatus, Split,
+    StartClock, StopClock, Suppress, Undo,
+};
 use api::ApiResult;
 use api::extract::{Id, Json, NoQuery};
 use api::headers::{Conditions, ReadHead, SeenHeaderDoc};
 use api::openapi::parameters::IdDoc;
 use api::problem::Problem;
 use api::response::REASON_BYTES_MAX;
-use api::types::{
-    Assign, Close, Comment, IncidentAction, IncidentView, MeetClock, Merge, Precondition, SetPriority, SetSeverity,
-    SetStatus, Split, StartClock, StopClock, Suppress, Undo, Who,
-};
+use api::types::{Precondition, Who};
 use axum::extract::FromRequestParts;
 use axum::response::Response;
 use http::request::Parts;

@@ -1,6 +1,7 @@
 //! Routes for reading alerts.
 
 use crate::incidents::Incidents;
+use crate::types::{AlertDetail, AlertFilter, AlertList, EventExplanation, Severity};
 use api::ApiResult;
 use api::extract::{NoQuery, Path, Query, State};
 use api::list::{bounded, entity, page, seal_next};
@@ -8,7 +9,7 @@ use api::openapi::parameters::IdDoc;
 use api::page::Seal;
 use api::problem::Problem;
 use api::response::json;
-use api::types::{AlertDetail, AlertFilter, AlertList, EventExplanation, Severity, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};

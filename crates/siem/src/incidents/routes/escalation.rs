@@ -2,12 +2,13 @@
 
 use super::incidents::tagged;
 use crate::incidents::Incidents;
+use crate::types::{ApplyPolicy, EscalationList, OnCallList, PolicyView};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Query, State};
 use api::headers::{Conditions, KnownHeaderDoc, PreconditionDoc, ReadHead};
 use api::problem::Problem;
 use api::response::{check_reason_size, json};
-use api::types::{ApplyPolicy, EscalationList, OnCallList, PolicyView, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;

@@ -1,6 +1,10 @@
 //! Routes for reading incidents, and for muting notifications about entities and rules.
 
 use crate::incidents::Incidents;
+use crate::types::{
+    IncidentFilter, IncidentList, IncidentSort, IncidentStatus, IncidentView, IncidentsRevision, MuteList, MuteView,
+    NewMute, Priority, Severity, Timeline,
+};
 use api::ApiResult;
 use api::extract::{Id, Json, NoQuery, Query, State};
 use api::headers::{Conditions, KnownHeaderDoc, ReadHead};
@@ -9,10 +13,7 @@ use api::openapi::parameters::IdDoc;
 use api::page::Seal;
 use api::problem::Problem;
 use api::response::{empty, json, quoted, raw, serialised};
-use api::types::{
-    Etag, IncidentFilter, IncidentList, IncidentSort, IncidentStatus, IncidentView, IncidentsRevision, MuteList,
-    MuteView, NewMute, Priority, Severity, Timeline, Who,
-};
+use api::types::{Etag, Who};
 use axum::response::Response;
 use http::StatusCode;
 use http::header::ETAG;

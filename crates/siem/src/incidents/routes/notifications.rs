@@ -1,13 +1,14 @@
 //! Routes for notifications that a sink permanently rejected: list, replay, delete.
 
 use crate::incidents::Incidents;
+use crate::types::{ChosenNotices, NoticesDone, RefusedFilter, RefusedList};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Query, State};
 use api::list::{bounded, named, page, seal_next};
 use api::page::Seal;
 use api::problem::Problem;
 use api::response::json;
-use api::types::{ChosenNotices, NoticesDone, RefusedFilter, RefusedList, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;

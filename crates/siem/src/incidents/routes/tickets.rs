@@ -3,6 +3,7 @@
 use super::actions::{TEXT_BYTES_MAX, check_text};
 use super::incidents::tagged;
 use crate::incidents::Incidents;
+use crate::types::{ChangeTicket, NewTicket, TicketFilter, TicketList, TicketState, TicketView};
 use api::ApiResult;
 use api::extract::{Id, Json, NoQuery, Query, State};
 use api::headers::{Conditions, KnownHeaderDoc, ReadHead, SeenHeaderDoc};
@@ -11,7 +12,7 @@ use api::openapi::parameters::IdDoc;
 use api::page::Seal;
 use api::problem::Problem;
 use api::response::json;
-use api::types::{ChangeTicket, NewTicket, TicketFilter, TicketList, TicketState, TicketView, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;

@@ -4,9 +4,11 @@
 //! so that sinks learn of every change and of nothing else.
 
 use crate::incidents::cache::Cache;
+use crate::types as wire;
+use crate::types::{TicketComment, TicketSink, TicketSync, TicketView};
+use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Etag, TicketComment, TicketSink, TicketSync, TicketView};
-use api::{ApiResult, types as wire};
+use api::types::Etag;
 use detection::{Severity, TicketId};
 use incidents::escalation::ticket::{OUTBOX, Sync, SyncState, Ticket, TicketAct, TicketChange, TicketState, VERSION};
 use machine::command::{Condition, RecordOperation, Transact};

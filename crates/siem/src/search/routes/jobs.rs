@@ -1,12 +1,13 @@
 //! Routes for searches and hunts through stored events, and for their jobs.
 
 use crate::search::Search;
+use crate::types::{ArchiveView, EventHunt, EventSearch, JobList, JobState, JobView};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Path, Query, State};
 use api::openapi::parameters::JobDoc;
 use api::problem::Problem;
 use api::response::{empty, json};
-use api::types::{ArchiveView, EventHunt, EventSearch, JobList, JobState, JobView, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use model::limit::NAME_BYTES_MAX;

@@ -1,12 +1,13 @@
 //! Routes for saved searches.
 
 use crate::search::Search;
+use crate::types::{NewSavedSearch, SavedSearch, SavedSearchList};
 use api::ApiResult;
 use api::extract::{Id, Json, NoQuery, State};
 use api::openapi::parameters::IdDoc;
 use api::problem::Problem;
 use api::response::{empty, json};
-use api::types::{NewSavedSearch, SavedSearch, SavedSearchList, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;

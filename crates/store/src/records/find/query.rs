@@ -1,9 +1,9 @@
 //! The filter and the order of a list: first as they are written, and then with the ids of visible fields.
 
 use crate::records::filter::{self, Expression};
+use crate::types::KeyRange;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::KeyRange;
 use model::column::{ColumnName, Form};
 use model::filter::{Filter, Test};
 use model::limit::NAME_BYTES_MAX;

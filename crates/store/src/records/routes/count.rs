@@ -2,12 +2,13 @@
 
 use super::records::read_options;
 use crate::records::Records;
+use crate::types::{KeyRange, RecordCount};
 use api::ApiResult;
 use api::extract::{InTable, Query, State};
 use api::headers::{ReadHead, ReadHeaderDoc, SESSION};
 use api::openapi::parameters::{TableDoc, TenantDoc};
 use api::response::{header, json};
-use api::types::{KeyRange, RecordCount, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;

@@ -1,13 +1,14 @@
 //! The route that lists records with the same values.
 
 use crate::records::Records;
+use crate::types::DuplicateList;
 use api::ApiResult;
 use api::extract::{InTable, Query, State};
 use api::list::{page, seal_next};
 use api::openapi::parameters::{TableDoc, TenantDoc};
 use api::page::Seal;
 use api::response::json;
-use api::types::{DuplicateList, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;

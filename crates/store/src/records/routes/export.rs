@@ -3,13 +3,14 @@
 use super::records::read_options;
 use crate::records::Records;
 use crate::records::export::Wanted;
+use crate::types::ValueForm;
 use api::ApiResult;
 use api::extract::{InTable, Query, State, page_limit};
 use api::headers::{ReadHead, ReadHeaderDoc, SESSION};
 use api::openapi::parameters::{TableDoc, TenantDoc};
 use api::page::Seal;
 use api::response::{header, page};
-use api::types::{RecordList, ValueForm, Who};
+use api::types::{RecordList, Who};
 use axum::response::Response;
 use model::limit::PAGE_RECORDS_MAX;
 use serde::Deserialize;

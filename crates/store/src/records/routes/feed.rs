@@ -2,13 +2,14 @@
 
 use super::records::read_options;
 use crate::records::Records;
+use crate::types::{ChangeList, Follow, ValueForm};
 use api::ApiResult;
 use api::extract::{InTable, Query, State, page_limit};
 use api::headers::{FollowHeaderDoc, SESSION, consumer_token};
 use api::openapi::parameters::{TableDoc, TenantDoc};
 use api::problem::Problem;
 use api::response::{header, json, raw, serialised};
-use api::types::{ChangeList, Follow, ValueForm, Who};
+use api::types::Who;
 use axum::response::Response;
 use bytes::Bytes;
 use http::header::ACCEPT;

@@ -2,13 +2,14 @@
 
 use super::records::read_options;
 use crate::records::Records;
+use crate::types::ValueForm;
 use api::ApiResult;
 use api::extract::{At, Query, State, page_limit};
 use api::headers::{ReadHead, ReadHeaderDoc, SESSION};
 use api::openapi::parameters::{RecordDoc, TableDoc, TenantDoc};
 use api::page::Seal;
 use api::response::{header, json};
-use api::types::{Page, ValueForm, VersionView, Who};
+use api::types::{Page, VersionView, Who};
 use axum::response::Response;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};

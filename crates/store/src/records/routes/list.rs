@@ -2,6 +2,7 @@
 
 use super::records::read_options;
 use crate::records::Records;
+use crate::types::{KeyRange, Level, Lookup, LookupResult, ValueForm};
 use api::ApiResult;
 use api::extract::{InTable, Json, Query, State, check_key, page_limit, parameters};
 use api::headers::{ReadHead, ReadHeaderDoc, SESSION};
@@ -9,7 +10,7 @@ use api::openapi::parameters::{TableDoc, TenantDoc};
 use api::page::Seal;
 use api::problem::Problem;
 use api::response::{header, json, page};
-use api::types::{KeyRange, Level, Lookup, LookupResult, RecordList, ValueForm, Who};
+use api::types::{RecordList, Who};
 use axum::extract::FromRequestParts;
 use axum::response::Response;
 use http::StatusCode;

@@ -1,6 +1,7 @@
 //! Routes for single records.
 
 use crate::records::Records;
+use crate::types::{Change, Durable, Level, Patch, PutBody, ReadOptions, ValueForm, Written};
 use api::ApiResult;
 use api::extract::{At, InTable, Json, NoQuery, Query, State, check_new_key};
 use api::headers::{
@@ -11,9 +12,7 @@ use api::openapi::parameters::{RecordDoc, TableDoc, TenantDoc};
 use api::problem::Problem;
 use api::response::{empty, header, json, quoted};
 use api::types::Who;
-use api::types::{
-    Change, Durable, Etag, Level, Patch, Precondition, PutBody, ReadOptions, RecordAt, RecordView, ValueForm, Written,
-};
+use api::types::{Etag, Precondition, RecordAt, RecordView};
 use axum::response::Response;
 use http::header::{ETAG, LOCATION};
 use http::{HeaderValue, StatusCode};

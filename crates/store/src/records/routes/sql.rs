@@ -1,12 +1,13 @@
 //! The route for queries in SQL.
 
 use crate::records::Records;
+use crate::types::{ReadOptions, SqlQuery, SqlResult, ValueForm};
 use api::ApiResult;
 use api::extract::{InTenant, Json, Query, State};
 use api::headers::{ReadHead, ReadHeaderDoc, SESSION};
 use api::openapi::parameters::TenantDoc;
 use api::response::{header, json};
-use api::types::{ReadOptions, SqlQuery, SqlResult, ValueForm, Who};
+use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;

@@ -2,6 +2,7 @@
 
 use super::records::{add_write_headers, check_patch};
 use crate::records::Records;
+use crate::types::{Change, ConflictList, DurabilityView, Durable, Operation, OperationResult, Patch, ValueForm};
 use api::ApiResult;
 use api::extract::{InTenant, Json, NoQuery, Query, State, check_key, check_new_key};
 use api::headers::{ReadHead, SESSION, TokenHeaderDoc, WriteHeaderDoc, WriteHeaders};
@@ -10,10 +11,7 @@ use api::openapi::parameters::TenantDoc;
 use api::page::Seal;
 use api::problem::Problem;
 use api::response::{header, json};
-use api::types::{
-    Change, ConflictList, DurabilityView, Durable, Etag, Fields, Operation, OperationResult, Patch, Precondition,
-    ValueForm, Who,
-};
+use api::types::{Etag, Fields, Precondition, Who};
 use axum::response::Response;
 use http::StatusCode;
 use model::limit::TRANSACTION_OPERATIONS_MAX;

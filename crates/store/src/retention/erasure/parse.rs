@@ -1,9 +1,9 @@
 //! Validates a request to erase, and divides it into the keys of records and the recordings to look for.
 
 use crate::retention::{Wanted, buckets};
+use crate::types::NewErasure;
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use api::types::NewErasure;
 use machine::control::Control;
 use model::{TableId, Tenant, limit};
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,9 +3,10 @@
 //! Names and subjects stay in the tenant's regions. The control plane gets only ids.
 
 use crate::retention::{Located, Retention, Wanted};
+use crate::types::{ErasedRecordings as RecordingsView, RetainedVersion};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{ErasedRecordings as RecordingsView, RetainedVersion, Who};
+use api::types::Who;
 use futures::future::try_join_all;
 use identity::Action;
 use machine::compat::since;

@@ -1,7 +1,7 @@
 //! Notifications that a sink permanently rejected.
 
-use super::record::Page;
 use super::severity::Severity;
+use api::types::Page;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

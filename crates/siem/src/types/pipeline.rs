@@ -1,6 +1,6 @@
 //! The event pipeline of one node: its components and its dead letters.
 
-use super::record::Page;
+use api::types::Page;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;

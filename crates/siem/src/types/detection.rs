@@ -1,8 +1,8 @@
 //! The status of detection: active rules, rules on trial, counters and backlog.
 
 use super::alert::Concerned;
-use super::record::Page;
 use super::severity::Severity;
+use api::types::Page;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;

@@ -1,4 +1,8 @@
 //! Buckets, their recordings, and who has listened to them. No type here has a key of a recording.
+//!
+//! The rules of [`api::types`] apply.
+
+#![warn(missing_docs)]
 
 use model::bucket::{LockMode, Versioning};
 use serde::{Deserialize, Serialize};
@@ -38,7 +42,7 @@ pub struct BucketRetention {
     /// The strictness.
     pub mode: RetentionMode,
     /// The number of days after the upload.
-    #[serde(deserialize_with = "crate::number::a_whole")]
+    #[serde(deserialize_with = "api::number::a_whole")]
     #[schema(minimum = 1, maximum = 36500)]
     pub days: u32,
 }
@@ -61,7 +65,7 @@ pub struct NewBucket {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default_retention: Option<BucketRetention>,
     /// The number of other regions that must have an upload before it is acknowledged.
-    #[serde(default, deserialize_with = "crate::number::a_whole")]
+    #[serde(default, deserialize_with = "api::number::a_whole")]
     pub remote_copies: u8,
 }
 
@@ -83,7 +87,7 @@ pub struct BucketChanges {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub remove_default_retention: bool,
     /// The number of other regions that must have an upload before it is acknowledged.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::number::optional_integer")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     pub remote_copies: Option<u8>,
 }
 
@@ -118,7 +122,7 @@ pub struct RecordingRetention {
     /// The strictness.
     pub mode: RetentionMode,
     /// The end, in Unix milliseconds.
-    #[serde(deserialize_with = "crate::number::a_moment")]
+    #[serde(deserialize_with = "api::number::a_moment")]
     pub until_ms: u64,
 }
 

@@ -1,6 +1,6 @@
 //! Tickets: the work on an incident as tracked in other systems.
 
-use super::record::{Etag, Page};
+use api::types::{Etag, Page};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;

@@ -1,9 +1,8 @@
 //! Actions on incidents, and mutes of entities and rules.
 
+use super::severity::{IncidentStatus, Priority, Severity};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
-
-use super::severity::{IncidentStatus, Priority, Severity};
 
 /// An action on an incident.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,7 +148,7 @@ pub struct Undo {
 #[serde(deny_unknown_fields)]
 pub struct Suppress {
     /// The time at which the mute ends, in Unix milliseconds; at most seven days ahead.
-    #[serde(deserialize_with = "crate::number::a_moment")]
+    #[serde(deserialize_with = "api::number::a_moment")]
     pub until_ms: u64,
     /// The reason.
     #[schema(min_length = 1, max_length = 2048)]
@@ -197,10 +196,10 @@ pub struct StartClock {
     #[schema(min_length = 1, max_length = 2048)]
     pub subject: String,
     /// The time at which the incident became known, in Unix milliseconds; now if absent.
-    #[serde(default, deserialize_with = "crate::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_time")]
     pub aware_ms: Option<u64>,
     /// The contractual limit in hours; never more than the law allows.
-    #[serde(default, deserialize_with = "crate::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     pub limit_hours: Option<u64>,
     /// The reason.
     #[schema(min_length = 1, max_length = 2048)]
@@ -217,7 +216,7 @@ pub struct MeetClock {
     #[schema(min_length = 1, max_length = 2048)]
     pub subject: String,
     /// The time of the report, in Unix milliseconds; now if absent.
-    #[serde(default, deserialize_with = "crate::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_time")]
     pub at_ms: Option<u64>,
     /// The recipient's reference number.
     #[schema(min_length = 1, max_length = 2048)]
@@ -273,7 +272,7 @@ pub struct NewMute {
     /// The tenant to whose alerts the mute is restricted; all tenants if absent.
     pub tenant: Option<String>,
     /// The time at which the mute ends, in Unix milliseconds; at most seven days ahead.
-    #[serde(deserialize_with = "crate::number::a_moment")]
+    #[serde(deserialize_with = "api::number::a_moment")]
     pub until_ms: u64,
     /// The reason.
     #[schema(min_length = 1, max_length = 2048)]

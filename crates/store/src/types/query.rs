@@ -1,6 +1,6 @@
 //! Reads of several records by their keys.
 
-use super::record::RecordView;
+use api::types::RecordView;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -6,6 +6,7 @@ use utoipa::ToSchema;
 
 /// The size limit of a query, in bytes.
 pub const SQL_BYTES_MAX: usize = 16 * 1024;
+
 /// The end of the message with which a page is refused because the snapshot of its export is gone.
 pub const EXPORT_ENDED: &str = "begin the export again";
 
@@ -22,7 +23,7 @@ pub struct SqlQuery {
     #[schema(min_length = 1, max_length = 64, example = "Europe/Berlin")]
     pub time_zone: Option<String>,
     /// The time after which the query is refused, in milliseconds: up to 25,000, default 20,000.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::number::optional_integer")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     #[schema(minimum = 1, maximum = 25000)]
     pub timeout_ms: Option<u64>,
 }

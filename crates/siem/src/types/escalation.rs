@@ -1,6 +1,6 @@
 //! Escalation: the policy, the on-call schedules and the running escalations.
 
-use super::record::Etag;
+use api::types::Etag;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -1,7 +1,7 @@
 //! Alerts as the API returns them.
 
-use super::record::Page;
 use super::severity::Severity;
+use api::types::Page;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;

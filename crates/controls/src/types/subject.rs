@@ -1,6 +1,6 @@
 //! Requests of data subjects (GDPR articles 15 to 20).
 
-use super::RecordView;
+use api::types::RecordView;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
@@ -32,7 +32,7 @@ pub struct NewSubjectRequest {
     /// The right.
     pub right: SubjectRight,
     /// The time of its arrival, in Unix milliseconds; now by default. The deadline is one month later.
-    #[serde(default, deserialize_with = "crate::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     pub received_ms: Option<u64>,
     /// The login of the person who finds and exports the records; the author by default.
     #[serde(default)]

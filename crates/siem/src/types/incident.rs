@@ -2,8 +2,8 @@
 
 use super::alert::{About, AlertView, Concerned};
 use super::incident_act::ClockView;
-use super::record::{Etag, Page};
 use super::severity::{IncidentStatus, Priority, Severity};
+use api::types::{Etag, Page};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};

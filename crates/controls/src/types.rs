@@ -1,0 +1,23 @@
+//! The bodies of this crate's requests and responses. The rules of [`api::types`] apply.
+
+#![warn(missing_docs)]
+
+mod bia;
+mod export;
+mod measure;
+mod probe;
+mod processing;
+mod register;
+mod release;
+mod site;
+mod subject;
+
+pub use bia::*;
+pub use export::*;
+pub use measure::*;
+pub use probe::*;
+pub use processing::*;
+pub use register::*;
+pub use release::*;
+pub use site::*;
+pub use subject::*;

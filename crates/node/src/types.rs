@@ -1,0 +1,11 @@
+//! The bodies of this crate's requests and responses. The rules of [`api::types`] apply.
+
+#![warn(missing_docs)]
+
+mod cluster;
+mod keys;
+mod metrics;
+
+pub use cluster::*;
+pub use keys::*;
+pub use metrics::*;

@@ -1,0 +1,29 @@
+//! The bodies of this crate's requests and responses. The rules of [`api::types`] apply.
+
+#![warn(missing_docs)]
+
+mod alert;
+mod block;
+mod detection;
+mod escalation;
+mod incident;
+mod incident_act;
+mod notice;
+mod pipeline;
+mod saved_search;
+mod search;
+mod severity;
+mod ticket;
+
+pub use alert::*;
+pub use block::*;
+pub use detection::*;
+pub use escalation::*;
+pub use incident::*;
+pub use incident_act::*;
+pub use notice::*;
+pub use pipeline::*;
+pub use saved_search::*;
+pub use search::*;
+pub use severity::*;
+pub use ticket::*;
