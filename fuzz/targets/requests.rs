@@ -1,7 +1,7 @@
 //! Requests to the API of a node in memory. The input has a line with method and path, headers, an empty line and the
 //! body. Whatever the input is, the API responds without a server error.
 #![no_main]
-#![allow(dead_code, reason = "the fixture is shared with the tests of the API, which use more of it")]
+#![allow(dead_code, clippy::unwrap_used, reason = "the fixture belongs to the tests of the API, which use more of it")]
 
 #[path = "../../crates/node/tests/api/fixture.rs"]
 mod fixture;
