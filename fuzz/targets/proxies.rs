@@ -26,7 +26,8 @@ fuzz_target!(|bytes: &[u8]| {
     for signature in SIGNATURES {
         check_preamble(&[signature, bytes].concat());
     }
-    let proxies: Proxies = toml::from_str("forwarded = ['1.0.0.0/8']\nx_forwarded_for = ['2.0.0.0/8']").unwrap();
+    let proxies: Proxies =
+        toml::from_str("forwarded = ['1.0.0.0/8']\nx_forwarded_for = ['2.0.0.0/8']").expect("they are valid");
     for (header, appended) in [(Header::Forwarded, ", for=\"192.0.2.1:80\""), (Header::XForwardedFor, ", 192.0.2.1")] {
         let _ = client(&proxies, header, bytes);
         if let Some(found) = client(&proxies, header, &[bytes, appended.as_bytes()].concat()) {
