@@ -48,5 +48,5 @@ extern crate self as consensus;
 #[cfg(test)]
 mod suite;
 #[cfg(test)]
-#[path = "../tests/support/machine.rs"]
+#[path = "../tests/it/support/machine.rs"]
 mod test_machine;

@@ -1,7 +1,5 @@
 //! A test cluster on one thread: in-memory disks that sync with a delay, and a network that can be cut.
 
-#![allow(dead_code, reason = "each test binary uses a part")]
-
 pub mod machine;
 
 use async_trait::async_trait;

@@ -1,12 +1,9 @@
 //! Tests of the state of a node that restarts after a power cut and reaches nobody.
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
-mod support;
-
+use crate::support::{GROUP, World};
 use consensus::{GroupOptions, Timing};
 use model::NodeId;
 use std::time::Duration;
-use support::{GROUP, World};
 
 /// Cuts the power of all nodes at a time after one has applied a command. Returns whether that one has it at its start.
 async fn survives(options: fn(NodeId) -> GroupOptions, number: u64, after: Duration) -> bool {

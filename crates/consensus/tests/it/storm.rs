@@ -1,13 +1,10 @@
 //! Random faults under load: every acknowledged command must stay at the index that was acknowledged.
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
-mod support;
-
+use crate::support::{GROUP, Groups, World, node};
 use consensus::{GroupOptions, Timing};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{GROUP, Groups, World, node};
 
 /// Acknowledged commands by index.
 type Acknowledged = Arc<parking_lot::Mutex<BTreeMap<u64, String>>>;

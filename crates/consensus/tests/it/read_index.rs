@@ -1,13 +1,10 @@
 //! Tests of read indices, also of a leader that was replaced without noticing it.
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
-mod support;
-
+use crate::support::{GROUP, World, node, nodes};
 use bytes::Bytes;
 use consensus::{GroupOptions, Timing};
 use model::NodeId;
 use std::time::Duration;
-use support::{GROUP, World, node, nodes};
 
 #[tokio::test(start_paused = true)]
 async fn whoever_has_applied_the_read_index_sees_every_acknowledged_write() {

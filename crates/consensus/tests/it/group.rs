@@ -1,14 +1,11 @@
 //! Tests with groups of several nodes on in-memory disks and an in-memory network.
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
-mod support;
-
+use crate::support::{GROUP, World, machine::Journal, node, nodes, peer};
 use bytes::Bytes;
 use consensus::{Group, GroupOptions, ProposeError, Role, StartError, Timing};
 use futures::future::join_all;
 use std::time::Duration;
 use storage::{Batch, Engine, Keyspace, MemoryEngine};
-use support::{GROUP, World, machine::Journal, node, nodes, peer};
 use tokio::time::Instant;
 use transport::{Conditions, Leg, Link, LinkError, MemoryNetwork, Service};
 

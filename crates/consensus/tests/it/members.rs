@@ -1,11 +1,8 @@
 //! Tests of nodes that leave a group and return with an empty disk.
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
-mod support;
-
+use crate::support::{GROUP, World, node, nodes};
 use consensus::{ChangeError, Group, GroupOptions};
 use std::time::Duration;
-use support::{GROUP, World, node, nodes};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use transport::{Conditions, Leg};

@@ -1,11 +1,8 @@
 //! Tests of a replica that is deleted and added again.
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
-mod support;
-
+use crate::support::{World, node, nodes};
 use consensus::{Group, MemberStep};
 use std::time::Duration;
-use support::{World, node, nodes};
 use tokio::time::{Instant, sleep};
 
 async fn until(holds: impl Fn() -> bool) {
