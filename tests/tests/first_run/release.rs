@@ -28,7 +28,7 @@ fn repository() -> Machine {
     for (file, text) in [
         ("checkout/dev", DEV),
         ("checkout/fuzz/targets/rules.rs", ""),
-        ("checkout/crates/sim/src/trial.rs", "model(\"torn\", …)"),
+        ("checkout/crates/sim/src/trial.rs", "model(\"torn\", …)\n"),
         ("bin/cargo", CARGO),
         ("home/failing", ""),
         ("home/stopping", ""),

@@ -138,8 +138,11 @@ async fn is_whole(bed: &Bed, expected: &mut Expected) -> Tokens {
             for log in logs {
                 continues(&sam, log).await;
             }
-            let job = search(&sam, expected.search.request.clone()).await;
-            assert_eq!(job["rows"], expected.search.rows, "{name}: {job}");
+            // A region searches only its own events, and these were sent to eu.
+            if region == "eu" {
+                let job = search(&sam, expected.search.request.clone()).await;
+                assert_eq!(job["rows"], expected.search.rows, "{name}: {job}");
+            }
         }
     }
     verify_audit_logs(bed, &tokens["sam"]);
