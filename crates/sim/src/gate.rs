@@ -84,10 +84,13 @@ pub fn takeovers(from: u64, kills: u64, budget: &Budget) -> anyhow::Result<bool>
     Ok(failed.is_empty() && killed >= kills.min(budget.least) && (silent.is_empty() || killed < kills))
 }
 
-/// Tries the planted bug of this name, or `all`; `list` only prints their names.
+/// Tries the planted bug of this name, or `all`; `list` prints their names, as NAME:CHECK for those that
+/// `chaos model --plant` takes.
 pub fn plants(name: &str, seeds: usize) -> anyhow::Result<bool> {
     if name == "list" {
-        TRIALS.iter().for_each(|trial| println!("{}", trial.name));
+        for Trial { name, check, load, .. } in TRIALS {
+            if load.is_some() { println!("{name}") } else { println!("{name}:{check}") }
+        }
         return Ok(true);
     }
     let trials = if name == "all" { TRIALS.to_vec() } else { vec![Trial::named(name).map_err(anyhow::Error::msg)?] };

@@ -7,9 +7,9 @@ use std::fs;
 const DEV: &str = r#"#!/bin/bash
 RELEASES=(old new)
 [ "$1" != release ] || HOLDFAST_CACHE=$HOME exec tests/release "${@:2}"
+[ "$*" != "sim plant list" ] || exec printf 'lost\ntorn:atomicity\n'
 echo "$*" >>"$HOME/calls"
 [ "$*" != "$(cat "$HOME/stopping")" ] || exit 143
-[ "$*" != "sim plant list" ] || echo torn
 [ "$*" != "$(cat "$HOME/failing")" ]
 "#;
 /// A substitute for cargo, which installs a node that prints its address.
@@ -21,14 +21,13 @@ chmod +x "$5"/bin/*
 
 fn repository() -> Machine {
     let machine = Machine::new();
-    for folder in ["tests", "fuzz/targets", "crates/sim/src"] {
+    for folder in ["tests", "fuzz/targets"] {
         fs::create_dir_all(machine.path(&format!("checkout/{folder}"))).unwrap();
     }
     fs::copy("release", machine.path("checkout/tests/release")).unwrap();
     for (file, text) in [
         ("checkout/dev", DEV),
         ("checkout/fuzz/targets/rules.rs", ""),
-        ("checkout/crates/sim/src/trial.rs", "model(\"torn\", …)\n"),
         ("bin/cargo", CARGO),
         ("home/failing", ""),
         ("home/stopping", ""),
@@ -70,7 +69,7 @@ fn a_release_continues_within_the_step_in_which_it_stopped() {
 #[test]
 fn after_a_mend_only_the_failed_part_the_lint_and_the_tests_run_again() {
     let machine = repository();
-    fs::write(machine.path("home/failing"), "sim plant torn").unwrap();
+    fs::write(machine.path("home/failing"), "chaos model --plant torn:atomicity").unwrap();
     let (code, text, _) = release(&machine, &[]);
     assert!(code == Some(1) && text.contains("planted FAILED 1/2") && text.contains("soak passed"), "{text}");
     fs::write(machine.path("home/failing"), "").unwrap();
@@ -80,5 +79,5 @@ fn after_a_mend_only_the_failed_part_the_lint_and_the_tests_run_again() {
     commit(&machine);
     let (code, text, calls) = release(&machine, &[]);
     assert_eq!(code, Some(0), "{text}");
-    assert_eq!(calls, ["lint", "test", "sim plant torn"]);
+    assert_eq!(calls, ["lint", "test", "chaos model --plant torn:atomicity"]);
 }
