@@ -88,7 +88,9 @@ impl Reader<'_> {
             b'{' => self.object(),
             b'\n' => (self.at, self.line) = (self.at + 1, self.line + 1),
             // These separate the events of a list; 0x1e is the separator of RFC 7464.
-            b' ' | b'\t' | b'\r' | b',' | b']' | 0x1e => self.at += 1,
+            b',' | b']' | 0x1e => self.at += 1,
+            // All that `reject_line` trims, or it would find an empty line and not advance.
+            byte if byte.is_ascii_whitespace() => self.at += 1,
             b'[' if is_list(&rest[1..]) => self.at += 1,
             _ => self.reject_line(),
         }
@@ -227,6 +229,14 @@ mod tests {
         let events = found.iter().filter(|found| found.reason.is_none()).map(text).collect();
         let bad = found.iter().filter_map(|found| Some((found.reason.as_ref()?.label(), found.line)));
         (events, bad.collect())
+    }
+
+    #[test]
+    fn a_line_of_any_white_space_hides_no_later_event() {
+        for space in (0..=u8::MAX).filter(u8::is_ascii_whitespace) {
+            let found = read(&[&[space][..], b"\n{\"a\":1}"].concat().into(), 10);
+            assert!(matches!(found[..], [Found { reason: None, .. }]), "{space}: {found:?}");
+        }
     }
 
     #[test]
