@@ -83,6 +83,7 @@ pub const TRIALS: &[Trial] = {
         model(Inside(machine::defects::JOIN_BLIND), "records", &[Snapshots]).under(&[Fault::Sever]).at(45),
         model(Inside(store::defects::DELETION_FORGOTTEN), "convergence", &[Deletes]).under(&[Fault::Sever]).at(37),
         model(Inside(backup::defects::DELETION_NOT_RESTORED), "backups", &[Backups, Leavers]).at(1603),
+        model(Inside(backup::defects::LATE_CHANGES_LOST), "backups", &[Backups]).at(86),
         model(Inside(backup::defects::TIMELINE_REUSED), "backups", &[Backups]).at(82),
         model(Inside(machine::defects::CUT_FORGOTTEN), "records", &[Backups, Erasures]).at(40),
         model(Inside(machine::defects::ERASED_RETURNS), "removal", &[Backups, Erasures]).at(82),

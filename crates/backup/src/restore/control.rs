@@ -117,12 +117,16 @@ impl Source {
             |state: &State| Ok::<_, io::Error>(entry_ms(&**space, state.audit_size.saturating_sub(1))? > Some(at_ms));
         let (Some(numbers), mut before) = (self.catalog.numbers(last.number)?, last.clone()) else { return Ok(()) };
         let mut later = self.catalog.manifests(last.number + 1..=*numbers.end());
-        // Ends once the last audit log entry is after the point in time, or the next backup is unreadable or no
-        // continuation.
+        // A gap in the data does not end this: the control plane has an increment of its own, or is unchanged.
+        let continues = |before: &Manifest, next: &Manifest| {
+            next.previous == Some(before.digest())
+                && next.timeline == before.timeline
+                && (next.continues || !self.defect.has(defects::LATE_CHANGES_LOST))
+                && (next.parts[CONTROL].increment.is_some() || next.parts[CONTROL].state == before.parts[CONTROL].state)
+        };
         while !is_past(&before.parts[CONTROL].state)?
             && let Some((_, Ok(next))) = later.next()
-            && next.continues
-            && next.previous == Some(before.digest())
+            && continues(&before, &next)
         {
             // Read whole before any row is stored, so that damage leaves the state of the backup before.
             let (part, mut increment) = (&next.parts[CONTROL], Batch::default());

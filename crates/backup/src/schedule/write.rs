@@ -234,12 +234,23 @@ impl BackupWriter {
     ) -> io::Result<(Vec<(GroupId, Segments)>, Option<Segment>)> {
         let (writer, mut parts) = (PartWriter { node: &self.node, to: &self.to, store, options }, Vec::new());
         for source in local.sources {
-            parts.push((source.group, writer.write(&source)?));
+            let wants_increment = options.wants_increment || self.is_later_control(&source);
+            let options = &PartOptions { wants_increment, ..options.clone() };
+            parts.push((source.group, PartWriter { options, ..writer }.write(&source)?));
         }
         let Some(archive) = local.archive else { return Ok((parts, None)) };
         let mut out = writer.create_segment("archive")?;
         archive.send(|chunk| out.push((ARCHIVE, b"", Update::Put(chunk))))?;
         Ok((parts, Some(out.finish()?)))
+    }
+
+    /// Returns whether this is the control plane of the last backup, with later changes. It gets an increment even if
+    /// the data has a gap: the changes may be from before the last backup, if the region was cut off then.
+    fn is_later_control(&self, source: &Source) -> bool {
+        let last = self.last.as_ref().filter(|last| last.timeline == self.node.control().timeline.id());
+        source.group == GroupId::CONTROL
+            && last.is_some()
+            && state_in(last, GroupId::CONTROL).audit_size < source.now.audit_size
     }
 
     /// Has another node write a part, and makes sure that its files are where the manifest will be.
