@@ -4,8 +4,10 @@ use clap::ValueEnum as _;
 use sim::scenario::Scenario;
 use sim::trial::Trial;
 use sim::{Load, Options};
-use std::collections::VecDeque;
-use std::process::{Child, Command, Stdio};
+use std::collections::{BTreeMap, VecDeque};
+use std::io::Read as _;
+use std::process::{Command, Stdio};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 #[derive(Clone, Copy)]
@@ -91,22 +93,37 @@ impl Output {
 
 /// Runs all jobs, as many at once as there are processors, and passes their output to `visit` in order. Ends the rest
 /// once `visit` returns false.
-pub fn run_all(mut jobs: impl Iterator<Item = Job>, mut visit: impl FnMut(Job, Output) -> bool) -> anyhow::Result<()> {
-    // One more keeps the processors busy while a long run holds up the order.
-    let width = std::thread::available_parallelism().map_or(1, usize::from) + 1;
-    let mut running: VecDeque<(Job, Child)> = VecDeque::new();
+#[expect(clippy::disallowed_methods, reason = "threads that read the output of processes")]
+pub fn run_all(jobs: impl Iterator<Item = Job>, mut visit: impl FnMut(Job, Output) -> bool) -> anyhow::Result<()> {
+    let (mut jobs, mut idle) = (jobs.enumerate(), std::thread::available_parallelism().map_or(1, usize::from));
+    // Runs that have ended wait here for earlier ones, some of which take a hundred times as long.
+    let (mut started, mut texts) = (VecDeque::new(), BTreeMap::<usize, Vec<u8>>::new());
+    let (sender, ended) = mpsc::channel();
     loop {
-        for job in jobs.by_ref().take(width - running.len()) {
-            let child = Command::new(std::env::current_exe()?).args(job.arguments()).stdout(Stdio::piped()).spawn()?;
-            running.push_back((job, child));
+        for (number, job) in jobs.by_ref().take(idle) {
+            let mut child =
+                Command::new(std::env::current_exe()?).args(job.arguments()).stdout(Stdio::piped()).spawn()?;
+            let (mut stdout, sender) = (child.stdout.take().expect("it is piped"), sender.clone());
+            std::thread::spawn(move || {
+                let mut text = Vec::new();
+                sender.send(stdout.read_to_end(&mut text).map(|_| (number, text)))
+            });
+            started.push_back((number, job, child));
+            idle -= 1;
         }
-        let Some((job, child)) = running.pop_front() else { return Ok(()) };
-        let exit = child.wait_with_output()?;
-        if !visit(job, Output { is_good: exit.status.success(), text: String::from_utf8_lossy(&exit.stdout).into() }) {
+        let Some((number, job, child)) = started.front_mut() else { return Ok(()) };
+        let Some(text) = texts.remove(number) else {
+            texts.extend([ended.recv()??]);
+            idle += 1;
+            continue;
+        };
+        let output = Output { is_good: child.wait()?.success(), text: String::from_utf8_lossy(&text).into() };
+        if !visit(*job, output) {
             break;
         }
+        started.pop_front();
     }
-    for (_, mut child) in running {
+    for (.., mut child) in started {
         child.kill()?;
         child.wait()?;
     }

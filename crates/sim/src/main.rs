@@ -14,6 +14,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// The limit of real time for a run on any machine, however busy. A run usually takes a second or two.
 const REAL_TIME_MAX: Duration = Duration::from_secs(600);
 /// The number of lines of a failed run that are printed.

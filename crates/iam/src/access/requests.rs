@@ -1,8 +1,8 @@
 //! Handlers for the access policy, for access requests and their decisions, and for attestations about people.
 //!
 //! Every change of a request is an [`AccessOrder`] that goes through `execute`. In the API's types, `Concept` is the
-//! access policy and `Wish` the content of a request. An attestation is a confirmed fact about a person, which the
-//! policy may require. Only service accounts have an owner (`owner_of`), and `viewed` audits a read.
+//! access policy and `AccessWish` the content of a request. An attestation is a confirmed fact about a person, which
+//! the policy may require. Only service accounts have an owner (`owner_of`), and `viewed` audits a read.
 
 use super::Workflow;
 use super::notifications::deciders;
