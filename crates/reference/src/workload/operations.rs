@@ -298,6 +298,8 @@ impl Operator {
         self.change_region("fence_region", region).await?;
         self.must(Route::Losses.call(&[])).await?;
         tokio::time::sleep(FENCED_FOR).await;
+        // Purged changes need a snapshot, for which the manual says to raise their retention.
+        self.client(0).keep_changes_long().await;
         self.change_region("unfence_region", region).await
     }
 
