@@ -62,6 +62,7 @@ fn a_release_continues_within_the_step_in_which_it_stopped() {
     let (code, text, calls) = release(&machine, &[]);
     assert!(code == Some(0) && text.contains("soak passed 20/20") && text.contains("NOT RUN"), "{text}");
     assert_eq!(calls, ["soak 100 180 18", "soak 100 180 19"]);
+    assert!(release(&machine, &["--only", "upgrade"]).2.is_empty(), "it has passed");
     assert_eq!(release(&machine, &["upgrade"]).2, ["upgrade --release old", "upgrade --release new"]);
     assert_eq!(release(&machine, &["--new", "demo"]).0, Some(1), "the other steps are open again");
 }

@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const CONTROL_LOST_AFTER: Duration = Duration::from_secs(6);
 /// The time that a region has for a write while it reaches no other.
 const ALONE_WITHIN: Duration = Duration::from_secs(10);
-/// The time in which a change must end although it progresses, so that a copy cannot chase new rows for ever.
+/// The least time in which a change must end although it progresses, so that a copy cannot chase new rows for ever.
 const CHANGE_WITHIN: Duration = Duration::from_secs(300);
 
 /// An event in the middle of the next change.
@@ -197,7 +197,8 @@ impl Operator {
     /// Waits for the end of the change after the epoch `from`. Returns whether it was carried out.
     async fn follow(&mut self, from: u64) -> Verdict<bool> {
         let (mut until, mut noted) = (self.deadline(), String::new());
-        let (latest, mut seen) = (Instant::now() + CHANGE_WITHIN, BTreeSet::new());
+        // The data grows with the age of the run, and the simulator copies it in tiny pieces.
+        let (latest, mut seen) = (Instant::now() + CHANGE_WITHIN.max(2 * self.run.now()), BTreeSet::new());
         let is_cancelled = loop {
             let node = self.node();
             let failure = self.look(node).await.err().map(|why| format!("; {why}")).unwrap_or_default();
