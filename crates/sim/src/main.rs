@@ -17,8 +17,8 @@ use std::time::Duration;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The limit of real time for a run on any machine, however busy. A run usually takes a second or two.
-const REAL_TIME_MAX: Duration = Duration::from_secs(600);
+/// The limit of real time for a run on any machine, however busy. Most runs take seconds, and a few take minutes.
+const REAL_TIME_MAX: Duration = Duration::from_secs(1_800);
 /// The number of lines of a failed run that are printed.
 const TAIL: usize = 60;
 /// The most seeds that are run within a given time.
