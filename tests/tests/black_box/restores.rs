@@ -236,12 +236,31 @@ async fn a_restore_that_is_cut_off_goes_on_and_regions_of_different_moments_do_n
     bed.assert_no_panic();
 }
 
+fn manifest(bed: &Bed, number: u64) -> Value {
+    let path = bed.path(&format!("backups/{}/eu/{number:010}.manifest", bed.cluster.name));
+    serde_json::from_str(fs::read_to_string(path).unwrap().lines().next().unwrap()).unwrap()
+}
+
+/// A region that was cut off has the holds and tables of that time only in the increments of later backups.
+#[tokio::test]
+async fn the_control_plane_has_an_increment_where_a_move_leaves_a_gap_in_the_data() {
+    let bed = backed_up("eu", "1").await;
+    let admin = people::first(&bed, &bed.client("eu-1")).await;
+    let id = admin.post("/v1/tenants", json!({"name": "acme"})).await.is(201).json()["id"].clone();
+    let other = (bed.cluster.group(serde_json::from_value(id).unwrap()).get() + 1) % bed.cluster.groups;
+    let before = back_up(&bed, &admin)["number"].as_u64().unwrap();
+    done(&run(&bed, &admin, &["cluster", "move-partition", "acme", "--group", &other.to_string(), "--yes"]));
+    let after = back_up(&bed, &admin)["number"].as_u64().unwrap();
+    let gap = (before + 1..=after).map(|number| manifest(&bed, number)).find(|one| one["continues"] == false);
+    let gap = gap.expect("the move leaves a gap");
+    assert!(gap["parts"]["control"]["news"].is_object(), "{gap:#}");
+    done(&holdfast(&["backup", "verify", "--config", &bed.config("eu-1"), "--identity", &bed.path("backup.key")]));
+}
+
 /// Returns the number of rows of the groups in the last full backup.
 fn rows_in_full_backup(bed: &Bed, admin: &Client) -> u64 {
     let made: Value = serde_json::from_str(&done(&run(bed, admin, &["backup", "now", "--full", "--json"]))).unwrap();
-    let path = bed.path(&format!("backups/{}/eu/{:010}.manifest", bed.cluster.name, made["number"].as_u64().unwrap()));
-    let manifest: Value = serde_json::from_str(fs::read_to_string(path).unwrap().lines().next().unwrap()).unwrap();
-    manifest["parts"]
+    manifest(bed, made["number"].as_u64().unwrap())["parts"]
         .as_object()
         .unwrap()
         .values()
