@@ -10,6 +10,8 @@ use machine::control::erasure::ErasureChange;
 use machine::control::table::TableChange;
 use model::{FieldId, Merge, TableId, Value};
 use serde_json::json;
+use std::time::Duration;
+use store::records::export::Wanted;
 use store::types::{Change, ReadOptions};
 
 impl Shop {
@@ -61,6 +63,20 @@ async fn a_field_that_arrives_before_its_description_is_waited_for() {
         tokio::join!(biased; shop.follow(Some(&position), 0), read, shop.change(vec![text_field("email")]));
     assert_eq!(followed.unwrap().value.changes[0].changed, ["email"]);
     assert_eq!(read.unwrap().value.fields["email"], "new");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_export_does_not_omit_a_field_that_arrives_before_its_description() {
+    let shop = Shop::start(None).await;
+    let (wanted, options) = (Wanted { filter: None, after: None, limit: 9 }, ReadOptions::default());
+    let export = || shop.topics.records.export_page(&shop.who, (ACME, PEOPLE), &wanted, &options);
+    shop.write_elsewhere(4).await;
+    let (early, ()) = tokio::join!(biased; export(), async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        shop.change(vec![text_field("email")]).await;
+    });
+    assert!(matches!(early, Err(Problem::Unavailable { .. })));
+    assert_eq!(export().await.unwrap().value.records[0].fields["email"], "new");
 }
 
 #[tokio::test(start_paused = true)]

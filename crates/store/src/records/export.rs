@@ -23,11 +23,11 @@ use std::sync::Arc;
 const STEPS_MAX: usize = 20;
 
 /// A page of an export.
-pub(super) struct Wanted<'a> {
-    pub(super) filter: Option<&'a str>,
+pub struct Wanted<'a> {
+    pub filter: Option<&'a str>,
     /// The `more` of the previous page: the number of the pin, a space, and the position in hexadecimal.
-    pub(super) after: Option<&'a str>,
-    pub(super) limit: usize,
+    pub after: Option<&'a str>,
+    pub limit: usize,
 }
 
 impl Snapshot {
@@ -47,7 +47,7 @@ impl Snapshot {
 
 impl Records {
     /// Returns a page of an export. The token is a position in the table's change feed.
-    pub(super) async fn export_page(
+    pub async fn export_page(
         &self,
         who: &Who,
         (tenant, table): (&str, &str),
@@ -64,6 +64,9 @@ impl Records {
         self.check_export(pinned, &snapshot, &reading.target)?;
         let (shared, limit) = (Arc::clone(&snapshot), wanted.limit);
         let (mut found, more) = self.in_background(move || shared.page(after, limit)).await??;
+        if found.iter().any(|(_, record)| reading.has_unknown_field(record)) {
+            Box::pin(reading.wait_for_schema()).await;
+        }
         let target = &snapshot.target;
         if pinned.is_some() || more.is_some() {
             self.node.require_recipient(who, &target.tenant).await?;
@@ -73,9 +76,7 @@ impl Records {
         let draft = self.read_draft(who, audit::Action::RecordQuery, target.resource("*"), &fields);
         self.audit_report(target, AuditDraft { values: Some((None, serde_json::to_string(&seen).ok())), ..draft })
             .await?;
-        // The scan has converted the values of changed fields, which must not happen twice.
-        let converted = Target { details: None, ..copy_target(target) };
-        let view = |(key, record): &(String, Record)| read::view(&converted, &fields, options.values, key, record);
+        let view = |(key, record): &(String, Record)| read::view(target, &fields, options.values, key, record);
         let mut records: Vec<RecordView> = found.iter().filter_map(view).collect();
         self.node.export_table(who, target, &fields, &mut records).await?;
         // The check below compares with the target that this has updated.

@@ -23,7 +23,7 @@ use planner::Planner;
 use query::Order;
 use replica::auth::authorize::Target;
 use replica::problems::internal;
-use replica::release::mask::{masked, visible_ids};
+use replica::release::mask::visible_ids;
 use std::collections::BTreeSet;
 
 /// The number of hexadecimal digits of the hashes in positions.
@@ -133,7 +133,7 @@ impl Finder<'_> {
     }
 }
 
-/// Returns the next matching records as the session sees them, in some stable order, and the `after` of the next step.
+/// Returns the next matching records as they are stored, in some stable order, and the `after` of the next step.
 /// A step may have no records before the last one. It blocks, and neither audits nor leaves out restricted records.
 pub(crate) fn scan(
     reader: &Reader,
@@ -154,12 +154,7 @@ pub(crate) fn scan(
     };
     let start = finder.start(&plan);
     let select = with_mask(Select::Search(Box::new(finder.search(plan, after, limit))), visible_ids(target));
-    let mut found = reader.read(tenant, table, &select).map_err(|error| internal("records cannot be read", &error))?;
-    if !target.mask.is_whole() || !target.evolved().is_empty() {
-        for (_, record) in &mut found.records {
-            *record = masked(target, record).into_owned();
-        }
-    }
+    let found = reader.read(tenant, table, &select).map_err(|error| internal("records cannot be read", &error))?;
     Ok((found.records, found.more.map(|last| format!("{start}{last}").into_bytes())))
 }
 

@@ -6,7 +6,7 @@ mod consistency;
 mod cursor;
 mod duplicates;
 mod etag;
-mod export;
+pub mod export;
 mod feed;
 mod filter;
 mod find;

@@ -128,7 +128,7 @@ impl Source {
             let limit = scan.rows_max.saturating_sub(rows.count).max(1);
             let (records, more) = find::scan(reader, &self.target, Some(filter), after.as_deref(), limit)?;
             for (key, record) in records.iter().filter(|(key, _)| !self.restricted.contains(key)) {
-                rows.push(key, record);
+                rows.push(key, &masked(&self.target, record));
             }
             after = more;
             if after.is_none() || is_full(rows, scan) {
