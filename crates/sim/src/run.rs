@@ -77,7 +77,7 @@ async fn perform(options: Options) -> Report {
         findings: trace.findings(),
         trace: hash,
         events,
-        kills: world.kills,
+        kills: world.crashes.len() as u64,
         alerts: alerts.len(),
         rules: alerts.into_values().map(|alert| alert.rule).collect(),
         virtual_ms: trace.now_us() / 1_000,

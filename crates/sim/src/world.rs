@@ -166,8 +166,8 @@ pub struct World {
     vault: Vault,
     /// The region and the time of each power cut, in virtual microseconds.
     pub power_cuts: Vec<(usize, u64)>,
-    /// The number of crashes of nodes.
-    pub kills: u64,
+    /// The same for each crash of a node.
+    pub crashes: Vec<(usize, u64)>,
     processes: BTreeMap<NodeId, Process>,
     machines: BTreeMap<NodeId, Machine>,
 }
@@ -208,7 +208,7 @@ impl World {
             vault: Vault::default(),
             processes: BTreeMap::new(),
             power_cuts: Vec::new(),
-            kills: 0,
+            crashes: Vec::new(),
             machines,
         }
     }
@@ -375,7 +375,7 @@ impl World {
     /// Crashes a node. The first `kept` queued writes reached the disk, though they were never acknowledged.
     pub async fn crash(&mut self, id: NodeId, kept: u64) {
         let Some(process) = self.processes.remove(&id) else { return };
-        self.kills += 1;
+        self.crashes.push((self.conditions.region_of(id), self.trace.now_us()));
         self.handles.lock().remove(&id);
         self.network.kill(id);
         let kept = usize::try_from(kept).unwrap_or(0).min(process.engine.pending());
@@ -396,11 +396,11 @@ impl World {
         }
     }
 
-    /// Turns the crash of nodes into a power cut: their journals of reads, which survive a crash, are lost too.
+    /// Turns the crash of nodes into a power cut: their journals of reads lose what is not synced.
     pub fn cut_power(&mut self, nodes: &[NodeId]) {
         for id in nodes {
             self.power_cuts.push((self.conditions.region_of(*id), self.trace.now_us()));
-            self.machines.get(id).expect("machines are those of the description").journals.clear();
+            self.machines.get(id).expect("machines are those of the description").journals.cut_power();
         }
     }
 

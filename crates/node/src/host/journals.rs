@@ -2,6 +2,7 @@
 //! queue of numbered records; `confirm(n)` removes those up to and including `n`.
 
 use encryption::Files;
+use futures::future::BoxFuture;
 use model::GroupId;
 use pipeline::buffer::{Buffer, BufferConfig, Next, Sync, WhenFull};
 use replica::audit_log::journal::{Journal, Journals};
@@ -52,6 +53,11 @@ impl Journal for DiskJournal {
         self.buffer.append(&[record]).map(|_| ()).map_err(io::Error::other)
     }
 
+    fn sync(&mut self) -> BoxFuture<'static, io::Result<()>> {
+        let tail = self.buffer.tail();
+        Box::pin(async { tokio::task::spawn_blocking(|| tail?.sync_data()).await? })
+    }
+
     fn remove(&mut self, count: usize) -> io::Result<()> {
         self.removed = self.removed.saturating_add(count as u64).min(self.buffer.next_sequence());
         if self.removed == 0 { Ok(()) } else { self.buffer.confirm(self.removed - 1) }
@@ -63,8 +69,8 @@ mod tests {
     use super::*;
     use replica::audit_log::journal::MemoryJournals;
 
-    #[test]
-    fn records_are_there_after_a_restart_until_they_are_removed() {
+    #[tokio::test]
+    async fn records_are_there_after_a_restart_until_they_are_removed() {
         let folder = tempfile::tempdir().unwrap();
         let disk = DiskJournals { folder: folder.path().into(), files: Files::plain() };
         let memory = MemoryJournals::default();
@@ -74,6 +80,7 @@ mod tests {
             for record in [b"a", b"b", b"c"] {
                 journal.append(record.to_vec()).unwrap();
             }
+            journal.sync().await.unwrap();
             journal.remove(1).unwrap();
             drop(journal);
             assert_eq!(open().records().unwrap(), [b"b", b"c"]);

@@ -250,6 +250,11 @@ impl Buffer {
         }
     }
 
+    /// Returns the only file that may have records that are not synced, so that another thread can sync it.
+    pub fn tail(&self) -> io::Result<File> {
+        self.tail.try_clone()
+    }
+
     /// Writes the `pending` records in `framed` to the last segment, and resets both.
     fn write(&mut self, framed: &mut Vec<u8>, pending: &mut u64) -> io::Result<()> {
         if framed.is_empty() {

@@ -1,16 +1,19 @@
 //! The read journal: keeps served reads on this node's disk until the audit log has them, so that they survive a crash.
 
+use futures::future::BoxFuture;
 use model::GroupId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-/// A queue of records that survives the end of the process. A power cut may lose the last ones.
+/// A queue of records that survives the end of the process. A power cut may lose those that are not synced.
 pub trait Journal: Send + 'static {
     /// Returns all records, oldest first.
     fn records(&mut self) -> io::Result<Vec<Vec<u8>>>;
     fn append(&mut self, record: Vec<u8>) -> io::Result<()>;
+    /// Syncs the records so far. More can be appended meanwhile.
+    fn sync(&mut self) -> BoxFuture<'static, io::Result<()>>;
     /// Removes the oldest records.
     fn remove(&mut self, count: usize) -> io::Result<()>;
 }
@@ -21,16 +24,28 @@ pub trait Journals: Send + std::marker::Sync + 'static {
     fn open(&self, group: GroupId) -> io::Result<Box<dyn Journal>>;
 }
 
-type SharedRecords = Arc<Mutex<BTreeMap<GroupId, Vec<Vec<u8>>>>>;
+#[derive(Default)]
+struct Records {
+    all: Vec<Vec<u8>>,
+    /// The number of the first ones that are synced.
+    synced: usize,
+}
+
+type SharedRecords = Arc<Mutex<BTreeMap<GroupId, Records>>>;
 
 /// Journals in memory, for the simulator and for tests. Clones share their records.
 #[derive(Clone, Default)]
 pub struct MemoryJournals(SharedRecords);
 
 impl MemoryJournals {
-    /// Simulates a power cut that loses all records.
+    /// Simulates the loss of the disk.
     pub fn clear(&self) {
         self.0.lock().clear();
+    }
+
+    /// Simulates a power cut that loses all records that are not synced.
+    pub fn cut_power(&self) {
+        self.0.lock().values_mut().for_each(|records| records.all.truncate(records.synced));
     }
 }
 
@@ -47,16 +62,21 @@ struct MemoryJournal {
 
 impl Journal for MemoryJournal {
     fn records(&mut self) -> io::Result<Vec<Vec<u8>>> {
-        Ok(self.groups.lock().get(&self.group).cloned().unwrap_or_default())
+        Ok(self.groups.lock().entry(self.group).or_default().all.clone())
     }
     fn append(&mut self, record: Vec<u8>) -> io::Result<()> {
-        self.groups.lock().entry(self.group).or_default().push(record);
+        self.groups.lock().entry(self.group).or_default().all.push(record);
         Ok(())
+    }
+    fn sync(&mut self) -> BoxFuture<'static, io::Result<()>> {
+        self.groups.lock().entry(self.group).and_modify(|records| records.synced = records.all.len());
+        Box::pin(async { Ok(()) })
     }
     fn remove(&mut self, count: usize) -> io::Result<()> {
         let mut groups = self.groups.lock();
         let records = groups.entry(self.group).or_default();
-        records.drain(..count.min(records.len()));
+        records.all.drain(..count.min(records.all.len()));
+        records.synced = records.synced.saturating_sub(count);
         Ok(())
     }
 }

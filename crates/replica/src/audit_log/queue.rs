@@ -5,6 +5,7 @@
 //! an entry, until a batch is made: an entry that may have been sent never changes.
 
 use super::journal::Journal;
+use futures::future::BoxFuture;
 use machine::command::{Command, ReadAudits};
 use machine::draft::AuditDraft;
 use model::NodeId;
@@ -159,6 +160,10 @@ impl Queue {
         }
         self.offsets.end += 1;
         None
+    }
+
+    pub fn sync_journal(&mut self) -> BoxFuture<'static, io::Result<()>> {
+        self.journal.sync()
     }
 
     /// Returns the index of the entry that a read can share. The draft is unchanged on return.

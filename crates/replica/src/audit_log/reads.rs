@@ -5,6 +5,7 @@
 //! commit. Until then they are in a [journal](super::journal) on this node's disk, which survives a crash of the
 //! process. A power cut may lose the last ones, but the `table.open` entry still shows that the session read the table.
 
+use super::pending::PendingReads;
 use crate::node::{DataGroup, Node};
 use crate::problems::{RETRY_AFTER, failed};
 use crate::raft::batch::ProposeFailed;
@@ -27,6 +28,8 @@ const BATCH_DELAY: Duration = Duration::from_millis(100);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before a batch that could not be written is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The time after which a batch is late. A node that is cut off may be unable to write it for hours.
+const SYNC_AFTER: Duration = Duration::from_millis(200);
 
 impl Node {
     /// Audits a read. The response may be sent when this returns. If the journal fails, the entry is committed at once.
@@ -96,15 +99,33 @@ pub async fn run(node: Arc<Node>, group: GroupId) {
         // Later reads wait for the next round. Otherwise a steady reader would cause commit after commit.
         let due = reads.unwritten.lock().queue.count();
         // Writes the entries that earlier processes left, and the first `due` of this one.
-        while reads.lacks(due) {
-            if node.write_reads(group).await.is_err() {
-                tokio::time::sleep(RETRY_PAUSE).await;
+        let write = async {
+            while reads.lacks(due) {
+                if node.write_reads(group).await.is_err() {
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
             }
+        };
+        tokio::select! {
+            biased;
+            () = write => {}
+            () = keep_synced(reads) => {}
         }
         while reads.unwritten.lock().len() == 0 {
             reads.arrived.notified().await;
         }
         tokio::time::sleep(BATCH_DELAY).await;
+    }
+}
+
+/// Syncs the journal for as long as a batch is late, so that a power cut does not lose the reads that wait.
+async fn keep_synced(reads: &PendingReads) {
+    loop {
+        tokio::time::sleep(SYNC_AFTER).await;
+        let sync = reads.unwritten.lock().queue.sync_journal();
+        if let Err(error) = sync.await {
+            tracing::warn!(%error, "the read journal cannot be synced");
+        }
     }
 }
 

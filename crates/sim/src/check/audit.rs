@@ -63,17 +63,22 @@ pub fn logs_verify(world: &World, may_be_erased: &dyn Fn(&AuditEvent) -> bool, f
     }
 }
 
-/// The time in which the entry of a read is written, also if its region has no quorum for a while.
-const READS_WRITTEN_US: u64 = 10_000_000;
+/// The time in which a node that runs commits the entry of a read, or syncs its journal.
+const READS_DURABLE_US: u64 = 500_000;
+/// The time in which a node that has crashed runs again.
+const RESTARTED_US: u64 = 10_000_000;
 
-/// Returns whether the entry of a read may be missing: power was cut right after it, and the log has a `table.open`
-/// entry of its user in that region. `openers` has the regions and logins of those entries.
+/// Returns whether the entry of a read may be missing: a node ended right after it, power was cut then or before the
+/// restart, and the log has a `table.open` entry of its user in that region. `openers` has the regions and logins of
+/// those entries.
 fn may_be_lost(op: &Op, evidence: &Evidence, openers: &BTreeSet<(usize, String)>) -> bool {
-    let is_cut = |(region, at): &(usize, u64)| {
-        *region == op.region && (op.invoked..op.returned.saturating_add(READS_WRITTEN_US)).contains(at)
+    let follows = |faults: &[(usize, u64)], within_us| {
+        let times = op.invoked..=op.returned.saturating_add(within_us);
+        faults.iter().any(|(region, at)| *region == op.region && times.contains(at))
     };
     op.reads()
-        && evidence.power_cuts.iter().any(is_cut)
+        && follows(&evidence.crashes, READS_DURABLE_US)
+        && follows(&evidence.power_cuts, RESTARTED_US)
         && openers.contains(&(op.region, TENANTS[op.tenant].login.to_owned()))
 }
 

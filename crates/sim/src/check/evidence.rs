@@ -41,6 +41,8 @@ pub struct Evidence {
     pub regions: Vec<RegionState>,
     /// The region and the time of each power cut, in virtual microseconds.
     pub power_cuts: Vec<(usize, u64)>,
+    /// The same for each crash of a node.
+    pub crashes: Vec<(usize, u64)>,
 }
 
 /// Returns every row of a keyspace.
@@ -111,7 +113,14 @@ impl Evidence {
         let node = world.any_node()?;
         let (ids, control) = (ids(&node)?, node.control());
         let users = TENANTS.iter().map(|plan| Some(control.user(plan.login)?.id)).collect::<Option<_>>()?;
-        Some(Self { history, ids, users, regions, power_cuts: world.power_cuts.clone() })
+        Some(Self {
+            history,
+            ids,
+            users,
+            regions,
+            power_cuts: world.power_cuts.clone(),
+            crashes: world.crashes.clone(),
+        })
     }
 
     /// Returns the request id in the change of an operation: a hash of the user and the idempotency key.

@@ -93,7 +93,7 @@ async fn inject(options: Options, nemesis: &mut Nemesis, world: &mut World) -> R
         _ => (options.duration(), u64::MAX),
     };
     let (end, mut check_at) = (Instant::now() + time, Instant::now());
-    while Instant::now() < end && world.kills < kills && world.trace.findings().is_empty() {
+    while Instant::now() < end && (world.crashes.len() as u64) < kills && world.trace.findings().is_empty() {
         nemesis.step(world, &|_| {}).await;
         if Instant::now() >= check_at {
             check_at = Instant::now() + CHECK_EVERY;
