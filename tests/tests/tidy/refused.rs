@@ -7,18 +7,23 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const CRATES: [&str; 3] = ["api", "identity", "store"];
-
-/// Finds the newest build of a crate beside this program.
-fn library(folder: &Path, name: &str) -> PathBuf {
-    let start = format!("lib{name}-");
+/// Finds the newest build of `store` beside this program.
+fn store(folder: &Path) -> PathBuf {
     let files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let is_it = |path: &PathBuf| {
         path.extension().is_some_and(|end| end == "rlib")
-            && path.file_name().and_then(|name| name.to_str()).is_some_and(|name| name.starts_with(&start))
+            && path.file_name().and_then(|name| name.to_str()).is_some_and(|name| name.starts_with("libstore-"))
     };
     let newest = files.filter(is_it).max_by_key(|path| path.metadata().unwrap().modified().unwrap());
-    newest.unwrap_or_else(|| panic!("{name} is not built: run the tests of the whole workspace"))
+    newest.expect("store is not built: run the tests of the whole workspace")
+}
+
+/// Finds the build of a crate that a library was compiled with. The types of any other one are distinct from its types.
+fn dependency(library: &Path, name: &str) -> PathBuf {
+    let listing = Command::new("rustc").env("RUSTC_BOOTSTRAP", "1").arg("-Zls=root").arg(library).output().unwrap();
+    let (listing, start) = (String::from_utf8(listing.stdout).unwrap(), format!("{name}-"));
+    let build = listing.split_whitespace().find(|word| word.starts_with(&start)).unwrap();
+    library.with_file_name(format!("lib{build}.rlib"))
 }
 
 /// Compiles a program and returns the compiler's errors by line.
@@ -29,8 +34,11 @@ fn refused(program: &Path) -> BTreeMap<usize, String> {
     let mut rustc = Command::new("rustc");
     rustc.args(["--edition=2024", "--crate-type=lib", "--emit=metadata", "--error-format=short"]).arg(program);
     rustc.arg("--out-dir").arg(out.path()).arg("-L").arg(format!("dependency={}", folder.display()));
-    for name in CRATES {
-        rustc.arg("--extern").arg(format!("{name}={}", library(folder, name).display()));
+    let store = store(folder);
+    for (name, library) in
+        [("api", dependency(&store, "api")), ("identity", dependency(&store, "identity")), ("store", store)]
+    {
+        rustc.arg("--extern").arg(format!("{name}={}", library.display()));
     }
     let output = rustc.output().unwrap();
     let said = String::from_utf8(output.stderr).unwrap();
