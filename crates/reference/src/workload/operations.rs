@@ -311,6 +311,8 @@ impl Operator {
         let region = self.dispensable_region().await?;
         let mut tenants: Vec<usize> = (0..self.run.tenants.len()).collect();
         tenants.retain(|tenant| self.run.tenants[*tenant].regions().contains(&region));
+        // A region that has just been cut off may need a snapshot to catch up, as after a fence.
+        self.client(0).keep_changes_long().await;
         for tenant in &tenants {
             // The writes up to here must survive.
             verify::replicate(&mut self.client(*tenant)).await.map_err(no_service)?;

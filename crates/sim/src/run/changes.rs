@@ -21,7 +21,12 @@ const PAUSE: Duration = Duration::from_millis(120);
 
 pub(super) fn shape(options: &Options, scenario: Scenario) -> Shape {
     let (regions, nodes, groups) = scenario.size(options.seed);
-    Shape { regions, nodes, groups, is_elastic: true, ..model::shape(&options.swarm()) }
+    let mut shape = Shape { regions, nodes, groups, is_elastic: true, ..model::shape(&options.swarm()) };
+    // A copy fetches one piece in each round trip, and these clients insert faster than the smallest pieces carry.
+    if options.swarm().has(reference::Feature::Queries) {
+        shape.sizes.piece_bytes *= 8;
+    }
+    shape
 }
 
 /// Plays a scenario. After a finding, the report describes the topology and each node.
