@@ -66,6 +66,16 @@ async fn a_field_that_arrives_before_its_description_is_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_record_with_an_unknown_field_is_refused_unless_the_control_plane_does_not_know_it_either() {
+    let (shop, at, options) = (Shop::start(None).await, ann(), ReadOptions::default());
+    shop.write_elsewhere(4).await;
+    shop.topics.records.get_record(&shop.who, &at, &options).await.unwrap();
+    shop.node.control.group.shutdown().await;
+    let refused = shop.topics.records.get_record(&shop.who, &at, &options).await.err();
+    assert!(format!("{refused:?}").contains("does not know yet"), "{refused:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_export_does_not_omit_a_field_that_arrives_before_its_description() {
     let shop = Shop::start(None).await;
     let (wanted, options) = (Wanted { filter: None, after: None, limit: 9 }, ReadOptions::default());

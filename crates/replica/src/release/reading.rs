@@ -50,19 +50,29 @@ impl<'a> Reading<'a> {
     }
 
     /// Returns whether a record has a field that is newer than this request's schema.
-    pub fn has_unknown_field(&self, record: &Record) -> bool {
+    fn has_unknown_field(&self, record: &Record) -> bool {
         let is_known = |id: &FieldId| self.target.table.fields.last().is_some_and(|last| *id <= last.id);
         record.fields.last_key_value().is_some_and(|(id, _)| !is_known(id) && *id > last_field(&self.target))
     }
 
-    /// Waits at most [`SCHEMA_WAIT`] for a later version of the table. Records and schemas come through different
-    /// groups, and a response without the new field would look complete.
-    pub async fn wait_for_schema(&self) {
+    /// Waits for a later version of the table if one of these records was written with it. Records and schemas come
+    /// through different groups, and a response without the new field would look complete.
+    pub async fn require_schema<K: Sync>(&self, records: &[(K, Record)]) -> ApiResult<()> {
+        if records.iter().any(|(_, record)| self.has_unknown_field(record)) && !Box::pin(self.wait_for_schema()).await {
+            let detail = "a record has a field that this node does not know yet: retry, or use another node";
+            return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the table has changed within [`SCHEMA_WAIT`], or the control plane confirms that this node misses
+    /// no change. Without the latter, a field whose definition is lost would block its record for ever.
+    async fn wait_for_schema(&self) -> bool {
         let (Target { tenant, table, .. }, mut changes) = (&self.target, self.node.control.machine.changes());
         let is_it = |known: &model::Table| (known.id, known.version) == (table.id, table.version);
         let is_same = || self.node.control().tenants.get(&tenant.id).is_some_and(|now| now.tables.iter().any(is_it));
         let changed = async { while is_same() && changes.changed().await.is_ok() {} };
-        let _ = tokio::time::timeout(SCHEMA_WAIT, changed).await;
+        tokio::time::timeout(SCHEMA_WAIT, changed).await.is_ok() || self.node.confirmed_now().await.is_some()
     }
 
     async fn check_again(&mut self) -> ApiResult<bool> {

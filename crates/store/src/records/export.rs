@@ -64,9 +64,7 @@ impl Records {
         self.check_export(pinned, &snapshot, &reading.target)?;
         let (shared, limit) = (Arc::clone(&snapshot), wanted.limit);
         let (mut found, more) = self.in_background(move || shared.page(after, limit)).await??;
-        if found.iter().any(|(_, record)| reading.has_unknown_field(record)) {
-            Box::pin(reading.wait_for_schema()).await;
-        }
+        reading.require_schema(&found).await?;
         let target = &snapshot.target;
         if pinned.is_some() || more.is_some() {
             self.node.require_recipient(who, &target.tenant).await?;

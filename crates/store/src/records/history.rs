@@ -132,9 +132,7 @@ impl Records {
         let (found, vector) = (versions::page(&reader, target, key, until, limit), reader.vector());
         drop(reader);
         let (found, next) = found.map_err(|error| internal("versions cannot be read", &error))?;
-        if found.iter().any(|(_, record)| reading.has_unknown_field(record)) {
-            Box::pin(reading.wait_for_schema()).await;
-        }
+        reading.require_schema(&found).await?;
         let next = next.map(|last| last.bits().to_string());
         // An unfinished erasure hides the versions that began before it was requested, or have a value from before.
         let erased = self.node.control().erased_until(self.node.region.id, id, target.table.id, key);

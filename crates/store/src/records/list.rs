@@ -81,9 +81,7 @@ impl Records {
         } else {
             Box::pin(self.find(&Request { target, range, after, options, fields }, &asked, draft)).await?
         };
-        if found.records.iter().any(|(_, record)| reading.has_unknown_field(record)) {
-            Box::pin(reading.wait_for_schema()).await;
-        }
+        reading.require_schema(&found.records).await?;
         let view = |(key, record): &(String, Record)| view(target, &wanted, options.values, key, record);
         let records =
             found.records.iter().filter(|(key, _)| !self.is_restricted(target, key)).filter_map(view).collect();

@@ -52,9 +52,7 @@ impl Records {
         let select = with_mask(Select::Keys(keys.to_vec()), visible_ids(target));
         let found = self.read_at_level(target, select, options, draft).await;
         let found = found.map_err(|problem| if problem == unsortable() { too_large() } else { problem })?;
-        if found.records.iter().any(|(_, record)| reading.has_unknown_field(record)) {
-            Box::pin(reading.wait_for_schema()).await;
-        }
+        reading.require_schema(&found.records).await?;
         let view = |(key, record): &(String, Record)| view(target, &wanted, options.values, key, record);
         let mut records: Vec<RecordView> =
             found.records.iter().filter(|(key, _)| !self.is_restricted(target, key)).filter_map(view).collect();

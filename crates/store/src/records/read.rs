@@ -159,9 +159,7 @@ impl Records {
         let wanted = requested_fields(target, options)?;
         let draft = self.read_draft(who, audit::Action::RecordView, target.resource(key), &wanted);
         let found = self.read_at_level(target, Select::Key(key.to_owned()), options, draft).await?;
-        if found.records.iter().any(|(_, record)| reading.has_unknown_field(record)) {
-            Box::pin(reading.wait_for_schema()).await;
-        }
+        reading.require_schema(&found.records).await?;
         let view = found.records.iter().find_map(|(key, record)| view(target, &wanted, options.values, key, record));
         let mut value = view.ok_or(Problem::not_found("record"))?;
         self.node.export_table(who, target, &wanted, std::slice::from_mut(&mut value)).await?;
