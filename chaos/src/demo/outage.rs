@@ -9,7 +9,7 @@ use crate::drill::expected;
 use crate::history::{Counts, Operation};
 use crate::measure::{self, Loss, Window};
 use crate::phase::Clients;
-use crate::verdict::{promise, recovery_point, recovery_time};
+use crate::verdict::{Verdict, promise, recovery_point, recovery_time};
 use crate::workload::{Load, Settings, prefixes, prepare};
 use crate::{check, probe};
 use anyhow::{Context as _, Result};
@@ -205,7 +205,12 @@ fn judge(
     };
     let loss = measure::loss(&missing, watch.fault_us);
     let promise = promise(&tour.bia, "orders", disruption)?;
-    let (rto, rpo) = (recovery_time(promise.target, &recovery), recovery_point(promise.target, loss));
+    // The measures hold the nodes' return to the same target. The load ends too soon after it to prove more than a breach.
+    let rto = match recovery_time(promise.target, &healing) {
+        Verdict::Breached => Verdict::Breached,
+        _ => recovery_time(promise.target, &recovery),
+    };
+    let rpo = recovery_point(promise.target, loss);
     Ok(Outage { what, promise, recovery, healing, elsewhere, loss, rto, rpo })
 }
 
@@ -224,6 +229,12 @@ fn tell(tour: &mut Tour, outage: &Outage, watch: &Watch) {
         counts.unknown,
         gone.len()
     ));
+    if outage.healing.outage_ms > outage.promise.target.rto_ms {
+        tour.fall_short(format!(
+            "{}: after the restart the service level was missed for {} ms, and the RTO is {} ms; is this machine busy?",
+            outage.what, outage.healing.outage_ms, outage.promise.target.rto_ms
+        ));
+    }
     if !gone.is_empty() {
         tour.fall_short(format!("{} acknowledged writes are lost, such as {:?}", gone.len(), gone.first()));
     }
