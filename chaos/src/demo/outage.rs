@@ -205,7 +205,7 @@ fn judge(
     };
     let loss = measure::loss(&missing, watch.fault_us);
     let promise = promise(&tour.bia, "orders", disruption)?;
-    // The measures hold the nodes' return to the same target. The load ends too soon after it to prove more than a breach.
+    // The measures hold the nodes' return to the same target. The load ends too soon to prove more than a breach.
     let rto = match recovery_time(promise.target, &healing) {
         Verdict::Breached => Verdict::Breached,
         _ => recovery_time(promise.target, &recovery),
