@@ -9,20 +9,22 @@ use crate::drill::expected;
 use crate::history::{Counts, Operation};
 use crate::measure::{self, Loss, Window};
 use crate::phase::Clients;
-use crate::verdict::{Verdict, promise, recovery_point, recovery_time};
+use crate::verdict::{Verdict, promise, recovery_point, recovery_time, worst};
 use crate::workload::{Load, Settings, prefixes, prepare};
 use crate::{check, probe};
 use anyhow::{Context as _, Result};
 use audit::bia::Disruption;
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
-/// The durations of the load before the fault, during it, and after all nodes run again.
+/// The durations of the load before the fault, during it, and at least after all nodes run again.
 const BASELINE: Duration = Duration::from_secs(4);
 const OUTAGE: Duration = Duration::from_secs(6);
 const SETTLE: Duration = Duration::from_secs(3);
 /// The time without errors that the service needs before the killed nodes return.
 const CLEAN_US: u64 = 3_000_000;
+const LOOK_EVERY: Duration = Duration::from_millis(500);
 const CONVERGE_WITHIN: Duration = Duration::from_secs(30);
 
 struct Watch {
@@ -53,6 +55,20 @@ async fn begin(tour: &Tour, bank: &mut Bank, run: u64) -> Result<Load> {
     Ok(load)
 }
 
+/// Keeps the load running until the return of the nodes can be judged, as a drill does. Returns the end of that window.
+async fn settle(tour: &Tour, load: &Load, region: usize, down: Range<Instant>, disruption: Disruption) -> Result<u64> {
+    let (origin, target) = (load.origin(), promise(&tour.bia, "orders", disruption)?.target);
+    let clients = Clients { region, is_struck: true, fault_us: us(origin, down.start) };
+    let planned = Window::after(us(origin, down.end), us(origin, Instant::now() + SETTLE), CLEAN_US);
+    loop {
+        if let Some(window) = load.look(|history| clients.close(history, &planned, target, us(origin, Instant::now())))
+        {
+            return Ok(window.asked_us.end);
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
 async fn held(tour: &Tour, run: u64, region: usize, prefix: &str) -> Result<BTreeSet<String>> {
     let prefix = format!("{}{prefix}", prefixes(run).created);
     let (endpoint, table) = (tour.site.endpoint(region), tour.table());
@@ -78,14 +94,13 @@ pub(super) async fn leader(tour: &mut Tour, bank: &mut Bank) -> Result<()> {
     let returned = Instant::now();
     tour.lab.restart(std::slice::from_ref(&led.node))?;
     tour.lab.ready(READY_WITHIN).await?;
-    tokio::time::sleep(SETTLE).await;
-    let (origin, end) = (load.origin(), Instant::now());
+    let (origin, end_us) = (load.origin(), settle(tour, &load, 0, struck..returned, Disruption::ProcessKill).await?);
     let (history, pages) = tokio::join!(load.stop(), bank.stop());
     let mut watch = Watch {
         struck: 0,
         fault_us: us(origin, struck),
         healed_us: us(origin, returned),
-        end_us: us(origin, end),
+        end_us,
         history,
         held: Vec::new(),
     };
@@ -126,8 +141,8 @@ pub(super) async fn region(tour: &mut Tour, bank: &mut Bank) -> Result<()> {
     tour.lab.restart(&nodes)?;
     tour.lab.ready(READY_WITHIN).await?;
     let ready = returned.elapsed();
-    tokio::time::sleep(SETTLE).await;
-    let (origin, end) = (load.origin(), Instant::now());
+    let end_us = settle(tour, &load, struck_region, struck..returned, Disruption::RegionDestroyed).await?;
+    let origin = load.origin();
     let (history, pages) = tokio::join!(load.stop(), bank.stop());
     let endpoints: Vec<&Endpoint> = tour.site.endpoints.iter().collect();
     let (replicas, took) = probe::converge(&tour.site, &endpoints, CONVERGE_WITHIN).await?;
@@ -135,7 +150,7 @@ pub(super) async fn region(tour: &mut Tour, bank: &mut Bank) -> Result<()> {
         struck: struck_region,
         fault_us: us(origin, struck),
         healed_us: us(origin, returned),
-        end_us: us(origin, end),
+        end_us,
         history,
         held: Vec::new(),
     };
@@ -205,11 +220,8 @@ fn judge(
     };
     let loss = measure::loss(&missing, watch.fault_us);
     let promise = promise(&tour.bia, "orders", disruption)?;
-    // The measures hold the nodes' return to the same target. The load ends too soon to prove more than a breach.
-    let rto = match recovery_time(promise.target, &healing) {
-        Verdict::Breached => Verdict::Breached,
-        _ => recovery_time(promise.target, &recovery),
-    };
+    // The measures hold the nodes' return to the same target.
+    let rto = worst([&recovery, &healing].map(|phase| recovery_time(promise.target, phase)));
     let rpo = recovery_point(promise.target, loss);
     Ok(Outage { what, promise, recovery, healing, elsewhere, loss, rto, rpo })
 }
