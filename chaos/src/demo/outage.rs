@@ -9,7 +9,7 @@ use crate::drill::expected;
 use crate::history::{Counts, Operation};
 use crate::measure::{self, Loss, Window};
 use crate::phase::Clients;
-use crate::verdict::{Verdict, promise, recovery_point, recovery_time, worst};
+use crate::verdict::{promise, recovery_point, recovery_time, worst};
 use crate::workload::{Load, Settings, prefixes, prepare};
 use crate::{check, probe};
 use anyhow::{Context as _, Result};
