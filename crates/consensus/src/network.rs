@@ -6,7 +6,9 @@
 use crate::gate::Gate;
 use crate::load::{Commits, MergedAppend, merge, results};
 use crate::log::size_of_entry;
-use crate::options::{APPENDS_IN_FLIGHT_MAX, GroupOptions, LOST_LOG_PAUSE, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_IDLE};
+use crate::options::{
+    APPENDS_IN_FLIGHT_MAX, GroupOptions, LARGE_APPEND_BYTES, LOST_LOG_PAUSE, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_IDLE,
+};
 use crate::read_index::Lease;
 use crate::shipment::{Shipment, blocking, files_of};
 use crate::types::{Snapshot, Types, Vote};
@@ -27,6 +29,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use storage::Checkpoint;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use transport::{FrameStream, Link, LinkError, Service};
 
@@ -73,6 +76,7 @@ impl Factory {
             commits: Arc::clone(&self.commits),
             lease: Arc::clone(&self.lease),
             conflicts: AtomicU32::new(0),
+            turn: Semaphore::new(1),
         }
     }
 }
@@ -104,6 +108,8 @@ pub(crate) struct Network {
     lease: Arc<Lease>,
     /// Number of consecutive appends that conflicted with the follower's log.
     conflicts: AtomicU32,
+    /// Held by a large append until it is answered. Those after it wait in their order.
+    turn: Semaphore,
 }
 
 /// Increments a counter until it is dropped.
@@ -221,6 +227,8 @@ impl Network {
     ) -> Result<StreamAppendResult<Types>, Failure> {
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+        let is_large = request.entries.iter().map(size_of_entry).sum::<usize>() >= LARGE_APPEND_BYTES;
+        let _turn = is_large.then_some(self.turn.acquire().await);
         let response = self.append(request, order, deadline).await?;
         if matches!(response, AppendEntriesResponse::Conflict) {
             // Only the first append of a series can conflict. A later one arrived before its predecessor, and openraft

@@ -15,6 +15,9 @@ pub(crate) const APPEND_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub(crate) const APPEND_ENTRIES_MAX: u64 = 1024;
 /// Maximum number of concurrent appends to one follower.
 pub(crate) const APPENDS_IN_FLIGHT_MAX: usize = 4;
+/// Size in bytes from which an append is answered before the next one is sent. Appends share the link, so on a slow one
+/// the next would arrive long before it, and be refused.
+pub(crate) const LARGE_APPEND_BYTES: usize = 256 * 1024;
 /// Maximum size in bytes of recent entries in memory; older ones are read from the log.
 pub(crate) const CACHE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Maximum number of entries passed to the state machine at once.

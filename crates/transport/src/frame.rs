@@ -100,6 +100,10 @@ impl Decoder {
         self.buffer.is_empty()
     }
 
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        self.buffer.len()
+    }
+
     /// Returns the kind and service, once received.
     pub(crate) fn opening(&mut self) -> Result<Option<Opening>, FrameError> {
         let Some(&[kind, service]) = self.buffer.first_chunk() else {

@@ -71,7 +71,8 @@ pub enum LinkError {
 /// The network of a node.
 #[async_trait]
 pub trait Link: Send + Sync + 'static {
-    /// Sends a request and waits for the response, for at most `deadline`.
+    /// Sends a request and waits for the response. The `deadline` is on silence, not on size: the time in which the
+    /// bytes of a large request or response keep arriving does not count.
     async fn call(&self, to: NodeId, service: Service, request: Bytes, deadline: Duration) -> Result<Bytes, LinkError>;
 
     /// Opens a stream of frames in both directions.

@@ -12,6 +12,7 @@
 //! Start at [`QuicLink`]. `slot` tracks the connection to one peer, `dial` opens connections, and `serve` accepts them.
 
 mod admission;
+mod call;
 mod dial;
 mod error;
 mod hello;
@@ -26,12 +27,13 @@ pub use admission::Admission;
 pub use error::QuicError;
 pub use slot::PeerStatus;
 
-use crate::frame::{Decoder, LENGTH_BYTES, OPENING_BYTES, Opening, Response, length};
+use crate::frame::{Decoder, Opening};
 use crate::identity::Identity;
 use crate::link::{FRAME_BYTES_MAX, FrameStream, Handler, Link, LinkError, Peer, Service};
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use call::Opened;
 use error::Code;
 use model::NodeId;
 use model::address::Address;
@@ -48,7 +50,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
-use stream::{COPY_BYTES_MAX, QuicStream, SendHalf};
+use stream::QuicStream;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -79,8 +81,6 @@ const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time that `close` waits until the other nodes have been notified.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Priority of calls over streams, so that a snapshot does not delay heartbeats.
-const CALL_PRIORITY: i32 = 1;
 
 /// The options of a link.
 pub struct QuicOptions {
@@ -265,18 +265,13 @@ impl Link for QuicLink {
         }
         let end = Instant::now() + deadline;
         let opened = timeout_at(end, self.shared.open(to, service)).await;
-        let Ok(Ok((slot, send, receive))) = opened else {
-            return Err(LinkError::Unreachable(to));
-        };
-        match timeout_at(end, exchange(&slot, send, receive, service, request)).await {
-            Ok(result) => result,
-            Err(_) => Err(LinkError::Timeout(to)),
-        }
+        let Ok(Ok(opened)) = opened else { return Err(LinkError::Unreachable(to)) };
+        call::exchange(opened, service, request, (end, deadline)).await
     }
 
     async fn open(&self, to: NodeId, service: Service) -> Result<Box<dyn FrameStream>, LinkError> {
         let opened = timeout(OPEN_TIMEOUT, self.shared.open(to, service)).await;
-        let (slot, mut send, receive) = opened.unwrap_or(Err(LinkError::Unreachable(to)))?;
+        let Opened { slot, mut send, receive, .. } = opened.unwrap_or(Err(LinkError::Unreachable(to)))?;
         let opening = Bytes::copy_from_slice(&Opening::Stream(service).encode());
         send.write_chunk(opening).await.map_err(|_| LinkError::Closed(to))?;
         Ok(Box::new(QuicStream::new(slot, send, receive, Decoder::default())))
@@ -298,38 +293,6 @@ impl Link for QuicLink {
             Arc::clone(slot).select(true).failed("closing".to_owned(), 0);
         }
         let _ = timeout(CLOSE_TIMEOUT, self.shared.endpoint.wait_idle()).await;
-    }
-}
-
-/// Sends a request and reads its response. Never returns `Unreachable`, because the request may have been sent.
-async fn exchange(
-    slot: &Slot,
-    send: quinn::SendStream,
-    mut receive: quinn::RecvStream,
-    service: Service,
-    request: Bytes,
-) -> Result<Bytes, LinkError> {
-    let to = slot.node();
-    let closed = |_| LinkError::Closed(to);
-    let _ = send.set_priority(CALL_PRIORITY);
-    // If this future is dropped midway, the other side sees a reset instead of a truncated request.
-    let mut send = SendHalf::new(send);
-    let mut head = BytesMut::with_capacity(OPENING_BYTES + LENGTH_BYTES + request.len().min(COPY_BYTES_MAX));
-    head.extend_from_slice(&Opening::Call(service).encode());
-    head.extend_from_slice(&length(&request));
-    let size_bytes = request.len();
-    send.write(head, request).await.map_err(closed)?;
-    send.finish();
-    slot.count_sent(size_bytes);
-    match stream::read(&mut Decoder::default(), &mut receive, Decoder::response).await {
-        Ok(Some(Response::Done(response))) => {
-            stream::read_end(&mut receive);
-            slot.count_received(response.len());
-            Ok(response)
-        }
-        Ok(Some(Response::Refused)) => Err(LinkError::Refused(to)),
-        Ok(Some(Response::TooLarge { size_bytes })) => Err(LinkError::TooLarge { size_bytes }),
-        Ok(None) | Err(_) => Err(LinkError::Closed(to)),
     }
 }
 
@@ -381,18 +344,14 @@ fn transport(keep_alive: Option<Duration>) -> TransportConfig {
 
 impl Shared {
     /// Opens a stream to a node, over its connection or a new one. If this fails, nothing was sent.
-    async fn open(
-        self: &Arc<Self>,
-        to: NodeId,
-        service: Service,
-    ) -> Result<(Arc<Slot>, quinn::SendStream, quinn::RecvStream), LinkError> {
+    async fn open(self: &Arc<Self>, to: NodeId, service: Service) -> Result<Opened, LinkError> {
         let slot = self.slots.lock().expect("no holder panics").get(&to).cloned();
         let slot = slot.ok_or(LinkError::Unreachable(to))?.select(service == Service::Blob);
         // The loss of a connection may only be detected on use. In that case one new connection is tried.
         for _ in 0..2 {
             let connection = dial::connection(self, &slot).await?;
             if let Ok((send, receive)) = connection.open_bi().await {
-                return Ok((slot, send, receive));
+                return Ok(Opened { slot, connection, send, receive });
             }
         }
         Err(LinkError::Unreachable(to))

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// Maximum number of connections with an unfinished handshake or hello. Further ones are refused.
 pub(super) const HANDSHAKES_MAX: usize = 64;
@@ -27,7 +27,7 @@ const HANDSHAKES_UNPROVEN_MAX: usize = HANDSHAKES_MAX / 2;
 const CONNECTIONS_MAX: usize = 1024;
 /// Timeout of an incoming handshake, including the hello.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for receiving a request, and for sending its response.
+/// Time without progress after which receiving a request, or sending its response, is given up.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Accepts connections until the link is closed.
@@ -188,7 +188,7 @@ async fn serve_stream(shared: &Shared, slot: Arc<Slot>, peer: &Peer, send: SendS
                         slot.count_sent(response.len());
                         stream::read_end(&mut receive);
                     }
-                    let _ = timeout(REQUEST_TIMEOUT, send_response(send, response)).await;
+                    send_response(send, response).await;
                 }
                 Err(ReadError::Frame(_)) => malformed(&slot, send, receive),
                 Err(ReadError::Stream(_)) => send.abandon(Code::Abandoned),
@@ -206,9 +206,7 @@ fn malformed(slot: &Slot, send: SendHalf, mut receive: RecvStream) {
 async fn refuse_stream(opening: Opening, send: SendHalf, mut receive: RecvStream) {
     let _ = receive.stop(Code::Abandoned.into());
     match opening {
-        Opening::Call(_) => {
-            let _ = timeout(REQUEST_TIMEOUT, send_response(send, Response::Refused)).await;
-        }
+        Opening::Call(_) => send_response(send, Response::Refused).await,
         Opening::Stream(_) => send.abandon(Code::Abandoned),
     }
 }
@@ -223,7 +221,7 @@ async fn handle_call(
     mut decoder: Decoder,
     receive: &mut RecvStream,
 ) -> Result<Response, ReadError> {
-    // Yields the request with its memory permits, or as the inner `Err` the size of an oversized request.
+    // Yields the memory permits for the request, or as the inner `Err` the size of an oversized request.
     let reading = async {
         let announced = stream::read(&mut decoder, receive, |decoder| decoder.announced()).await;
         let size_bytes = match announced {
@@ -232,19 +230,20 @@ async fn handle_call(
             Err(error) => return Err(error),
         };
         let kib = u32::try_from(size_bytes / 1024).unwrap_or(u32::MAX);
-        let permits = limits.kib.acquire_many(kib).await.expect("never closed");
-        let request = stream::read(&mut decoder, receive, Decoder::frame).await?.ok_or(FrameError::Malformed)?;
-        Ok(Ok((permits, request)))
+        Ok(Ok(limits.kib.acquire_many(kib).await.expect("never closed")))
     };
     let read = timeout(REQUEST_TIMEOUT, reading).await.unwrap_or(Err(ReadError::Stream(None)))?;
-    let (_permits, request) = match read {
-        Ok(read) => read,
+    let _permits = match read {
+        Ok(permits) => permits,
         Err(size_bytes) => {
             slot.count_malformed();
             let _ = receive.stop(Code::Malformed.into());
             return Ok(Response::TooLarge { size_bytes });
         }
     };
+    let limit = (Instant::now() + REQUEST_TIMEOUT, REQUEST_TIMEOUT);
+    let request = stream::read_unless_silent(&mut decoder, receive, Decoder::frame, limit).await?;
+    let request = request.ok_or(FrameError::Malformed)?;
     slot.count_received(request.len());
     Ok(match handler.call(peer, service, request).await {
         Some(response) if response.len() > FRAME_BYTES_MAX => Response::TooLarge { size_bytes: response.len() },
@@ -271,7 +270,8 @@ async fn send_response(mut send: SendHalf, response: Response) {
             Bytes::new()
         }
     };
-    if send.write(head, body).await.is_ok() {
+    send.prioritise(body.len());
+    if send.write_unless_silent(head, body, REQUEST_TIMEOUT).await {
         send.finish();
     }
 }

@@ -13,9 +13,13 @@ use quinn::{RecvStream, SendStream, WriteError};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Waker};
+use std::time::Duration;
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// Maximum number of bytes taken per read.
 const READ_BYTES: usize = 64 * 1024;
+/// Maximum size of a request or response that overtakes larger ones and streams, so that these delay no heartbeat.
+pub(super) const SMALL_BYTES_MAX: usize = 16 * 1024;
 
 /// An error of reading from a stream.
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +48,23 @@ pub(super) async fn read<T>(
             Ok(None) if decoder.is_empty() => return Ok(None),
             Ok(None) => return Err(FrameError::Malformed.into()),
             Err(error) => return Err(ReadError::Stream(Some(error))),
+        }
+    }
+}
+
+/// Like [`read`], but times out if nothing has arrived by `end`, or nothing more within a later period of `silence`.
+pub(super) async fn read_unless_silent<T>(
+    decoder: &mut Decoder,
+    receive: &mut RecvStream,
+    mut take: impl FnMut(&mut Decoder) -> Result<Option<T>, FrameError>,
+    (mut end, silence): (Instant, Duration),
+) -> Result<Option<T>, ReadError> {
+    loop {
+        let before = decoder.buffered_bytes();
+        match timeout_at(end, read(decoder, receive, &mut take)).await {
+            Ok(read) => return read,
+            Err(_) if decoder.buffered_bytes() == before => return Err(ReadError::Stream(None)),
+            Err(_) => end = Instant::now() + silence,
         }
     }
 }
@@ -77,6 +98,24 @@ impl SendHalf {
             self.pending = [head.freeze(), body];
         }
         self.flush().await
+    }
+
+    /// Sets the priority of a request or response by its size.
+    pub(super) fn prioritise(&self, size_bytes: usize) {
+        if let Some(send) = self.send.as_ref().filter(|_| size_bytes <= SMALL_BYTES_MAX) {
+            let _ = send.set_priority(1);
+        }
+    }
+
+    /// Like [`Self::write`], but gives up if the other side takes nothing for `silence`. Returns whether all is written.
+    pub(super) async fn write_unless_silent(&mut self, head: BytesMut, body: Bytes, silence: Duration) -> bool {
+        let mut left = usize::MAX;
+        let mut written = timeout(silence, self.write(head, body)).await;
+        while written.is_err() && self.pending[1].len() < left {
+            left = self.pending[1].len();
+            written = timeout(silence, self.flush()).await;
+        }
+        matches!(written, Ok(Ok(())))
     }
 
     async fn flush(&mut self) -> Result<(), WriteError> {
