@@ -173,6 +173,22 @@ impl Lab {
         }
     }
 
+    /// Waits until a node says that it may be stopped. Those of earlier releases do not know the question.
+    pub async fn stoppable(&self, name: &str, within: Duration) -> Result<()> {
+        let ((_, node), began) = (self.description.node_named(name).context("no such node")?, Instant::now());
+        loop {
+            let reason = match self.health.get(format!("http://{}/stoppable", node.metrics)).send().await {
+                Ok(response) if matches!(response.status().as_u16(), 200 | 404) => return Ok(()),
+                Ok(response) => response.text().await.unwrap_or_default(),
+                Err(error) => error.to_string(),
+            };
+            if began.elapsed() > within {
+                bail!("{name} may not be stopped within {within:?}: {reason}");
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
     /// Returns the names of a region's nodes.
     pub fn nodes_of(&self, region: &str) -> Vec<String> {
         let region = self.description.region_named(region);

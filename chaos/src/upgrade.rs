@@ -212,6 +212,7 @@ async fn try_going_back(lab: &mut Lab, name: &str, from: &Path, to: &Path) -> Re
 
 /// Stops a node, installs another version, and waits until the node is ready.
 async fn replace(lab: &mut Lab, name: &str, version: &Path) -> Result<()> {
+    lab.stoppable(name, READY_WITHIN).await?;
     let began = Instant::now();
     let node = lab.node(name)?;
     node.stop(STOPPED_WITHIN).await?;

@@ -258,6 +258,11 @@ impl Group {
         }
     }
 
+    /// Returns whether this replica has been level with a leader since its start. It may lag again later.
+    pub fn has_caught_up(&self) -> bool {
+        self.instance().inbound.has_caught_up.load(Ordering::Relaxed)
+    }
+
     /// Returns the last index applied on this node.
     pub fn applied(&self) -> Option<u64> {
         *self.shared.current.read().applied.borrow()

@@ -76,6 +76,8 @@ impl Instance {
         sender.send_replace(pulse(&raft));
         let pulse = sender.subscribe();
         let (mut tasks, inbound) = (JoinSet::new(), Arc::new(Inbound::default()));
+        // A replica that joins counts as held only once it has caught up.
+        inbound.has_caught_up.store(!joining.has_joined(), std::sync::atomic::Ordering::Relaxed);
         tasks.spawn({
             let (voting, raft, store) = (Arc::clone(&voting), raft.clone(), store.clone());
             let (campaigns, joining, inbound) = (!options.has_lost_log, Arc::clone(&joining), Arc::clone(&inbound));

@@ -14,7 +14,7 @@ use model::{GroupId, NodeId, codec};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 use storage::StateStore;
@@ -33,6 +33,8 @@ pub(crate) struct Inbound {
     cursors: Mutex<BTreeMap<NodeId, watch::Sender<Cursor>>>,
     last_contact: Mutex<Option<Instant>>,
     committed: AtomicU64,
+    /// Whether the replica has been level with a leader since its start.
+    pub has_caught_up: AtomicBool,
 }
 
 /// The next expected append of a peer. Pipelined appends are separate calls and may arrive out of order.

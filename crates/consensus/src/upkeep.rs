@@ -19,6 +19,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+/// A replica has caught up once it is at most this far behind. Under load it never has the very latest commit.
+const LAG_MAX: Duration = Duration::from_secs(2);
+
 /// The inputs of [`maintain`].
 pub(crate) struct Upkeep {
     pub options: GroupOptions,
@@ -59,6 +62,21 @@ impl Upkeep {
         }
     }
 
+    /// Notes when the replica has caught up after its start. `goal` is a leader's commit index, with its time.
+    fn note_progress(&self, pulse: Pulse, goal: &mut Option<(u64, Instant)>) {
+        if self.inbound.has_caught_up.load(Ordering::Relaxed) {
+            return;
+        }
+        if goal.is_none_or(|(_, since)| since.elapsed() > LAG_MAX) {
+            *goal = self.inbound.committed().map(|index| (index, Instant::now()));
+        }
+        let Some(applied) = self.raft.metrics().borrow_watched().last_applied else { return };
+        // An entry of the present term follows all that earlier leaders have committed.
+        let has_all = applied.committed_leader_id().term == pulse.term
+            && (pulse.role == Role::Leader || goal.is_some_and(|(index, _)| applied.index() >= index));
+        self.inbound.has_caught_up.store(has_all, Ordering::Relaxed);
+    }
+
     /// Purges log entries that a checkpoint covers, except for the last `keep_bytes`.
     async fn purge(&self, snapshot: u64) {
         let is_shipping = self.shipping.load(Ordering::Relaxed) > 0;
@@ -85,7 +103,7 @@ pub(crate) async fn maintain(upkeep: Upkeep, mut applied: watch::Receiver<Option
     // The task that ends a membership change which an earlier leader left in joint consensus; one at a time.
     let mut steps = JoinSet::new();
     let mut led_since: Option<(u64, Instant)> = None;
-    let (mut has_timer, mut leads, mut committed) = (true, false, None);
+    let (mut has_timer, mut leads, mut committed, mut goal) = (true, false, None, None);
     loop {
         let alive = tokio::select! {
             biased;
@@ -107,6 +125,7 @@ pub(crate) async fn maintain(upkeep: Upkeep, mut applied: watch::Receiver<Option
             break;
         }
         upkeep.update_timer(current.role, &mut has_timer);
+        upkeep.note_progress(current, &mut goal);
         leads = current.role == Role::Leader;
         let (snapshot, quorum_age, has_peers) = {
             let metrics = metrics.borrow_watched();

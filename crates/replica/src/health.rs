@@ -15,7 +15,7 @@ impl Node {
         Health { status: "ok", clock: self.clocks.fault(), node, region }
     }
 
-    /// Checks that the node is set up and not stopping, and that every group has a leader.
+    /// Checks that the node is set up and not stopping, and that every group has a leader and has caught up with it.
     pub fn readiness(&self) -> ApiResult<Health> {
         let not_ready = |reason, detail: String| Err(Problem::unavailable(reason, detail, Duration::from_secs(1)));
         if self.stopping.load(Ordering::Acquire) {
@@ -32,13 +32,18 @@ impl Node {
         if !topology.is_serving(self.region.id) {
             return not_ready(Unavailable::ShuttingDown, "the region is joining, fenced or being removed".into());
         }
-        let leaderless = self.held().find(|data| !data.group.is_led()).map(|data| data.group.id());
-        match leaderless {
-            Some(group) => {
-                not_ready(Unavailable::NoQuorum, format!("group {} has no leader with a majority", group.get()))
-            }
-            None => Ok(self.health_view()),
+        if let Some(data) = self.held().find(|data| !data.group.is_led()) {
+            let group = data.group.id().get();
+            return not_ready(Unavailable::NoQuorum, format!("group {group} has no leader with a majority"));
         }
+        if let Some(data) = self.held().find(|data| !data.group.has_caught_up()) {
+            let (group, applied) = (data.group.id().get(), data.group.applied().unwrap_or(0));
+            return not_ready(
+                Unavailable::Starting,
+                format!("group {group} is catching up, and is at entry {applied}"),
+            );
+        }
+        Ok(self.health_view())
     }
 
     /// Returns the regions that neither join, leave nor are fenced, in their order.

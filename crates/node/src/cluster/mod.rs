@@ -10,6 +10,7 @@ pub(crate) mod report;
 pub(crate) mod routes;
 pub(crate) mod sampler;
 mod status;
+mod stoppable;
 
 use backup::schedule::Scheduler;
 use history::History;

@@ -117,7 +117,11 @@ impl MetricsServer {
                 Ok(clock) => ("200 OK", "text/plain", format!("ready\n{clock}")),
                 Err(why) => (UNAVAILABLE, "text/plain", format!("{why}\n")),
             },
-            _ => ("404 Not Found", "text/plain", "try /metrics, /healthz or /readyz\n".into()),
+            b"/stoppable" => match self.may_stop().await {
+                Ok(()) => ("200 OK", "text/plain", "stoppable\n".into()),
+                Err(why) => (UNAVAILABLE, "text/plain", format!("{why}\n")),
+            },
+            _ => ("404 Not Found", "text/plain", "try /metrics, /healthz, /readyz or /stoppable\n".into()),
         };
         let challenge = if status == UNAUTHORIZED { "WWW-Authenticate: Bearer\r\n" } else { "" };
         let head = format!(
@@ -138,6 +142,10 @@ impl MetricsServer {
             return Err(format!("not running in the pipeline: {}", down.join(", ")));
         }
         Ok(health.clock.map(|fault| fault + "\n").unwrap_or_default())
+    }
+
+    async fn may_stop(&self) -> Result<(), String> {
+        self.node.get().ok_or_else(|| self.starting_message())?.0.may_stop().await
     }
 
     /// Updates the metrics that are only read on a scrape.
