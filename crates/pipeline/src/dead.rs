@@ -3,7 +3,8 @@
 //!
 //! Only the node appends letters. Commands that run beside it only add to the last three entries of the folder, so that
 //! neither blocks the other:
-//! - `NUMBER.ndjson`: the letters, one a line. At the size limit the oldest file is deleted and counted.
+//! - `NUMBER.ndjson`: letters of one tenant, one a line. At the size limit, the tenant with the most bytes loses its
+//!   oldest file.
 //! - `gone`: the ids of dropped and replayed letters, whose lines stay in their files.
 //! - `acts/`: a file for each operation that the node has not yet written to the audit log.
 //! - `replay/`: copies of letters that the node has not yet processed again.
@@ -15,7 +16,7 @@ use base64::engine::general_purpose::STANDARD;
 use encryption::{Files, Records};
 use events::{Reject, SourceKind};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
@@ -24,7 +25,7 @@ use std::sync::Arc;
 
 /// The default limit for the size of all dead letters, in bytes.
 pub const BYTES_MAX: u64 = 256 * 1024 * 1024;
-/// The number of files that share the size limit. The oldest is deleted as a whole.
+/// The number of full files that the size limit has room for.
 const FILES: u64 = 16;
 /// The maximum length of a stored line, in bytes; encryption adds a third. Longer lines cannot be read back.
 const LINE_BYTES_MAX: u64 = 6 * 1024 * 1024;
@@ -166,10 +167,16 @@ pub struct DeadLetters {
     folder: PathBuf,
     keys: Files,
     max_bytes: u64,
-    /// The number and size in bytes of each file, oldest first. `tail` is the last one.
-    files: Vec<(u64, u64)>,
-    tail: File,
+    /// The files by number. The last one is never deleted, so that no id is given twice.
+    files: BTreeMap<u64, LetterFile>,
     lost_files: u64,
+}
+
+#[derive(Debug, Default)]
+struct LetterFile {
+    /// The tenant of its first letter. Only files of earlier releases have others too.
+    tenant: Option<Arc<str>>,
+    size_bytes: u64,
 }
 
 impl DeadLetters {
@@ -177,27 +184,22 @@ impl DeadLetters {
     pub fn open(folder: &Path, keys: &Files, max_bytes: u64) -> io::Result<Self> {
         std::fs::create_dir_all(folder.join(REPLAY))?;
         std::fs::create_dir_all(folder.join(ACTS))?;
-        let mut files = list_files(folder)?;
-        for (number, size_bytes) in &mut files {
-            let path = file_path(folder, *number);
-            if let Some(encrypted) = LineCodec::of(keys, *number).encrypt(&std::fs::read(&path)?) {
+        let mut files = BTreeMap::new();
+        for number in list_files(folder)? {
+            let (path, codec) = (file_path(folder, number), LineCodec::of(keys, number));
+            let mut bytes = std::fs::read(&path)?;
+            if let Some(encrypted) = codec.encrypt(&bytes) {
                 replace(&path, &encrypted)?;
-                *size_bytes = encrypted.len() as u64;
+                bytes = encrypted;
             }
+            let size_bytes = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1) as u64;
+            if size_bytes < bytes.len() as u64 {
+                OpenOptions::new().write(true).open(&path)?.set_len(size_bytes)?;
+            }
+            let first = bytes.split(|byte| *byte == b'\n').find_map(|line| codec.read(line).ok()?);
+            files.insert(number, LetterFile { tenant: first.and_then(|letter| letter.event.tenant), size_bytes });
         }
-        if files.is_empty() {
-            files.push((1, 0));
-        }
-        let (number, size_bytes) = files.last_mut().expect("one is always written to");
-        let path = file_path(folder, *number);
-        let tail = OpenOptions::new().create(true).append(true).open(&path)?;
-        let bytes = std::fs::read(&path)?;
-        let complete_bytes = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1) as u64;
-        if complete_bytes < bytes.len() as u64 {
-            tail.set_len(complete_bytes)?;
-        }
-        *size_bytes = complete_bytes;
-        let mut letters = Self { folder: folder.to_owned(), keys: keys.clone(), max_bytes, files, tail, lost_files: 0 };
+        let mut letters = Self { folder: folder.to_owned(), keys: keys.clone(), max_bytes, files, lost_files: 0 };
         letters.prune()?;
         letters.compact_gone()?;
         Ok(letters)
@@ -205,27 +207,47 @@ impl DeadLetters {
 
     /// Appends letters. They are synced to disk when this returns.
     pub fn append(&mut self, letters: &[DeadLetter]) -> io::Result<()> {
-        let file_bytes_max = (self.max_bytes / FILES).max(1);
-        let (number, size_bytes) = *self.files.last().expect("one is always written to");
-        let mut lines = self.lines(number, letters)?;
-        if size_bytes > 0 && size_bytes + lines.len() as u64 > file_bytes_max {
-            lines = self.lines(number + 1, letters)?;
-            let path = file_path(&self.folder, number + 1);
-            self.tail = OpenOptions::new().create(true).append(true).open(path)?;
-            File::open(&self.folder)?.sync_all()?;
-            self.files.push((number + 1, 0));
+        let (mut by_tenant, mut touched) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        letters.iter().for_each(|letter| by_tenant.entry(&letter.event.tenant).or_default().push(letter));
+        let written = by_tenant.into_iter().try_for_each(|(tenant, letters)| {
+            let (number, lines) = self.place(tenant, &letters)?;
+            let mut out = OpenOptions::new().create(true).append(true).open(file_path(&self.folder, number))?;
+            let file = self.files.entry(number).or_default();
+            touched.push((number, file.size_bytes));
+            *file = LetterFile { tenant: tenant.clone(), size_bytes: file.size_bytes + lines.len() as u64 };
+            out.write_all(&lines).and_then(|()| out.sync_data())
+        });
+        // After an error the caller repeats all letters.
+        for (number, size_bytes) in touched.into_iter().filter(|_| written.is_err()) {
+            self.files.entry(number).or_default().size_bytes = size_bytes;
+            OpenOptions::new().write(true).open(file_path(&self.folder, number))?.set_len(size_bytes)?;
         }
-        let (_, size_bytes) = self.files.last_mut().expect("one is always written to");
-        if let Err(error) = self.tail.write_all(&lines).and_then(|()| self.tail.sync_data()) {
-            self.tail.set_len(*size_bytes)?;
-            return Err(error);
+        written.and_then(|()| self.prune())
+    }
+
+    /// Chooses the file for letters of one tenant. Returns its number, and their lines.
+    fn place(&mut self, tenant: &Option<Arc<str>>, letters: &[&DeadLetter]) -> io::Result<(u64, Vec<u8>)> {
+        if let Some((number, file)) = self.files.iter().rfind(|(_, file)| file.tenant == *tenant) {
+            let lines = self.lines(*number, letters)?;
+            if file.size_bytes + lines.len() as u64 <= self.max_bytes / FILES {
+                return Ok((*number, lines));
+            }
         }
-        *size_bytes += lines.len() as u64;
-        self.prune()
+        let number = self.empty_file()?;
+        Ok((number, self.lines(number, letters)?))
+    }
+
+    /// Makes sure that the last file is an empty one, and returns its number.
+    fn empty_file(&mut self) -> io::Result<u64> {
+        let number = self.files.last_key_value().map_or(1, |(last, file)| last + u64::from(file.size_bytes > 0));
+        File::create(file_path(&self.folder, number))?;
+        File::open(&self.folder)?.sync_all()?;
+        self.files.insert(number, LetterFile::default());
+        Ok(number)
     }
 
     /// Encodes letters as lines of the file `number`, which determines the key.
-    fn lines(&self, number: u64, letters: &[DeadLetter]) -> io::Result<Vec<u8>> {
+    fn lines(&self, number: u64, letters: &[&DeadLetter]) -> io::Result<Vec<u8>> {
         let (format, mut lines) = (LineCodec::of(&self.keys, number), Vec::new());
         letters.iter().try_for_each(|letter| format.write(&mut lines, letter))?;
         Ok(lines)
@@ -238,15 +260,15 @@ impl DeadLetters {
 
     /// Returns the size on disk, in bytes.
     pub fn size_bytes(&self) -> u64 {
-        self.files.iter().map(|(_, size_bytes)| size_bytes).sum()
+        self.files.values().map(|file| file.size_bytes).sum()
     }
 
     /// Removes the ids of letters in deleted files from `gone`.
     fn compact_gone(&self) -> io::Result<()> {
-        let oldest = self.files.first().map_or(0, |(number, _)| *number);
         let gone = read_gone(&self.folder)?;
-        let kept: String = gone.iter().filter(|id| id.file >= oldest).map(|id| format!("{id}\n")).collect();
-        if gone.iter().any(|id| id.file < oldest) {
+        let kept: String =
+            gone.iter().filter(|id| self.files.contains_key(&id.file)).map(|id| format!("{id}\n")).collect();
+        if gone.iter().any(|id| !self.files.contains_key(&id.file)) {
             let temporary = self.folder.join("gone.new");
             std::fs::write(&temporary, kept)?;
             std::fs::rename(temporary, self.folder.join(GONE))?;
@@ -254,10 +276,19 @@ impl DeadLetters {
         Ok(())
     }
 
-    /// Deletes the oldest files until the size limit is met or only one file is left.
+    /// Deletes files until the size limit is met or only one is left.
     fn prune(&mut self) -> io::Result<()> {
-        while self.size_bytes() > self.max_bytes && self.files.len() > 1 {
-            let (number, _) = self.files.remove(0);
+        while self.size_bytes() > self.max_bytes && self.files.values().filter(|file| file.size_bytes > 0).count() > 1 {
+            // The bytes of each tenant, and its oldest file.
+            let mut shares = BTreeMap::new();
+            for (number, file) in self.files.iter().filter(|(_, file)| file.size_bytes > 0) {
+                shares.entry(&file.tenant).or_insert((0, *number)).0 += file.size_bytes;
+            }
+            let (_, number) = shares.into_values().max().expect("a file has letters");
+            if self.files.keys().next_back() == Some(&number) {
+                self.empty_file()?;
+            }
+            self.files.remove(&number);
             std::fs::remove_file(file_path(&self.folder, number))?;
             self.lost_files += 1;
         }
@@ -272,7 +303,7 @@ impl DeadLetters {
 pub fn list(folder: &Path, keys: &Files) -> io::Result<(Vec<(LetterId, DeadLetter)>, u64)> {
     let gone = read_gone(folder)?;
     let (mut letters, mut unreadable) = (Vec::new(), 0);
-    for (number, _) in list_files(folder)? {
+    for number in list_files(folder)? {
         let mut reader = BufReader::new(File::open(file_path(folder, number))?);
         let format = LineCodec::of(keys, number);
         for line in 1.. {
@@ -285,7 +316,21 @@ pub fn list(folder: &Path, keys: &Files) -> io::Result<(Vec<(LetterId, DeadLette
             }
         }
     }
+    letters.sort_by_key(|(_, letter)| letter.at_ms);
     Ok((letters, unreadable))
+}
+
+/// Returns the number of letters that were not dropped, also unreadable ones. Much faster than [`list`].
+pub fn count(folder: &Path) -> io::Result<u64> {
+    let (gone, mut count) = (read_gone(folder)?, 0);
+    for file in list_files(folder)? {
+        let (mut reader, mut line) = (BufReader::new(File::open(file_path(folder, file))?), 0);
+        while reader.skip_until(b'\n')? > 0 {
+            line += 1;
+            count += u64::from(!gone.contains(&LetterId { file, line }));
+        }
+    }
+    Ok(count)
 }
 
 /// Returns the next line without its newline; empty if it is too long. Returns `None` at an incomplete line, which is
@@ -421,14 +466,14 @@ fn read_gone(folder: &Path) -> io::Result<BTreeSet<LetterId>> {
     }
 }
 
-fn list_files(folder: &Path) -> io::Result<Vec<(u64, u64)>> {
+fn list_files(folder: &Path) -> io::Result<Vec<u64>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(folder)? {
         let entry = entry?;
         let path = entry.path();
         let number = path.file_stem().and_then(|name| name.to_str()).and_then(|name| name.parse().ok());
         if let Some(number) = number.filter(|_| path.extension().is_some_and(|extension| extension == "ndjson")) {
-            files.push((number, entry.metadata()?.len()));
+            files.push(number);
         }
     }
     files.sort_unstable();

@@ -228,7 +228,7 @@ pub struct Stored {
     #[serde(default, skip_serializing_if = "is_zero")]
     sequence: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    tenant: Option<Arc<str>>,
+    pub(crate) tenant: Option<Arc<str>>,
     /// The bytes, if they are valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     text: Option<String>,

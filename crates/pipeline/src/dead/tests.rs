@@ -116,3 +116,28 @@ proptest! {
         DeadLetters::open(folder.path(), &keys(), BYTES_MAX).unwrap().append(&[letter("x")]).unwrap();
     }
 }
+
+#[test]
+fn a_tenant_that_floods_the_folder_loses_only_its_own_letters() {
+    let (folder, keys) = (tempfile::tempdir().unwrap(), Files::plain());
+    let of = |tenant: &str, at_ms| {
+        let mut letter = DeadLetter::of_damage(at_ms, &"sink".into(), &Refusal::Damaged { bytes: 1, records: 1 });
+        letter.event.tenant = Some(tenant.into());
+        letter
+    };
+    let mut ids = BTreeMap::new();
+    for round in 0..8 {
+        let mut letters = DeadLetters::open(folder.path(), &keys, 16_000).unwrap();
+        letters.append(&[of("noisy", round), of("quiet", round)]).unwrap();
+        // The last batch exceeds the limit by itself.
+        for size in [30, 30, 30, 30, 200] {
+            letters.append(&vec![of("noisy", round); size]).unwrap();
+            assert!(letters.size_bytes() <= 16_000);
+            let (all, _) = list(folder.path(), &keys).unwrap();
+            assert_eq!(count(folder.path()).unwrap(), all.len() as u64);
+            let quiet = all.iter().filter(|(_, letter)| letter.event.tenant.as_deref() == Some("quiet"));
+            assert!(quiet.map(|(_, letter)| letter.at_ms).eq(0..=round));
+            assert!(all.iter().all(|(id, letter)| ids.entry(*id).or_insert_with(|| letter.clone()) == letter));
+        }
+    }
+}

@@ -131,7 +131,12 @@ impl Shared {
             routes.count_dead(source, rejects.len());
         }
         let now_ms = self.dead_letters.now_ms();
-        let letters = rejects.into_iter().map(|reject| DeadLetter::of_reject(now_ms, source, reject));
+        let tenant = self.routes.load_full().and_then(|routes| routes.tenants.get(source).cloned());
+        let letters = rejects.into_iter().map(|reject| {
+            let mut letter = DeadLetter::of_reject(now_ms, source, reject);
+            letter.event.tenant.clone_from(&tenant);
+            letter
+        });
         self.dead_letters.append(source, letters.collect()).await;
     }
 }
