@@ -4516,6 +4516,8 @@ export interface components {
         };
         /** @description Hashes for comparing the data of regions. */
         Convergence: {
+            /** @description The reasons why the region is not known to have all files of its recordings. */
+            lacking?: string[];
             /** @description The partitions that contain data, by number. */
             partitions: components["schemas"]["PartitionHash"][];
             /** @description The region that responded. */
@@ -6487,6 +6489,8 @@ export interface components {
          *     }
          */
         NewTopologyChange: {
+            /** @description The names of the plan's `only_copies` that may be lost. With them, a request may repeat the running change. */
+            accept_losses?: string[];
             /** @description The change. */
             change: components["schemas"]["TopologyChange"];
             /**
@@ -6670,6 +6674,15 @@ export interface components {
              * @description The time of the next hand-over, in Unix milliseconds; `null` if none is foreseeable.
              */
             until_ms?: number | null;
+        };
+        /** @description Something that a change would delete for good. */
+        OnlyCopy: {
+            /** @description Whether the change begins, and waits for it. Otherwise it begins only if the loss is accepted. */
+            awaited: boolean;
+            /** @description Its state, or the way to save it. */
+            detail: string;
+            /** @description Its name, for `accept_losses`. */
+            name: string;
         };
         /**
          * @description An operation on one record.
@@ -9219,7 +9232,7 @@ export interface components {
             /** @enum {string} */
             type: "unfence_region";
         } | {
-            /** @description Whether tenants that are in no other region may lose their records. */
+            /** @description Whether tenants that are in no other region may lose their records, and recordings their files. */
             accept_loss?: boolean;
             /** @description The name of the region. */
             region: string;
@@ -9295,6 +9308,8 @@ export interface components {
              * @description The epoch of the topology for which it was made.
              */
             epoch: number;
+            /** @description The things that it would delete, and that have no other copy now. It asks again before it deletes. */
+            only_copies?: components["schemas"]["OnlyCopy"][];
             /** @description The moves and other steps; none if there is nothing to do. */
             steps: string[];
             /** @description The change in words. */

@@ -24,12 +24,12 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    fn folder(&self) -> String {
+    pub(crate) fn folder(&self) -> String {
         format!("{}/{}", self.cluster, self.region)
     }
 
     /// Returns the beginning of the names of a backup's files.
-    fn prefix(&self, number: u64) -> String {
+    pub(crate) fn prefix(&self, number: u64) -> String {
         format!("{}/{number:010}", self.folder())
     }
 

@@ -138,9 +138,6 @@ pub enum Planned {
     ForgetRegion {
         /// The region.
         region: String,
-        /// Allow tenants that are in no other region to lose their records.
-        #[arg(long)]
-        accept_loss: bool,
         #[command(flatten)]
         options: Options,
     },
@@ -168,8 +165,8 @@ impl Planned {
             }
             Self::FenceRegion { region, options } => (TopologyChange::FenceRegion { region }, options),
             Self::UnfenceRegion { region, options } => (TopologyChange::UnfenceRegion { region }, options),
-            Self::ForgetRegion { region, accept_loss, options } => {
-                (TopologyChange::ForgetRegion { region, accept_loss }, options)
+            Self::ForgetRegion { region, options } => {
+                (TopologyChange::ForgetRegion { region, accept_loss: options.accept_loss }, options)
             }
             Self::RemoveRegion { region, options } => (TopologyChange::RemoveRegion { region }, options),
         }

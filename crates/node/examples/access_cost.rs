@@ -211,6 +211,7 @@ async fn start(folder: &Path) -> Result<Running> {
             sinks: Vec::new(),
             backup: None,
             blobs: None,
+            folder: None,
             blocks: Default::default(),
         },
         journals: Arc::new(MemoryJournals::default()),

@@ -345,6 +345,15 @@ pub enum ConfigError {
 }
 
 impl Config {
+    /// Returns the file that marks the data as that of a trial restore, for good.
+    pub(crate) fn trial_marker(&self) -> PathBuf {
+        self.data.join("trial")
+    }
+
+    pub(crate) fn is_trial(&self) -> bool {
+        self.trial_marker().exists()
+    }
+
     /// Returns the addresses to listen on. `member` is the node's entry in the cluster's description.
     pub fn sockets(&self, member: &Node) -> Sockets {
         let or_described = |given: Option<SocketAddr>, described: &Address| {

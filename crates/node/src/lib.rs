@@ -11,6 +11,7 @@ pub mod cluster;
 pub mod config;
 mod console;
 mod health;
+mod holdings;
 pub mod host;
 pub mod http;
 pub mod keys;

@@ -1,6 +1,7 @@
 //! The topics of a node. Each gets the other topics that it uses, and no more.
 
 use crate::cluster::Overview;
+use crate::holdings::Holders;
 use crate::keys::Rotations;
 use backup::schedule::Scheduler;
 use backup::schedule::destination::Destination;
@@ -58,6 +59,8 @@ pub struct Settings {
     pub backup: Option<Arc<Destination>>,
     /// The store of the bytes of recordings. A node without a root key has none.
     pub blobs: Option<Arc<dyn blobs::files::Files>>,
+    /// The data folder. A simulated node has none.
+    pub folder: Option<std::path::PathBuf>,
 }
 
 /// A node's Raft groups, and the topics on them.
@@ -97,12 +100,12 @@ pub struct Topics {
 impl Topics {
     pub(crate) fn new(node: &Arc<Node>, settings: &Settings) -> Arc<Self> {
         let mut topics = Self::connect(node, settings);
-        topics.calls = Arc::new(topics.handlers());
+        topics.calls = Arc::new(topics.handlers(settings));
         node.calls.get_or_init(|| Arc::downgrade(&topics.calls));
         Arc::new(topics)
     }
 
-    fn handlers(&self) -> Calls {
+    fn handlers(&self, settings: &Settings) -> Calls {
         let mut calls = Calls::new(self.node.region.id);
         replica::caller::register(&mut calls, &self.node);
         replica::audit_log::holder::register(&mut calls, &self.node);
@@ -112,6 +115,9 @@ impl Topics {
         self.backups.register(&mut calls);
         crate::relay::register(&mut calls, &self.node, &self.relays);
         controls::status::register(&mut calls, &self.node);
+        let (backups, ingestion) = (Arc::clone(&self.backups), Arc::clone(&self.ingestion));
+        let (incidents, folder) = (Arc::clone(&self.incidents), settings.folder.clone());
+        Holders { backups, ingestion, incidents, folder }.register(&mut calls);
         topology::register(&mut calls, &self.topology);
         calls
     }

@@ -28,6 +28,7 @@ use model::{NodeId, Tenant, VersionVector};
 use replica::Node;
 use replica::backlog::{self, Backlog, Leftovers, Scope};
 use replica::call::Calls;
+use replica::holdings::AbsentFiles;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,6 +66,7 @@ impl Repair {
         fate::register(calls, &self.node);
         replicate::register(calls, &self.mender);
         calls.on(self, |repair, _: Peer, request: Backlog| async move { repair.leader.backlog(&request).await });
+        calls.on(self, |repair, _: Peer, AbsentFiles(tenant)| async move { Some(repair.leader.absent_files(tenant)) });
         calls.on(self, |repair, _: Peer, Leftovers(epoch)| async move { repair.sweeper.left(epoch) });
         calls.on(self, |repair, peer: Peer, tidy: Tidy| async move {
             if tidy.has_restarted {

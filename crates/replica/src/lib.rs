@@ -17,6 +17,7 @@ pub mod control;
 pub mod defects;
 pub mod exposure;
 pub mod health;
+pub mod holdings;
 pub mod leases;
 pub mod ledger;
 pub mod locate;

@@ -321,6 +321,7 @@ impl World {
                 backup: self.shape.has_backups.then(|| destination(&self.vault)),
                 blocks: Default::default(),
                 blobs: Some(Arc::clone(&machine.blobs) as _),
+                folder: None,
             },
             journals: Arc::new(machine.journals.clone()),
             bootstrap: is_founder.then(|| self.shape.bootstrap.clone()),

@@ -1,11 +1,13 @@
 //! Takes the running change from stage to stage, and admits nodes that have joined, one at a time.
 //!
-//! Only the leader of the control group acts. It keeps nothing but the time since which it has waited: each step
+//! Only the leader of the control group acts. It keeps only what it waits for, and since when: each step
 //! follows from the topology and a survey, and is committed only if the topology is still the same.
 
 use crate::manager::{Manager, Progress};
+use crate::only_copies::Inquiry;
 use crate::plan::{Facts, Plan, Refusal, Step, end, partition_waits, region_waits, review, unsettle};
 use crate::survey::Survey;
+use crate::types::OnlyCopy;
 use crate::{balance, nodes, recordings, regions, tenants};
 use api::ApiResult;
 use machine::control::ControlCommand;
@@ -39,7 +41,21 @@ impl Call for Waiting {
     type Response = Progress;
 }
 
+/// Asks the leader of the control group for the things without another copy that hold this change up.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Obstacles(pub u64);
+
+impl Call for Obstacles {
+    const NAME: &'static str = "topology.obstacles";
+    const CROSSES_REGIONS: bool = true;
+    type Response = Vec<OnlyCopy>;
+}
+
 pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
+    calls.on(manager, |manager, _: Peer, Obstacles(id)| async move {
+        let (change, copies) = manager.only_copies.lock().clone();
+        (change == id).then_some(copies)
+    });
     calls.on(manager, |manager, _: Peer, _: Waiting| async move { Some(manager.progress.lock().clone()) });
 }
 
@@ -64,11 +80,14 @@ pub(crate) fn plan(facts: Facts<'_>, change: &Change) -> Result<Plan, Refusal> {
     Ok(plan)
 }
 
-/// Returns the update with which a planned change begins.
+/// Returns the update with which a planned change begins, or the running one goes on under a new title.
 pub(crate) fn begin(facts: Facts<'_>, change: Change, plan: Plan, by: String) -> Update {
     let Plan { title, mut update, .. } = plan;
     let (id, before) = (update.topology.epoch, facts.topology.layout.clone());
-    update.topology.running = Some(Running { id, change, title, by, began_ms: facts.now_ms, stage: 0, before });
+    update.topology.running = Some(match update.topology.running.take() {
+        Some(running) => Running { title, ..running },
+        None => Running { id, change, title, by, began_ms: facts.now_ms, stage: 0, before },
+    });
     update
 }
 
@@ -107,22 +126,23 @@ async fn step(manager: &Manager, facts: Facts<'_>, running: &Running) -> Step {
                 Some(region) => regions::lacking(manager, facts, region).await,
                 None => Vec::new(),
             };
-            nodes::step_admit(facts, running, *node, lacking)
+            let silence = |old| manager.silent_since.lock().get(&old).map(Instant::elapsed).unwrap_or_default();
+            nodes::step_admit(facts, running, *node, lacking, silence)
         }
         Change::Drain(node) => {
-            let files = recordings::node_waits(&manager.node, facts, *node).await;
-            nodes::step_drain(facts, *node).after(files)
+            let files = recordings::drain_waits(&manager.node, facts, *node).await;
+            nodes::step_drain(facts, *node).after(files.into_iter().collect())
         }
         Change::Undrain(node) => Step::unless(
             topology.region_of(*node).map(|region| region_waits(facts, region)).unwrap_or_default(),
             finish,
         ),
         Change::RemoveNode { node, is_dead, .. } => {
-            let files = match running.stage {
-                0 => recordings::node_waits(&manager.node, facts, *node).await,
-                _ => None,
+            let waits = match running.stage {
+                0 => manager.waits(topology, Inquiry::for_step(&manager.node, facts).of_change(&running.change).await),
+                _ => Vec::new(),
             };
-            nodes::step_remove(facts, running, *node, *is_dead).after(files)
+            nodes::step_remove(facts, running, *node, *is_dead).after(waits)
         }
         Change::SetRack(..) => finish(),
         Change::Rebalance => Step::unless(rebalance_waits(facts), finish),
@@ -177,6 +197,9 @@ pub(crate) async fn run(manager: &Manager) {
     loop {
         let topology = Arc::clone(&node.control().topology);
         let is_busy = topology.running.is_some() || !topology.unsettled.is_empty();
+        if !is_busy || !node.control.group.is_leader() {
+            manager.silent_since.lock().clear();
+        }
         if !is_busy && joining(&topology).is_empty() {
             *manager.progress.lock() = Progress::default();
             node.metrics.change_stalled.set(0.0);
@@ -211,6 +234,7 @@ pub(crate) fn resource(id: u64) -> String {
 async fn round(manager: &Manager) -> ApiResult<Vec<String>> {
     let control = manager.node.control();
     let survey = Survey::take(&manager.node, &control.topology, false).await;
+    note_silence(manager, &control.topology, &survey);
     let now_ms = manager.node.world.clock.wall_ms();
     let facts = Facts { control: &control, topology: &control.topology, survey: &survey, now_ms };
     // Only a node that knows the present topology can tell which of its unsettled partitions it has.
@@ -238,6 +262,12 @@ async fn round(manager: &Manager) -> ApiResult<Vec<String>> {
     manager.commit(update, manager.system_draft(action.clone(), resource(running.id), &text)).await?;
     tracing::info!(change = running.title, "{}: {text}", action.as_str());
     Ok(Vec::new())
+}
+
+fn note_silence(manager: &Manager, topology: &Topology, survey: &Survey) {
+    let mut since = manager.silent_since.lock();
+    let silent = topology.members.keys().filter(|node| !survey.is_reachable(**node));
+    *since = silent.map(|node| (*node, since.get(node).copied().unwrap_or_else(Instant::now))).collect();
 }
 
 /// Begins the admission of a node that has joined and runs. Returns the reasons why none begins.

@@ -1,6 +1,5 @@
 //! New nodes: one-time tokens, their redemption, and the addresses that a node announces.
 
-use crate::coordinator;
 use crate::manager::Manager;
 use crate::plan::Facts;
 use crate::survey::{Report, Survey};
@@ -122,7 +121,7 @@ impl Manager {
         let id = register(&mut joined, &token, placeholders()?).map_err(Problem::conflict)?;
         survey.0.insert(id, Report::default());
         let facts = Facts { control: &control, topology: &joined, survey: &survey, now_ms };
-        let plan = coordinator::plan(facts, &Change::Admit(id)).map_err(Problem::conflict)?;
+        let plan = self.plan_with_copies(facts, &Change::Admit(id)).await?;
         self.adopt(who).await?;
         let mut secret = [0; 32];
         node.world.entropy.fill(&mut secret);

@@ -4,6 +4,7 @@
 //!
 //! - `plan`: a pure function from the topology, a `survey` of the nodes and a change to the next topology;
 //! - `coordinator`: the leader of the control group takes the running change from stage to stage;
+//! - `only_copies`: what a change would delete for good, and waits for;
 //! - `reconcile`: the leader of each group moves its members towards the layout, whether or not a change runs.
 //!
 //! Each step follows from the stored topology and from what the nodes report, so any node continues after a crash.
@@ -18,6 +19,7 @@ pub mod join;
 pub mod leave;
 mod manager;
 mod nodes;
+mod only_copies;
 mod place;
 mod plan;
 mod reconcile;

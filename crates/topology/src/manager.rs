@@ -1,16 +1,20 @@
 //! The state of the topic, and the one way in which it commits a topology.
 
+use crate::only_copies::Answer;
+use crate::types::OnlyCopy;
 use api::{ApiResult, Problem};
 use machine::control::topology::Update;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
-use model::Topology;
 use model::topology::KeyDestruction;
+use model::{NodeId, Topology};
 use parking_lot::Mutex;
 use replica::Node;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use store::replication::links::Links;
+use tokio::time::Instant;
 
 pub(crate) const RESOURCE: &str = "topology";
 
@@ -24,6 +28,10 @@ pub struct Manager {
     pub lacks_archive: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     /// Kept while this node leads the control group.
     pub(crate) progress: Mutex<Progress>,
+    /// The things without another copy that the running change, by its number, was last held up by.
+    pub(crate) only_copies: Mutex<(u64, Vec<OnlyCopy>)>,
+    /// The time since which each node has missed all surveys of this node.
+    pub(crate) silent_since: Mutex<BTreeMap<NodeId, Instant>>,
     /// The certificates in use; none in the simulator.
     pub(crate) certificates: Mutex<Option<model::topology::HeldCertificates>>,
 }
@@ -37,7 +45,22 @@ pub(crate) struct Progress {
 
 impl Manager {
     pub fn new(node: Arc<Node>, links: Arc<Links>) -> Self {
-        Self { node, links, lacks_archive: OnceLock::new(), progress: Mutex::default(), certificates: Mutex::default() }
+        Self {
+            node,
+            links,
+            lacks_archive: OnceLock::new(),
+            progress: Mutex::default(),
+            only_copies: Mutex::default(),
+            silent_since: Mutex::default(),
+            certificates: Mutex::default(),
+        }
+    }
+
+    /// Returns the reasons to wait in an answer, and keeps its list for an operator who wants to accept the losses.
+    pub(crate) fn waits(&self, topology: &Topology, answer: Answer) -> Vec<String> {
+        let waits = answer.waits(topology);
+        *self.only_copies.lock() = (topology.running.as_ref().map_or(0, |running| running.id), answer.copies);
+        waits
     }
 
     /// Commits the next topology. Returns `false` if another one was committed first.

@@ -4,9 +4,10 @@ use crate::place::{active_nodes, refill, refill_control};
 use crate::plan::{Facts, Plan, Refusal, Step, region_waits};
 use model::topology::{COPIES, Change, FormerNode, NodeState, Running};
 use model::{GroupId, NodeId, RegionId, Topology};
+use std::time::Duration;
 
-/// The time from the start of a replacement in which a node that does not respond is not taken for dead.
-const DEAD_AFTER_MS: u64 = 60_000;
+/// The time without any response after which a node that is replaced is taken for dead.
+const DEAD_AFTER: Duration = Duration::from_secs(60);
 
 /// Returns the region and the name of a node.
 fn locate(topology: &Topology, node: NodeId) -> Result<(RegionId, String), Refusal> {
@@ -48,7 +49,13 @@ pub(crate) fn plan_admit(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal
 }
 
 /// `lacking` is what the node's region has yet to fetch from the others, if it is new.
-pub(crate) fn step_admit(facts: Facts<'_>, running: &Running, node: NodeId, lacking: Vec<String>) -> Step {
+pub(crate) fn step_admit(
+    facts: Facts<'_>,
+    running: &Running,
+    node: NodeId,
+    lacking: Vec<String>,
+    silence: impl FnOnce(NodeId) -> Duration,
+) -> Step {
     let Ok((region, name)) = locate(facts.topology, node) else { return Step::finish(facts.topology.next()) };
     let replicas = facts.survey.0.get(&node).map(|report| &report.replicas);
     let follows = |group| replicas.and_then(|all| all.get(&group)).is_some_and(|replica| replica.is_held);
@@ -65,7 +72,7 @@ pub(crate) fn step_admit(facts: Facts<'_>, running: &Running, node: NodeId, lack
         }
         let Some(old) = replaced_by(&next, node) else { return Step::finish(next) };
         let is_dead = !facts.survey.is_reachable(old);
-        if is_dead && facts.now_ms < running.began_ms + DEAD_AFTER_MS {
+        if is_dead && silence(old) < DEAD_AFTER {
             let old = facts.topology.node_name(old);
             return Step::Wait(vec![format!("{old} does not respond, and is removed as dead within a minute")]);
         }
@@ -152,12 +159,20 @@ pub(crate) fn plan_remove(facts: Facts<'_>, node: NodeId, is_dead: bool, allows_
     let mut plan = Plan::new(format!("remove node {name}{}", how.into_iter().flatten().collect::<String>()), next);
     plan.warnings.extend(fewer);
     if is_dead {
-        plan.warnings.push(format!("{name} cannot destroy its key: destroy its disk, and record that"));
+        plan.warnings.extend(dead_warnings(&name));
     } else {
+        plan.steps.push(format!("{name} closes its sources of events, and hands over what only it has"));
         plan.steps.push(format!("{name} destroys its key and its data, and stops"));
     }
     plan.steps.push(format!("refuse {name} for good"));
     Ok(plan)
+}
+
+pub(crate) fn dead_warnings(name: &str) -> [String; 2] {
+    [
+        format!("{name} cannot destroy its key: destroy its disk, and record that"),
+        format!("any buffered events, dead letters and unaudited reads of {name} go with its disk"),
+    ]
 }
 
 /// Stage 0 moves everything off the node, and stage 1 waits for its key.
@@ -175,6 +190,9 @@ pub(crate) fn step_remove(facts: Facts<'_>, running: &Running, node: NodeId, is_
         let lacks = |other: &&NodeId| !is_dead && facts.survey.0.get(*other).is_some_and(|report| report.lacks_archive);
         if let Some(other) = others.iter().find(lacks) {
             return Step::Wait(vec![format!("{} copies the archive of events", facts.topology.node_name(*other))]);
+        }
+        if !is_dead && !facts.survey.is_reachable(node) {
+            return Step::Wait(vec![format!("{name} does not respond: start it, or run `remove-node {name} --dead`")]);
         }
         set_state(&mut next, node, NodeState::Leaving);
         return Step::next_stage(next, format!("{name} has no vote and no task any more"));

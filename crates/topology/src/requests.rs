@@ -1,8 +1,9 @@
 //! The requests of operators: plans, changes, cancellations, and records of destroyed disks.
 
-use crate::coordinator::{self, resource};
+use crate::coordinator::{self, Obstacles, resource};
 use crate::manager::{Manager, RESOURCE, outdated};
-use crate::plan::Facts;
+use crate::only_copies::{ADVICE, Inquiry, accept, is_accepted};
+use crate::plan::{Facts, Plan};
 use crate::survey::Survey;
 use crate::types::{NewDestruction, NewTopologyChange, TopologyChange, TopologyPlan, TopologyView};
 use api::types::Who;
@@ -10,7 +11,7 @@ use api::{ApiResult, Problem};
 use identity::Action;
 use machine::control::Control;
 use machine::control::topology::Update;
-use model::topology::{Change, KeyDestruction};
+use model::topology::{Change, KeyDestruction, Running};
 use model::{GroupId, TenantId};
 use replica::audit_log::record::described;
 use serde_json::json;
@@ -59,32 +60,84 @@ fn resolve(control: &Control, change: &TopologyChange) -> ApiResult<Change> {
     })
 }
 
+fn busy(running: &Running) -> Problem {
+    Problem::conflict(format!("change {} ({}) is running: wait for it, or cancel it", running.id, running.title))
+}
+
+/// Returns whether a request asks for the running change again, whatever it allows.
+fn repeats(running: &Change, change: &Change) -> bool {
+    match (running, change) {
+        (Change::RemoveNode { node: one, .. }, Change::RemoveNode { node: other, .. }) => one == other,
+        (Change::ForgetRegion { region: one, .. }, Change::ForgetRegion { region: other, .. }) => one == other,
+        _ => running == change,
+    }
+}
+
+/// Adds the accepted losses to the title of a plan. Fails if another one is certain.
+fn accept_losses(plan: &mut Plan, change: &Change, accepted: &[String]) -> ApiResult<()> {
+    let (accepts_all, mut refused) = (matches!(change, Change::ForgetRegion { accepts_loss: true, .. }), Vec::new());
+    for copy in &plan.only_copies {
+        if accepts_all || accepted.contains(&copy.name) {
+            accept(&mut plan.title, &copy.name);
+        } else if !copy.awaited {
+            refused.push(copy.to_string());
+        }
+    }
+    match refused.is_empty() {
+        true => Ok(()),
+        false => Err(Problem::conflict(format!("there is no other copy of {}; {ADVICE}", refused.join(" and ")))),
+    }
+}
+
 impl Manager {
-    /// Returns the present control plane, for a change that may begin now.
-    async fn idle_control(&self) -> ApiResult<Arc<Control>> {
+    /// Returns the present control plane.
+    async fn confirmed_control(&self) -> ApiResult<Arc<Control>> {
         self.require_edition()?;
         if self.node.confirmed_now().await.is_none() {
             return Err(replica::problems::failed_in_control(replica::raft::batch::ProposeFailed::NoLeader));
         }
-        let control = self.node.control();
-        match &control.topology.running {
-            Some(running) => Err(Problem::conflict(format!(
-                "change {} ({}) is running: wait for it, or cancel it",
-                running.id, running.title
-            ))),
-            None => Ok(control),
+        Ok(self.node.control())
+    }
+
+    /// Plans a change, and asks the nodes what it would delete for good.
+    pub(crate) async fn plan_with_copies(&self, facts: Facts<'_>, change: &Change) -> ApiResult<Plan> {
+        let plan = coordinator::plan(facts, change).map_err(Problem::conflict)?;
+        Ok(Plan { only_copies: Inquiry::for_plan(&self.node, facts).of_change(change).await.copies, ..plan })
+    }
+
+    /// Plans a new change, or lets the running one go on: without things that it waits for, or without its dead node.
+    async fn plan_request(&self, facts: Facts<'_>, change: &Change) -> ApiResult<Plan> {
+        let Some(running) = &facts.topology.running else { return self.plan_with_copies(facts, change).await };
+        let leader = self.node.control.group.leader().filter(|_| repeats(&running.change, change));
+        let obstacles = self.node.call(leader.ok_or_else(|| busy(running))?, &Obstacles(running.id)).await;
+        let (mut plan, mut amended) = (Plan::new(running.title.clone(), facts.topology.next()), running.clone());
+        plan.only_copies = obstacles.unwrap_or_default();
+        plan.only_copies.retain(|copy| !is_accepted(&running.title, &copy.name));
+        if let Change::RemoveNode { node, is_dead: is_dead @ false, .. } = &mut amended.change
+            && matches!(change, Change::RemoveNode { is_dead: true, .. })
+            && !facts.survey.is_reachable(*node)
+        {
+            *is_dead = true;
+            let name = facts.topology.node_name(*node);
+            plan.title = format!("take {name} for dead, and {}", plan.title);
+            plan.warnings.extend(crate::nodes::dead_warnings(&name));
+        } else if plan.only_copies.is_empty() {
+            return Err(busy(running));
         }
+        plan.steps.push(format!("go on with change {}", running.id));
+        plan.update.topology.running = Some(amended);
+        Ok(plan)
     }
 
     /// Returns what a change would do now.
     pub async fn plan(&self, who: &Who, change: &TopologyChange) -> ApiResult<TopologyPlan> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         self.node.viewed(who, "topology/plans").await?;
-        let control = self.idle_control().await?;
+        let control = self.confirmed_control().await?;
         let (change, survey) = (resolve(&control, change)?, Survey::take(&self.node, &control.topology, true).await);
         let now_ms = self.node.world.clock.wall_ms();
         let facts = Facts { control: &control, topology: &control.topology, survey: &survey, now_ms };
-        Ok(crate::view::plan(facts.topology, coordinator::plan(facts, &change).map_err(Problem::conflict)?))
+        Ok(crate::view::plan(facts.topology, self.plan_request(facts, &change).await?))
     }
 
     /// Begins a change.
@@ -96,26 +149,33 @@ impl Manager {
     }
 
     async fn begin_permitted(&self, who: &Who, request: &NewTopologyChange) -> ApiResult<()> {
-        let mut control = self.idle_control().await?;
+        let mut control = self.confirmed_control().await?;
         let (change, now_ms) = (resolve(&control, &request.change)?, self.node.world.clock.wall_ms());
         if control.topology.epoch != request.epoch {
-            return Err(outdated());
+            return Err(control.topology.running.as_ref().map_or_else(outdated, busy));
         }
         let survey = Survey::take(&self.node, &control.topology, true).await;
         if !control.topology.is_adopted() {
             // An impossible change does not adopt the cluster.
             let facts = Facts { control: &control, topology: &control.topology, survey: &survey, now_ms };
-            coordinator::plan(facts, &change).map_err(Problem::conflict)?;
+            accept_losses(&mut self.plan_request(facts, &change).await?, &change, &request.accept_losses)?;
             self.adopt(who).await?;
-            control = self.idle_control().await?;
+            control = self.confirmed_control().await?;
         }
         let facts = Facts { control: &control, topology: &control.topology, survey: &survey, now_ms };
-        let plan = coordinator::plan(facts, &change).map_err(Problem::conflict)?;
-        let (draft, values) =
-            (self.node.draft(who, audit::Action::TopologyChange), json!({"change": plan.title, "steps": plan.steps}));
+        let mut plan = self.plan_request(facts, &change).await?;
+        accept_losses(&mut plan, &change, &request.accept_losses)?;
+        if let Some(running) = facts.topology.running.as_ref().filter(|running| running.title == plan.title) {
+            return Err(busy(running));
+        }
+        let (draft, values) = (
+            self.node.draft(who, audit::Action::TopologyChange),
+            json!({"change": plan.title, "steps": plan.steps, "only_copies": plan.only_copies}),
+        );
         let (effects, by) = (vec![plan.title.clone()], who.session.account().login.as_str().to_owned());
         let update = Update { effects, ..coordinator::begin(facts, change, plan, by) };
-        let draft = described(draft, resource(update.topology.epoch), &values);
+        let draft =
+            described(draft, resource(update.topology.running.as_ref().map_or(0, |running| running.id)), &values);
         self.commit(update, draft).await
     }
 

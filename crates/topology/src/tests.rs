@@ -10,6 +10,7 @@ use model::cluster::Cluster;
 use model::topology::{Change, JoinToken, Running};
 use model::{GroupId, NodeId, RegionId, TenantId, Topology};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 const EU: RegionId = RegionId::new(1);
 const TENANT_BYTES: u64 = 10_000_000;
@@ -164,8 +165,11 @@ fn a_replaced_node_is_not_taken_for_dead_at_once_and_may_still_destroy_its_key()
     let facts = Facts { control: &control, topology, survey: &silent, now_ms: 59_000 };
     let (title, by, before) = (String::new(), String::new(), topology.layout.clone());
     let running = Running { id: 1, change: Change::Admit(new), title, by, began_ms: 0, stage: 0, before };
-    assert!(matches!(step_admit(facts, &running, new, Vec::new()), Step::Wait(_)));
-    assert!(matches!(step_admit(Facts { now_ms: 60_000, ..facts }, &running, new, Vec::new()), Step::Advance(..)));
+    assert!(matches!(
+        step_admit(Facts { now_ms: 600_000, ..facts }, &running, new, Vec::new(), |_| Duration::from_secs(1)),
+        Step::Wait(_)
+    ));
+    assert!(matches!(step_admit(facts, &running, new, Vec::new(), |_| Duration::from_secs(60)), Step::Advance(..)));
 
     let (running, back) = (Running { stage: 1, ..running }, Survey([(old, Report::default())].into()));
     assert!(matches!(step_remove(Facts { survey: &back, ..facts }, &running, old, true), Step::Wait(_)));

@@ -14,9 +14,9 @@ use model::topology::{Finished, FormerNode, JoinToken, KeyDestruction, NodeState
 use model::{GroupId, TenantId, Topology};
 
 pub(crate) fn plan(topology: &Topology, plan: Plan) -> TopologyPlan {
-    let Plan { title, steps, mut warnings, bytes, tolerance, .. } = plan;
+    let Plan { title, steps, mut warnings, bytes, tolerance, only_copies, .. } = plan;
     warnings.extend((!topology.is_adopted()).then(|| crate::adopt::WARNING.to_owned()));
-    TopologyPlan { epoch: topology.epoch, title, steps, bytes, tolerance, warnings }
+    TopologyPlan { epoch: topology.epoch, title, steps, bytes, tolerance, warnings, only_copies }
 }
 
 impl Manager {

@@ -3,7 +3,7 @@
 
 mod checks;
 mod load;
-mod operator;
+pub mod operator;
 
 use crate::backups::{IDENTITY, RECIPIENT};
 use crate::bed::{Bed, said, until};

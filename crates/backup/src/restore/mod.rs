@@ -42,6 +42,15 @@ impl Source {
         Ok(self.catalog.chain(self.at_ms)?)
     }
 
+    /// Like [`Self::chain`], but takes the last backup if that is earlier: regions do not fail at the same time.
+    pub fn region_chain(&self) -> anyhow::Result<Chain> {
+        let last = self.catalog.numbers(0)?.and_then(|numbers| self.catalog.manifest(*numbers.end()).ok());
+        match last.filter(|last| Some(last.moment_ms) < self.at_ms) {
+            Some(last) => Ok(self.catalog.chain_to(last.number, u64::MAX)?),
+            None => self.chain(),
+        }
+    }
+
     /// Returns the time after which changes in the chain's increments must be left out, if there is one.
     fn cut_ms(&self, chain: &Chain) -> Option<u64> {
         self.at_ms.filter(|_| chain.links.len() > 1)

@@ -118,8 +118,14 @@ pub fn rebuild(
     if let Some(archive) = target.archive.as_ref().filter(|archive| archive.is_new()) {
         fill_archive(source, chain, archive, progress)?;
     }
-    let notes = notes(chain, &plane, &latest, cluster, region);
-    let (number, moment_ms) = (chain.last.number, source.at_ms.unwrap_or(chain.last.moment_ms));
+    let mut notes = notes(chain, &plane, &latest, cluster, region);
+    let (number, moment_ms) = (chain.last.number, source.at_ms.unwrap_or(u64::MAX).min(chain.last.moment_ms));
+    if let Some(at_ms) = source.at_ms.filter(|at_ms| *at_ms > moment_ms) {
+        let (end, at) = (time(moment_ms), time(at_ms));
+        notes.push(format!(
+            "The backups end at {end}: the changes up to {at} are lost, unless another region has them."
+        ));
+    }
     let last_timeline = latest.manifest.timeline;
     let incarnation = incarnation + 1;
     Ok(Restored { number, moment_ms, incarnation, full_ms, last_timeline, restore, notes, ..Restored::default() })
@@ -253,7 +259,8 @@ impl Restored {
         // Without a restore of the cluster since these backups, the data fits if it is of the cluster's timeline.
         let cluster = control.timeline.restores.last().filter(|cluster| cluster.id != local.from);
         let Some(cluster) = cluster else { return (control.timeline.id() != local.from).then(|| OTHER_HISTORY.into()) };
-        if cluster.at_ms != local.at_ms {
+        let ends_earlier = local.at_ms.is_none() && Some(self.moment_ms) <= cluster.at_ms;
+        if cluster.at_ms != local.at_ms && !ends_earlier {
             let at = cluster.at_ms.map_or_else(|| "without --at".into(), |at_ms| format!("with --at {}", time(at_ms)));
             return Some(format!(
                 "the cluster was restored {at}: empty this data folder, and restore it in the same way"

@@ -70,7 +70,7 @@ pub fn rehearse(
 
 /// Returns the description of the cluster at the point in time. The control plane is restored below a folder for that.
 pub fn description(source: &Source, below: &Path) -> anyhow::Result<Cluster> {
-    let (chain, temporary) = (source.chain()?, Temporary::new(below)?);
+    let (chain, temporary) = (source.region_chain()?, Temporary::new(below)?);
     let plane = source.control(&chain, &temporary.engine.space(CONTROL, &KEYSPACES)?, &|_| {})?;
     Ok(Cluster::clone(&plane.cluster))
 }

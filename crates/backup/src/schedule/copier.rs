@@ -1,8 +1,8 @@
 //! Copies the blobs that backups name into the destination. It runs beside the backups, which never wait for it.
 //!
-//! One loop follows the increments. Another compares the chain with the store, under a new lease and after each full
-//! backup, and tries the missing blobs again. So nothing but a [`BlobStatus`] is remembered, and a file that was lost
-//! or is for former recipients is written again. Two nodes that copy the same blob do no harm.
+//! One loop follows the increments. Another compares the chain with the store, under a new lease and after each full or
+//! requested backup, and tries the missing blobs again. So nothing but a [`BlobStatus`] is remembered, and a file that
+//! was lost or is for former recipients is written again. Two nodes that copy the same blob do no harm.
 
 use super::destination::Destination;
 use super::recipient;
@@ -13,6 +13,7 @@ use crate::{Catalog, Manifest, ManifestError};
 use blobs::{BlobName, Id};
 use futures::future::join;
 use futures::{StreamExt as _, stream};
+use model::TenantId;
 use parking_lot::Mutex;
 use recordings::copies::Copies;
 use recordings::row::Blob;
@@ -116,6 +117,20 @@ impl<'a> Copier<'a> {
             self.node.metrics.backup_recordings.with_label_values(&[what]).set(count as f64);
         }
         Some(BlobStatus { through, missing, purged, failure: state.failure.clone().or_else(|| state.damage.clone()) })
+    }
+
+    /// Returns the number of a tenant's blobs that could not be copied; `None` until all those up to a
+    /// backup were tried.
+    pub(super) fn missing(&self, backup: u64, tenant: TenantId) -> Option<u64> {
+        let state = self.state.lock();
+        let missing = state.missing.keys().filter(|name| name.tenant == tenant);
+        (state.chain.last == 0 || state.followed >= backup && state.is_compared()).then(|| missing.count() as u64)
+    }
+
+    /// Has the chain compared with the store again, which may have lost files.
+    pub(super) fn compare_again(&self) {
+        self.state.lock().compared = Span::default();
+        self.unsettled.notify_one();
     }
 
     pub(super) async fn run(&self) -> Infallible {

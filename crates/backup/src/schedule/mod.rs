@@ -3,8 +3,10 @@
 
 pub mod audit_log;
 mod copier;
+mod demand;
 pub mod destination;
 mod holder;
+mod inspection;
 pub mod part;
 mod plan;
 mod recipient;
@@ -31,6 +33,7 @@ pub struct Scheduler {
     to: Option<Arc<Destination>>,
     holder: Arc<Holder>,
     recordings: Arc<Recordings>,
+    demand: demand::Slot,
     /// Set once the node knows whether it has an archive. Until then, a full backup would lack it.
     pub events: OnceLock<Option<Events>>,
 }
@@ -41,14 +44,21 @@ impl Scheduler {
         self.to.as_ref().filter(|_| self.events.get().is_some())
     }
 
-    pub fn new(node: Arc<Node>, to: Option<Arc<Destination>>, recordings: Arc<Recordings>) -> Self {
-        let holder = Arc::new(Holder::new(Arc::clone(&node), to.clone()));
-        Self { node, to, holder, recordings, events: Default::default() }
+    pub const fn is_configured(&self) -> bool {
+        self.to.is_some()
     }
 
-    /// Registers the handlers by which this node writes parts of another node's backups.
-    pub fn register(&self, calls: &mut Calls) {
+    pub fn new(node: Arc<Node>, to: Option<Arc<Destination>>, recordings: Arc<Recordings>) -> Self {
+        let holder = Arc::new(Holder::new(Arc::clone(&node), to.clone()));
+        Self { node, to, holder, recordings, demand: Default::default(), events: Default::default() }
+    }
+
+    /// Registers the handlers by which this node writes parts of another node's backups, and takes demands for one.
+    pub fn register(self: &Arc<Self>, calls: &mut Calls) {
         self.holder.register(calls);
+        calls.on(self, |topic, _, request| async move {
+            demand::answer(&topic.demand, &topic.destination()?.requested, request)
+        });
     }
 }
 

@@ -5,8 +5,10 @@
 
 use super::audit_log::{RECORD_ATTEMPTS, record};
 use super::copier::Copier;
+use super::demand::Demands;
 use super::destination::Destination;
 use super::holder::is_current;
+use super::inspection::{Inspector, check_successors};
 use super::plan::{self, Plan};
 use super::remote::{Remote, without_leader};
 use super::status::{self, BlobStatus, Requested, Status, TASK};
@@ -27,6 +29,8 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval while a demand waits for recordings: a tenant's writes may be waiting too.
+const DEMAND_INTERVAL: Duration = Duration::from_millis(100);
 /// The time within which all groups should have caught up, in milliseconds, and the number of attempts at that.
 const CATCH_UP_MS_MAX: u64 = 50;
 const CATCH_UP_ATTEMPTS: u32 = 3;
@@ -55,6 +59,13 @@ pub fn tasks(topic: &Arc<Scheduler>) -> Vec<Arc<dyn LeasedTask>> {
 struct BackupTask {
     to: Arc<Destination>,
     topic: Arc<Scheduler>,
+}
+
+/// The work that runs beside the backups under one lease.
+struct Companions<'a> {
+    copier: Copier<'a>,
+    inspector: Inspector<'a>,
+    demands: Demands<'a>,
 }
 
 /// The progress of this node's lease.
@@ -87,30 +98,37 @@ impl LeasedTask for BackupTask {
 
     async fn work(&self, lease: LeaseHandle) -> LeaseLost {
         let node = Arc::clone(&lease.node);
-        let copier = Copier::new(&node, &self.to, &self.topic.recordings.copies);
+        let beside = Companions {
+            copier: Copier::new(&node, &self.to, &self.topic.recordings.copies),
+            inspector: Inspector::new(&node, &self.to),
+            demands: Demands::accept(&self.topic.demand),
+        };
         tokio::select! {
             biased;
-            lost = self.run(lease, &copier) => lost,
-            never = copier.run() => match never {},
+            lost = self.run(lease, &beside) => lost,
+            never = beside.copier.run() => match never {},
+            never = beside.inspector.run() => match never {},
         }
     }
 }
 
 impl BackupTask {
-    async fn run(&self, mut lease: LeaseHandle, copier: &Copier<'_>) -> LeaseLost {
+    async fn run(&self, mut lease: LeaseHandle, beside: &Companions<'_>) -> LeaseLost {
+        let Companions { copier, inspector, demands } = beside;
         let node = Arc::clone(&lease.node);
         let (status, mut blobs) = (Status::of(&node).unwrap_or_default(), BlobStatus::of(&node));
         let mut progress = Progress { covered_ms: node.world.clock.wall_ms(), status, ..Progress::default() };
         loop {
             let (before, mut rows) = (progress.status.clone(), Vec::new());
             if self.topic.events.get().is_some() {
-                self.tick(&node, &mut progress).await;
+                self.tick(&node, &mut progress, beside).await;
             }
             if progress.status != before {
                 rows.push((status::ROW.to_vec(), Some(encode(&progress.status))));
             }
             if let Some((_, Some(last))) = &progress.last {
                 copier.observe(last);
+                inspector.observe(last);
             }
             if let Some(now) = copier.status().filter(|now| blobs.as_ref() != Some(now)) {
                 rows.push((status::BLOBS_ROW.to_vec(), Some(encode(&now))));
@@ -119,12 +137,17 @@ impl BackupTask {
             if !rows.is_empty() && lease.report(rows, Vec::new()).await.is_err() {
                 return LeaseLost;
             }
-            let _ = tokio::time::timeout(node.world.until_beat(POLL_INTERVAL), self.to.requested.notified()).await;
+            let is_awaited = demands
+                .update(progress.status.failed.as_ref().map(|(_, reason)| reason), |backup, tenant| {
+                    copier.missing(backup, tenant)
+                });
+            let pause = if is_awaited { DEMAND_INTERVAL } else { node.world.until_beat(POLL_INTERVAL) };
+            let _ = tokio::time::timeout(pause, self.to.requested.notified()).await;
         }
     }
 
     /// Makes a backup if one is due, and records its outcome.
-    async fn tick(&self, node: &Arc<Node>, progress: &mut Progress) {
+    async fn tick(&self, node: &Arc<Node>, progress: &mut Progress, beside: &Companions<'_>) {
         let (plan, now_ms) = (Plan::of(node, &self.to.bia), node.world.clock.wall_ms());
         let every_ms = plan.every.as_millis() as u64;
         node.metrics.backup_seconds.with_label_values(&["interval"]).set(plan.every.as_secs_f64());
@@ -135,7 +158,7 @@ impl BackupTask {
         // After a failure, pause until `RETRY_AFTER_MS` has passed or somebody requests a backup.
         let is_requested = Requested::of(node).at_ms > progress.failed_ms;
         if progress.failed_ms == 0 || is_requested || now_ms >= progress.failed_ms + RETRY_AFTER_MS {
-            match self.back_up_if_due(node, progress, every_ms, now_ms).await {
+            match self.back_up_if_due(node, progress, beside, every_ms, now_ms).await {
                 // Another node has just made a backup, a node lags, or data moves. That is a failure only if it lasts.
                 Err(error)
                     if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::AlreadyExists)
@@ -180,15 +203,28 @@ impl BackupTask {
         &self,
         node: &Arc<Node>,
         progress: &mut Progress,
+        Companions { copier, inspector, demands }: &Companions<'_>,
         every_ms: u64,
         now_ms: u64,
     ) -> io::Result<()> {
-        let requested = Requested::of(node);
-        // Before a requested full backup, read the destination again: its content may have changed.
-        if progress.last.is_none() || (progress.status.full_ms + 1..=now_ms).contains(&requested.full_ms) {
-            self.find_last(node, progress, now_ms).await?;
+        let (requested, demand) = (Requested::of(node), demands.open());
+        let made_ms = plan::interval_start_ms(progress.status.moment_ms, progress.made_ms, now_ms);
+        let is_requested = (made_ms + 1..=now_ms).contains(&requested.at_ms);
+        // A move's last increment holds up writes, and follows a backup that was inspected.
+        let is_urgent =
+            node.topology().residences.values().any(|one| one.moving.as_ref().is_some_and(|to| to.barrier.is_some()));
+        let is_relied_on = is_requested || demand.is_some() && !is_urgent;
+        let is_broken = matches!(&progress.last, Some((_, Some(last))) if inspector.is_broken(last));
+        // The content of the destination may have changed.
+        if progress.last.is_none() || is_broken || (progress.status.full_ms + 1..=now_ms).contains(&requested.full_ms) {
+            self.find_last(node, progress, inspector, now_ms).await?;
         }
         let (number, last) = progress.last.clone().unwrap_or_default();
+        if let Some(last) = last.as_ref().filter(|_| is_relied_on) {
+            inspector.inspect(last).await?;
+            copier.compare_again();
+        }
+        let last = last.filter(|last| !inspector.is_broken(last));
         let (is_due, is_full) = match &last {
             None => (true, true),
             Some(last) => {
@@ -207,7 +243,7 @@ impl BackupTask {
                 let is_full = is_old || is_outdated || wants_full || !write::can_continue(node, last);
                 let is_due =
                     kind == Delta::Data && since_ms >= every_ms || kind == Delta::Audit && since_ms >= AUDIT_EVERY_MS;
-                (is_due || is_full || (made_ms + 1..=now_ms).contains(&requested.at_ms), is_full)
+                (is_due || is_full || demand.is_some() || (made_ms + 1..=now_ms).contains(&requested.at_ms), is_full)
             }
         };
         if !is_due {
@@ -215,8 +251,12 @@ impl BackupTask {
         }
         // The destination may have been emptied, or its disk swapped.
         let ends: Vec<u64> = last.iter().flat_map(|last| [last.full, last.number]).collect();
-        let is_intact = self.to.with(node, move |all| are_readable(&all, &ends)).await?;
-        let (last, is_full) = (last.filter(|_| is_intact), is_full || !is_intact);
+        let damage =
+            self.to.with(node, move |all| damage(ends.iter().try_for_each(|end| all.manifest(*end).map(drop)))).await?;
+        if let Some((last, damage)) = last.as_ref().zip(damage.as_ref()) {
+            inspector.report(last.full, damage).await?;
+        }
+        let (last, is_full) = (last.filter(|_| damage.is_none()), is_full || damage.is_some());
         let remote = Remote::all(node).await?;
         let now_ms = catch_up(node, &remote).await?;
         // A clock that went back must not change the order.
@@ -234,19 +274,43 @@ impl BackupTask {
         let manifest = self.back_up(node, writer).await?;
         (progress.covered_ms, progress.made_ms, progress.status) = (now_ms, now_ms, Status::after(&manifest));
         observe(node, &manifest, now_ms);
+        demands.note_backup(demand, manifest.number);
         progress.last = Some((manifest.number, Some(manifest)));
         Ok(())
     }
 
-    async fn find_last(&self, node: &Node, progress: &mut Progress, now_ms: u64) -> io::Result<()> {
+    async fn find_last(
+        &self,
+        node: &Node,
+        progress: &mut Progress,
+        inspector: &Inspector<'_>,
+        now_ms: u64,
+    ) -> io::Result<()> {
         let known = progress.status.number;
         let (number, found) = self.to.with(node, move |all| read_last(&all, known).map_err(io::Error::other)).await?;
+        if known > 0 && found.as_ref().is_none_or(|found| !write::can_continue(node, found)) {
+            self.explain_end(node, inspector, known).await?;
+        }
         if let Some(found) = &found {
             progress.covered_ms = found.moment_ms.min(now_ms);
             progress.status = Status { failed: progress.status.failed.take(), ..Status::after(found) };
         }
         progress.last = Some((number, found));
         Ok(())
+    }
+
+    /// Raises the alert if the region's last backup is gone, or is followed by another's. After a restore, the backups
+    /// of the earlier history are neither.
+    async fn explain_end(&self, node: &Node, inspector: &Inspector<'_>, known: u64) -> io::Result<()> {
+        let (full, checked) = match self.to.with(node, move |all| Ok(all.manifest(known))).await? {
+            Ok(own) if !write::can_continue(node, &own) => return Ok(()),
+            Ok(own) => (own.full, self.to.with(node, move |all| Ok(check_successors(&all, &own))).await?),
+            Err(error) => (known, Err(error)),
+        };
+        match damage(checked)? {
+            Some(damage) => inspector.report(full, &damage).await,
+            None => Ok(()),
+        }
     }
 
     /// Writes the segments, the audit log entry, then the manifest.
@@ -302,12 +366,11 @@ fn read_last(all: &Catalog, known: u64) -> Result<(u64, Option<Manifest>), Manif
     }
 }
 
-fn are_readable(all: &Catalog, numbers: &[u64]) -> io::Result<bool> {
-    match numbers.iter().find_map(|number| all.manifest(*number).err()) {
-        Some(error) if !error.is_damage() => Err(io::Error::other(error)),
-        damage => {
-            Ok(damage.inspect(|error| tracing::error!(%error, "the chain is broken: a full backup follows")).is_none())
-        }
+/// Separates damage from a failure to reach the store.
+fn damage(checked: Result<(), ManifestError>) -> io::Result<Option<ManifestError>> {
+    match checked {
+        Err(error) if !error.is_damage() => Err(io::Error::other(error)),
+        checked => Ok(checked.err()),
     }
 }
 

@@ -41,8 +41,9 @@ impl Disk {
     /// Opens or creates the folder, and removes unfinished files. `reserve_bytes` of its disk stay free: by default a
     /// tenth, at least 2 GiB, and at most half.
     pub fn open(folder: &Path, reserve_bytes: Option<u64>) -> io::Result<Self> {
-        found(fs::remove_dir_all(folder.join(INCOMING)))?;
+        // It is emptied, not removed: a node takes a folder without anything for a disk that is not mounted.
         create_folder(&folder.join(INCOMING))?;
+        fs::read_dir(folder.join(INCOMING))?.try_for_each(|file| fs::remove_file(file?.path()))?;
         let disk = statvfs(folder)?;
         Ok(Self(Arc::new(Folder {
             path: folder.to_owned(),

@@ -31,6 +31,10 @@ pub enum Command {
         /// Restore into a temporary folder, and remove it again.
         #[arg(long)]
         dry_run: bool,
+        /// Restore a copy that may run beside the original: it writes no backups, notifies nobody, and connects to no
+        /// other node.
+        #[arg(long, conflicts_with = "dry_run")]
+        trial: bool,
     },
     /// In the backup zone: test a restore, and encrypt the keys of the files that it reads for a node, so that the private key
     /// stays here.
@@ -75,7 +79,9 @@ pub enum Command {
 
 pub async fn run(command: &Command) -> Result<()> {
     match command {
-        Command::Region { backups, opening, dry_run } => block_in_place(|| restore_region(backups, opening, *dry_run)),
+        Command::Region { backups, opening, dry_run, trial } => {
+            block_in_place(|| restore_region(backups, opening, *dry_run, *trial))
+        }
         Command::Handover { recipient, out, backups, opening } => {
             block_in_place(|| hand_over(backups, opening, recipient, out))
         }
@@ -123,13 +129,13 @@ fn suffix(text: &str) -> Result<String, &'static str> {
     if text.is_empty() { Err(reason) } else { Ok(text.to_owned()) }
 }
 
-fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool) -> Result<()> {
+fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool, is_trial: bool) -> Result<()> {
     let (config, cluster) = backups.config()?.context("--config: name the node whose region is restored")?;
     let has_private_key = opening.check_place(backups)?;
     let source = opening.source(backups)?;
-    let chain = source.chain()?;
+    let chain = source.region_chain()?;
     let (job, bar) = (
-        Job { source: &source, chain: &chain, config: &config, cluster: &cluster, has_private_key },
+        Job { source: &source, chain: &chain, config: &config, cluster: &cluster, has_private_key, is_trial },
         bar("restoring", chain.size_bytes())?,
     );
     let progress = |size_bytes| advance(&bar, size_bytes);
@@ -146,6 +152,10 @@ fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool) -> Result
         println!("At its start the region repeats the later erasures that the last backup knows, so fewer may remain.");
     }
     restored.notes.iter().for_each(|note| println!("{}", plain(note)));
+    if is_trial {
+        println!("Start this node alone. It writes no backups, notifies nobody, and connects to no other node.");
+        return Ok(());
+    }
     let (own, this) = cluster.node_named(&config.node).context("the configuration was checked")?;
     // Operators compare these two counts between regions to find the newest backup of the control group.
     let (restores, entries) = restored.restore.knowledge.progress;
@@ -178,7 +188,7 @@ fn hand_over(backups: &Backups, opening: &Opening, recipient: &str, out: &Path) 
         at_ms: backups.at,
         defect: model::Planted::NONE,
     };
-    let chain = source.chain()?;
+    let chain = source.region_chain()?;
     let bar = bar("testing", chain.size_bytes())?;
     // The test restore also collects the key of each file that it opens; `identities.hand_over` exports those.
     let restored = scratch::rehearse(&source, &chain, None, opening.scratch(), &|size_bytes| advance(&bar, size_bytes));

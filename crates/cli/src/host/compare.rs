@@ -30,28 +30,38 @@ pub(super) async fn run(remote: &Remote, within_seconds: u64) -> anyhow::Result<
     let endpoints: Endpoints = client.read("/v1/endpoints").await?;
     let until = Instant::now() + Duration::from_secs(within_seconds);
     let mut equal: BTreeSet<u16> = BTreeSet::new();
+    let mut complete: BTreeSet<String> = BTreeSet::new();
     loop {
         let regions = join_all(endpoints.regions.iter().map(|region| fetch(&client, region))).await;
-        let regions: BTreeMap<String, Vec<Partition>> = regions.into_iter().collect::<anyhow::Result<_>>()?;
+        let found: Vec<Convergence> = regions.into_iter().collect::<anyhow::Result<_>>()?;
+        let regions = found.iter().map(|one| (one.region.clone(), one.partitions.clone())).collect();
         let judged = judge(&regions);
         // While clients write, partitions become equal at different times. Each needs to be equal only once.
         equal.extend(judged.iter().filter(|(_, judgement)| **judgement == Judgement::Equal).map(|(id, _)| *id));
         let unequal: BTreeMap<u16, Judgement> = judged.into_iter().filter(|(id, _)| !equal.contains(id)).collect();
+        // Files follow their rows, so they count only once those are equal.
+        complete.extend(
+            found.iter().filter(|one| unequal.is_empty() && one.lacking.is_empty()).map(|one| one.region.clone()),
+        );
+        let incomplete = found.iter().filter(|one| !complete.contains(&one.region));
+        let lacking: Vec<String> = incomplete
+            .flat_map(|one| one.lacking.iter().map(|reason| format!("region {}: {reason}", one.region)))
+            .collect();
         let has_diverged = unequal.values().any(|judgement| matches!(judgement, Judgement::Different(_)));
         // Waiting helps only regions that lag: different data after the same changes is final.
-        if unequal.is_empty() || has_diverged || Instant::now() >= until {
-            return report(remote.json, regions.len(), equal.len(), &unequal);
+        if unequal.is_empty() && lacking.is_empty() || has_diverged || Instant::now() >= until {
+            return report(remote.json, regions.len(), equal.len(), &unequal, &lacking);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns the partitions of a region, from the first of its nodes that answers.
-async fn fetch(client: &Client, region: &RegionEndpoints) -> anyhow::Result<(String, Vec<Partition>)> {
+async fn fetch(client: &Client, region: &RegionEndpoints) -> anyhow::Result<Convergence> {
     let mut failed = anyhow::anyhow!("it has no nodes");
     for api in &region.api {
         match client.at(api)?.read::<Convergence>("/v1/cluster/convergence").await {
-            Ok(found) => return Ok((region.name.clone(), found.partitions)),
+            Ok(found) => return Ok(found),
             Err(error) => failed = error,
         }
     }
@@ -92,7 +102,14 @@ fn judge_one(copies: &Copies) -> Judgement {
     if hashes.len() > 1 { Judgement::Different(hashes.into_values().flatten().collect()) } else { Judgement::Equal }
 }
 
-fn report(json: bool, regions: usize, equal: usize, unequal: &BTreeMap<u16, Judgement>) -> anyhow::Result<()> {
+fn report(
+    json: bool,
+    regions: usize,
+    equal: usize,
+    unequal: &BTreeMap<u16, Judgement>,
+    lacking: &[String],
+) -> anyhow::Result<()> {
+    let is_equal = unequal.is_empty() && lacking.is_empty();
     if json {
         let described = unequal.iter().map(|(id, judgement)| {
             let (state, of) = match judgement {
@@ -105,11 +122,12 @@ fn report(json: bool, regions: usize, equal: usize, unequal: &BTreeMap<u16, Judg
         let not_equal: Vec<_> = described.collect();
         println!(
             "{:#}",
-            serde_json::json!({"equal": unequal.is_empty(), "partitions_equal": equal, "not_equal": not_equal})
+            serde_json::json!({"equal": is_equal, "partitions_equal": equal, "not_equal": not_equal, "lacking": lacking})
         );
-    } else if unequal.is_empty() {
+    } else if is_equal {
         println!("Equal: {regions} regions hold the same in {equal} partitions.");
     } else {
+        lacking.iter().for_each(|line| println!("{}", crate::terminal::show::plain(line)));
         for (id, judgement) in unequal.iter().take(SHOWN_MAX) {
             match judgement {
                 Judgement::Equal => {}
@@ -126,6 +144,7 @@ fn report(json: bool, regions: usize, equal: usize, unequal: &BTreeMap<u16, Judg
         }
     }
     if unequal.is_empty() {
+        anyhow::ensure!(is_equal, "not equal: files of recordings are missing");
         return Ok(());
     }
     bail!("not equal: {} of {} partitions", unequal.len(), unequal.len() + equal)

@@ -21,6 +21,9 @@ pub struct Options {
     /// End once the change has begun, instead of following it.
     #[arg(long)]
     no_wait: bool,
+    /// Give up what the plan lists as having no other copy. Repeat a command with this to let its waiting change go on.
+    #[arg(long)]
+    pub(super) accept_loss: bool,
     #[command(flatten)]
     confirmation: Confirmation,
 }
@@ -34,11 +37,16 @@ pub async fn change(remote: &Remote, client: &Client, change: TopologyChange, op
     if options.plan || first.steps.is_empty() {
         return remote.print(&response, |plan: TopologyPlan| view::plan(&plan));
     }
-    let (planned_epoch, begun) = begin(remote, &client, &change, first, &options.confirmation).await?;
-    // The number of a change is the epoch with which it began, and it may have ended already.
+    let (planned_epoch, begun) = begin(remote, &client, &change, first, options).await?;
+    // The number of a change is the epoch with which it began, and it may have ended already. A repeated one is older.
     let TopologyView { running, finished, .. } = begun.read()?;
     let ids = running.iter().chain(&finished).map(|one| one.id);
-    let id = ids.filter(|id| *id > planned_epoch).min().context("the change is not in the response")?;
+    let id = ids
+        .clone()
+        .filter(|id| *id > planned_epoch)
+        .min()
+        .or_else(|| ids.max())
+        .context("the change is not in the response")?;
     if options.no_wait {
         return remote.print(&begun, |_: TopologyView| format!("Change {id} has begun: see `holdfast cluster nodes`."));
     }
@@ -54,21 +62,26 @@ async fn plan(client: &Client, change: &TopologyChange) -> Result<Response> {
     client.explain_release(client.post("/v1/topology/plans", change).await).await
 }
 
+fn names(plan: &TopologyPlan) -> Vec<String> {
+    plan.only_copies.iter().map(|copy| copy.name.clone()).collect()
+}
+
 /// Returns the epoch of the plan that was begun, and the topology. Asks again only if the plan has become another one.
 async fn begin(
     remote: &Remote,
     client: &Client,
     change: &TopologyChange,
     mut current: TopologyPlan,
-    confirmation: &Confirmation,
+    options: &Options,
 ) -> Result<(u64, Response)> {
     let mut is_confirmed = false;
     for _ in 0..ATTEMPTS_MAX {
         if !is_confirmed {
             progress::say(remote, &view::plan(&current));
-            confirmation.require("Begin?")?;
+            options.confirmation.require("Begin?")?;
         }
-        let request = NewTopologyChange { epoch: current.epoch, change: change.clone() };
+        let accept_losses = if options.accept_loss { names(&current) } else { Vec::new() };
+        let request = NewTopologyChange { epoch: current.epoch, change: change.clone(), accept_losses };
         let conflict = match client.post("/v1/topology/changes", &request).await {
             Err(error) if kind(&error) == Some(Kind::Conflict) => error,
             begun => return Ok((current.epoch, begun?)),

@@ -16,6 +16,10 @@ pub(super) fn plan(plan: &TopologyPlan) -> String {
     lines.extend((plan.bytes > 0).then(|| format!("It copies about {}.", DecimalBytes(plan.bytes))));
     lines.extend(plan.tolerance.iter().map(|line| format!("Afterwards {line}.")));
     lines.extend(plan.warnings.iter().map(|line| format!("Note: {line}.")));
+    lines.extend(plan.only_copies.iter().map(|copy| {
+        let otherwise = if copy.awaited { "waits" } else { "is refused" };
+        format!("NO OTHER COPY of {copy}. Without --accept-loss, the change {otherwise}.")
+    }));
     show::lines(lines)
 }
 

@@ -98,6 +98,15 @@ impl Topology {
         self.members.get(&node).map(|member| member.state)
     }
 
+    /// Returns whether the running change is to remove a node, alone or with its region.
+    pub fn is_removing(&self, node: NodeId) -> bool {
+        match self.running.as_ref().map(|running| &running.change) {
+            Some(Change::RemoveNode { node: removed, .. }) => *removed == node,
+            Some(Change::RemoveRegion(region)) => self.region_of(node) == Some(*region),
+            _ => false,
+        }
+    }
+
     pub fn region_of(&self, node: NodeId) -> Option<RegionId> {
         self.cluster.node(node).map(|(region, _)| region.id)
     }

@@ -73,3 +73,23 @@ impl Backlogs {
         stuck
     }
 }
+
+/// Returns the reasons why this region is not known to have the files of all rows that it has applied.
+pub(super) async fn lacking(node: &Node) -> Vec<String> {
+    let (tenants, request) =
+        (backlog::tenants(&node.control(), node.region.id), Backlog { epoch: 0, scope: Scope::All });
+    if tenants.is_empty() {
+        return Vec::new();
+    }
+    let found = request.ask(node, node.topology().nodes_in(node.region.id)).await;
+    let reason = |tenant: TenantId| {
+        let state = match found.get(&tenant) {
+            Some(Arrears { absent: count @ 1.., .. }) => format!("{count} files have no copy that can be read"),
+            None | Some(Arrears { is_partial: true, .. }) => "their files are not checked yet".to_owned(),
+            Some(arrears) if arrears.below_majority.files == 0 => return None,
+            Some(arrears) => format!("{} files are on their way", arrears.below_majority.files),
+        };
+        Some(format!("recordings of tenant {}: {state}", node.tenant_name(tenant).unwrap_or_default()))
+    };
+    tenants.into_iter().filter_map(reason).collect()
+}

@@ -62,7 +62,8 @@ impl Overview {
             }
         }
         partitions.sort_by_key(|partition| partition.partition);
-        Ok(Convergence { region: self.node.region.name.clone(), partitions })
+        let lacking = super::recordings::lacking(&self.node).await;
+        Ok(Convergence { region: self.node.region.name.clone(), partitions, lacking })
     }
 
     /// Queries all nodes and combines their reports. A [`Probe`] is a node's report, a response without one, or

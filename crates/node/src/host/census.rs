@@ -2,7 +2,6 @@
 //!
 //! Its findings never have the path of a file, because that of an archived file may name a tenant.
 
-use super::s3_server;
 use blobs::BlobName;
 use encryption::head::{MARKER, is_marked};
 use std::fs::File;
@@ -10,9 +9,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-/// The folders with data: Raft logs, state, past events, reads that are not audited yet, buffers, and blobs.
-const FOLDERS: [&str; 6] = ["log", "spaces", "archive", "reads", "pipeline", s3_server::FOLDER];
-/// The highest number of files that are read in one of them. The finding says so if there are more.
+/// The highest number of files that are read in one folder. The finding says so if there are more.
 const FILES_MAX: usize = 100_000;
 /// The part of a buffer's segment in which its first record is looked for, in bytes.
 const SEGMENT_BYTES_MAX: u64 = 256 * 1024;
@@ -37,7 +34,7 @@ struct Count {
 /// A file or a folder cannot be read, or there is no file with data.
 pub(super) fn take(data: &Path) -> io::Result<Result<String, String>> {
     let (mut plain, mut encrypted, mut is_cut) = (Vec::new(), 0, false);
-    for folder in FOLDERS {
+    for folder in super::folders::ALL {
         let count = count(&data.join(folder))?;
         plain.extend((count.plain > 0).then(|| format!("{folder}/")));
         encrypted += count.encrypted;

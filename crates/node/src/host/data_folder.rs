@@ -7,9 +7,9 @@
 //! complete start and is removed once it is audited.
 
 use super::files::{can_be_written, contents, make_private, remove};
+use super::folders;
 use super::label::{Found, Label};
 use super::restore::{self, STARTED};
-use super::s3_server;
 use super::stored_topology::{self, StoredTopology};
 use crate::bootstrap;
 use crate::config::Config;
@@ -94,6 +94,15 @@ impl FolderState {
             }
             (found, _) => StartMode::Kept(found),
         };
+        if matches!(mode, StartMode::Kept(_)) {
+            folders::check(&data)?;
+        }
+        if rejoins && config.is_trial() {
+            bail!(
+                "{}: a trial restore joins no cluster: empty the folder, and restore without --trial",
+                data.display()
+            );
+        }
         let ignored_flag = match &mode {
             StartMode::Kept(_) if flags.first => Some("--first is ignored: this node has its data"),
             StartMode::Kept(_) if flags.rejoin => {
@@ -127,7 +136,7 @@ impl FolderState {
                 // If this start is interrupted, the next one continues to rejoin without the option.
                 std::fs::write(data.join(LOST), "").with_context(|| data.display().to_string())?;
                 // Partly fetched state is useless, so rejoining begins with none. Blobs never change, and stay valid.
-                let kept = [LOST, stored_topology::FILE, s3_server::FOLDER];
+                let kept = [LOST, stored_topology::FILE, folders::RECORDINGS];
                 let stays = |path: &Path| kept.iter().any(|name| path.ends_with(name));
                 contents(data)?.iter().filter(|path| !stays(path)).try_for_each(|path| remove(path))
             }
@@ -177,7 +186,7 @@ pub fn format(path: &Path, secrets: Option<&Path>, rejoin: bool) -> anyhow::Resu
     make_private(data)?;
     let is_restored = restore::restored(data).is_some() && !data.join(STARTED).exists();
     // The folder must be empty, unless the node rejoins: with its blobs, or with a restore that has never started.
-    let may_stay = |path: &Path| rejoin && (is_restored || path.ends_with(s3_server::FOLDER));
+    let may_stay = |path: &Path| rejoin && (is_restored || path.ends_with(folders::RECORDINGS));
     if let Some(found) = contents(data)?.iter().find(|path| !may_stay(path)) {
         bail!("{}: the data folder is not empty; only an empty one is formatted", found.display());
     }

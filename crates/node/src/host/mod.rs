@@ -5,6 +5,7 @@ mod certificates;
 pub mod data_folder;
 pub(crate) mod exposure;
 mod files;
+pub(crate) mod folders;
 mod handshakes;
 mod journals;
 mod label;

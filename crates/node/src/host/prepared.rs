@@ -6,7 +6,7 @@ use super::data_folder::{FolderState, StartFlags, StartMode};
 use super::files::can_be_written;
 use super::label::Found;
 use super::stored_topology::{self, StoredTopology};
-use super::{exposure, leaving, s3_server, scrapers, telemetry};
+use super::{exposure, folders, leaving, scrapers, telemetry};
 use crate::bootstrap::{self, FirstState};
 use crate::config::{self, Config, Sockets};
 use crate::keys::data_keys;
@@ -46,6 +46,9 @@ const NO_RECORDINGS: &str = "this node takes no uploads and keeps no recordings:
 const ADOPTED: &str =
     "environment and detection_shards in cluster.toml are ignored: the cluster was adopted with others";
 
+const TRIAL: &str =
+    "this is a trial restore: it writes no backups, runs no pipeline, notifies nobody, and connects to no other node";
+
 /// The checked inputs of a node's start.
 pub struct Prepared {
     pub config: Config,
@@ -77,10 +80,13 @@ impl Prepared {
     ///
     /// # Errors
     /// The first problem that would prevent the start, with its file.
-    pub fn read(config: Config, mut cluster: Cluster, flags: StartFlags<'_>) -> anyhow::Result<Self> {
+    pub fn read(mut config: Config, mut cluster: Cluster, flags: StartFlags<'_>) -> anyhow::Result<Self> {
         leaving::refuse(&config)?;
         super::struck_off::refuse(&config)?;
         let folder_state = FolderState::inspect(&config, &cluster, flags)?;
+        if config.is_trial() {
+            super::restore::make_inert(&mut config);
+        }
         // The incarnation counts how often the region started over. The data folder's label overrides the description.
         if let StartMode::Kept(Found::Label(label)) = &folder_state.mode {
             let own =
@@ -133,6 +139,7 @@ impl Prepared {
         if source.is_some() && reload::is_empty(&rules) {
             concerns.push(reload::NO_RULES.into());
         }
+        concerns.extend(config.is_trial().then(|| TRIAL.to_owned()));
         concerns.extend(folder_state.ignored_flag.map(str::to_owned));
         Ok(Self {
             config,
@@ -169,7 +176,7 @@ impl Prepared {
         if !is_running {
             inspected.map_err(|error| open_error(&self.config.data, error))?;
         }
-        can_be_written(&self.config.data.join(s3_server::FOLDER))?;
+        can_be_written(&self.config.data.join(folders::RECORDINGS))?;
         let unusable = self.backup.as_ref().and_then(|backup| backup.store().err());
         self.concerns.extend(unusable.map(|error| format!("backup.to: {error}")));
         let is_unexplained = self.folder_state.mode == StartMode::Unexplained;

@@ -20,6 +20,7 @@ use model::entropy::Entropy;
 use model::time::Clock as _;
 use replica::Node;
 use replica::world::{SystemClock, SystemEntropy};
+use siem::config::DetectionConfig;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -41,6 +42,13 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Returns the description of a folder's restore, until it has been audited.
 pub(crate) fn restored(data: &Path) -> Option<Restored> {
     serde_json::from_slice(&fs::read(data.join(DONE)).ok()?).ok()
+}
+
+/// Takes everything out of a configuration by which a trial would act as its original, whose keys it has.
+pub(crate) fn make_inert(config: &mut Config) {
+    let DetectionConfig { rules, addresses, .. } = std::mem::take(&mut config.detection);
+    config.detection = DetectionConfig { rules, addresses, ..DetectionConfig::default() };
+    config.backup = None;
 }
 
 /// Records at the first start after a restore that the region was restored.
@@ -81,6 +89,8 @@ pub struct Job<'a> {
     pub cluster: &'a Cluster,
     /// Whether `source` has the private key of the backups, for the audit log.
     pub has_private_key: bool,
+    /// Whether the restored node is a copy beside the original, and so must stay inert.
+    pub is_trial: bool,
 }
 
 impl Job<'_> {
@@ -120,7 +130,7 @@ impl Job<'_> {
     /// # Errors
     /// The data folder has data, or the backups cannot be used. The folder then cannot be started.
     pub fn run(&self, progress: Progress<'_>) -> anyhow::Result<Restored> {
-        let Self { source, chain, config, cluster, has_private_key } = *self;
+        let Self { source, chain, config, cluster, has_private_key, is_trial } = *self;
         self.check()?;
         let (data, marker) = (&config.data, config.data.join(UNFINISHED));
         clear(data, &format!("{} {:?}", chain.last.digest(), source.at_ms))?;
@@ -145,6 +155,9 @@ impl Job<'_> {
         drop(engine);
         fs::write(data.join(DONE), serde_json::to_vec(&restored)?)
             .and_then(|()| fs::File::open(data.join(DONE))?.sync_all())?;
+        if is_trial {
+            fs::File::create(config.trial_marker())?.sync_all()?;
+        }
         // The node starts only with this label, so it comes last.
         let mut label = Label::of(cluster, &config.node, false);
         label.incarnation = restored.incarnation;

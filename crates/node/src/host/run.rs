@@ -9,7 +9,9 @@ use super::pipeline_metrics::PipelineMetrics;
 use super::prepared::{Prepared, open_error};
 use super::scrapers::Scrapers;
 use super::tasks::{self, Signals};
-use super::{certificates, exposure, leaving, membership, monitor, restore, s3_server, stored_topology, struck_off};
+use super::{
+    certificates, exposure, folders, leaving, membership, monitor, restore, s3_server, stored_topology, struck_off,
+};
 use crate::bootstrap;
 use crate::config::Config;
 use crate::keys::data_keys;
@@ -268,6 +270,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     let backup = topics.backups.destination().cloned();
     tasks.spawn(super::listeners::run(Arc::clone(&node), sockets, intake.topologies(), backup));
     let mut pipeline = intake.start(&topics.ingestion, &topics.incidents.sinks).await?;
+    folders::try_record(&config.data);
+    tasks.spawn(folders::keep_recorded(config.data.clone()));
     server.open(Arc::clone(&topics.overview), PipelineMetrics::new(pipeline.monitor(), Arc::clone(&topics.ingestion)));
     let is_removed = tokio::select! {
         biased;
@@ -298,6 +302,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     if is_removed {
         return leaving::leave(running, &config.data, files, &mut signals).await;
     }
+    folders::try_record(&config.data);
     upkeep.shutdown().await;
     running.stop().await;
     tracing::info!("stopped");
@@ -345,6 +350,7 @@ fn start_parameters(
             sinks: intake.outbound(),
             backup: prepared.backup.clone(),
             blobs,
+            folder: Some(config.data.clone()),
         },
         journals: Arc::new(DiskJournals { folder: config.data.join("reads"), files: files.clone() }),
         disk: disk(config, &cluster, &prepared.folder_state),

@@ -233,6 +233,7 @@ pub(crate) fn start_of(
             sinks: Vec::new(),
             backup: None,
             blobs: Some(Arc::new(blobs::files::Memory::new(Arc::new(Virtual(began))))),
+            folder: None,
             blocks: Default::default(),
         },
         journals: Arc::new(MemoryJournals::default()),

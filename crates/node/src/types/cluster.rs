@@ -168,6 +168,9 @@ pub struct Convergence {
     pub region: String,
     /// The partitions that contain data, by number.
     pub partitions: Vec<PartitionHash>,
+    /// The reasons why the region is not known to have all files of its recordings.
+    #[serde(default)]
+    pub lacking: Vec<String>,
 }
 
 /// The hash of a partition's contents.

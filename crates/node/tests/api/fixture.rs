@@ -167,6 +167,7 @@ impl Client {
             sinks: Vec::new(),
             backup: None,
             blobs: Some(Arc::new(blobs::files::Memory::new(Arc::clone(&clock)))),
+            folder: None,
             blocks: Default::default(),
         };
         let carol = account("carol", TenantId::PLATFORM, &[Role::PlatformAdmin, Role::Soc, Role::Auditor]);

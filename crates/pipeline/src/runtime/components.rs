@@ -31,6 +31,9 @@ use tokio_stream::wrappers::ReceiverStream;
 const DISK_PAUSE: Duration = Duration::from_millis(10);
 const DISK_LOOKS_MAX: usize = 1_000;
 
+/// The folder with a disk buffer for each component that has ever had one.
+pub(super) const BUFFERS: &str = "buffers";
+
 /// A function that opens a source again.
 type Reopen = Box<dyn Fn() -> BoxFuture<'static, Result<Box<dyn Source>, OpenError>> + Send>;
 
@@ -48,7 +51,7 @@ pub(super) struct RunningSource {
     /// `None` for a built-in source.
     pub(super) entry: Option<SourceEntry>,
     pub(super) token: Option<blake3::Hash>,
-    task: JoinSet<()>,
+    pub(super) task: JoinSet<()>,
     pumps: Tasks,
 }
 
@@ -70,7 +73,7 @@ pub(super) enum Outlet {
 
 pub(super) struct RunningSink {
     outlet: Outlet,
-    buffer: Option<BufferConfig>,
+    pub(super) buffer: Option<BufferConfig>,
     pub(super) queue: queue::Sender,
     pub(super) tasks: Tasks,
 }
@@ -140,7 +143,7 @@ impl Starter {
         config: Option<&BufferConfig>,
     ) -> Result<Option<Arc<Disk>>, NotStarted> {
         let Some(config) = config else { return Ok(None) };
-        let path = self.folder.join("buffers").join(&**name);
+        let path = self.folder.join(BUFFERS).join(&**name);
         let (counters, dead_letters) = (self.shared.metrics.of(name), Arc::clone(&self.shared.dead_letters));
         let opened = Disk::open(name, (&path, &self.files), config, counters, dead_letters);
         opened.map(Some).map_err(|error| NotStarted::Disk { path, error })

@@ -27,12 +27,13 @@ pub use deliver::Inlet;
 pub use host::{Host, NotStarted, Sinks, dead_letters_folder};
 pub use monitor::{Monitor, Status};
 
+use crate::buffer::{Buffer, BufferConfig};
 use crate::dead::DeadLetters;
 use crate::plan::Plan;
 use crate::switch::Switch;
 use crate::topology::DETECTOR;
 use crate::topology::parts::{SinkEntry, SourceEntry, Topology};
-use components::{Opened, Outlet, RunningSink, RunningSource, Starter, finish};
+use components::{BUFFERS, Opened, Outlet, RunningSink, RunningSource, Starter, finish};
 use dead_letters::DeadLetterQueue;
 use pump::{Routes, Shared};
 use std::collections::{BTreeMap, BTreeSet};
@@ -156,6 +157,37 @@ impl Pipeline {
     /// Returns the addresses that sources listen on, with the actual ports.
     pub fn addresses(&self) -> &BTreeMap<Arc<str>, Vec<SocketAddr>> {
         &self.addresses
+    }
+
+    /// Stops taking events from outside, and goes on delivering those that were taken. Until [`Self::resume`], a reload
+    /// would open sources again.
+    pub async fn pause(&mut self) {
+        for source in self.sources.values_mut().filter(|source| source.entry.is_some()) {
+            source.task.shutdown().await;
+        }
+    }
+
+    /// Opens the sources again after [`Self::pause`].
+    pub async fn resume(&mut self) -> Result<(), NotStarted> {
+        let paused = self.sources.iter().filter(|(_, source)| source.task.is_empty());
+        self.stop_sources(paused.map(|(name, _)| Arc::clone(name)).collect(), Instant::now() + DRAIN_MAX).await;
+        self.change_to(Arc::clone(&self.version), Closed::Fails).await
+    }
+
+    /// Returns the number of events in each disk buffer that no component uses any more. Blocks.
+    pub fn abandoned_events(&self) -> std::io::Result<BTreeMap<String, u64>> {
+        let (folder, mut found) = (self.starter.folder.join(BUFFERS), BTreeMap::new());
+        for entry in folder.exists().then(|| std::fs::read_dir(&folder)).transpose()?.into_iter().flatten() {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            let source = self.sources.get(&*name).and_then(|source| source.entry.as_ref()?.buffer.as_ref());
+            if source.or_else(|| self.sinks.get(&*name)?.buffer.as_ref()).is_none() {
+                let config =
+                    BufferConfig { max_bytes: u64::MAX, when_full: Default::default(), sync: Default::default() };
+                let buffer = Buffer::open_with(&folder.join(&name), config, &self.starter.files)?;
+                found.insert(name, buffer.waiting());
+            }
+        }
+        Ok(found)
     }
 
     /// Stops the sources, waits up to [`DRAIN_MAX`] for queued events, and stops the rest. Events that are not

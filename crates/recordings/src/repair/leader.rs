@@ -33,6 +33,8 @@ const GATHER: Duration = Duration::from_millis(200);
 const OWN_UPLOAD_WAIT: Duration = Duration::from_secs(1);
 const CHANGES_AT_ONCE: usize = 256;
 const ATTEMPTS_AT_ONCE: usize = 512;
+/// The number of absent files that an operator is told by name.
+const NAMED_MAX: usize = 5;
 /// The pause after each page of a pass.
 const PAGE_PAUSE: Duration = Duration::from_millis(10);
 /// The time for which a request about one tenant waits for its blobs.
@@ -119,6 +121,12 @@ impl Leader {
         let (all, mut sum) = (self.state.lock().queue.arrears(&Scope::All), Arrears::default());
         all.values().for_each(|arrears| sum.add(arrears));
         sum
+    }
+
+    pub(super) fn absent_files(&self, tenant: TenantId) -> Vec<String> {
+        let state = self.state.lock();
+        let names = state.queue.absent().filter(|name| name.tenant == tenant).take(NAMED_MAX);
+        names.map(|name| format!("{:02x}/{name}", name.slot())).collect()
     }
 
     pub(super) fn is_settled(&self) -> bool {

@@ -241,6 +241,10 @@ impl Queue {
         all
     }
 
+    pub(super) fn absent(&self) -> impl Iterator<Item = BlobName> {
+        self.entries.values().filter(|entry| entry.need.found.is_absent).map(|entry| entry.need.name)
+    }
+
     pub(super) fn is_settled(&self) -> bool {
         self.buckets.values().all(|watch| watch.is_checked && watch.respilled.is_none())
             && self.entries.values().all(|entry| entry.need.found.is_lost)
@@ -292,7 +296,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_move_waits_for_the_blobs_up_to_its_cut_unless_they_are_lost() {
+    async fn blobs_up_to_a_cut_count_as_lacking_until_they_are_lost() {
         let mut queue = watching();
         pass(&mut queue, vec![entry(0, None)]);
         queue.add(entry(1, Some(5)));

@@ -249,7 +249,7 @@ impl Sweeper {
         (holders(&node.topology(), node.region.id, slot) == wanted).then_some(())?;
         let verified: Vec<BlobName> = verified.into_iter().map(|(name, _)| name).collect();
         for need in &needs {
-            // A damaged copy helps nobody, so no change waits for it. It stays until the holders have good ones.
+            // A damaged copy cannot be handed over. If it is the last one, the leader reports its blob as absent.
             if !verified.contains(&need.name) && !self.holder.is_damaged(need.name) {
                 left.add(Amount::one(sealed_size(need.blob.size)));
                 if need.found.has_failed {

@@ -150,7 +150,7 @@ impl Operator {
             Some(Twist::Divide) => self.divide().await?,
             None => {}
         }
-        self.follow(from).await
+        self.follow(from, Some(&change)).await
     }
 
     /// Plans and begins a change, unless an earlier attempt has begun one after the epoch `from`.
@@ -166,10 +166,21 @@ impl Operator {
         }
         let plan = planned?.body;
         self.note(&format!("begins {} with the steps {}", plan["title"], plan["steps"]));
-        let body = json!({"epoch": plan["epoch"], "change": change});
+        let body = json!({"epoch": plan["epoch"], "change": change, "accept_losses": self.expected_losses(&plan)});
         let begun = self.ask(node, Route::BeginChange.call(&[]).json(body)).await?;
         self.learn(begun);
         Ok(())
+    }
+
+    /// Returns the losses in a plan that the run has brought about. Any other one must keep the change from ending.
+    fn expected_losses(&self, plan: &Value) -> Vec<String> {
+        let has_lost_region = self.view.regions().len() < self.sizes.len();
+        let is_expected = |name: &&str| {
+            name.starts_with("the audit logs") && !self.run.swarm.has(crate::Feature::Backups)
+                || name.contains("recordings of tenant") && has_lost_region
+        };
+        let names = plan["only_copies"].as_array().into_iter().flatten().filter_map(|copy| copy["name"].as_str());
+        names.filter(is_expected).map(str::to_owned).collect()
     }
 
     /// Tries once to cancel the running change. It may be too late for that.
@@ -194,8 +205,9 @@ impl Operator {
         Ok(())
     }
 
-    /// Waits for the end of the change after the epoch `from`. Returns whether it was carried out.
-    async fn follow(&mut self, from: u64) -> Verdict<bool> {
+    /// Waits for the end of the change after the epoch `from`. Returns whether it was carried out. `change` is the
+    /// request with which its losses are accepted.
+    async fn follow(&mut self, from: u64, change: Option<&Value>) -> Verdict<bool> {
         let (mut until, mut noted) = (self.deadline(), String::new());
         // The data grows with the age of the run, and the simulator copies it in tiny pieces.
         let (latest, mut seen) = (Instant::now() + CHANGE_WITHIN.max(2 * self.run.now()), BTreeSet::new());
@@ -214,9 +226,26 @@ impl Operator {
                     until = self.deadline().min(latest);
                 }
             }
+            if let Some(change) = change.filter(|_| noted.contains("--accept-loss")) {
+                self.accept_losses(node, change).await;
+            }
             self.pause(until, format!("the change does not end: {noted}{failure}")).await?;
         };
         self.spread().await.map(|()| !is_cancelled)
+    }
+
+    async fn accept_losses(&mut self, node: Node, change: &Value) {
+        let Ok(Response { body: plan, .. }) = self.ask(node, Route::PlanChange.call(&[]).json(change.clone())).await
+        else {
+            return;
+        };
+        let losses = self.expected_losses(&plan);
+        // In a later epoch the change may have ended, and the request would begin it again.
+        if !losses.is_empty() && plan["epoch"] == self.view.epoch {
+            let body = json!({"epoch": plan["epoch"], "change": change, "accept_losses": losses});
+            let accepted = self.ask(node, Route::BeginChange.call(&[]).json(body)).await;
+            self.note(&format!("accepts the loss of {losses:?}: {}", accepted.err().unwrap_or_else(|| "done".into())));
+        }
     }
 
     /// Ends all faults, and waits until every node serves and has the present topology.
@@ -250,7 +279,8 @@ impl Operator {
         while let Err(why) = self.machines.provide(node, invitation["token"].as_str().unwrap_or_default()).await {
             self.pause(until, format!("{name} cannot join: {why}")).await?;
         }
-        self.follow(from).await.map(drop)
+        let removal = replaces.map(|old| json!({"type": "remove_node", "node": old}));
+        self.follow(from, removal.as_ref()).await.map(drop)
     }
 
     pub async fn destroy(&mut self, nodes: &[Node]) {

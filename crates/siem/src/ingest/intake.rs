@@ -173,16 +173,37 @@ impl RunningIntake {
     pub async fn keep_current(&mut self, mut hangup: Signal) {
         let (node, config) = (Arc::clone(&self.ingestion.node), &self.loader.config);
         let has_files = config.pipeline.is_some() || config.addresses.is_some();
+        let mut epochs = node.known.changes();
         loop {
+            self.pause_while_removed().await;
             self.report().await;
             let is_watching = has_files || self.fault.is_some();
             let is_hangup = tokio::select! {
                 biased;
                 Some(()) = hangup.recv() => true,
                 () = tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)), if is_watching => false,
+                Ok(()) = epochs.changed() => continue,
                 else => std::future::pending().await,
             };
             self.look(is_hangup).await;
+        }
+    }
+
+    /// Takes no events from outside while this node is being removed, so that its buffers become empty and stay so.
+    async fn pause_while_removed(&mut self) {
+        let node = Arc::clone(&self.ingestion.node);
+        let (mut epochs, is_removed) = (node.known.changes(), || node.topology().is_removing(node.local.id));
+        if !is_removed() {
+            return;
+        }
+        tracing::info!("this node is being removed: the sources of its pipeline close, and its buffers are delivered");
+        self.pipeline.pause().await;
+        let abandoned = self.pipeline.abandoned_events().map_err(|error| format!("a buffer cannot be read: {error}"));
+        self.ingestion.buffers.lock().abandoned = Some(abandoned);
+        while is_removed() && epochs.changed().await.is_ok() {}
+        self.ingestion.buffers.lock().abandoned = None;
+        if let Err(error) = self.pipeline.resume().await {
+            self.fault = Some(error.to_string());
         }
     }
 
@@ -278,6 +299,9 @@ impl RunningIntake {
         // The node looks at its leased tasks again when the outlets are replaced.
         *self.ingestion.tasks.lock() = loaded.reads_audit.then(|| Arc::clone(&self.audit_reader)).into_iter().collect();
         self.outlets.replace(loaded.outbound.clone());
+        let Topology { sources, sinks, .. } = &loaded.topology;
+        self.ingestion.buffers.lock().are_configured =
+            sources.iter().any(|source| source.buffer.is_some()) || sinks.iter().any(|sink| sink.buffer.is_some());
         self.topologies.send_replace(loaded.topology.clone());
         self.current = loaded;
     }

@@ -7,6 +7,7 @@ mod dead_letters;
 pub mod egress;
 pub mod event_log;
 pub(crate) mod follower;
+mod holdings;
 pub mod intake;
 mod loader;
 mod requests;
@@ -20,6 +21,7 @@ use crate::sources::Sources;
 use parking_lot::Mutex;
 use replica::Node;
 use replica::leases::handle::LeasedTask;
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use topology::RunningPipeline;
@@ -33,12 +35,27 @@ pub struct Ingestion {
     piped: OnceLock<RunningPipeline>,
     tasks: Mutex<Vec<Arc<dyn LeasedTask>>>,
     faults: Mutex<Vec<String>>,
+    buffers: Mutex<Buffers>,
+}
+
+#[derive(Default)]
+struct Buffers {
+    are_configured: bool,
+    /// Set while the sources are paused: the number of events in each buffer that no component uses.
+    abandoned: Option<Result<BTreeMap<String, u64>, String>>,
 }
 
 impl Ingestion {
     pub fn new(node: Arc<Node>, rules: watch::Receiver<RuleSnapshot>) -> Self {
         let sources = Arc::new(Sources::new(Arc::clone(&node), rules));
-        Self { node, sources, piped: OnceLock::new(), tasks: Mutex::default(), faults: Mutex::default() }
+        Self {
+            node,
+            sources,
+            piped: OnceLock::new(),
+            tasks: Mutex::default(),
+            faults: Mutex::default(),
+            buffers: Mutex::default(),
+        }
     }
 
     /// Returns the leased tasks that the pipeline needs now.

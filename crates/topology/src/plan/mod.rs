@@ -7,10 +7,11 @@ pub(crate) use check::review;
 pub(crate) use wait::{group_waits, partition_waits, region_waits};
 
 use crate::survey::Survey;
+use crate::types::OnlyCopy;
 use machine::control::Control;
 use machine::control::topology::Update;
-use model::Topology;
 use model::topology::{Finished, Running};
+use model::{NodeId, RegionId, Topology};
 
 /// The number of ended changes that the topology keeps. The audit log has all.
 const FINISHED_MAX: usize = 20;
@@ -28,6 +29,13 @@ pub(crate) struct Facts<'a> {
     pub now_ms: u64,
 }
 
+impl Facts<'_> {
+    /// Returns the nodes of a region that have responded to the survey.
+    pub fn reachable(self, region: RegionId) -> Vec<NodeId> {
+        self.topology.nodes_in(region).into_iter().filter(|node| self.survey.is_reachable(*node)).collect()
+    }
+}
+
 pub(crate) struct Plan {
     /// The change in words, such as `remove node eu-2`. It names everything that a second person has to approve.
     pub title: String,
@@ -39,11 +47,20 @@ pub(crate) struct Plan {
     /// The bytes to be copied.
     pub bytes: u64,
     pub tolerance: Vec<String>,
+    pub only_copies: Vec<OnlyCopy>,
 }
 
 impl Plan {
     pub fn new(title: String, next: Topology) -> Self {
-        Self { title, update: next.into(), steps: Vec::new(), warnings: Vec::new(), bytes: 0, tolerance: Vec::new() }
+        Self {
+            title,
+            update: next.into(),
+            steps: Vec::new(),
+            warnings: Vec::new(),
+            bytes: 0,
+            tolerance: Vec::new(),
+            only_copies: Vec::new(),
+        }
     }
 }
 
@@ -63,12 +80,11 @@ impl Step {
         if waiting.is_empty() { step() } else { Self::Wait(waiting) }
     }
 
-    /// Adds a reason to wait, if there is one.
-    pub fn after(self, reason: Option<String>) -> Self {
-        match (self, reason) {
-            (step, None) => step,
-            (Self::Wait(waiting), Some(reason)) => Self::Wait([waiting, vec![reason]].concat()),
-            (_, Some(reason)) => Self::Wait(vec![reason]),
+    /// Adds reasons to wait, if there are any.
+    pub fn after(self, reasons: Vec<String>) -> Self {
+        match self {
+            Self::Wait(waiting) => Self::Wait([waiting, reasons].concat()),
+            step => Self::unless(reasons, || step),
         }
     }
 

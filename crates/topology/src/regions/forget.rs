@@ -6,9 +6,10 @@ use super::roster::{
     dependants, fence_of, name_of, names, other_fenced, others, responding, stopped_writes, strike_region,
 };
 use crate::manager::Manager;
+use crate::only_copies::Inquiry;
 use crate::plan::{Facts, Plan, Refusal, Step};
 use model::RegionId;
-use model::topology::Running;
+use model::topology::{Change, Running};
 
 pub(super) fn plan(facts: Facts<'_>, region: RegionId, accepts_loss: bool) -> Result<Plan, Refusal> {
     let (topology, name) = (facts.topology, name_of(facts.topology, region)?);
@@ -37,8 +38,10 @@ pub(super) fn plan(facts: Facts<'_>, region: RegionId, accepts_loss: bool) -> Re
     plan.steps.push("all regions pass over the changes whose content is lost, and become level".into());
     let missing = topology.losses.get(&region).into_iter().flat_map(|losses| losses.missing.values());
     let count: u64 = missing.map(|missing| missing.count).sum();
-    plan.warnings.push(format!("this cannot be undone: {count} changes are known to be lost, and more may be"));
+    plan.warnings
+        .push(format!("this cannot be undone: {count} changes of records are known to be lost, and more may be"));
     plan.warnings.extend(lost);
+    plan.warnings.push(format!("the audit logs and events of {name} stay only in its backups; its buffers are lost"));
     plan.warnings.extend(stopped_writes(facts, region));
     plan.warnings.push(format!("the nodes of {name} cannot destroy their keys: destroy their disks, and record that"));
     for other in other_fenced(topology, region) {
@@ -55,6 +58,9 @@ pub(super) async fn step(manager: &Manager, facts: Facts<'_>, running: &Running,
         let cuts = cut::cuts(manager, facts, region, &survivors).await?;
         require(lagging(topology, region, &cuts, |_| furthest(cuts.values())))?;
         return Ok(Step::finish(topology.next()));
+    }
+    if matches!(running.change, Change::ForgetRegion { accepts_loss: false, .. }) {
+        require(manager.waits(topology, Inquiry::for_step(&manager.node, facts).of_change(&running.change).await))?;
     }
     // The survivors may not be those of the fence: another region may have been fenced since, or have returned.
     let cut = Cut::take(manager, facts, region, &survivors).await?;

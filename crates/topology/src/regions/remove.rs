@@ -5,11 +5,12 @@ use super::positions::{self, Awaited, require};
 use super::roster::{self, name_of, names, other_fenced, others, residents, strike_region};
 use crate::manager::Manager;
 use crate::nodes::{set_state, strike_off};
+use crate::only_copies::Inquiry;
 use crate::place::refill_control;
 use crate::plan::{Facts, Plan, Refusal, Step, group_waits};
 use futures::future::join_all;
 use machine::control::topology::Update;
-use model::topology::{NodeState, RegionState, Running};
+use model::topology::{Change, NodeState, RegionState, Running};
 use model::{GroupId, NodeId, RegionId, Topology};
 use replica::Node;
 use replica::call::{Call, Calls};
@@ -90,9 +91,10 @@ pub(super) fn plan(facts: Facts<'_>, region: RegionId) -> Result<Plan, Refusal> 
         plan.update.topology.regions.insert(region, RegionState::Leaving);
         refill_control(&mut plan.update.topology, facts.survey, None);
         plan.steps.push(format!("{name} refuses writes, and the other regions take its last changes"));
-        plan.warnings.push(format!(
-            "the audit logs and the archive of events of {name} go with it: export them first, or keep its backups"
-        ));
+        plan.steps
+            .push(format!("{name} delivers its events and notifications, and makes a last backup if it has backups"));
+        plan.warnings
+            .push(format!("the audit logs and the archive of events of {name} stay only in its backups: keep those"));
     }
     plan.steps.push(format!("the nodes of {name} destroy their keys and their data, and stop"));
     plan.steps.push(format!("refuse {name} for good"));
@@ -125,6 +127,8 @@ pub(super) async fn step(manager: &Manager, facts: Facts<'_>, region: RegionId) 
         }
         require(group_waits(facts, region, GroupId::CONTROL))?;
         hand_over(manager, facts, region).await?;
+        let answer = Inquiry::for_step(&manager.node, facts).of_change(&Change::RemoveRegion(region)).await;
+        require(manager.waits(topology, answer))?;
     }
     let mut next = topology.next();
     for node in topology.nodes_in(region) {

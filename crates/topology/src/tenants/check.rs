@@ -39,6 +39,10 @@ pub(crate) fn plan(facts: Facts<'_>, tenant: TenantId, to: &[RegionId]) -> Resul
     }
     if !leaving.is_empty() {
         let leaving = names(topology, &leaving);
+        plan.steps
+            .push(format!("its other regions get all its recordings first, and a backup if {leaving} has backups"));
+        plan.warnings
+            .push(format!("events of the tenant that sources in {leaving} take afterwards become dead letters"));
         plan.steps.push(format!("the tenant is refused and erased in {leaving}: its clients need another region"));
         plan.warnings.push(format!(
             "in {leaving}, the audit log keeps the tenant's entries with old and new values, and backups and received \

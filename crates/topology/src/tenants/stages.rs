@@ -2,6 +2,7 @@
 
 use super::check::{names, obstacle, without};
 use crate::manager::Manager;
+use crate::only_copies::Inquiry;
 use crate::plan::{Facts, Step, size};
 use crate::recordings;
 use futures::future::join_all;
@@ -81,7 +82,7 @@ impl Mover<'_> {
         waiting.extend(self.unfenced_erasures());
         unless(waiting)?;
         self.await_changes(&moving.to, &written, None).await?;
-        self.await_bytes(&moving.to, &written).await?;
+        self.await_proof(&moving.to, &written).await?;
         let at_ms = self.facts.now_ms;
         let update = self.edit(|residence, epoch| {
             residence.moving = Some(Move { barrier: Some(Barrier { epoch, at_ms }), ..moving.clone() });
@@ -104,7 +105,10 @@ impl Mover<'_> {
             }
             cut.join(&report.barrier.1);
         }
-        self.await_bytes(to, &cut).await?;
+        if !leaving.is_empty() {
+            self.await_changes(to, &cut, None).await?;
+        }
+        self.await_proof(to, &cut).await?;
         // A snapshot can restart a copy until it is confirmed. If no region stays, there would be no source after the
         // commit, so the copies are confirmed before it. That is safe then, because no region takes writes.
         let confirm = staying.is_empty().then_some((barrier.epoch, Order::Confirm));
@@ -193,9 +197,10 @@ impl Mover<'_> {
         unless(waiting).map(|()| members)
     }
 
-    /// Waits until the regions `to` have the recordings of these changes. Those that stay may lack a leaving one's.
-    async fn await_bytes(&self, to: &[RegionId], changes: &VersionVector) -> Waited<()> {
-        unless(recordings::tenant_waits(&self.manager.node, self.facts, self.owner.id, to, changes).await)
+    /// Waits until the regions `to` have the recordings of these changes, and the backup that the others had.
+    async fn await_proof(&self, to: &[RegionId], changes: &VersionVector) -> Waited<()> {
+        let answer = Inquiry::for_step(&self.manager.node, self.facts).of_tenant(self.owner, to, changes).await;
+        unless(self.manager.waits(self.facts.topology, answer))
     }
 
     /// Returns the reason why an old or a new region does not have all of the tenant.

@@ -67,7 +67,7 @@ pub enum TopologyChange {
     ForgetRegion {
         /// The name of the region.
         region: String,
-        /// Whether tenants that are in no other region may lose their records.
+        /// Whether tenants that are in no other region may lose their records, and recordings their files.
         #[serde(default)]
         accept_loss: bool,
     },
@@ -87,6 +87,9 @@ pub struct NewTopologyChange {
     pub epoch: u64,
     /// The change.
     pub change: TopologyChange,
+    /// The names of the plan's `only_copies` that may be lost. With them, a request may repeat the running change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub accept_losses: Vec<String>,
 }
 
 /// The effects that a change would have.
@@ -104,6 +107,26 @@ pub struct TopologyPlan {
     pub tolerance: Vec<String>,
     /// Things to know before it begins.
     pub warnings: Vec<String>,
+    /// The things that it would delete, and that have no other copy now. It asks again before it deletes.
+    #[serde(default)]
+    pub only_copies: Vec<OnlyCopy>,
+}
+
+/// Something that a change would delete for good.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OnlyCopy {
+    /// Its name, for `accept_losses`.
+    pub name: String,
+    /// Its state, or the way to save it.
+    pub detail: String,
+    /// Whether the change begins, and waits for it. Otherwise it begins only if the loss is accepted.
+    pub awaited: bool,
+}
+
+impl std::fmt::Display for OnlyCopy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} ({})", self.name, self.detail)
+    }
 }
 
 /// A change to cancel.

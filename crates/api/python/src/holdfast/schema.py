@@ -1001,6 +1001,8 @@ class ConflictView(TypedDict):
 class Convergence(TypedDict):
     """Hashes for comparing the data of regions."""
 
+    lacking: NotRequired[list[str]]
+    """The reasons why the region is not known to have all files of its recordings."""
     partitions: list[PartitionHash]
     """The partitions that contain data, by number."""
     region: str
@@ -2659,6 +2661,8 @@ class NewTicket(TypedDict):
 class NewTopologyChange(TypedDict):
     """A change to begin."""
 
+    accept_losses: NotRequired[list[str]]
+    """The names of the plan's `only_copies` that may be lost. With them, a request may repeat the running change."""
     change: TopologyChange
     """The change."""
     epoch: int
@@ -2833,6 +2837,17 @@ class OnCallView(TypedDict):
     """The name of the schedule."""
     until_ms: NotRequired[int | None]
     """The time of the next hand-over, in Unix milliseconds; `null` if none is foreseeable."""
+
+
+class OnlyCopy(TypedDict):
+    """Something that a change would delete for good."""
+
+    awaited: bool
+    """Whether the change begins, and waits for it. Otherwise it begins only if the loss is accepted."""
+    detail: str
+    """Its state, or the way to save it."""
+    name: str
+    """Its name, for `accept_losses`."""
 
 
 class OperationResult(TypedDict):
@@ -4812,6 +4827,8 @@ class TopologyPlan(TypedDict):
     """An estimate of the bytes to be copied."""
     epoch: int
     """The epoch of the topology for which it was made."""
+    only_copies: NotRequired[list[OnlyCopy]]
+    """The things that it would delete, and that have no other copy now. It asks again before it deletes."""
     steps: list[str]
     """The moves and other steps; none if there is nothing to do."""
     title: str

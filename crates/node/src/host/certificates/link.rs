@@ -27,7 +27,7 @@ pub(crate) fn bind_link(
     address: SocketAddr,
     clock: &Arc<dyn Clock>,
 ) -> anyhow::Result<Arc<QuicLink>> {
-    let (topology, current) = (known.get(), known.clone());
+    let (topology, current, is_trial) = (known.get(), known.clone(), config.is_trial());
     let (certificate_pem, key_pem, roots_pem) = link_files(config, &topology)?;
     let link = QuicLink::bind(QuicOptions {
         address,
@@ -35,18 +35,25 @@ pub(crate) fn bind_link(
         key_pem,
         roots_pem,
         peers: BTreeMap::new(),
-        allowed: Arc::new(move |peer| current.with(|topology| transport::is_described(&topology.cluster, peer))),
+        allowed: Arc::new(move |peer| {
+            !is_trial && current.with(|topology| transport::is_described(&topology.cluster, peer))
+        }),
         clock: Arc::clone(clock),
         entropy: Arc::new(SystemEntropy),
     });
     let link = link.with_context(|| format!("the link's address {address}"))?;
-    apply(&link, &topology, &Files::of(config).configured_roots());
+    if !is_trial {
+        apply(&link, &topology, &Files::of(config).configured_roots());
+    }
     Ok(Arc::new(link))
 }
 
 /// Applies each new topology to the link, until the node stops.
 pub(crate) async fn follow(link: Arc<QuicLink>, known: KnownTopology, config: Config) {
     let (configured, mut changes) = (Files::of(&config).configured_roots(), known.changes());
+    if config.is_trial() {
+        return;
+    }
     loop {
         apply(&link, &known.get(), &configured);
         if changes.changed().await.is_err() {

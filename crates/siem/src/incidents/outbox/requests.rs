@@ -11,7 +11,7 @@ use api::problem::Problem;
 use api::types::Who;
 use machine::command::RecordOperation;
 use replica::problems::internal;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The highest number of waiting notifications in a response.
 const WAITING_SHOWN: usize = 100;
@@ -37,6 +37,16 @@ impl Incidents {
 
     pub async fn drop_notices(&self, who: &Who, chosen: ChosenNotices) -> ApiResult<NoticesDone> {
         self.change_rejected(who, chosen, |one| Ok(RejectedNotification::delete(&one.sink, &one.key))).await
+    }
+
+    /// Returns the number of notifications that wait in this region, for each sink that has any.
+    pub fn undelivered(&self) -> std::io::Result<BTreeMap<String, u64>> {
+        let mut counts = BTreeMap::new();
+        for sink in self.sinks.current().iter() {
+            let count = task::waiting(&self.node, sink.name())?.len() as u64;
+            counts.extend((count > 0).then(|| (sink.name().to_owned(), count)));
+        }
+        Ok(counts)
     }
 
     /// Lists notifications that wait for their sink in this region.

@@ -1,0 +1,148 @@
+//! Compares the present chain of backups with the listing of the destination. Increments on a chain that lacks a file,
+//! or that somebody else has continued, restore nothing.
+
+use super::audit_log::record;
+use super::destination::Destination;
+use crate::{Catalog, Manifest, ManifestError};
+use parking_lot::Mutex;
+use replica::Node;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// The pause between two inspections: a base, and more for each file, since a week can have half a million.
+const PAUSE: Duration = Duration::from_secs(30);
+const PAUSE_PER_FILE: Duration = Duration::from_millis(10);
+
+pub(super) struct Inspector<'a> {
+    node: &'a Node,
+    to: &'a Arc<Destination>,
+    last: Mutex<Option<Manifest>>,
+    expected: Mutex<Expected>,
+    /// The number of the last full backup whose chain was found broken.
+    broken: AtomicU64,
+}
+
+/// The files of a chain. They are kept so that each manifest is read once.
+#[derive(Default)]
+struct Expected {
+    full: u64,
+    /// The number and digest of the last manifest that was read.
+    read: Option<(u64, String)>,
+    /// The number of each file's backup, by the hash of its name.
+    files: BTreeMap<[u8; 16], u64>,
+}
+
+impl<'a> Inspector<'a> {
+    pub(super) fn new(node: &'a Node, to: &'a Arc<Destination>) -> Self {
+        Self { node, to, last: Mutex::default(), expected: Mutex::default(), broken: AtomicU64::new(0) }
+    }
+
+    /// Takes note of the last backup.
+    pub(super) fn observe(&self, last: &Manifest) {
+        let mut known = self.last.lock();
+        if known.as_ref().is_none_or(|known| known.number != last.number) {
+            *known = Some(last.clone());
+        }
+    }
+
+    pub(super) fn is_broken(&self, last: &Manifest) -> bool {
+        self.broken.load(Ordering::Relaxed) == last.full
+    }
+
+    /// Runs beside the backups, so that a long listing delays none of them.
+    pub(super) async fn run(&self) -> Infallible {
+        loop {
+            let files = self.expected.lock().files.len() as u32;
+            tokio::time::sleep(PAUSE + PAUSE_PER_FILE * files).await;
+            let Some(last) = self.last.lock().clone() else { continue };
+            if let Err(error) = self.inspect(&last).await {
+                tracing::warn!(%error, "the backups cannot be compared with their destination");
+                self.node.metrics.backup_failures.inc();
+            }
+        }
+    }
+
+    /// Inspects the chain that ends with a backup. [`Self::is_broken`] has the result.
+    pub(super) async fn inspect(&self, last: &Manifest) -> io::Result<()> {
+        // After a restore the region begins a chain anyway, and its own backups would look foreign to the old one.
+        if self.is_broken(last) || !super::write::can_continue(self.node, last) {
+            return Ok(());
+        }
+        let (mut expected, manifest) = (std::mem::take(&mut *self.expected.lock()), last.clone());
+        let compare = move |all: Catalog| Ok((expected.compare(&all, &manifest), expected));
+        let (compared, expected) = self.to.with(self.node, compare).await?;
+        *self.expected.lock() = expected;
+        match compared {
+            Err(error) if error.is_damage() => self.report(last.full, &error).await,
+            compared => compared.map_err(io::Error::other),
+        }
+    }
+
+    /// Raises the alert about the chain of a full backup, once.
+    pub(super) async fn report(&self, full: u64, damage: &ManifestError) -> io::Result<()> {
+        if self.broken.load(Ordering::Relaxed) != full {
+            let reason = format!("the chain of backups is broken, and a full backup follows: {damage}");
+            tracing::error!("{reason}");
+            self.node.metrics.backup_failures.inc();
+            record(self.node, audit::Action::BackupOverdue, None, Some(reason)).await?;
+            self.broken.store(full, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+impl Expected {
+    fn compare(&mut self, all: &Catalog, last: &Manifest) -> Result<(), ManifestError> {
+        self.read_up_to(all, last)?;
+        let (mut missing, mut after) = (self.files.clone(), all.prefix(last.full));
+        loop {
+            let mut page = all.store.list(&all.folder(), &after)?;
+            page.names.iter().for_each(|name| _ = missing.remove(&hash(name)));
+            let Some(name) = page.names.pop().filter(|_| page.has_more) else { break };
+            after = name;
+        }
+        if let Some(number) = missing.values().min() {
+            let count = missing.len();
+            return Err(ManifestError::Nothing(format!(
+                "{count} of its files are missing, the first of backup {number}"
+            )));
+        }
+        check_successors(all, last)
+    }
+
+    fn read_up_to(&mut self, all: &Catalog, last: &Manifest) -> Result<(), ManifestError> {
+        if self.full != last.full {
+            *self = Self { full: last.full, ..Self::default() };
+        }
+        let next = self.read.as_ref().map_or(last.full, |(number, _)| number + 1);
+        for (number, manifest) in all.manifests(next..=last.number) {
+            let (manifest, name) = (manifest?, all.name(number));
+            if self.read.as_ref().is_some_and(|(_, digest)| manifest.previous.as_ref() != Some(digest)) {
+                return Err(ManifestError::Gap(name));
+            }
+            let names = manifest.segments().map(|segment| &segment.file).chain([&name]);
+            self.files.extend(names.map(|name| (hash(name), number)));
+            self.read = Some((number, manifest.digest()));
+        }
+        Ok(())
+    }
+}
+
+/// Fails if the newest backup after one of this region's `own` is of another history, such as that of a restored copy.
+pub(super) fn check_successors(all: &Catalog, own: &Manifest) -> Result<(), ManifestError> {
+    let Some(later) = all.numbers(own.number + 1)? else { return Ok(()) };
+    let newest = all.manifest(*later.end())?;
+    if (newest.incarnation, newest.timeline) == (own.incarnation, own.timeline) {
+        return Ok(());
+    }
+    let name = all.name(newest.number);
+    Err(ManifestError::Nothing(format!("{name}: a restored copy wrote it; stop that, and restore copies with --trial")))
+}
+
+fn hash(name: &str) -> [u8; 16] {
+    *blake3::hash(name.as_bytes()).as_bytes().first_chunk().expect("a hash has 32 bytes")
+}

@@ -1,0 +1,41 @@
+//! Tells a change of the topology what this node has beside its replicas and recordings.
+
+use crate::host::folders;
+use backup::schedule::Scheduler;
+use replica::call::Calls;
+use replica::holdings::{Holdings, ListHoldings};
+use replica::wait::aside;
+use siem::incidents::Incidents;
+use siem::ingest::Ingestion;
+use std::path::PathBuf;
+use std::sync::Arc;
+use transport::Peer;
+
+pub(crate) struct Holders {
+    pub(crate) backups: Arc<Scheduler>,
+    pub(crate) ingestion: Arc<Ingestion>,
+    pub(crate) incidents: Arc<Incidents>,
+    pub(crate) folder: Option<PathBuf>,
+}
+
+impl Holders {
+    pub(crate) fn register(self, calls: &mut Calls) {
+        calls.on(&Arc::new(self), |holders, _: Peer, ListHoldings(with_disk)| async move {
+            aside(move || holders.list(with_disk).map_err(|error| format!("{error:#}"))).await.ok()
+        });
+    }
+
+    fn list(&self, with_disk: bool) -> anyhow::Result<Holdings> {
+        let folder = self.folder.as_deref().filter(|_| with_disk);
+        // A node that is still joining has never taken an event.
+        let has_pipeline =
+            folder.is_some_and(|data| pipeline::runtime::dead_letters_folder(&data.join("pipeline")).exists());
+        Ok(Holdings {
+            has_backups: self.backups.is_configured(),
+            has_buffers: self.ingestion.has_buffers(),
+            events: has_pipeline.then(|| self.ingestion.held_events()).transpose()?.unwrap_or_default(),
+            notifications: self.incidents.undelivered()?,
+            unknown_folders: folder.map(folders::unknown).transpose()?.unwrap_or_default(),
+        })
+    }
+}

@@ -1,0 +1,71 @@
+//! The requests by which a change of the topology learns what it would delete for good. Other topics serve them.
+
+use crate::call::Call;
+use model::TenantId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Asks a node for what it has beside its replicas and recordings. The flag asks for the content of its disk too.
+#[derive(Serialize, Deserialize)]
+pub struct ListHoldings(pub bool);
+
+impl Call for ListHoldings {
+    const NAME: &'static str = "holdings.list";
+    const CROSSES_REGIONS: bool = true;
+    /// The error says why the node cannot tell.
+    type Response = Result<Holdings, String>;
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Holdings {
+    pub has_backups: bool,
+    /// Whether its pipeline acknowledges events that only this node has.
+    pub has_buffers: bool,
+    pub events: Events,
+    /// The number of the region's notifications that wait for each sink.
+    pub notifications: BTreeMap<String, u64>,
+    /// The folders below its data folder that nothing accounts for.
+    pub unknown_folders: Vec<String>,
+}
+
+/// The events in a node's pipeline.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Events {
+    /// Whether sources or replays may add to them.
+    pub is_open: bool,
+    /// The number of those that wait for each component.
+    pub undelivered: BTreeMap<String, u64>,
+    pub dead_letters: u64,
+}
+
+/// Asks for a backup that begins after the first such request of an epoch. Only the node that makes backups responds.
+#[derive(Serialize, Deserialize)]
+pub struct BackUp {
+    pub epoch: u64,
+    /// The tenant whose recordings count.
+    pub tenant: TenantId,
+}
+
+impl Call for BackUp {
+    const NAME: &'static str = "holdings.back-up";
+    const CROSSES_REGIONS: bool = true;
+    type Response = BackupState;
+}
+
+/// New variants go last.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum BackupState {
+    Running,
+    Failed(String),
+    Done { missing_files: u64 },
+}
+
+/// Asks the leader of a tenant's group for the paths of the first few files of which it finds no intact copy.
+#[derive(Serialize, Deserialize)]
+pub struct AbsentFiles(pub TenantId);
+
+impl Call for AbsentFiles {
+    const NAME: &'static str = "recordings.absent";
+    const CROSSES_REGIONS: bool = true;
+    type Response = Vec<String>;
+}

@@ -1,0 +1,31 @@
+//! The events that only this node has, which its removal would delete.
+
+use super::Ingestion;
+use pipeline::dead;
+use replica::holdings::Events;
+use std::io;
+
+impl Ingestion {
+    pub fn has_buffers(&self) -> bool {
+        self.buffers.lock().are_configured
+    }
+
+    /// Counts the events in the pipeline. Blocks.
+    pub fn held_events(&self) -> io::Result<Events> {
+        let running = self.piped.get().ok_or_else(|| io::Error::other("its pipeline has not started"))?;
+        // Each place is read before those that its events go to, so that none is missed on its way.
+        let abandoned = self.buffers.lock().abandoned.clone().transpose().map_err(io::Error::other)?;
+        let (folder, keys) = (&running.dead_letters, &running.files);
+        let letters = dead::count(folder)?;
+        let is_open =
+            abandoned.is_none() || !dead::replays(folder, keys)?.is_empty() || !dead::acts(folder, keys)?.is_empty();
+        let mut undelivered = abandoned.unwrap_or_default();
+        // Twice, because a sink may come before its source in the list.
+        for (name, counts) in [(); 2].into_iter().flat_map(|()| running.monitor.status().components) {
+            let most = undelivered.entry(name.to_string()).or_default();
+            *most = counts.buffered_events.max(*most);
+        }
+        undelivered.retain(|_, count| *count > 0);
+        Ok(Events { is_open, undelivered, dead_letters: if letters > 0 { letters } else { dead::count(folder)? } })
+    }
+}

@@ -1,0 +1,78 @@
+//! The things that a change would delete for good, and an operator's acceptance of their loss.
+
+use crate::types::OnlyCopy;
+use model::Topology;
+use model::topology::Change;
+
+/// Precedes each accepted loss in the title of a change. The title is what the topology stores, what a second person
+/// approves, and what the audit log has.
+const ACCEPTING: &str = "; accepting the loss of ";
+pub(crate) const ADVICE: &str = "to go on without them, repeat the command with --accept-loss";
+
+#[derive(Default)]
+pub(crate) struct Answer {
+    /// The things that have no other copy. An operator can give them up.
+    pub copies: Vec<OnlyCopy>,
+    /// The copies and checks that are under way.
+    pub pending: Vec<String>,
+}
+
+impl Answer {
+    /// Adds something that the change waits for. Its name must stay the same for as long as an acceptance is to count.
+    pub(super) fn awaits(&mut self, name: String, detail: String) {
+        self.add(OnlyCopy { name, detail, awaited: true });
+    }
+
+    /// Adds something that no waiting saves.
+    pub(super) fn loses(&mut self, name: String, detail: String) {
+        self.add(OnlyCopy { name, detail, awaited: false });
+    }
+
+    fn add(&mut self, copy: OnlyCopy) {
+        if self.copies.iter().all(|other| other.name != copy.name) {
+            self.copies.push(copy);
+        }
+    }
+
+    /// Returns the reasons why the running change must not delete anything yet.
+    pub fn waits(&self, topology: &Topology) -> Vec<String> {
+        let title = topology.running.as_ref().map_or("", |running| &running.title);
+        let open = self.copies.iter().filter(|copy| !is_accepted(title, &copy.name));
+        let mut waits: Vec<String> = open.map(|copy| format!("no other copy of {copy}")).collect();
+        waits.extend((!waits.is_empty()).then(|| match topology.running.as_ref().map(|running| &running.change) {
+            // A replacement has no command that could be repeated.
+            Some(Change::RemoveNode { node, .. }) => {
+                format!(
+                    "to go on without them, run `holdfast cluster remove-node {} --accept-loss`",
+                    topology.node_name(*node)
+                )
+            }
+            _ => ADVICE.to_owned(),
+        }));
+        [self.pending.clone(), waits].concat()
+    }
+}
+
+pub(crate) fn is_accepted(title: &str, name: &str) -> bool {
+    title.split(ACCEPTING).skip(1).any(|accepted| accepted == name)
+}
+
+pub(crate) fn accept(title: &mut String, name: &str) {
+    *title += &format!("{ACCEPTING}{name}");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_acceptance_covers_no_other_and_no_larger_loss() {
+        let mut title = "remove node eu-1".to_owned();
+        accept(&mut title, "12 files of tenant acme-2");
+        accept(&mut title, "the dead letters of eu-1");
+        assert!(is_accepted(&title, "12 files of tenant acme-2") && is_accepted(&title, "the dead letters of eu-1"));
+        for other in ["2 files of tenant acme-2", "13 files of tenant acme-2", "12 files of tenant acme"] {
+            assert!(!is_accepted(&title, other), "{other}");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! A copy replaces one that was backed up only once it is backed up too.
+
+use super::answer::is_accepted;
+use super::inquiry::Inquiry;
+use model::{RegionId, Tenant, TenantId};
+use replica::holdings::{BackUp, BackupState};
+
+impl Inquiry<'_> {
+    /// One of the regions `to` needs a backup with the tenant, except for the `absent_files` that nobody has.
+    pub(super) async fn backups_of_tenant(
+        &mut self,
+        owner: &Tenant,
+        leaving: &[RegionId],
+        to: &[RegionId],
+        absent_files: u64,
+    ) {
+        if self.first_backed_up(leaving).await.is_none() {
+            return;
+        }
+        let (mut heirs, name) = (to.to_vec(), format!("the backups of tenant {}", owner.name));
+        heirs.sort_by_key(|region| owner.allows(*region));
+        let Some(heir) = self.first_backed_up(&heirs).await else {
+            return self.answer.loses(name, "none of its coming regions has a section [backup]".into());
+        };
+        // The barrier makes the next backup of a region that stays a full one, and writes cannot wait for that.
+        let moving = self.facts.topology.residences.get(&owner.id).and_then(|residence| residence.moving.as_ref());
+        if !owner.allows(heir) || moving.is_none_or(|moving| moving.barrier.is_none()) {
+            self.back_up(heir, name, owner.id, absent_files).await;
+        }
+    }
+
+    /// The audit logs and the archive of a region are in no other one.
+    pub(super) async fn backups_of_region(&mut self, region: RegionId) {
+        let name = format!("the audit logs and events of region {}", self.facts.topology.region_name(region));
+        match self.region_has(region, |holdings| holdings.has_backups).await {
+            Some(true) => self.back_up(region, name, TenantId::PLATFORM, 0).await,
+            Some(false) => self.answer.loses(name, "it has no section [backup]; add one, or export them".into()),
+            None => {}
+        }
+    }
+
+    async fn first_backed_up(&mut self, regions: &[RegionId]) -> Option<RegionId> {
+        for region in regions {
+            if self.region_has(*region, |holdings| holdings.has_backups).await == Some(true) {
+                return Some(*region);
+            }
+        }
+        None
+    }
+
+    /// Has a region backed up, once nothing else is awaited: an earlier backup would lack that.
+    async fn back_up(&mut self, region: RegionId, name: String, tenant: TenantId, absent_files: u64) {
+        let (topology, region_name) = (self.facts.topology, self.facts.topology.region_name(region));
+        let is_given_up = topology.running.as_ref().is_some_and(|running| is_accepted(&running.title, &name));
+        if !self.is_for_step || is_given_up || !self.answer.waits(topology).is_empty() {
+            return;
+        }
+        let detail = match self.ask_all(region, &BackUp { epoch: topology.epoch, tenant }).await.pop() {
+            Some(BackupState::Done { missing_files }) if missing_files <= absent_files => return,
+            Some(BackupState::Running) => {
+                return self.answer.pending.push(format!("region {region_name} makes a backup"));
+            }
+            Some(BackupState::Done { missing_files }) => {
+                format!("the backups of {region_name} lack {missing_files} files of recordings")
+            }
+            Some(BackupState::Failed(reason)) => format!("the backup of {region_name} has failed: {reason}"),
+            None => format!("no node of {region_name} makes backups now"),
+        };
+        self.answer.awaits(name, detail);
+    }
+}

@@ -1,0 +1,96 @@
+//! The files of recordings that a change would take with it. One that no node finds now may be damaged in part, or on a
+//! disk that is not mounted, so only an operator gives it up.
+
+use super::inquiry::Inquiry;
+use crate::recordings::{arrears, leftovers, reason};
+use model::topology::Change;
+use model::{NodeId, RegionId, Tenant, TenantId, VersionVector};
+use replica::backlog::{self, Arrears, Scope};
+use replica::holdings::AbsentFiles;
+
+impl Inquiry<'_> {
+    /// A node that runs hands its files over, and the region makes up for those of one that does not.
+    pub(super) async fn files_of_node(&mut self, node: NodeId, region: RegionId) {
+        let (facts, mut sum) = (self.facts, Arrears::default());
+        if backlog::tenants(facts.control, region).is_empty() {
+            return;
+        }
+        let is_running = facts.survey.is_reachable(node);
+        if is_running {
+            self.answer.pending.extend(leftovers(self.node, facts, node, true).await);
+        }
+        for (tenant, found) in arrears(self.node, facts, region, Scope::Passed).await {
+            self.absent(region, tenant, found.absent).await;
+            sum.add(&found);
+        }
+        // A node that was not given up for dead may have the only copies, and would destroy them when it is back.
+        let change = facts.topology.running.as_ref().map(|running| &running.change);
+        let is_expected = !is_running && matches!(change, Some(Change::RemoveNode { is_dead: false, .. }));
+        let lacking = if is_expected { sum.below_majority } else { sum.repairable };
+        self.answer.pending.extend(reason(facts, region, &sum, lacking));
+    }
+
+    /// The regions `to` need a majority of each file of these changes. Returns the number of files that nobody has.
+    pub(super) async fn files_of_tenant(
+        &mut self,
+        owner: &Tenant,
+        to: &[RegionId],
+        changes: &VersionVector,
+        is_left: bool,
+    ) -> u64 {
+        // Before the move, only the present regions know its files.
+        let (facts, mut most) = (self.facts, 0);
+        let regions = if facts.topology.running.is_some() { to } else { &owner.allowed_regions };
+        for region in regions {
+            let mut all = arrears(self.node, facts, *region, Scope::Tenant(owner.id, changes.clone())).await;
+            let Some(found) = all.remove(&owner.id) else { continue };
+            self.answer.pending.extend(reason(facts, *region, &found, found.below_majority));
+            most = most.max(found.absent);
+            if is_left {
+                self.absent(*region, owner.id, found.absent).await;
+            }
+        }
+        most
+    }
+
+    /// The other regions may have rows whose files had not arrived.
+    pub(super) async fn files_of_lost_region(&mut self, lost: RegionId) {
+        let facts = self.facts;
+        for region in facts.topology.cluster.regions.iter().map(|region| region.id).collect::<Vec<_>>() {
+            if !facts.topology.is_source(region) {
+                continue;
+            }
+            for (tenant, found) in arrears(self.node, facts, region, Scope::All).await {
+                let Some(owner) = facts.control.tenants.get(&tenant).filter(|owner| owner.allows(lost)) else {
+                    continue;
+                };
+                if found.absent > 0 {
+                    let (name, detail) = self.describe(region, tenant, found.absent).await;
+                    self.answer.loses(name, detail);
+                }
+                if found.is_partial || found.lacking_since_ms.contains_key(&lost) {
+                    let detail = format!("region {} checks and copies their files", facts.topology.region_name(region));
+                    self.answer.awaits(format!("unchecked recordings of tenant {}", owner.name), detail);
+                }
+            }
+        }
+    }
+
+    async fn absent(&mut self, region: RegionId, tenant: TenantId, count: u64) {
+        if count > 0 {
+            let (name, detail) = self.describe(region, tenant, count).await;
+            self.answer.awaits(name, detail);
+        }
+    }
+
+    /// The name has the number, so that an acceptance covers no further files.
+    async fn describe(&self, region: RegionId, tenant: TenantId, count: u64) -> (String, String) {
+        let paths = self.ask_all(region, &AbsentFiles(tenant)).await.concat();
+        let more = if count > paths.len() as u64 { " and others" } else { "" };
+        let files = if count == 1 { "1 file".to_owned() } else { format!("{count} files") };
+        (
+            format!("{files} of recordings of tenant {}", self.node.tenant_name(tenant).unwrap_or_default()),
+            format!("no running node can read {}{more}", paths.join(", ")),
+        )
+    }
+}

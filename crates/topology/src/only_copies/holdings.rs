@@ -1,0 +1,74 @@
+//! The things on a node that no group replicates, and the notifications that only a region would send.
+
+use super::inquiry::Inquiry;
+use model::{NodeId, RegionId};
+use replica::holdings::{Events, Holdings, ListHoldings};
+
+impl Inquiry<'_> {
+    pub(super) async fn holdings_of_node(&mut self, node: NodeId, region: RegionId) {
+        if self.facts.survey.is_reachable(node) {
+            self.disk(node).await;
+        } else if self.region_has(region, |holdings| holdings.has_buffers).await == Some(true) {
+            let detail = "it does not respond, and may have acknowledged events in its buffers".to_owned();
+            self.answer.loses(format!("the pipeline of {}", self.facts.topology.node_name(node)), detail);
+        }
+    }
+
+    pub(super) async fn holdings_of_region(&mut self, region: RegionId) {
+        let name = self.facts.topology.region_name(region);
+        for node in self.facts.topology.nodes_in(region) {
+            for (sink, count) in self.disk(node).await.map(|holdings| holdings.notifications).unwrap_or_default() {
+                self.answer.awaits(
+                    format!("the notifications of region {name} for {sink}"),
+                    format!("{count} are not delivered"),
+                );
+            }
+        }
+    }
+
+    /// Returns whether any node of a region has something, or `None` if that is not known. The change then waits.
+    pub(super) async fn region_has(&mut self, region: RegionId, has: fn(&Holdings) -> bool) -> Option<bool> {
+        let all: Vec<Holdings> = self.ask_all(region, &ListHoldings(false)).await.into_iter().flatten().collect();
+        let is_so = all.iter().any(has);
+        if !is_so && all.len() < self.facts.reachable(region).len().max(1) {
+            let name = self.facts.topology.region_name(region);
+            self.answer
+                .pending
+                .push(format!("nodes of region {name} do not report their settings: start or upgrade them"));
+            return None;
+        }
+        Some(is_so)
+    }
+
+    async fn disk(&mut self, node: NodeId) -> Option<Holdings> {
+        let (name, answer) = (self.facts.topology.node_name(node), &mut self.answer);
+        let holdings = match self.node.call(node, &ListHoldings(true)).await {
+            Ok(Ok(holdings)) => holdings,
+            Ok(Err(reason)) => {
+                answer.awaits(format!("the pipeline of {name}"), reason);
+                return None;
+            }
+            Err(_) => {
+                answer.awaits(format!("the pipeline of {name}"), "it does not report it: start or upgrade it".into());
+                return None;
+            }
+        };
+        // Without `..`, so that a new member cannot be overlooked.
+        let Holdings { events, unknown_folders, has_backups: _, has_buffers: _, notifications: _ } = &holdings;
+        let Events { is_open, undelivered, dead_letters } = events;
+        if *is_open && undelivered.is_empty() {
+            answer.pending.push(format!("{name} closes the sources of its pipeline"));
+        }
+        for (component, count) in undelivered {
+            answer.awaits(format!("the events for {component} on {name}"), format!("{count} are not delivered"));
+        }
+        if *dead_letters > 0 {
+            let detail = format!("it has {dead_letters}; replay or delete them with `holdfast pipeline dead-letters`");
+            answer.loses(format!("the dead letters of {name}"), detail);
+        }
+        for folder in unknown_folders {
+            answer.loses(format!("the folder {folder:?} of {name}"), "move it out of the data folder".into());
+        }
+        Some(holdings)
+    }
+}

@@ -1,0 +1,78 @@
+//! The one answer to "what exists only here?", for a node, a region, and a tenant in the regions that it leaves.
+//!
+//! Each plan prints it, and each step that deletes asks again. Silence is never taken for "nothing".
+//!
+//! | stored | proof of its other copy |
+//! |---|---|
+//! | records | the members of its group, or the version vectors of the other regions: the stages of each change |
+//! | files of recordings | `files` |
+//! | audit logs, reads, archive | in a region as for records, and by `leave::flush`; of a whole region, `backups` |
+//! | buffers, dead letters, notifications, any unknown folder | `holdings` |
+//! | the protection by backups | `backups` |
+
+mod answer;
+mod backups;
+mod files;
+mod holdings;
+mod inquiry;
+
+pub(crate) use answer::{ADVICE, Answer, accept, is_accepted};
+pub(crate) use inquiry::Inquiry;
+
+use model::topology::{Change, RegionState};
+use model::{NodeId, RegionId, Tenant, VersionVector};
+
+impl Inquiry<'_> {
+    /// Answers for a change as a whole.
+    pub async fn of_change(self, change: &Change) -> Answer {
+        let topology = self.facts.topology;
+        match *change {
+            Change::RemoveNode { node, .. } => self.of_node(node).await,
+            Change::Admit(node) => match topology.members.get(&node).and_then(|member| member.replaces) {
+                Some(old) => self.of_node(old).await,
+                None => self.answer,
+            },
+            Change::MoveTenant(tenant, ref to) => match self.facts.control.tenants.get(&tenant) {
+                Some(owner) => self.of_tenant(owner, to, &VersionVector::new()).await,
+                None => self.answer,
+            },
+            Change::RemoveRegion(region) => self.of_region(region).await,
+            Change::ForgetRegion { region, .. } => self.of_lost_region(region).await,
+            // They delete only replicas whose group has confirmed its new members.
+            Change::Drain(_) | Change::Undrain(_) | Change::Rebalance | Change::MovePartition(..) => self.answer,
+            Change::SetRack(..) | Change::FenceRegion(_) | Change::UnfenceRegion(_) => self.answer,
+        }
+    }
+
+    async fn of_node(mut self, node: NodeId) -> Answer {
+        if let Some(region) = self.facts.topology.region_of(node) {
+            self.files_of_node(node, region).await;
+            self.holdings_of_node(node, region).await;
+        }
+        self.answer
+    }
+
+    /// Answers for a tenant that is to have the regions `to`, which have applied these changes.
+    pub async fn of_tenant(mut self, owner: &Tenant, to: &[RegionId], changes: &VersionVector) -> Answer {
+        let leaving: Vec<RegionId> = owner.allowed_regions.iter().copied().filter(|id| !to.contains(id)).collect();
+        let absent_files = self.files_of_tenant(owner, to, changes, !leaving.is_empty()).await;
+        // Probes and drills write their tenants anew.
+        if ![self.facts.control.probe_tenant, self.facts.control.drill_tenant].contains(&Some(owner.id)) {
+            self.backups_of_tenant(owner, &leaving, to, absent_files).await;
+        }
+        self.answer
+    }
+
+    async fn of_region(mut self, region: RegionId) -> Answer {
+        if !matches!(self.facts.topology.regions.get(&region), Some(RegionState::Joining { .. })) {
+            self.holdings_of_region(region).await;
+            self.backups_of_region(region).await;
+        }
+        self.answer
+    }
+
+    async fn of_lost_region(mut self, region: RegionId) -> Answer {
+        self.files_of_lost_region(region).await;
+        self.answer
+    }
+}

@@ -1,0 +1,96 @@
+//! A region notices what happens to its backups, a trial leaves them alone, and regions are restored independently.
+
+use crate::backups::{back_up, backed_up, done, fails, files, now};
+use crate::bed::{holdfast, until};
+use crate::only_copies::Site;
+use crate::people::record;
+use crate::restores::{destroy, restore, start};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+fn stored(site: &Site) -> Vec<PathBuf> {
+    let mut all = files(Path::new(&site.bed.path("backups")));
+    all.sort();
+    all
+}
+
+async fn reports(site: &Site, text: &str) {
+    until(text, async || fs::read_to_string(site.bed.log("eu-1")).unwrap().contains(text).then_some(())).await;
+}
+
+async fn restores(site: &mut Site, names: &[&str]) {
+    destroy(&mut site.bed, "eu-1");
+    done(&restore(&site.bed, "eu-1", &[]));
+    site.bed.restart("eu-1").await;
+    for name in names {
+        site.has("eu-1", name).await;
+    }
+}
+
+#[tokio::test]
+async fn a_missing_file_begins_a_new_chain() {
+    let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
+    site.write("eu-1", "first").await;
+    back_up(&site.bed, &site.admin);
+    for file in stored(&site).into_iter().filter(|file| file.extension().is_none_or(|end| end != "manifest")) {
+        fs::remove_file(file).unwrap();
+    }
+    site.write("eu-1", "second").await;
+    back_up(&site.bed, &site.admin);
+    reports(&site, "of its files are missing").await;
+    restores(&mut site, &["first", "second"]).await;
+}
+
+#[tokio::test]
+async fn a_trial_writes_no_backup_and_those_of_another_copy_are_reported() {
+    let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
+    site.write("eu-1", "first").await;
+    back_up(&site.bed, &site.admin);
+    site.write("eu-1", "second").await;
+    site.bed.stop("eu-1").await;
+    let (data, original, before) = (site.bed.path("nodes/eu-1/data"), site.bed.path("original"), stored(&site));
+    fs::rename(&data, &original).unwrap();
+
+    done(&restore(&site.bed, "eu-1", &["--trial"]));
+    fails(&holdfast(&["start", "--config", &site.bed.config("eu-1"), "--rejoin"]), "joins no cluster");
+    site.bed.restart("eu-1").await;
+    site.has("eu-1", "first").await;
+    reports(&site, "this is a trial restore").await;
+    assert_eq!(stored(&site), before);
+
+    restores(&mut site, &["first"]).await;
+    let is_new = |file: &PathBuf| !before.contains(file) && file.extension().is_some_and(|end| end == "manifest");
+    until("the copy makes a backup", async || stored(&site).iter().any(is_new).then_some(())).await;
+    assert!(!fs::read_to_string(site.bed.log("eu-1")).unwrap().contains("chain of backups is broken"));
+    site.bed.kill("eu-1");
+    fs::remove_dir_all(&data).and_then(|()| fs::rename(&original, &data)).unwrap();
+    site.bed.restart("eu-1").await;
+    reports(&site, "a restored copy wrote it").await;
+    back_up(&site.bed, &site.admin);
+    restores(&mut site, &["first", "second"]).await;
+}
+
+#[tokio::test]
+async fn a_region_whose_backups_end_earlier_is_restored_with_the_others() {
+    let mut site = Site::on(backed_up("eu,us", "1").await, &["eu", "us"]).await;
+    site.write("us-1", "backed-up").await;
+    back_up(&site.bed, &site.bed.client("us-1").with(site.admin.token.as_ref().unwrap()));
+    site.write("us-1", "replicated").await;
+    until("eu has both files", async || (site.recordings("eu-1").len() == 2).then_some(())).await;
+    destroy(&mut site.bed, "us-1");
+    site.write("eu-1", "before").await;
+    let at = now().await;
+    site.write("eu-1", "after").await;
+    back_up(&site.bed, &site.admin);
+    destroy(&mut site.bed, "eu-1");
+
+    done(&restore(&site.bed, "eu-1", &["--at", &at]));
+    assert!(done(&restore(&site.bed, "us-1", &["--at", &at])).contains("The backups end at"));
+    start(&mut site.bed, &["eu-1", "us-1"]).await;
+    for node in ["eu-1", "us-1"] {
+        for name in ["backed-up", "replicated", "before"] {
+            site.has(node, name).await;
+        }
+        site.app(node).get(&record("acme", "after")).await.is(404);
+    }
+}
