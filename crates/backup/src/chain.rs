@@ -127,8 +127,8 @@ impl Catalog {
     fn uncovered_error(&self, after: &Manifest) -> ManifestError {
         let before = self.manifest(after.number - 1).map(|before| format!("up to {}, or ", time(before.moment_ms)));
         ManifestError::Nothing(format!(
-            "what happened between the backups {} and {} is in neither, since the region was restored, began anew or joined \
-             a snapshot: choose a moment {}from {} on",
+            "what happened between the backups {} and {} is in neither, since the region was restored, began anew, joined \
+             a snapshot or took part in a move: choose a moment {}from {} on",
             after.number - 1,
             after.number,
             before.unwrap_or_default(),

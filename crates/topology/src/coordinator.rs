@@ -56,7 +56,11 @@ pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
         let (change, copies) = manager.only_copies.lock().clone();
         (change == id).then_some(copies)
     });
-    calls.on(manager, |manager, _: Peer, _: Waiting| async move { Some(manager.progress.lock().clone()) });
+    calls.on(manager, |manager, _: Peer, _: Waiting| async move {
+        let (title, progress) = manager.progress.lock().clone();
+        // The reasons of a change that was cancelled, or whose losses were accepted, hold no more.
+        Some(if title == running_title(&manager.node.topology()) { progress } else { Progress::default() })
+    });
 }
 
 /// Plans a change, and checks the plan.
@@ -201,7 +205,7 @@ pub(crate) async fn run(manager: &Manager) {
             manager.silent_since.lock().clear();
         }
         if !is_busy && joining(&topology).is_empty() {
-            *manager.progress.lock() = Progress::default();
+            *manager.progress.lock() = Default::default();
             node.metrics.change_stalled.set(0.0);
             let _ = changes.changed().await;
             continue;
@@ -210,20 +214,25 @@ pub(crate) async fn run(manager: &Manager) {
             true => round(manager).await.unwrap_or_else(|problem| vec![problem.to_string()]),
             false => Vec::new(),
         };
-        let has_progressed = waiting.is_empty() || manager.progress.lock().waiting != waiting;
+        let (title, (known_title, known)) = (running_title(&topology), manager.progress.lock().clone());
+        let has_progressed = waiting.is_empty() || known.waiting != waiting || known_title != title;
         if has_progressed {
-            (since, *manager.progress.lock()) = (Instant::now(), Progress { waiting, is_stalled: false });
+            (since, *manager.progress.lock()) = (Instant::now(), (title, Progress { waiting, is_stalled: false }));
         } else if let Some(running) = topology.running.as_ref().filter(|_| since.elapsed() >= STALLED_AFTER) {
-            manager.progress.lock().is_stalled = true;
+            manager.progress.lock().1.is_stalled = true;
             let draft = manager.system_draft(audit::Action::TopologyStalled, resource(running.id), &running.title);
             let draft = AuditDraft { refused: waiting.into_iter().next(), ..draft };
             if node.propose_control(&ControlCommand::Audit(draft)).await.is_ok() {
                 since = Instant::now();
             }
         }
-        node.metrics.change_stalled.set(f64::from(manager.progress.lock().is_stalled));
+        node.metrics.change_stalled.set(f64::from(manager.progress.lock().1.is_stalled));
         tokio::time::sleep(if is_busy { POLL_INTERVAL } else { IDLE_INTERVAL }).await;
     }
+}
+
+fn running_title(topology: &Topology) -> Option<String> {
+    topology.running.as_ref().map(|running| running.title.clone())
 }
 
 pub(crate) fn resource(id: u64) -> String {

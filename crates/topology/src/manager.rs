@@ -26,8 +26,8 @@ pub struct Manager {
     pub links: Arc<Links>,
     /// Tells whether this node still lacks the archive of events. Unset where there is no archive.
     pub lacks_archive: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
-    /// Kept while this node leads the control group.
-    pub(crate) progress: Mutex<Progress>,
+    /// Kept while this node leads the control group, with the title of the change that it is about.
+    pub(crate) progress: Mutex<(Option<String>, Progress)>,
     /// The things without another copy that the running change, by its number, was last held up by.
     pub(crate) only_copies: Mutex<(u64, Vec<OnlyCopy>)>,
     /// The time since which each node has missed all surveys of this node.

@@ -113,6 +113,7 @@ impl Manager {
         let (mut plan, mut amended) = (Plan::new(running.title.clone(), facts.topology.next()), running.clone());
         plan.only_copies = obstacles.unwrap_or_default();
         plan.only_copies.retain(|copy| !is_accepted(&running.title, &copy.name));
+        plan.only_copies.iter_mut().for_each(|copy| copy.awaited = true);
         if let Change::RemoveNode { node, is_dead: is_dead @ false, .. } = &mut amended.change
             && matches!(change, Change::RemoveNode { is_dead: true, .. })
             && !facts.survey.is_reachable(*node)

@@ -1,6 +1,6 @@
 //! Changes of the topology delete nothing that has no other copy, unless the operator accepts its loss by name.
 
-use crate::backups::{back_up, backed_up, done, fails, files, run};
+use crate::backups::{back_up, backed_up, done, fails, files, now, run};
 use crate::bed::{Bed, RESERVE, holdfast, said, until};
 use crate::client::Client;
 use crate::growth::operator::free_addresses;
@@ -159,8 +159,8 @@ async fn a_tenant_survives_the_loss_of_its_new_region_just_after_the_move() {
         (status == 403).then_some(())
     })
     .await;
-    site.finish();
-    assert!(site.recordings("eu-1").is_empty() && !written.is_empty());
+    until("eu erases", async || site.recordings("eu-1").is_empty().then_some(())).await;
+    assert!(!written.is_empty());
 
     destroy(&mut site.bed, "us-1");
     done(&restore(&site.bed, "us-1", &[]));
@@ -170,6 +170,11 @@ async fn a_tenant_survives_the_loss_of_its_new_region_just_after_the_move() {
     for path in written {
         site.app("us-1").get(&path).await.is(200);
     }
+    site.finish();
+    let at = now().await;
+    back_up(&site.bed, &site.admin);
+    destroy(&mut site.bed, "eu-1");
+    done(&restore(&site.bed, "eu-1", &["--at", &at]));
 }
 
 #[tokio::test]

@@ -123,7 +123,7 @@ pub fn rebuild(
     if let Some(at_ms) = source.at_ms.filter(|at_ms| *at_ms > moment_ms) {
         let (end, at) = (time(moment_ms), time(at_ms));
         notes.push(format!(
-            "The backups end at {end}: the changes up to {at} are lost, unless another region has them."
+            "The backups end at {end}: the changes up to {at} are lost, unless their tenant was in another region too."
         ));
     }
     let last_timeline = latest.manifest.timeline;

@@ -19,6 +19,7 @@ use recordings::copies::Copies;
 use recordings::row::Blob;
 use recordings::rows::Rows;
 use replica::Node;
+use replica::holdings::BackupState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
@@ -119,12 +120,14 @@ impl<'a> Copier<'a> {
         Some(BlobStatus { through, missing, purged, failure: state.failure.clone().or_else(|| state.damage.clone()) })
     }
 
-    /// Returns the number of a tenant's blobs that could not be copied; `None` until all those up to a
-    /// backup were tried.
-    pub(super) fn missing(&self, backup: u64, tenant: TenantId) -> Option<u64> {
+    /// Returns how far the blobs of a tenant are copied, up to a backup.
+    pub(super) fn outcome(&self, backup: u64, tenant: TenantId) -> BackupState {
         let state = self.state.lock();
-        let missing = state.missing.keys().filter(|name| name.tenant == tenant);
-        (state.chain.last == 0 || state.followed >= backup && state.is_compared()).then(|| missing.count() as u64)
+        if state.chain.last == 0 || state.followed >= backup && state.is_compared() {
+            let missing_files = state.missing.keys().filter(|name| name.tenant == tenant).count() as u64;
+            return BackupState::Done { missing_files };
+        }
+        state.failure.clone().map_or(BackupState::Running, BackupState::Failed)
     }
 
     /// Has the chain compared with the store again, which may have lost files.

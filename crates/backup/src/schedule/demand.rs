@@ -53,14 +53,14 @@ impl<'a> Demands<'a> {
     }
 
     /// Updates the outcome. Returns whether it waits only for the files of recordings.
-    pub(super) fn update(&self, failure: Option<&String>, missing: impl FnOnce(u64, TenantId) -> Option<u64>) -> bool {
+    pub(super) fn update(&self, failure: Option<&String>, files: impl FnOnce(u64, TenantId) -> BackupState) -> bool {
         let mut slot = self.0.lock();
         let Some(demand) = slot.as_mut() else { return false };
         demand.outcome = match demand.backup {
-            Some(number) => missing(number, demand.tenant).map(|missing_files| BackupState::Done { missing_files }),
+            Some(number) => Some(files(number, demand.tenant)),
             None => failure.cloned().map(BackupState::Failed),
         };
-        demand.backup.is_some() && demand.outcome.is_none()
+        matches!(demand.outcome, Some(BackupState::Running))
     }
 }
 

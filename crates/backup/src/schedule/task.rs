@@ -139,7 +139,7 @@ impl BackupTask {
             }
             let is_awaited = demands
                 .update(progress.status.failed.as_ref().map(|(_, reason)| reason), |backup, tenant| {
-                    copier.missing(backup, tenant)
+                    copier.outcome(backup, tenant)
                 });
             let pause = if is_awaited { DEMAND_INTERVAL } else { node.world.until_beat(POLL_INTERVAL) };
             let _ = tokio::time::timeout(pause, self.to.requested.notified()).await;

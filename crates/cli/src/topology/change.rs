@@ -47,10 +47,11 @@ pub async fn change(remote: &Remote, client: &Client, change: TopologyChange, op
         .min()
         .or_else(|| ids.max())
         .context("the change is not in the response")?;
+    let state = if id > planned_epoch { "has begun" } else { "continues" };
     if options.no_wait {
-        return remote.print(&begun, |_: TopologyView| format!("Change {id} has begun: see `holdfast cluster nodes`."));
+        return remote.print(&begun, |_: TopologyView| format!("Change {id} {state}: see `holdfast cluster nodes`."));
     }
-    progress::say(remote, &format!("Change {id} has begun. It goes on if this command ends."));
+    progress::say(remote, &format!("Change {id} {state}. It goes on if this command ends."));
     let response = progress::follow(remote, &client, |view| progress::has_ended(view, id)).await?;
     let ended = response.read::<TopologyView>()?.finished.into_iter().find(|one| one.id == id);
     let ended = ended.with_context(|| format!("change {id} has ended long ago: the audit log says how"))?;

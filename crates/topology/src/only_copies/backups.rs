@@ -39,6 +39,20 @@ impl Inquiry<'_> {
         }
     }
 
+    /// Has the regions of a finished move backed up, and returns those that are at it. A move leaves a gap in their
+    /// backups, and no later point in time can be restored until the next one. A failure shows in the status.
+    pub async fn close_gaps(&self, tenant: TenantId, regions: Vec<RegionId>) -> Vec<String> {
+        let (topology, mut waiting) = (self.facts.topology, Vec::new());
+        for region in regions {
+            if let Some(BackupState::Running) =
+                self.ask_all(region, &BackUp { epoch: topology.epoch, tenant }).await.pop()
+            {
+                waiting.push(format!("region {} makes a backup", topology.region_name(region)));
+            }
+        }
+        waiting
+    }
+
     async fn first_backed_up(&mut self, regions: &[RegionId]) -> Option<RegionId> {
         for region in regions {
             if self.region_has(*region, |holdings| holdings.has_backups).await == Some(true) {

@@ -93,8 +93,9 @@ pub(super) fn plan(facts: Facts<'_>, region: RegionId) -> Result<Plan, Refusal> 
         plan.steps.push(format!("{name} refuses writes, and the other regions take its last changes"));
         plan.steps
             .push(format!("{name} delivers its events and notifications, and makes a last backup if it has backups"));
-        plan.warnings
-            .push(format!("the audit logs and the archive of events of {name} stay only in its backups: keep those"));
+        plan.warnings.push(format!(
+            "the audit logs and the archive of events of {name} go with it: keep its backups, or export them first"
+        ));
     }
     plan.steps.push(format!("the nodes of {name} destroy their keys and their data, and stop"));
     plan.steps.push(format!("refuse {name} for good"));

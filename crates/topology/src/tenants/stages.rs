@@ -161,7 +161,7 @@ impl Mover<'_> {
         Ok(self.advance(update, &format!("is erased in {}", names(self.facts.topology, leaving))))
     }
 
-    /// Waits until the regions that have copied the tenant serve it.
+    /// Waits until the regions that have copied the tenant serve it, and the backups know that.
     async fn await_service(&self) -> Waited<()> {
         let added = self.residence.added.iter().copied();
         let added: Vec<RegionId> = added.filter(|region| self.facts.topology.is_source(*region)).collect();
@@ -169,7 +169,10 @@ impl Mover<'_> {
         let absent = reports.iter().filter(|(_, report)| !matches!(report.state, State::Serving | State::Unmoved));
         unless(
             absent.map(|(region, _)| format!("region {} does not serve the tenant yet", self.name(*region))).collect(),
-        )
+        )?;
+        let mut regions = self.manager.node.serving_regions();
+        regions.retain(|region| self.facts.topology.has_hosted(self.owner, *region));
+        unless(Inquiry::for_step(&self.manager.node, self.facts).close_gaps(self.owner.id, regions).await)
     }
 
     /// Waits until the regions `to` have these changes, and returns their reports. All others need the headers of
