@@ -66,8 +66,8 @@ pub(super) async fn exchange(
     }
 }
 
-/// Awaits `work` until the peer has acknowledged nothing for `silence`. `quinn` tells that only for the whole connection,
-/// which is enough: a peer that does not read a request ends its stream after a time.
+/// Awaits `work` until the peer has acknowledged nothing for `silence`. `quinn` tells that only for the whole
+/// connection, which is enough: a peer that does not read a request ends its stream after a time.
 async fn while_heard<T>(connection: &Connection, silence: Duration, work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
     loop {
