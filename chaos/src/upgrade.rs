@@ -116,6 +116,10 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
     let there = first.iter().map(|node| (node, to));
     let back = first.iter().map(|node| (node, from));
     for (node, version) in there.clone().chain(back).chain(there) {
+        // A leader of an earlier edition may not report its followers, and then no node can tell.
+        if options.same_edition {
+            house.lab.stoppable(node, READY_WITHIN).await?;
+        }
         replace(&mut house.lab, node, version).await?;
         tokio::time::sleep(PHASE).await;
     }
@@ -212,7 +216,6 @@ async fn try_going_back(lab: &mut Lab, name: &str, from: &Path, to: &Path) -> Re
 
 /// Stops a node, installs another version, and waits until the node is ready.
 async fn replace(lab: &mut Lab, name: &str, version: &Path) -> Result<()> {
-    lab.stoppable(name, READY_WITHIN).await?;
     let began = Instant::now();
     let node = lab.node(name)?;
     node.stop(STOPPED_WITHIN).await?;
