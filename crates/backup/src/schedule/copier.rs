@@ -78,13 +78,24 @@ pub(super) struct Copier<'a> {
     state: Mutex<State>,
     backed_up: Notify,
     unsettled: Notify,
+    /// Ends the pause between two attempts: a blob that stays missing must not delay a comparison that a move awaits.
+    outdated: Notify,
 }
 
 impl<'a> Copier<'a> {
     pub(super) fn new(node: &'a Node, to: &'a Arc<Destination>, copies: &'a Arc<Copies>) -> Self {
         let state = State { through: BlobStatus::of(node).map_or(0, |stored| stored.through), ..State::default() };
         let (tag, state) = (Tag::of(&to.config.recipients), Mutex::new(state));
-        Self { node, to, copies, tag, state, backed_up: Notify::new(), unsettled: Notify::new() }
+        Self {
+            node,
+            to,
+            copies,
+            tag,
+            state,
+            backed_up: Notify::new(),
+            unsettled: Notify::new(),
+            outdated: Notify::new(),
+        }
     }
 
     /// Takes note of the last stored backup. Nothing wakes up in a region that never had recordings.
@@ -96,6 +107,9 @@ impl<'a> Copier<'a> {
         }
         // The first comparison covers all backups up to this one.
         state.followed = if is_first { chain.last } else { state.followed.min(chain.last) };
+        if state.chain.full != chain.full {
+            self.outdated.notify_one();
+        }
         state.chain = chain;
         self.backed_up.notify_one();
         self.unsettled.notify_one();
@@ -127,12 +141,18 @@ impl<'a> Copier<'a> {
             let missing_files = state.missing.keys().filter(|name| name.tenant == tenant).count() as u64;
             return BackupState::Done { missing_files };
         }
-        state.failure.clone().map_or(BackupState::Running, BackupState::Failed)
+        // The failure of a single blob may be another tenant's.
+        state
+            .failure
+            .clone()
+            .filter(|_| state.has_forgotten || state.missing.is_empty())
+            .map_or(BackupState::Running, BackupState::Failed)
     }
 
     /// Has the chain compared with the store again, which may have lost files.
     pub(super) fn compare_again(&self) {
         self.state.lock().compared = Span::default();
+        self.outdated.notify_one();
         self.unsettled.notify_one();
     }
 
@@ -187,7 +207,7 @@ impl<'a> Copier<'a> {
                 self.state.lock().has_forgotten = true;
             }
             if !self.state.lock().is_settled() {
-                tokio::time::sleep(pause).await;
+                let _ = tokio::time::timeout(pause, self.outdated.notified()).await;
                 pause = PAUSE_MAX.min(2 * pause);
             }
         }
