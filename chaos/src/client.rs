@@ -100,9 +100,9 @@ impl Client {
     /// Creates a client that trusts only the cluster's certificate authority. With `from` it uses another loopback
     /// address as its source.
     pub fn new(authority: &[u8], from: Option<IpAddr>) -> Result<Self> {
-        let authority = reqwest::Certificate::from_pem(authority).context("ca.pem is not a certificate")?;
+        let authority = reqwest::Certificate::from_pem_bundle(authority).context("ca.pem is not a certificate")?;
         let builder = reqwest::Client::builder()
-            .tls_certs_only([authority])
+            .tls_certs_only(authority)
             .no_proxy()
             .connect_timeout(CONNECT_WITHIN)
             .local_address(from)

@@ -95,6 +95,19 @@ impl Lab {
         &self.description
     }
 
+    /// Takes the description of a cluster whose nodes have changed, and writes it for all of them.
+    pub fn describe(&mut self, binary: &Path, text: &str) -> Result<()> {
+        self.description = Cluster::parse(text).map_err(|error| anyhow::anyhow!("{error}"))?;
+        self.nodes.retain(|name, _| self.description.node_named(name).is_some());
+        for (_, node) in self.description.nodes() {
+            self.nodes
+                .entry(node.name.clone())
+                .or_insert_with(|| NodeProcess::new(binary, &self.directory, &node.name));
+            std::fs::write(self.directory.join("nodes").join(&node.name).join("cluster.toml"), text)?;
+        }
+        Ok(std::fs::write(self.directory.join("cluster.toml"), text)?)
+    }
+
     /// Returns the cluster's folder.
     pub fn directory(&self) -> &Path {
         &self.directory

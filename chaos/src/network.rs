@@ -8,6 +8,8 @@ use serde_json::Value;
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
+const CHAIN: &str = "  chain arrival {\n    type filter hook input priority 0; policy accept;\n";
+
 /// Links that are cut until this is dropped.
 #[derive(Debug)]
 pub struct Cut {
@@ -29,6 +31,14 @@ impl Cut {
         let table = format!("holdfast_drill_{}", std::process::id());
         let cut = Self { table };
         cut.run(&rules(&cut.table, from, to, both))?;
+        Ok(cut)
+    }
+
+    /// Drops the packets to a port beyond a megabyte a second.
+    pub fn beyond_rate(port: u16) -> Result<Self> {
+        let cut = Self { table: format!("holdfast_rate_{}", std::process::id()) };
+        let rule = format!("    iif lo udp dport {port} limit rate over 1 mbytes/second drop\n");
+        cut.run(&format!("table inet {} {{\n{CHAIN}{rule}  }}\n}}\n", cut.table))?;
         Ok(cut)
     }
 
@@ -67,8 +77,7 @@ fn rules(table: &str, from: &[u16], to: &[u16], both: bool) -> String {
         format!("    iif lo udp sport {{ {} }} udp dport {{ {} }} counter drop\n", set(from), set(to))
     };
     let back = if both { rule(to, from) } else { String::new() };
-    let chain = "  chain arrival {\n    type filter hook input priority 0; policy accept;\n";
-    format!("table inet {table} {{\n{chain}{}{back}  }}\n}}\n", rule(from, to))
+    format!("table inet {table} {{\n{CHAIN}{}{back}  }}\n}}\n", rule(from, to))
 }
 
 fn counters(listed: &Value) -> Vec<u64> {

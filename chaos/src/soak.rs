@@ -3,15 +3,21 @@
 //! A seed chooses features and faults, and not the order in which things happen: a violation may need several runs to
 //! show again. So the logs of a failed run are kept.
 
+mod collector;
 mod endpoints;
+mod fleet;
 mod nemesis;
+mod site;
 
 use crate::cluster::Lab;
 use crate::place;
 use anyhow::{Context as _, Result, anyhow};
 use endpoints::Endpoints;
+use fleet::Fleet;
 use nemesis::Nemesis;
-use reference::{Administrator, Feature, Random, Report, Settings, Swarm, Workload};
+use reference::topology::{Course, OPERATIONS};
+use reference::{Administrator, Feature, MIXED_FROM, Random, Report, Settings, Swarm, Workload};
+use site::Site;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,7 +34,8 @@ const TRIAL_SEEDS: usize = 8;
 /// The options.
 #[derive(clap::Args, Debug)]
 pub struct Soak {
-    /// The first seed. Those from 2000001 on have queries, SQL and conditional writes.
+    /// The first seed. Those from 2000001 on have queries, SQL and conditional writes. Those from 3000001 on draw from
+    /// all features, change the topology, and restore the cluster.
     #[arg(long, default_value_t = 1)]
     from: u64,
     /// Begin further seeds until this time is over.
@@ -76,6 +83,9 @@ async fn trial(binary: &Path, options: &Soak, name: &str, check: &str) -> Result
 }
 
 async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> Result<Report> {
+    if seed >= MIXED_FROM {
+        return Box::pin(mixed(binary, options, seed, plant)).await;
+    }
     let (began, nodes) =
         (Instant::now(), if Random::new(seed, 0x40de).percent(50) && plant.is_none() { "3" } else { "1" });
     let directory = place::scratch(&format!("model-{seed}"))?;
@@ -97,32 +107,94 @@ async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> R
     // A trial has only the bank, so that no other check finds the bug first and ends the run.
     let swarm = if plant.is_some() { Swarm { features: vec![Feature::Bank], ..swarm } } else { swarm };
     let played = play(&mut lab, &mut nemesis, &endpoints, swarm).await;
+    let kind = format!("3 x {nodes} nodes, {}", nemesis.describe());
+    conclude(played, (seed, began, &kind), plant.is_none().then_some((&mut lab, &endpoints)))
+}
+
+async fn mixed(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> Result<Report> {
+    let (began, mut random) = (Instant::now(), Random::new(seed, 0x40de));
+    let (regions, nodes) = [("eu", "1"), ("eu", "3"), ("eu,us", "1"), ("eu,us,ap", "1")][random.index(4)];
+    let directory = place::scratch(&format!("model-{seed}"))?;
+    let lab = Lab::init(binary, &directory, &["--name", "model", "--regions", regions, "--nodes", nodes])?;
+    let endpoints = Arc::new(Endpoints::of(&lab, options.verbose)?);
+    let fleet = Arc::new(Fleet::new(Site::new(lab, Arc::clone(&endpoints), binary, plant).await?));
+    // Large records would outpace a slow link.
+    let swarm = Swarm::new(seed).for_changes().without(Feature::Large);
+    let swarm = if swarm.has(Feature::Queries) { swarm.with(Feature::Sql) } else { swarm };
+    let course = Course::draw(seed, &OPERATIONS.map(|(operation, _)| operation));
+    let kind = format!("{nodes} in {regions}, {course:?}");
+    let played = tokio::select! {
+        played = change_and_restore(&fleet, &endpoints, swarm, course) => played,
+        Err(error) = fleet.disturb(random) => Err(error),
+    };
+    conclude(played, (seed, began, &kind), plant.is_none().then_some((&mut fleet.0.lock().await.site.lab, &endpoints)))
+}
+
+async fn change_and_restore(
+    fleet: &Arc<Fleet>,
+    endpoints: &Arc<Endpoints>,
+    swarm: Swarm,
+    course: Course,
+) -> Result<Report> {
+    let afterwards = Course::after_restore(swarm.seed);
+    let mut workload = start(&mut fleet.0.lock().await.site.lab, endpoints, swarm, Duration::from_millis(250)).await?;
+    workload.operate(Arc::clone(fleet) as _, course, PATIENCE).await;
+    if workload.rest().await.violations.is_empty() {
+        workload.back_up().await;
+    }
+    if !workload.has_failed() {
+        let at_ms = fleet.0.lock().await.site.restore(workload.restore_points()[0]).await.context("backups")?;
+        workload.restored(at_ms).await;
+    }
+    if let Some(course) = afterwards.filter(|_| !workload.has_failed()) {
+        workload.resume();
+        workload.operate(Arc::clone(fleet) as _, course, PATIENCE).await;
+        workload.rest().await;
+    }
+    for log in std::fs::read_dir(fleet.0.lock().await.site.lab.directory().join("logs"))?.flatten() {
+        anyhow::ensure!(
+            !std::fs::read_to_string(log.path())?.contains("panicked"),
+            "stop: {:?} has a panic",
+            log.file_name()
+        );
+    }
+    Ok(workload.report())
+}
+
+/// Prints the result of a seed, and keeps the files of a cluster that has failed.
+fn conclude(
+    played: Result<Report>,
+    (seed, began, kind): (u64, Instant, &str),
+    kept: Option<(&mut Lab, &Endpoints)>,
+) -> Result<Report> {
     let report = played.unwrap_or_else(|error| Report { violations: vec![format!("{error:#}")], ..Report::default() });
     let verdict = if report.violations.is_empty() { "ok" } else { "FAILED" };
     let (requests, successes, seconds) = (report.requests, report.successes, began.elapsed().as_secs());
-    println!(
-        "seed {seed} {verdict}: 3 x {nodes} nodes, {requests} requests, {successes} succeeded, {seconds} s, {}",
-        nemesis.describe()
-    );
-    if !report.violations.is_empty() && plant.is_none() {
+    println!("seed {seed} {verdict}: {requests} requests, {successes} succeeded, {seconds} s, {kind}");
+    if let Some((lab, endpoints)) = kept.filter(|_| !report.violations.is_empty()) {
         lab.keep_files();
+        let directory = lab.directory();
         std::fs::write(directory.join("logs/run.log"), endpoints.notes())?;
         println!("the faults and the nodes' logs are in {}", directory.join("logs").display());
     }
     Ok(report)
 }
 
-async fn play(lab: &mut Lab, nemesis: &mut Nemesis, endpoints: &Arc<Endpoints>, swarm: Swarm) -> Result<Report> {
+async fn start(lab: &mut Lab, endpoints: &Arc<Endpoints>, swarm: Swarm, pause: Duration) -> Result<Workload> {
     lab.found().await.context("setup")?;
     let first = lab.bootstrap().map(|first| Administrator {
         login: first.login,
         password: first.password,
         totp: first.totp,
     })?;
-    let pause = Duration::from_millis(if swarm.has(Feature::Large) { 150 } else { 40 });
     let settings = Settings { skew: nemesis::SKEW_MAX, pause, large_bytes: LARGE_BYTES, patience: PATIENCE };
     let workload = Workload::start(Arc::clone(endpoints) as _, &first, swarm, settings).await;
-    let mut workload = workload.map_err(|why| anyhow!("setup: {why}"))?;
+    workload.map_err(|why| anyhow!("setup: {why}"))
+}
+
+async fn play(lab: &mut Lab, nemesis: &mut Nemesis, endpoints: &Arc<Endpoints>, swarm: Swarm) -> Result<Report> {
+    let pause = Duration::from_millis(if swarm.has(Feature::Large) { 150 } else { 40 });
+    let mut workload = start(lab, endpoints, swarm, pause).await?;
     let end = Instant::now() + FAULTS_FOR;
     while Instant::now() < end && !workload.has_failed() {
         nemesis.step(lab, &workload, &**endpoints).await.context("recovery")?;

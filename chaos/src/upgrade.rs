@@ -46,6 +46,9 @@ pub struct Upgrade {
     /// Add transactions that move stock and write a unique index. The old program must have both.
     #[arg(long)]
     transfers: bool,
+    /// Ask each node whether it may be stopped. Leaders before the third release do not report their followers.
+    #[arg(long)]
+    stoppable: bool,
     /// The old program has the same edition, so the last node too must be able to go back.
     #[arg(long)]
     same_edition: bool,
@@ -116,8 +119,7 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
     let there = first.iter().map(|node| (node, to));
     let back = first.iter().map(|node| (node, from));
     for (node, version) in there.clone().chain(back).chain(there) {
-        // A leader of an earlier edition may not report its followers, and then no node can tell.
-        if options.same_edition {
+        if options.stoppable {
             house.lab.stoppable(node, READY_WITHIN).await?;
         }
         replace(&mut house.lab, node, version).await?;

@@ -12,11 +12,14 @@ use std::time::{Duration, SystemTime};
 /// The time that a client waits for a response.
 const PATIENCE: Duration = Duration::from_secs(12);
 
+pub fn name(node: Node) -> String {
+    format!("{}-{}", reference::topology::region_name(node.region), node.index + 1)
+}
+
 /// The APIs of all nodes.
 pub struct Endpoints {
-    client: Client,
     regions: Vec<(String, usize)>,
-    endpoints: Vec<Endpoint>,
+    nodes: Mutex<(Client, Vec<Endpoint>)>,
     is_verbose: bool,
     notes: Mutex<String>,
 }
@@ -26,7 +29,13 @@ impl Endpoints {
         let regions =
             lab.description().regions.iter().map(|region| (region.name.clone(), region.nodes.len())).collect();
         let client = Client::new(&lab.authority()?, None)?;
-        Ok(Self { client, regions, endpoints: endpoints(lab), is_verbose, notes: Mutex::default() })
+        Ok(Self { regions, nodes: Mutex::new((client, endpoints(lab))), is_verbose, notes: Mutex::default() })
+    }
+
+    /// Takes the present nodes, and the authorities of their certificates.
+    pub fn renew(&self, lab: &Lab, authorities: &[u8]) -> Result<()> {
+        *self.nodes.lock().unwrap_or_else(PoisonError::into_inner) = (Client::new(authorities, None)?, endpoints(lab));
+        Ok(())
     }
 
     /// Returns the notes of the run, each with its time of day in UTC.
@@ -42,12 +51,13 @@ impl reference::Cluster for Endpoints {
     }
 
     async fn send(&self, node: Node, request: &Request) -> Sent {
-        let endpoint = self.endpoints.iter().filter(|endpoint| endpoint.region == node.region).nth(node.index);
+        let (client, all) = self.nodes.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let endpoint = all.iter().find(|endpoint| endpoint.node == name(node));
         let (Some(endpoint), Ok(method)) = (endpoint, request.method.parse::<Method>()) else { return Sent::NotSent };
         let call = holdfast_client::Request::new(method, request.path.as_str()).within(PATIENCE);
         let call = request.headers.iter().fold(call, |call, (name, value)| call.header(name, value));
         let call = request.body.iter().fold(call, |call, body| call.json(body));
-        match self.client.send(endpoint, &call).await {
+        match client.send(endpoint, &call).await {
             Ok(Answer { status, seen, body, bytes, .. }) => {
                 Sent::Answered(Response { status, session: seen, body, bytes })
             }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 /// The most by which a wall clock is wrong, after drifting for some minutes.
 pub const SKEW_MAX: Duration = Duration::from_millis(1_500);
 /// The time that nodes have to become ready once all faults have ended.
-const BACK_WITHIN: Duration = Duration::from_secs(120);
+pub const BACK_WITHIN: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {

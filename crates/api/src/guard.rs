@@ -92,14 +92,16 @@ impl Service<Request> for Guarded {
             let route = self.route.clone();
             return Box::pin(async move {
                 let work = async { Ok(crate::routing::serve(&*guard.gateway, route, request).await) };
-                let response = run_handler(work, id).await;
+                let response = run_handler(work, id, REQUEST_TIME_MAX).await;
                 Ok(complete(&guard, info, response).await)
             });
         }
+        // The body of a restore may have gigabytes. Its route limits silence instead.
+        let limit = if request.uri().path().starts_with("/v1/restores/") { Duration::MAX } else { REQUEST_TIME_MAX };
         let work = match early {
             Some(response) => Either::Left(std::future::ready(response)),
             // The route does nothing until its future is polled.
-            None => Either::Right(run_handler(self.route.call(request), id)),
+            None => Either::Right(run_handler(self.route.call(request), id, limit)),
         };
         Box::pin(async move { Ok(complete(&guard, info, work.await).await) })
     }
@@ -220,8 +222,8 @@ fn attach_caller(guard: &Guard, request: &mut Request, info: &RequestInfo) -> Re
 }
 
 /// Runs the handler. A panic becomes a 500, and exceeding the time limit a 503.
-async fn run_handler(work: impl Future<Output = Result<Response, Infallible>>, id: u128) -> Response {
-    match tokio::time::timeout(REQUEST_TIME_MAX, AssertUnwindSafe(work).catch_unwind()).await {
+async fn run_handler(work: impl Future<Output = Result<Response, Infallible>>, id: u128, limit: Duration) -> Response {
+    match tokio::time::timeout(limit, AssertUnwindSafe(work).catch_unwind()).await {
         Ok(Ok(Ok(response))) => response,
         Ok(Err(_)) => {
             tracing::error!(request = %format_args!("{id:032x}"), "a handler panicked");

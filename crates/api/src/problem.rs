@@ -67,6 +67,8 @@ pub enum Unavailable {
     Starting,
     /// The request took too long. The outcome of a write is unknown: retry with the same `Idempotency-Key`.
     Timeout,
+    /// The region has lost data, and has not got it back. Nothing was done.
+    DataMissing,
     /// An identity provider cannot be reached.
     Provider,
     /// The tenant is moving within its region, and nothing was done. Clients see it as `no-quorum`, which all retry.

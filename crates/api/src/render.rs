@@ -75,6 +75,7 @@ impl Unavailable {
             Self::NoQuorum | Self::Moved => "no-quorum",
             Self::RpoGuard => "rpo-guard",
             Self::ShuttingDown => "shutting-down",
+            Self::DataMissing => "data-missing",
             Self::Starting => "starting",
             Self::Timeout => "timeout",
             Self::Provider => "provider",

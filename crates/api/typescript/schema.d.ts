@@ -572,7 +572,11 @@ export interface paths {
          */
         get: operations["convergence"];
         put?: never;
-        post?: never;
+        /**
+         * Look for the files of all recordings of this region again
+         * @description `GET /v1/cluster/convergence` has the result.
+         */
+        post: operations["check_files"];
         delete?: never;
         options?: never;
         head?: never;
@@ -2066,6 +2070,27 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/restores/{tenant}/{bucket}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        /**
+         * Restore a recording from a backup
+         * @description `holdfast restore` sends this: the length of a version's description in four bytes, the description as backups store
+         *     it, and the bytes of at most one part. It is safe to repeat.
+         */
+        put: operations["restore_recording"];
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/retention": {
         parameters: {
             query?: never;
@@ -2615,6 +2640,27 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/tenants/{tenant}/missing": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List the data of a tenant that is missing after a loss */
+        get: operations["missing_data"];
+        put?: never;
+        /**
+         * Accept the loss of missing data, or report it as restored
+         * @description The named tables and buckets are served as they are from now on. The response has what is still missing.
+         */
+        post: operations["recover"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/tenants/{tenant}/restore": {
         parameters: {
             query?: never;
@@ -2927,7 +2973,7 @@ export interface paths {
         put?: never;
         /**
          * Restore a dropped table
-         * @description Restores the table of this name that was dropped last, with its records.
+         * @description Restores a table of this name, with its records.
          */
         post: operations["restore_table"];
         delete?: never;
@@ -6049,6 +6095,15 @@ export interface components {
              */
             wanted: number;
         };
+        /** @description The data of a tenant that its regions lack after a loss. */
+        MissingData: {
+            /** @description The ids of the files of recordings that no running node can read; at most 10,000. */
+            files: string[];
+            /** @description The tables and buckets that no region has. */
+            lost: string[];
+            /** @description The tables and buckets for which a region waits for another one. */
+            waiting: string[];
+        };
         /** @description An item of a timeline. */
         Moment: components["schemas"]["MomentOfEvent"] | components["schemas"]["MomentOfAlert"] | components["schemas"]["MomentOfAct"];
         /**
@@ -6335,6 +6390,25 @@ export interface components {
             };
             /** @description The name, which is the object's key in S3: 1 to 1,024 bytes. */
             name: string;
+        };
+        /** @description The missing data that is to be served as it is from now on. */
+        NewRecovery: {
+            /**
+             * @description The ids of files of recordings.
+             * @default []
+             */
+            files?: string[];
+            /**
+             * Format: int64
+             * @description The time of the backup from which they were restored, in Unix milliseconds. Without it, their loss is accepted.
+             * @default null
+             */
+            restored_ms?: number | null;
+            /**
+             * @description The names of tables and buckets.
+             * @default []
+             */
+            tables?: string[];
         };
         /** @description A release to sign off. */
         NewRelease: {
@@ -7413,7 +7487,8 @@ export interface components {
             forgotten_ms?: number | null;
             /**
              * Format: int64
-             * @description The time of its last change that reached another region, in Unix milliseconds; none if that is not known.
+             * @description The time of its last change in the change log of another region, in Unix milliseconds; none if that is not
+             *     known. Later changes may have arrived in a snapshot.
              */
             last_change_ms?: number | null;
             /**
@@ -7769,6 +7844,18 @@ export interface components {
             /** @description The id in the rule. */
             written: string;
         };
+        /** @description The progress of a version's restore. */
+        RestoreProgress: {
+            /** @description The state after the request. */
+            state: components["schemas"]["RestoreState"];
+            /** @description The positions of the parts to send, from 0. Only a request without bytes gets them. */
+            wanted: number[];
+        };
+        /**
+         * @description The state of a version that is being restored from a backup.
+         * @enum {string}
+         */
+        RestoreState: "present" | "restored" | "incomplete" | "withheld" | "replaced";
         /** @description A version of a recording that a lock has kept from an erasure. */
         RetainedVersion: {
             /** @description The bucket. */
@@ -9709,7 +9796,7 @@ export interface components {
                 "application/problem+json": components["schemas"]["Problem"];
             };
         };
-        /** @description Temporarily unavailable: `no-quorum`, `rpo-guard`, `shutting-down`, `starting`, `provider`; after `timeout` the outcome is unknown. */
+        /** @description Temporarily unavailable: `no-quorum`, `rpo-guard`, `shutting-down`, `starting`, `provider`, `data-missing`; after `timeout` the outcome is unknown. */
         Unavailable: {
             headers: {
                 "Retry-After"?: number;
@@ -11370,6 +11457,41 @@ export interface operations {
             400: components["responses"]["Malformed"];
             401: components["responses"]["Unauthenticated"];
             403: components["responses"]["Forbidden"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    check_files: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description No Content */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            409: components["responses"]["Conflict"];
             422: components["responses"]["Invalid"];
             429: components["responses"]["TooMany"];
             500: components["responses"]["Internal"];
@@ -15471,6 +15593,61 @@ export interface operations {
             };
         };
     };
+    restore_recording: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+                /**
+                 * @description The bucket's name.
+                 * @example recordings
+                 */
+                bucket: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/octet-stream": string;
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RestoreProgress"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     retention: {
         parameters: {
             query?: never;
@@ -17232,6 +17409,99 @@ export interface operations {
             };
         };
     };
+    missing_data: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["MissingData"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    recover: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["NewRecovery"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["MissingData"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     restore_tenant: {
         parameters: {
             query?: never;
@@ -18787,7 +19057,10 @@ export interface operations {
     };
     restore_table: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description The time at which it was dropped, as the list of tables has it. Default: the last time. */
+                dropped_ms?: number;
+            };
             header?: never;
             path: {
                 /**

@@ -2,6 +2,8 @@
 
 pub mod commands;
 pub mod options;
+mod recordings;
 pub mod restore;
 mod tables;
+mod tenant;
 pub mod zone;

@@ -83,6 +83,8 @@ pub enum Kind {
     ApprovalRequired,
     /// The tenant's processing agreement or its register does not allow it.
     NotInstructed,
+    /// The region has lost this data, and has not got it back.
+    DataMissing,
     /// A kind of a later version, or an answer from something between this client and the cluster.
     #[default]
     #[serde(other)]

@@ -8,3 +8,5 @@ pub const LEADER_RESTORED: Defect = Defect::named("leader-restore");
 pub const EARLY_VOTES: Defect = Defect::named("early-votes");
 /// A crashed node applies the last entry of the control plane only once a leader has confirmed it.
 pub const COMMIT_FORGOTTEN: Defect = Defect::named("commit-forgotten");
+/// An append has the same time whatever its size, so a follower behind a slow link never catches up.
+pub const DEADLINE_ON_SIZE: Defect = Defect::named("deadline-on-size");

@@ -40,6 +40,7 @@ pub(crate) struct Factory {
     group: GroupId,
     node: NodeId,
     append_deadline: Duration,
+    defect: model::Planted,
     sessions: Arc<AtomicU64>,
     shipping: Arc<AtomicUsize>,
     pub commits: Arc<Commits>,
@@ -55,6 +56,7 @@ impl Factory {
             group: options.group,
             node: options.node,
             // Longer than openraft's own limit of one heartbeat, which a slow sync would exceed.
+            defect: options.defect,
             append_deadline: Duration::from_millis(options.timing.election_max_ms),
             sessions: Arc::new(AtomicU64::new(0)),
             shipping,
@@ -77,6 +79,7 @@ impl Factory {
             lease: Arc::clone(&self.lease),
             conflicts: AtomicU32::new(0),
             turn: Semaphore::new(1),
+            defect: self.defect,
         }
     }
 }
@@ -110,6 +113,7 @@ pub(crate) struct Network {
     conflicts: AtomicU32,
     /// Held by a large append until it is answered. Those after it wait in their order.
     turn: Semaphore,
+    defect: model::Planted,
 }
 
 /// Increments a counter until it is dropped.
@@ -228,8 +232,13 @@ impl Network {
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
         let is_large = request.entries.iter().map(size_of_entry).sum::<usize>() >= LARGE_APPEND_BYTES;
-        let _turn = is_large.then_some(self.turn.acquire().await);
-        let response = self.append(request, order, deadline).await?;
+        let response = if self.defect.has(crate::defects::DEADLINE_ON_SIZE) {
+            let response = tokio::time::timeout(deadline, self.append(request, order, deadline)).await;
+            response.map_err(|_| NetworkError::from_string("timed out"))??
+        } else {
+            let _turn = is_large.then_some(self.turn.acquire().await);
+            self.append(request, order, deadline).await?
+        };
         if matches!(response, AppendEntriesResponse::Conflict) {
             // Only the first append of a series can conflict. A later one arrived before its predecessor, and openraft
             // would treat it as a follower that lost its log.

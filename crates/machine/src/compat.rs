@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use storage::StateStore;
 
-/// The feature version, 1 to 3, by whose rules an entry is applied. The variants' order is part of the wire format.
+/// The feature version, 1 to 4, by whose rules an entry is applied. The variants' order is part of the wire format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Edition {
     /// The first release.
@@ -18,13 +18,15 @@ pub enum Edition {
     First,
     /// The second release.
     Second,
-    /// This version.
+    /// The third release.
     Third,
+    /// This version.
+    Fourth,
 }
 
 /// The first edition with each behaviour. Other code compares with these names, never with an edition itself.
 pub mod since {
-    use super::Edition::{self, Second, Third};
+    use super::Edition::{self, Fourth, Second, Third};
 
     /// Entries name their edition, the leader evaluates them, and the log has their effects.
     pub const EFFECTS: Edition = Second;
@@ -75,11 +77,14 @@ pub mod since {
     pub const RECORD_EXPIRY: Edition = Third;
     /// A text field can become a number, a time or a date.
     pub const PARSED_TEXTS: Edition = Third;
+
+    /// The control plane knows which data a region lacks, and a dropped table is restored by its time.
+    pub const GAPS: Edition = Fourth;
 }
 
 impl Edition {
     /// The newest edition that this program supports.
-    pub const NEWEST: Self = Self::Third;
+    pub const NEWEST: Self = Self::Fourth;
 
     /// Returns the newest edition that both this program and another node support.
     ///
@@ -89,20 +94,21 @@ impl Edition {
         match number {
             0 => Self::First,
             1 => Self::Second,
+            2 => Self::Third,
             _ => Self::NEWEST,
         }
     }
 
     /// Returns a transaction as a command that nodes of this edition can decode.
     ///
-    /// The third edition takes the whole [`Write`]. Earlier ones take a plain [`Transact`], or an [`Exact`] if the
+    /// Editions from the third on take the whole [`Write`]. Earlier ones take a plain [`Transact`], or an [`Exact`] if the
     /// transaction has any of these, which came with the second edition:
     /// - `floors`: counters that must not fall below zero;
     /// - `evolved`: fields whose type or merge rule was changed;
     /// - `view`: the request to return the written records in the response.
     pub fn write(self, write: Write) -> Command {
         match self {
-            Self::Third => Command::Write(write),
+            Self::Third | Self::Fourth => Command::Write(write),
             Self::Second => exact_or_plain(write),
             // Any request can ask for a view, so it is dropped here. Floors and changed fields need no dropping: no
             // table has them before `since::MANAGEMENT`. The result is thus a plain `Transact`.

@@ -18,6 +18,7 @@ mod effective;
 pub mod erasure;
 mod evolve;
 mod expiry;
+pub mod gaps;
 pub mod instructions;
 mod load;
 pub mod platform;
@@ -26,6 +27,7 @@ pub mod register;
 #[cfg(test)]
 mod register_tests;
 pub mod retention;
+mod revocations;
 pub mod rotation;
 mod secret_state;
 pub mod secrets;
@@ -205,8 +207,12 @@ impl ControlMachine {
                 (table::drop(control, view, tenant, table, hlc.wall_ms()), draft)
             }
             ControlCommand::RestoreTable { tenant, name, draft } => {
-                (table::restore(control, view, tenant, &name, hlc.wall_ms()), draft)
+                (table::restore(control, view, tenant, (&name, None), hlc.wall_ms()), draft)
             }
+            ControlCommand::RestoreDropped { tenant, name, dropped_ms, draft } => {
+                (table::restore(control, view, tenant, (&name, Some(dropped_ms)), hlc.wall_ms()), draft)
+            }
+            ControlCommand::Gaps { change, draft } => (gaps::change(control, view, change), draft),
             ControlCommand::ChangeTable { tenant, table, version, changes, draft } => {
                 (table::change(control, view, tenant, table, version, changes), draft)
             }

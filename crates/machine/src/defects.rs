@@ -46,3 +46,5 @@ pub const SEAL_IGNORED: Defect = Defect::named("seal-ignored");
 pub const LEAVER_SUPPLIED: Defect = Defect::named("leaver-supplied");
 /// A list that merges ranges of indexes has a record once for each of its entries.
 pub const MERGED_TWICE: Defect = Defect::named("merged-twice");
+/// A region that has lost its disks serves the tenants that only it had as empty.
+pub const LOSS_UNNOTED: Defect = Defect::named("loss-unnoted");

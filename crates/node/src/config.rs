@@ -377,7 +377,7 @@ impl Config {
     pub fn load(path: &Path) -> Result<(Self, Cluster), ConfigError> {
         let text = read(path)?;
         let mut config: Self = toml::from_str(&text).map_err(|error| invalid(path, &error))?;
-        config.resolve(path.parent().unwrap_or(Path::new(".")));
+        config.resolve(path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new(".")));
         config.check().map_err(|reason| invalid(path, &reason))?;
         let cluster_text = read(&config.cluster)?;
         let cluster = Cluster::parse(&cluster_text).map_err(|error| invalid(&config.cluster, &error))?;

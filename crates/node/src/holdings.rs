@@ -32,6 +32,7 @@ impl Holders {
             folder.is_some_and(|data| pipeline::runtime::dead_letters_folder(&data.join("pipeline")).exists());
         Ok(Holdings {
             has_backups: self.backups.is_configured(),
+            has_archive: self.backups.events.get().is_some_and(Option::is_some),
             has_buffers: self.ingestion.has_buffers(),
             events: has_pipeline.then(|| self.ingestion.held_events()).transpose()?.unwrap_or_default(),
             notifications: self.incidents.undelivered()?,

@@ -16,6 +16,7 @@ pub mod host;
 pub mod http;
 pub mod keys;
 mod peers;
+mod proof;
 pub mod rejoin;
 mod relay;
 pub mod start;

@@ -112,6 +112,7 @@ impl Topics {
         crate::cluster::groups::register(&mut calls, &self.node);
         store::retention::erasure::register(&mut calls, &self.node);
         self.recordings.register(&mut calls);
+        crate::proof::register(&mut calls, &self.recordings);
         self.backups.register(&mut calls);
         crate::relay::register(&mut calls, &self.node, &self.relays);
         controls::status::register(&mut calls, &self.node);
@@ -137,6 +138,7 @@ impl Topics {
         let backups = Arc::new(Scheduler::new(node(), backup, Arc::clone(&recordings)));
         let ingestion = Arc::new(Ingestion::new(node(), settings.rules.clone()));
         let overview = Overview {
+            repair: Arc::clone(&recordings.repair),
             ingestion: Arc::clone(&ingestion),
             node: node(),
             links: Arc::clone(&links),

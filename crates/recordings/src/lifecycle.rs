@@ -8,4 +8,5 @@ pub(crate) mod collect;
 pub(crate) mod home;
 pub mod lock;
 pub(crate) mod purge;
+pub mod relock;
 pub(crate) mod withdraw;

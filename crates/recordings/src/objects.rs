@@ -12,6 +12,7 @@ mod listen;
 mod lock;
 mod multipart;
 mod put;
+mod restore;
 
 pub use buckets::Bucket;
 pub use delete::Deleted;
@@ -21,3 +22,4 @@ pub use listen::Download;
 pub(crate) use listen::resolve;
 pub use multipart::Assembly;
 pub use put::{NewObject, Precondition};
+pub use restore::{RestoreStep, RestoredPart};

@@ -19,18 +19,25 @@ mod sweep;
 pub use replica::backlog::Arrears;
 
 use crate::copies::Copies;
+use crate::row::Blob;
+use crate::rows::{Rows, stored};
 use blobs::BlobName;
 use chores::{Chores, Tidy};
 use holder::Holder;
 use leader::Leader;
+use machine::command::Select;
 use mend::Mender;
+use model::TenantId;
 use model::{NodeId, Tenant, VersionVector};
 use replica::Node;
 use replica::backlog::{self, Backlog, Leftovers, Scope};
 use replica::call::Calls;
 use replica::holdings::AbsentFiles;
+use replica::holdings::{Stored, Volume};
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use sweep::Sweeper;
 use tokio::time::Instant;
@@ -38,6 +45,7 @@ use transport::Peer;
 
 /// The interval at which the metrics are set, and the files of one slot are counted.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
+const SAMPLE_FILES: usize = 20_000;
 const REJOIN_POLL: Duration = Duration::from_millis(500);
 /// The time without progress after which a rejoin stops waiting, as with a full disk or a tenant's stalled move.
 const REJOIN_STALL: Duration = Duration::from_secs(600);
@@ -67,6 +75,7 @@ impl Repair {
         replicate::register(calls, &self.mender);
         calls.on(self, |repair, _: Peer, request: Backlog| async move { repair.leader.backlog(&request).await });
         calls.on(self, |repair, _: Peer, AbsentFiles(tenant)| async move { Some(repair.leader.absent_files(tenant)) });
+        calls.on(self, |repair, _: Peer, Volume| async move { repair.volume().await });
         calls.on(self, |repair, _: Peer, Leftovers(epoch)| async move { repair.sweeper.left(epoch) });
         calls.on(self, |repair, peer: Peer, tidy: Tidy| async move {
             if tidy.has_restarted {
@@ -101,6 +110,73 @@ impl Repair {
     /// Waits for a bounded time until `wanted` other regions have a version's row and a majority of all its blobs.
     pub async fn replicate(&self, tenant: &Tenant, version: BlobName, changes: VersionVector, wanted: usize) -> bool {
         replicate::ask(&self.node, tenant, version, changes, wanted).await
+    }
+
+    /// Has the holders in this region read these blobs, and replace bad copies. Returns for each whether a majority of
+    /// them is intact then.
+    pub(crate) async fn secure(&self, blobs: Vec<(BlobName, Blob)>) -> Vec<bool> {
+        let mut needs: Vec<_> = blobs.into_iter().map(|(name, blob)| mend::Need::new(name, blob, true)).collect();
+        for some in needs.chunks_mut(mend::BATCH) {
+            self.mender.verify(some).await;
+            self.mender.persist(some).await;
+        }
+        needs.iter().map(|need| need.found.has_majority).collect()
+    }
+
+    /// Takes a file that a restore has written on this node.
+    pub(crate) async fn adopt(&self, name: BlobName, blob: &Blob) {
+        self.holder.inspect(name, blob).await;
+        self.sweeper.visit([name.slot()]);
+        self.chores.announce_restart();
+    }
+
+    /// Has the region compare all rows with files again.
+    pub async fn check_again(&self) {
+        let (request, mut calls) = (Tidy { has_restarted: true, ..Tidy::default() }, Vec::new());
+        for to in self.node.topology().nodes_in(self.node.region.id) {
+            calls.push(self.node.call(to, &request));
+        }
+        futures::future::join_all(calls).await;
+    }
+
+    /// Has all files of a tenant in this region read. Those without an intact majority are in the arrears afterwards.
+    pub async fn read_all(&self, tenant: TenantId, count: &AtomicU64) -> crate::Result<()> {
+        let (buckets, mut is_whole) = (backlog::buckets(&self.node.control(), self.node.region.id), true);
+        for (_, bucket) in buckets.into_iter().filter(|(owner, _)| *owner == tenant) {
+            let (Some(rows), mut after) = (Rows::of(&self.node, tenant, bucket), None) else { continue };
+            loop {
+                let select = Select::Range { from: String::new(), to: None, after, limit: mend::BATCH as u32 };
+                let page = rows.query(bucket, vec![select], VersionVector::new()).await?.pop().unwrap_or_default();
+                let mut blobs = Vec::new();
+                for (_, record) in &page.records {
+                    blobs.extend(stored(record)?.row.blob().map(|(id, blob)| (rows.blob_name(id), blob.clone())));
+                }
+                count.fetch_add(blobs.len() as u64, Ordering::Relaxed);
+                is_whole &= !self.secure(blobs).await.contains(&false);
+                after = page.more;
+                if after.is_none() {
+                    break;
+                }
+            }
+        }
+        if !is_whole {
+            self.leader.check_again();
+        }
+        Ok(())
+    }
+
+    /// Estimates the bytes of this node's files by tenant, from as many slots as it takes for a good sample.
+    async fn volume(&self) -> Option<Stored> {
+        let (mut bytes, mut files, mut slots) = (BTreeMap::<TenantId, u64>::new(), 0, 0);
+        while slots < 256 && files < SAMPLE_FILES {
+            for entry in self.holder.list(slots as u8).await.ok()? {
+                *bytes.entry(entry.name.tenant).or_default() += entry.size;
+                files += 1;
+            }
+            slots += 1;
+        }
+        bytes.values_mut().for_each(|sum| *sum = *sum * 256 / slots);
+        Some(Stored { bytes, room: self.holder.room().await.unwrap_or(0) })
     }
 
     /// Returns the arrears of this region. They are partial if the leader of a tenant does not respond.

@@ -8,6 +8,7 @@ mod objects;
 mod parameters;
 mod player;
 mod range;
+mod restore;
 mod search;
 mod views;
 
@@ -18,5 +19,9 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 
 pub fn router() -> OpenApiRouter<Arc<Recordings>> {
-    buckets::router().merge(objects::router()).merge(player::router()).merge(listeners::router())
+    buckets::router()
+        .merge(objects::router())
+        .merge(player::router())
+        .merge(listeners::router())
+        .merge(restore::router())
 }

@@ -323,3 +323,28 @@ impl From<RetentionMode> for LockMode {
         }
     }
 }
+
+/// The state of a version that is being restored from a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RestoreState {
+    /// The bucket has it, with all its files.
+    Present,
+    /// This request has brought it back.
+    Restored,
+    /// It needs the bytes of parts, or a further request without bytes.
+    Incomplete,
+    /// It was erased, or is restricted in another bucket, and stays away.
+    Withheld,
+    /// Another upload has taken its place in a bucket without versioning.
+    Replaced,
+}
+
+/// The progress of a version's restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RestoreProgress {
+    /// The state after the request.
+    pub state: RestoreState,
+    /// The positions of the parts to send, from 0. Only a request without bytes gets them.
+    pub wanted: Vec<u16>,
+}

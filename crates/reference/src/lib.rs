@@ -18,7 +18,7 @@ pub use cluster::{Administrator, Cluster, Node, Request, Response, Sent};
 pub use model::recording::PLAINTEXT;
 pub use random::Random;
 pub use route::Route;
-pub use swarm::{Feature, QUERIES_FROM, RECORDINGS_FROM, Swarm};
+pub use swarm::{Feature, Focus, MIXED_FROM, QUERIES_FROM, RECORDINGS_FROM, Swarm};
 pub use workload::{Report, Settings, Workload};
 
 /// A guarantee. Each violation names one, and each planted bug the one that must catch it.
@@ -62,6 +62,8 @@ pub enum Check {
     Locks,
     /// A write with a condition on values takes effect only if its record matches.
     Conditions,
+    /// No change deletes an only copy, and lost data is not served as empty.
+    Losses,
 }
 
 impl Check {

@@ -90,6 +90,9 @@ routes! {
     Invite = "POST" "/v1/topology/tokens",
     Attest = "POST" "/v1/topology/destructions",
     Losses = "GET" "/v1/topology/losses",
+    CheckFiles = "POST" "/v1/cluster/convergence",
+    Missing = "GET" "/v1/tenants/{tenant}/missing",
+    Recover = "POST" "/v1/tenants/{tenant}/missing",
 }
 
 /// A request to a route.

@@ -74,6 +74,8 @@ pub const QUERIES_FROM: u64 = 2_000_001;
 /// The features that only those seeds may have.
 const BESIDE_QUERIES: [Feature; 3] = [Feature::Conditions, Feature::DueTimes, Feature::Images];
 
+/// The first seed that draws from all features. Each has recordings and backups, and hazards while the topology changes.
+pub const MIXED_FROM: u64 = 3_000_001;
 /// The percentage of seeds with backups, which take three times as long.
 const BACKUPS_PERCENT: u64 = 20;
 /// Every other feature, with the percentage of seeds that have it.
@@ -102,6 +104,35 @@ const FEATURES: [(Feature, u64); 22] = [
     (Feature::Snapshots, 40),
 ];
 
+/// A meeting of features and faults that chance brings about too rarely.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Focus {
+    /// Tables change, are dropped and restored, while one region after another is cut off and loses power.
+    Tables,
+    /// Large records shrink while one snapshot follows another.
+    Snapshots,
+    /// A tenant is deleted and restored between backups.
+    Leavers,
+}
+
+impl Focus {
+    /// The first seed with a focus. Three in ten have one from here up to those with recordings.
+    pub const FROM: u64 = 1_001;
+
+    pub fn of(seed: u64) -> Option<Self> {
+        let turn = (Self::FROM..RECORDINGS_FROM).contains(&seed).then(|| (seed - Self::FROM) % 10)?;
+        [Self::Tables, Self::Snapshots, Self::Leavers].get(turn as usize).copied()
+    }
+
+    fn features(self) -> Vec<Feature> {
+        match self {
+            Self::Tables => vec![Feature::Drops, Feature::Fields, Feature::Indexes],
+            Self::Snapshots => vec![Feature::Snapshots, Feature::Large, Feature::Deletes],
+            Self::Leavers => vec![Feature::Backups, Feature::Leavers],
+        }
+    }
+}
+
 /// The features and the retention times of a seed.
 #[derive(Clone, Debug)]
 pub struct Swarm {
@@ -121,7 +152,13 @@ impl Swarm {
             FEATURES.into_iter().filter(|(_, percent)| random.percent(*percent)).map(|(one, _)| one).collect();
         let (discarded, lifetime) = (random.between(3, 7), random.between(5, 9));
         features.extend(random.percent(BACKUPS_PERCENT).then_some(Feature::Backups));
-        if seed >= QUERIES_FROM {
+        if seed >= MIXED_FROM {
+            features.retain(|feature| *feature != Feature::Backups);
+            features.extend([Feature::Backups, Feature::Recordings]);
+            if random.percent(40) {
+                features.extend(BESIDE_QUERIES.into_iter().filter(|_| random.percent(60)).chain([Feature::Queries]));
+            }
+        } else if seed >= QUERIES_FROM {
             features.push(Feature::Queries);
             // The first seed has all of them, because a short run may have no other.
             features.extend(BESIDE_QUERIES.into_iter().filter(|_| random.percent(60) || seed == QUERIES_FROM));
@@ -131,6 +168,7 @@ impl Swarm {
             let erases = random.percent(30) && !features.contains(&Feature::Erasures);
             features.extend(erases.then_some(Feature::Erasures));
         }
+        let (features, discarded) = Focus::of(seed).map_or((features, discarded), |focus| (focus.features(), 3));
         Self { seed, features, discarded: Duration::from_secs(discarded), lifetime: Duration::from_secs(lifetime) }
     }
 
@@ -145,6 +183,20 @@ impl Swarm {
     pub fn without(mut self, feature: Feature) -> Self {
         self.features.retain(|other| *other != feature);
         self
+    }
+
+    /// Leaves out the features that the model cannot judge while the topology changes.
+    #[must_use]
+    pub fn for_changes(self) -> Self {
+        // A deleted tenant cannot move, and the check of secrets relies on the node that a request is sent to.
+        let swarm = self.without(Feature::Leavers).without(Feature::Secrets);
+        // A bucket with remote copies takes no uploads once its tenant has one region.
+        if swarm.has(Feature::Recordings) { swarm.without(Feature::Durability) } else { swarm }
+    }
+
+    /// Returns the factor for the pauses of clients. A mixed seed lasts several times as long as the others.
+    pub const fn slowness(&self) -> u32 {
+        if self.seed >= MIXED_FROM { 5 } else { 1 }
     }
 
     pub fn has(&self, feature: Feature) -> bool {

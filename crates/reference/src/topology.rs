@@ -1,5 +1,6 @@
 //! The operations that change a cluster's topology, and the machines that they need.
 
+use crate::swarm::MIXED_FROM;
 use crate::{Node, Random};
 
 /// A change of the topology. One that is impossible in the present cluster first makes the changes that it needs.
@@ -61,6 +62,8 @@ pub const OPERATIONS: [(Operation, &str); 19] = [
 #[derive(Clone, Debug)]
 pub enum Course {
     Operations(Vec<Operation>),
+    /// The same with hazards, with moves of a tenant at rest, and with disks that are lost just after a change.
+    Mixed(Vec<Round>),
     /// One node becomes three and then five, two regions join, the tenants move, and the first region is removed.
     Walk,
     /// The cluster grows to this many regions with this many nodes each, and is rebalanced.
@@ -70,14 +73,58 @@ pub enum Course {
     },
 }
 
+/// An operation of a mixed seed, and what follows it in the region of the tenant at rest.
+#[derive(Clone, Copy, Debug)]
+pub struct Round(pub Operation, pub Option<Sequel>, pub Option<Loss>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sequel {
+    Move,
+    RemoveNode,
+    SlowFollower,
+}
+
+/// The way in which a region comes back after the loss of all its disks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    Restored,
+    Empty,
+}
+
 impl Course {
-    /// Draws four operations. One is chosen by the seed's number, so that consecutive seeds have all of them.
+    fn mixed(operations: Vec<Operation>, may_lose: bool, random: &mut Random) -> Self {
+        // The model knows only that one other region has a confirmed write, so a run loses one at most.
+        let loses = may_lose && !operations.contains(&Operation::Forget) && random.percent(60);
+        let (fatal, loss) =
+            (random.index(operations.len()), if random.percent(60) { Loss::Restored } else { Loss::Empty });
+        let round = |(number, operation)| {
+            let sequel = match random.below(10) {
+                0..4 => Some(Sequel::Move),
+                4 | 5 => Some(Sequel::RemoveNode),
+                6 => Some(Sequel::SlowFollower),
+                _ => None,
+            };
+            Round(operation, sequel, (loses && number == fatal).then_some(loss))
+        };
+        Self::Mixed(operations.into_iter().enumerate().map(round).collect())
+    }
+
+    /// Returns the change that follows the restore of the whole cluster, in a third of the mixed seeds.
+    pub fn after_restore(seed: u64) -> Option<Self> {
+        let mut random = Random::new(seed, 0x70b3);
+        random.percent(33).then(|| Self::mixed(vec![OPERATIONS[random.index(OPERATIONS.len())].0], false, &mut random))
+    }
+
+    /// Draws four operations, or two for a mixed seed.
+    ///
+    /// One is chosen by the seed's number, so that consecutive seeds have all of them.
     pub fn draw(seed: u64, from: &[Operation]) -> Self {
         let mut random = Random::new(seed, 0x70b0);
-        let mut operations: Vec<Operation> = (0..3).filter_map(|_| random.pick(from).copied()).collect();
+        let mut operations: Vec<Operation> =
+            (0..if seed >= MIXED_FROM { 1 } else { 3 }).filter_map(|_| random.pick(from).copied()).collect();
         let due = from.iter().cycle().nth((seed % from.len().max(1) as u64) as usize);
         due.into_iter().for_each(|due| operations.insert(random.index(operations.len() + 1), *due));
-        Self::Operations(operations)
+        if seed >= MIXED_FROM { Self::mixed(operations, true, &mut random) } else { Self::Operations(operations) }
     }
 }
 
@@ -92,6 +139,21 @@ pub enum Faults {
     Divided,
 }
 
+/// A state in which a change could delete an only copy, or never end. Files are named by their ids.
+#[derive(Clone, Debug)]
+pub enum Hazard {
+    /// No node can read these files.
+    Unreadable(Vec<String>),
+    /// Only this node has those of these files that it has, and cannot read them.
+    LastCopies(Vec<String>, Node),
+    /// A node is stopped.
+    Away(Node),
+    /// A node runs behind a slow link.
+    SlowLink(Node),
+    /// All nodes have acknowledged events for a sink that is down.
+    SinkDown,
+}
+
 /// The provider of machines and faults.
 #[async_trait::async_trait]
 pub trait Machines: Send + Sync {
@@ -101,6 +163,17 @@ pub trait Machines: Send + Sync {
     async fn destroy(&self, nodes: &[Node]);
     /// Ends the present faults, and allows these.
     async fn allow(&self, faults: Faults);
+    async fn impose(&self, hazard: Hazard) -> Result<(), String>;
+    /// Ends all hazards. Fails if acknowledged events do not arrive then.
+    async fn lift(&self) -> Result<(), String>;
+    /// Destroys all disks of a region, and brings it back with or without its backups. `token` is an operator's, and
+    /// `on_loss` is called while its nodes are down.
+    async fn lose(&self, region: usize, restores: bool, token: &str, on_loss: &(dyn Fn() + Sync))
+    -> Result<(), String>;
+    /// Restores a tenant from the backups of its region, or returns `None` if that needs a program that cannot run.
+    async fn restore_tenant(&self, _tenant: &str, _region: usize, _token: &str) -> Option<Result<(), String>> {
+        None
+    }
 }
 
 /// Returns the name of the region at a position.

@@ -5,14 +5,17 @@
 //! `recordings` has the clients of buckets; `queries`, `conditions` and `wallboard` those of the seeds with queries.
 
 mod admin;
+mod archive;
 mod backups;
 mod client;
 mod conditions;
 mod discard;
 mod draw;
 mod follow;
+mod hazards;
 mod history;
 mod judge;
+mod mixed;
 mod operations;
 mod operator;
 mod pages;
@@ -62,6 +65,8 @@ impl Workload {
         let region = |(name, nodes): (String, usize)| Region { name, nodes: (0..nodes).collect(), serves: true };
         let mut run = Run {
             regions: Mutex::new(cluster.regions().into_iter().map(region).collect()),
+            sizes: Mutex::new(cluster.regions().into_iter().map(|(_, nodes)| nodes).collect()),
+            archive: Mutex::default(),
             cluster,
             swarm,
             settings,
@@ -149,6 +154,7 @@ impl Workload {
             () = steady::insist(run, 0, outage_max) => {}
             () = steady::insist(run, 1, outage_max) => {}
         }
+        *run.sizes.lock() = operator.sizes;
     }
 
     /// Records that a region loses all its disks now. Writes that no other region has may be lost with them.

@@ -19,6 +19,7 @@ impl Call for ListHoldings {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Holdings {
     pub has_backups: bool,
+    pub has_archive: bool,
     /// Whether its pipeline acknowledges events that only this node has.
     pub has_buffers: bool,
     pub events: Events,
@@ -60,12 +61,46 @@ pub enum BackupState {
     Done { missing_files: u64 },
 }
 
-/// Asks the leader of a tenant's group for the paths of the first few files of which it finds no intact copy.
+/// Asks the leader of a tenant's group for the ids and paths of the files of which it finds no intact copy.
 #[derive(Serialize, Deserialize)]
 pub struct AbsentFiles(pub TenantId);
 
 impl Call for AbsentFiles {
     const NAME: &'static str = "recordings.absent";
     const CROSSES_REGIONS: bool = true;
-    type Response = Vec<String>;
+    type Response = Vec<([u8; 16], String)>;
+}
+
+/// Asks a node for the size of its recordings.
+#[derive(Serialize, Deserialize)]
+pub struct Volume;
+
+#[derive(Serialize, Deserialize)]
+pub struct Stored {
+    /// An estimate, by tenant.
+    pub bytes: BTreeMap<TenantId, u64>,
+    pub room: u64,
+}
+
+impl Call for Volume {
+    const NAME: &'static str = "recordings.volume";
+    const CROSSES_REGIONS: bool = true;
+    type Response = Stored;
+}
+
+/// Asks the leader of a tenant's group to compare its copy with that of a region that leaves. Each request lets the
+/// comparison go on for a moment.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Prove {
+    pub tenant: TenantId,
+    pub from: model::RegionId,
+    /// The number of the move.
+    pub id: u64,
+}
+
+impl Call for Prove {
+    const NAME: &'static str = "holdings.prove";
+    const CROSSES_REGIONS: bool = true;
+    /// The error says how far it is, or what keeps it from ending.
+    type Response = Result<(), String>;
 }

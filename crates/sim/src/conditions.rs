@@ -17,6 +17,8 @@ pub struct Conditions {
     pub jitter_us: AtomicU64,
     /// The time that is added to every delay, in microseconds.
     pub delay_us: AtomicU64,
+    /// The node whose round trips take 150 ms.
+    pub far: Mutex<Option<NodeId>>,
     /// The times until which nodes send, receive and write nothing. Their timers go on.
     stalls: Mutex<BTreeMap<NodeId, Instant>>,
     /// Every node that the cluster has ever had.
@@ -27,6 +29,7 @@ impl Conditions {
     pub(crate) fn leg(&self, from: NodeId, to: NodeId) -> Leg {
         let is_near = self.region_of(from) == self.region_of(to);
         let (least, spread) = if is_near { (200, 800) } else { (20_000, 40_000) };
+        let least = if self.far.lock().is_some_and(|far| far == from || far == to) { 75_000 } else { least };
         Leg {
             delay: Duration::from_micros(least + self.delay_us.load(Ordering::Relaxed))
                 + self.stall_left(from).max(self.stall_left(to)),

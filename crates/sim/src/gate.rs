@@ -2,7 +2,7 @@
 //! check.
 
 use crate::batch::{Budget, Job, Output, run_all};
-use reference::{QUERIES_FROM, RECORDINGS_FROM, Route};
+use reference::{MIXED_FROM, QUERIES_FROM, RECORDINGS_FROM, Route};
 use sim::Load;
 use sim::scenario::{Scenario, Script};
 use sim::trial::{TRIALS, Trial};
@@ -34,6 +34,7 @@ pub fn seeds(load: Load, from: u64, count: u64, budget: &Budget) -> anyhow::Resu
     let family = |route: Route| (route.is_of_topology(), route.is_of_recordings(), route.is_of_queries());
     // Only real processes run SQL.
     let routes = Route::ALL.iter().copied().filter(|route| *route != Route::Sql);
+    let routes = routes.filter(|route| *route < Route::CheckFiles || from >= MIXED_FROM);
     let routes = routes.filter(|route| family(*route) == (is_of_topology, is_of_recordings, is_of_queries));
     let mut unused: BTreeSet<String> = routes.map(|route| format!("{route:?}")).collect();
     run_all(jobs(load, from, count), |job, output| {
@@ -88,8 +89,8 @@ pub fn takeovers(from: u64, kills: u64, budget: &Budget) -> anyhow::Result<bool>
 /// `chaos model --plant` takes.
 pub fn plants(name: &str, seeds: usize) -> anyhow::Result<bool> {
     if name == "list" {
-        for Trial { name, check, load, .. } in TRIALS {
-            if load.is_some() { println!("{name}") } else { println!("{name}:{check}") }
+        for Trial { name, check, load, from, .. } in TRIALS {
+            if load.is_some() { println!("{name}") } else { println!("{name}:{check} --from {from}") }
         }
         return Ok(true);
     }
@@ -101,8 +102,8 @@ pub fn plants(name: &str, seeds: usize) -> anyhow::Result<bool> {
 fn catch(trials: Vec<Trial>, seeds: usize) -> anyhow::Result<bool> {
     // A trial without a load needs real threads, so the simulator only names it.
     let (trials, threaded): (Vec<Trial>, Vec<Trial>) = trials.into_iter().partition(|trial| trial.load.is_some());
-    for Trial { name, check, .. } in threaded {
-        println!("planted {name}: one thread cannot show it; ./dev chaos model --plant {name}:{check} does");
+    for Trial { name, check, from, .. } in threaded {
+        println!("planted {name}: it needs real processes: ./dev chaos model --plant {name}:{check} --from {from}");
     }
     // Most are caught by their first seed, so those runs go side by side.
     let mut missed = Vec::new();
@@ -201,7 +202,7 @@ pub fn slice(number: u64, count: u64, seconds: Option<u64>) -> anyhow::Result<bo
         SHORT_TOPOLOGY_SEEDS.into_iter().map(|seed| (seed, 1)).collect()
     } else {
         let few = logs.div_ceil(2);
-        vec![(1, 2 * logs), (RECORDINGS_FROM, few), (QUERIES_FROM, few)]
+        vec![(1, 2 * logs), (RECORDINGS_FROM, few), (QUERIES_FROM, few), (MIXED_FROM, own)]
     };
     let drawn = Load::Topology(Scenario::of(Script::Drawn));
     for (first, count) in changes {

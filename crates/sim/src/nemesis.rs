@@ -2,7 +2,7 @@
 //!
 //! Correlated crashes, and leaders that crash and restart at once, find bugs that single crashes never find.
 //! Each `step` injects one fault. Later steps restart crashed nodes (`restarts`) and repair the network (`heal_at`);
-//! `heal` ends all faults. `Sever`, `LostDisk` and `LostRegion` occur at most once in a run.
+//! `heal` ends all faults. `Sever`, `LostDisk` and `LostRegion` occur at most once in a run without a [`Focus`].
 
 pub mod storm;
 
@@ -10,7 +10,7 @@ use crate::random::Random;
 use crate::world::World;
 use model::{GroupId, NodeId};
 use reference::topology::region_name;
-use reference::{QUERIES_FROM, RECORDINGS_FROM};
+use reference::{Focus, QUERIES_FROM, RECORDINGS_FROM};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -94,6 +94,7 @@ pub struct Nemesis {
     severed: Option<(usize, Instant)>,
     /// The region of the next fault.
     target: Option<usize>,
+    focus: Option<Focus>,
 }
 
 impl Nemesis {
@@ -107,6 +108,13 @@ impl Nemesis {
             faults.extend([Fault::Bounce, Fault::Bounce]);
         }
         let pace_ms = random.between(200, 1_500);
+        let focus = Focus::of(seed);
+        match focus {
+            Some(Focus::Tables) => faults = vec![Fault::Sever, Fault::Flicker],
+            Some(Focus::Snapshots) => faults = vec![Fault::Sever, Fault::Late],
+            Some(Focus::Leavers) => faults = vec![Fault::Late],
+            None => {}
+        }
         let has_recordings = (RECORDINGS_FROM..QUERIES_FROM).contains(&seed);
         faults.extend((has_recordings && random.percent(50)).then_some(Fault::Damage));
         Self {
@@ -119,6 +127,7 @@ impl Nemesis {
             weakened: None,
             severed: None,
             target: None,
+            focus,
         }
     }
 
@@ -143,7 +152,7 @@ impl Nemesis {
 
     /// Returns whether a long cut is under way.
     pub const fn is_severing(&self) -> bool {
-        self.severed.is_some()
+        self.severed.is_some() && self.focus.is_none()
     }
 
     /// Returns the most by which the time on which nodes agree can differ from the true one.
@@ -304,6 +313,7 @@ impl Nemesis {
                 world.trace.log(format!("{} is cut off ({direction})", region_name(region)));
                 self.cut(world, &inside, &others(world, &inside), direction);
             }
+            Fault::Sever if self.focus.is_some() => self.sever_again(world).await,
             Fault::Sever => {
                 self.faults.retain(|other| *other != Fault::Sever);
                 self.target = Some(self.pick_region(world));
@@ -313,6 +323,20 @@ impl Nemesis {
             Fault::Hunt => self.hunt(world).await,
             Fault::Damage => self.damage(world),
             _ => self.disturb(world, fault),
+        }
+    }
+
+    /// Cuts a region off for just longer than data is kept, unless one is.
+    async fn sever_again(&mut self, world: &mut World) {
+        if self.severed.is_some() {
+            return;
+        }
+        let region = self.pick_region(world);
+        self.severed = Some((region, Instant::now() + self.random.millis(4_000, 6_000)));
+        self.sever(world);
+        if self.has(Fault::Flicker) && self.random.percent(50) {
+            self.target = Some(region);
+            Box::pin(self.inject(world, Fault::Flicker)).await;
         }
     }
 

@@ -53,6 +53,8 @@ impl Scenario {
         let mut random = Random::new(seed, 0x512e);
         let ((regions, nodes), groups) = (sizes[random.index(sizes.len())], 2 + u16::from(random.percent(50)));
         match self.script {
+            // Its operations make it grow.
+            Script::Drawn if seed >= reference::MIXED_FROM && regions > 1 => (regions, 1, 2),
             Script::Drawn => (regions, nodes, groups),
             Script::Walk => (1, 1, 3),
             Script::Seals | Script::Learners => (1, 3, 2),

@@ -6,6 +6,7 @@ use crate::run::nodes_of;
 use crate::run::options::{Load, Options};
 use crate::scenario::{Scenario, Script};
 use model::Defect;
+use reference::topology::{Course, Loss, Round, Sequel};
 use reference::{Feature, QUERIES_FROM, Swarm};
 
 /// A planted bug with the check that must catch it. Anything else that fails, a crash or a hang included, is no catch.
@@ -15,12 +16,14 @@ pub struct Trial {
     pub plant: Plant,
     /// The name of the check, with which its findings begin.
     pub check: &'static str,
-    /// The clients; none if the bug needs real threads.
+    /// The clients; none if the bug needs real processes.
     pub load: Option<Load>,
     /// The features that a seed needs for the bug to show. Other seeds are not tried, to save time.
     features: &'static [Feature],
     /// The faults that it needs.
     faults: &'static [Fault],
+    /// The round with which a mixed seed must begin.
+    round: fn(Round) -> bool,
     /// The number of nodes in each region.
     nodes: u64,
     /// The seed at which the search begins: one that has caught the bug before.
@@ -29,7 +32,17 @@ pub struct Trial {
 
 /// A bug between regions, which the reference model must catch.
 pub(crate) const fn model(plant: Plant, check: &'static str, features: &'static [Feature]) -> Trial {
-    Trial { name: plant.name(), plant, check, load: Some(Load::Model), features, faults: &[], nodes: 1, from: 1 }
+    Trial {
+        name: plant.name(),
+        plant,
+        check,
+        load: Some(Load::Model),
+        features,
+        faults: &[],
+        round: |_| true,
+        nodes: 1,
+        from: 1,
+    }
 }
 
 /// A bug that shows in the logs.
@@ -47,6 +60,11 @@ const fn change(defect: Defect, check: &'static str, script: Script) -> Trial {
     Trial { load: Some(Load::Topology(Scenario::of(script))), ..model(Plant::Inside(defect), check, &[]) }
 }
 
+/// A loss that only the mixed seeds can show.
+const fn mixed(defect: Defect, round: fn(Round) -> bool, from: u64) -> Trial {
+    Trial { features: &[Feature::Backups], round, ..change(defect, "losses", Script::Drawn) }.at(from)
+}
+
 /// A bug of recordings, which only the seeds with buckets can show.
 const fn recording(defect: Defect, check: &'static str, from: u64) -> Trial {
     model(Plant::Inside(defect), check, &[Feature::Recordings]).at(from)
@@ -57,13 +75,13 @@ pub const TRIALS: &[Trial] = {
     use Feature::*;
     use Plant::Inside;
     &[
-        model(Inside(store::defects::UNDECIDED), "records", &[Drops]).under(&[Fault::Sever]).at(1478),
+        model(Inside(store::defects::UNDECIDED), "records", &[Drops]).under(&[Fault::Sever]).at(1021),
         model(Inside(consensus::defects::COMMIT_FORGOTTEN), "control", &[Fields, Indexes])
             .under(&[Fault::Sever, Fault::Flicker])
-            .at(1423),
+            .at(1041),
         model(Inside(machine::defects::SNAPSHOT_SKIPS), "records", &[Snapshots, Large, Deletes])
             .under(&[Fault::Sever])
-            .at(4644),
+            .at(1072),
         model(Inside(store::defects::ERASED_ONCE), "removal", &[Erasures]).under(&[Fault::Sever]).at(141),
         model(Inside(store::defects::EXPIRY_EARLY), "records", &[Expiry]).under(&[Fault::Sever]).at(88),
         Trial { load: None, ..model(Inside(machine::defects::PAGE_TORN), "atomicity", &[Bank]) },
@@ -82,7 +100,7 @@ pub const TRIALS: &[Trial] = {
         model(Inside(machine::defects::GAP_IGNORED), "feed", &[Feed]).at(7),
         model(Inside(machine::defects::JOIN_BLIND), "records", &[Snapshots]).under(&[Fault::Sever]).at(45),
         model(Inside(store::defects::DELETION_FORGOTTEN), "convergence", &[Deletes]).under(&[Fault::Sever]).at(37),
-        model(Inside(backup::defects::DELETION_NOT_RESTORED), "backups", &[Backups, Leavers]).at(1603),
+        model(Inside(backup::defects::DELETION_NOT_RESTORED), "backups", &[Backups, Leavers]).at(1003),
         model(Inside(backup::defects::LATE_CHANGES_LOST), "backups", &[Backups]).at(271),
         model(Inside(backup::defects::TIMELINE_REUSED), "backups", &[Backups]).at(82),
         model(Inside(machine::defects::CUT_FORGOTTEN), "records", &[Backups, Erasures]).at(40),
@@ -119,6 +137,16 @@ pub const TRIALS: &[Trial] = {
         change(topology::defects::DELETED_EARLY, "deletion", Script::Learners),
         change(machine::defects::LEAVER_SUPPLIED, "residency", Script::Leaver),
         change(store::defects::SEAL_ABANDONED, "progress", Script::Seals),
+        mixed(topology::defects::ABSENT_TAKEN_FOR_GONE, |round| round.1 == Some(Sequel::Move), 3_000_001),
+        mixed(
+            topology::defects::MOVED_WITHOUT_BACKUP,
+            |round| (round.1, round.2) == (Some(Sequel::Move), Some(Loss::Restored)),
+            3_000_073,
+        ),
+        mixed(topology::defects::LAST_FILES_REMOVED, |round| round.1 == Some(Sequel::RemoveNode), 3_000_003),
+        mixed(machine::defects::LOSS_UNNOTED, |round| round.2 == Some(Loss::Empty), 3_000_005),
+        Trial { load: None, ..mixed(topology::defects::BUFFERS_IGNORED, |_| true, 3_000_003) },
+        Trial { load: None, check: "progress", ..mixed(consensus::defects::DEADLINE_ON_SIZE, |_| true, 3_000_002) },
     ]
 };
 
@@ -151,6 +179,10 @@ impl Trial {
     pub fn suits(&self, options: &Options) -> bool {
         let (swarm, nemesis) = (Swarm::new(options.seed), options.nemesis());
         (options.load != Load::Model || nodes_of(options.seed) == self.nodes)
+            && match Scenario::of(Script::Drawn).course(options.seed) {
+                Course::Mixed(rounds) => (self.round)(rounds[0]),
+                _ => true,
+            }
             && self.features.iter().all(|feature| swarm.has(*feature))
             && self.faults.iter().all(|fault| nemesis.has(*fault))
     }

@@ -81,6 +81,8 @@ struct Machine {
     disk: Option<MemoryEngine>,
     /// The files of recordings, which are on the same disk.
     blobs: Arc<Memory>,
+    /// The files that cannot be read for now.
+    hidden: Vec<(BlobName, Vec<u8>)>,
     /// The journals of answered reads.
     journals: MemoryJournals,
     boots: u64,
@@ -100,6 +102,7 @@ impl Machine {
             clock,
             slow_until: Arc::default(),
             disk: None,
+            hidden: Vec::new(),
             journals: MemoryJournals::default(),
             boots: 0,
             incarnation: 0,
@@ -109,6 +112,7 @@ impl Machine {
     }
 
     fn lose_blobs(&mut self) {
+        self.hidden.clear();
         self.blobs = Arc::new(Memory::new(Arc::clone(&self.clock) as _));
     }
 

@@ -125,6 +125,7 @@ impl Manager {
         self.adopt(who).await?;
         let mut secret = [0; 32];
         node.world.entropy.fill(&mut secret);
+        let text = crate::trust::token_text(self, &secret, &request.region).await?;
         let draft = AuditDraft { resource: Some(resource), ..node.draft(who, audit::Action::NodeInvite) };
         let store = |next: &mut Topology| {
             // A new token for a name takes the place of an unused one.
@@ -136,7 +137,6 @@ impl Manager {
                 .ok_or_else(|| Problem::conflict(format!("at most {TOKENS_MAX} tokens in an hour")))
         };
         self.update(vec![plan.title.clone()], draft, store).await?;
-        let text = crate::trust::token_text(self, &secret);
         let (NewInvitation { name, region, .. }, plan) = (request, crate::view::plan(&topology, plan));
         Ok(InvitationView { name, region, expires_ms: token.expires_ms, token: Some(text), plan: Some(plan) })
     }

@@ -2,10 +2,12 @@
 //!
 //! Nothing is asked where there is no bucket. The changes that delete files ask `only_copies`.
 
-use crate::plan::{Facts, size};
+use crate::plan::{Facts, Plan, size};
+use model::topology::{COPIES, Change};
 use model::{NodeId, RegionId, TenantId};
 use replica::Node;
 use replica::backlog::{self, Amount, Arrears, Backlog, Leftovers, Scope};
+use replica::holdings::{Stored, Volume};
 use std::collections::BTreeMap;
 
 fn files(Amount { files, bytes }: Amount) -> String {
@@ -71,4 +73,50 @@ pub(crate) async fn erasure_waits(node: &Node, facts: Facts<'_>, tenant: TenantI
         }
     }
     waiting
+}
+
+async fn volumes(node: &Node, facts: Facts<'_>, region: RegionId) -> BTreeMap<NodeId, Stored> {
+    let (nodes, mut calls) = (facts.reachable(region), Vec::new());
+    for to in &nodes {
+        calls.push(node.call(*to, &Volume));
+    }
+    nodes.iter().zip(futures::future::join_all(calls).await).filter_map(|(id, one)| Some((*id, one.ok()?))).collect()
+}
+
+/// Adds the bytes of recordings that a change copies to its plan, and warns of nodes without room for their share.
+pub(crate) async fn add_to_plan(node: &Node, facts: Facts<'_>, change: &Change, plan: &mut Plan) {
+    let topology = facts.topology;
+    let (from, mut to, tenant, gone) = match change {
+        Change::MoveTenant(id, to) => {
+            let old = facts.control.tenants.get(id).map_or(&[][..], |owner| &owner.allowed_regions);
+            (old.first().copied(), to.iter().copied().filter(|one| !old.contains(one)).collect(), Some(*id), None)
+        }
+        Change::Drain(id) | Change::RemoveNode { node: id, .. } => {
+            (topology.region_of(*id), Vec::new(), None, Some(*id))
+        }
+        Change::Admit(id) => {
+            (topology.region_of(*id), Vec::new(), None, topology.members.get(id).and_then(|one| one.replaces))
+        }
+        _ => return,
+    };
+    let Some(from) = from.filter(|from| !backlog::tenants(facts.control, *from).is_empty()) else { return };
+    to.extend(tenant.is_none().then_some(from));
+    let bytes =
+        |one: &Stored| tenant.map_or_else(|| one.bytes.values().sum(), |id| one.bytes.get(&id).copied().unwrap_or(0));
+    let sources = volumes(node, facts, from).await;
+    let total = sources.values().map(bytes).sum::<u64>() / sources.len().clamp(1, COPIES) as u64;
+    for region in to {
+        let (mut nodes, known) = (topology.nodes_in(region), volumes(node, facts, region).await);
+        nodes.retain(|id| Some(*id) != gone && topology.state_of(*id) != Some(model::topology::NodeState::Draining));
+        for id in &nodes {
+            let share = total * nodes.len().min(COPIES) as u64 / nodes.len() as u64;
+            let more = share.saturating_sub(known.get(id).map_or(0, bytes));
+            plan.bytes += more;
+            if known.get(id).is_some_and(|one| one.room < more) {
+                let name = topology.node_name(*id);
+                plan.warnings
+                    .push(format!("{name} lacks the room for its share of the recordings: the change will wait"));
+            }
+        }
+    }
 }

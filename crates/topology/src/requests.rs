@@ -101,7 +101,8 @@ impl Manager {
 
     /// Plans a change, and asks the nodes what it would delete for good.
     pub(crate) async fn plan_with_copies(&self, facts: Facts<'_>, change: &Change) -> ApiResult<Plan> {
-        let plan = coordinator::plan(facts, change).map_err(Problem::conflict)?;
+        let mut plan = coordinator::plan(facts, change).map_err(Problem::conflict)?;
+        crate::recordings::add_to_plan(&self.node, facts, change, &mut plan).await;
         Ok(Plan { only_copies: Inquiry::for_plan(&self.node, facts).of_change(change).await.copies, ..plan })
     }
 

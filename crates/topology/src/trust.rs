@@ -68,12 +68,25 @@ pub(crate) async fn adopt(manager: &Manager, next: &mut Topology) -> ApiResult<(
     authority::add_at_adoption(manager, next, held).await
 }
 
-/// Returns the text of a token, which names this node's API and its key.
-pub(crate) fn token_text(manager: &Manager, secret: &[u8; 32]) -> String {
-    let (cluster, local) = (manager.node.cluster(), &manager.node.local);
-    let address = cluster.node(local.id).map_or(&local.api, |(_, own)| &own.api).clone();
-    let server = report::held(manager).map_or([0; 32], |held| held.api.key);
-    Token { secret: *secret, server, address }.to_string()
+/// Returns the text of a token, which names a node's API and its key. That node hands out the region's audit key, so it
+/// is one of the region, unless that is new.
+pub(crate) async fn token_text(manager: &Manager, secret: &[u8; 32], region: &str) -> api::ApiResult<String> {
+    let (topology, mut server) = (manager.node.topology(), (manager.node.local.id, [0; 32]));
+    if let Some(held) = report::held(manager) {
+        server.1 = held.api.key;
+        if let Some(region) = topology.cluster.region_named(region).filter(|one| one.id != manager.node.region.id) {
+            let reports = report::collect(&manager.node, &topology).await;
+            let mut nodes = region
+                .nodes
+                .iter()
+                .filter(|one| topology.state_of(one.id) != Some(model::topology::NodeState::Joining));
+            let found = nodes.find_map(|one| Some((one.id, reports.get(&one.id)?.held.api.key)));
+            server =
+                found.ok_or_else(|| api::Problem::conflict(format!("no node of region {} responds", region.name)))?;
+        }
+    }
+    let address = topology.cluster.node(server.0).map_or(&manager.node.local.api, |(_, one)| &one.api).clone();
+    Ok(Token { secret: *secret, server: server.1, address }.to_string())
 }
 
 /// Returns the secret in the text of a token.

@@ -42,6 +42,25 @@ async fn a_missing_file_begins_a_new_chain() {
 }
 
 #[tokio::test]
+async fn missing_files_of_recordings_and_of_earlier_chains_raise_the_alert() {
+    let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
+    site.write("eu-1", "first").await;
+    back_up(&site.bed, &site.admin);
+    done(&site.run("backups create --full"));
+    let is_hit =
+        |file: &PathBuf| ["0000000001-data-0", ".recordings/"].iter().any(|part| file.to_str().unwrap().contains(part));
+    stored(&site).into_iter().filter(is_hit).for_each(|file| fs::remove_file(file).unwrap());
+    back_up(&site.bed, &site.admin);
+    for text in ["1 files of recordings are gone", "the earlier chain"] {
+        until(text, async || done(&site.run("audit list --action backup.overdue --json")).contains(text).then_some(()))
+            .await;
+        // Earlier chains are inspected daily, and under each new lease.
+        site.bed.stop("eu-1").await;
+        site.bed.restart("eu-1").await;
+    }
+}
+
+#[tokio::test]
 async fn a_trial_writes_no_backup_and_those_of_another_copy_are_reported() {
     let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
     site.write("eu-1", "first").await;

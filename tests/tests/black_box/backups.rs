@@ -263,7 +263,8 @@ async fn a_restored_table_takes_the_living_one_s_place_with_its_rules_and_withou
     assert_eq!(erase("contacts", "late").await["tables"][0]["copies"], json!(["contacts-restored"]));
     let swap = || run(&bed, &owner, &["tables", "swap", "acme/contacts", "contacts-restored"]);
     fails(&swap(), "erase them there too");
-    erase("contacts-restored", "late").await;
+    assert!(done(&restore(&["--at", &before])).contains("1 records"));
+    owner.get(&format!("{CONTACTS}-restored/records/late")).await.is(404);
     done(&swap());
     assert_eq!(owner.get(&record("acme", "alan")).await.is(200).json()["fields"], alan["fields"]);
     assert_eq!(clerk.get(&record("acme", "alan")).await.is(200).json()["fields"], json!({"name": "alan"}));

@@ -68,6 +68,10 @@ impl Client {
         self.ask(Method::GET, path).send().await
     }
 
+    pub async fn delete(&self, path: &str) -> Answer {
+        self.ask(Method::DELETE, path).send().await
+    }
+
     pub async fn post(&self, path: &str, body: Value) -> Answer {
         self.ask(Method::POST, path).json(&body).send().await
     }

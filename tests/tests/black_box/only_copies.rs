@@ -21,8 +21,10 @@ pub const BUCKET: &str = "/v1/tenants/acme/buckets/calls";
 pub struct Site {
     pub bed: Bed,
     pub admin: Client,
+    /// The administrator of acme, who may restore it.
+    pub owner: Client,
     /// The secret of a service account of acme.
-    secret: String,
+    pub secret: String,
 }
 
 impl Site {
@@ -32,13 +34,13 @@ impl Site {
             .post("/v1/tenants", json!({"name": "acme", "allowed_regions": regions, "continuity_class": 3}))
             .await
             .is(201);
-        let owner = person(&admin, "tina", "acme", json!([{"role": "tenant-admin"}])).await;
+        let owner = person(&admin, "tina", "acme", json!([{"role": "tenant-admin"}, {"role": "agent"}])).await;
         let table = json!({"name": "contacts", "fields": [{"name": "name", "kind": "text"}]});
         owner.post("/v1/tenants/acme/tables", table).await.is(201);
         owner.post("/v1/tenants/acme/buckets", json!({"name": "calls"})).await.is(201);
         let grant = json!({"role": "agent", "tables": {"contacts": null, "calls": null}});
         let created = owner.post("/v1/programs", json!({"name": "app", "tenant": "acme", "grants": [grant]})).await;
-        Self { bed, admin, secret: created.is(201).json()["secret"].as_str().unwrap().to_owned() }
+        Self { bed, admin, owner, secret: created.is(201).json()["secret"].as_str().unwrap().to_owned() }
     }
 
     pub fn app(&self, node: &str) -> Client {
@@ -75,7 +77,7 @@ impl Site {
     }
 
     /// Waits until the running change waits for something.
-    async fn waits_for(&self, text: &str) {
+    pub async fn waits_for(&self, text: &str) {
         let mut last = String::new();
         until(text, async || {
             let waiting = self.admin.get("/v1/topology").await.json()["waiting"].to_string();
@@ -87,13 +89,13 @@ impl Site {
         .await;
     }
 
-    fn finish(&self) {
+    pub fn finish(&self) {
         let ended = self.run("cluster wait --timeout 60");
         assert!(ended.status.success(), "{}", said(&ended));
         self.bed.assert_no_panic();
     }
 
-    fn join(&mut self, name: &str, options: &str) {
+    pub fn join(&mut self, name: &str, options: &str) {
         let invited = self.run(&format!("cluster add-node {name} --region eu --json{options}"));
         done(&invited);
         let invitation: serde_json::Value = serde_json::from_slice(&invited.stdout).unwrap();
@@ -103,7 +105,7 @@ impl Site {
         fs::write(self.bed.path("ca.pem"), done(&self.run("cluster authorities"))).unwrap();
     }
 
-    fn ask_at(&mut self, node: &str) {
+    pub fn ask_at(&mut self, node: &str) {
         self.admin = self.bed.client(node).with(self.admin.token.as_ref().unwrap());
     }
 }
@@ -143,6 +145,20 @@ async fn a_move_keeps_files_that_it_cannot_copy_until_their_loss_is_accepted() {
     assert!(done(&site.run("cluster nodes")).contains("accepting the loss of 1 file of recordings of tenant acme"));
     site.has("us-1", "whole").await;
     fails(&site.run("cluster compare --within 1"), "recordings of tenant acme");
+    done(&site.run("tenants accept-loss acme --yes"));
+    done(&site.run("cluster compare --files"));
+}
+
+#[tokio::test]
+async fn a_staying_region_replaces_its_damaged_file_before_the_last_good_one_is_erased() {
+    let site = Site::on(Bed::start("eu,us", "1").await, &["eu", "us"]).await;
+    site.write("eu-1", "call").await;
+    let file = until("us has the file", async || site.recordings("us-1").pop()).await;
+    let mut bytes = fs::read(&file).unwrap();
+    bytes[140_000] ^= 1;
+    fs::write(&file, bytes).unwrap();
+    done(&site.run("tenants move acme --regions us --yes"));
+    site.has("us-1", "call").await;
 }
 
 #[tokio::test]
@@ -212,6 +228,20 @@ async fn a_dead_node_with_the_last_copies_is_not_struck_off() {
     done(&site.run("cluster cancel --yes"));
     site.bed.restart("eu-1").await;
     site.has("eu-1", "call").await;
+}
+
+#[tokio::test]
+async fn a_node_keeps_the_only_archive_until_its_successor_has_one() {
+    let mut site = Site::on(Bed::start("eu", "1").await, &["eu"]).await;
+    site.join("eu-2", " --replaces eu-1");
+    edit(&site.bed.config("eu-2"), "[tls]", "[archive]\nenabled = false\n\n[tls]");
+    site.bed.restart("eu-2").await;
+    site.ask_at("eu-2");
+    site.waits_for("no other copy of the archive of events of eu-1").await;
+    site.bed.stop("eu-2").await;
+    edit(&site.bed.config("eu-2"), "enabled = false", "enabled = true");
+    site.bed.restart("eu-2").await;
+    site.finish();
 }
 
 #[tokio::test]

@@ -157,7 +157,7 @@ fn an_upgrade_goes_from_each_release_or_from_one() {
         text.contains("259cb90/holdfast --keep") && text.contains("27d2cf5c/holdfast --transfers --keep"),
         "{text}"
     );
-    assert!(text.contains("45b0837b/holdfast --transfers --same-edition --keep"), "{text}");
+    assert!(text.contains("45b0837b/holdfast --transfers --stoppable --keep"), "{text}");
     let (code, text) = machine.run(&["upgrade", "--keep", "--release", "27d2cf5c"]);
     assert!(code == Some(0) && text.contains("--transfers --keep\n") && !text.contains("259cb90"), "{text}");
     for wrong in [&["upgrade", "--release", "main"][..], &["upgrade", "--release"]] {

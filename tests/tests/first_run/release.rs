@@ -54,6 +54,8 @@ fn release(machine: &Machine, arguments: &[&str]) -> (Option<i32>, String, Vec<S
 #[test]
 fn a_release_continues_within_the_step_in_which_it_stopped() {
     let machine = repository();
+    let slice = machine.path("home/release/first-slice");
+    fs::create_dir(machine.path("home/release")).and_then(|()| fs::write(&slice, "0")).unwrap();
     fs::write(machine.path("home/stopping"), "soak 100 180 18").unwrap();
     assert_eq!(release(&machine, &[]).0, Some(143));
     let (code, text, _) = release(&machine, &["--table"]);
@@ -65,6 +67,7 @@ fn a_release_continues_within_the_step_in_which_it_stopped() {
     assert!(release(&machine, &["--only", "upgrade"]).2.is_empty(), "it has passed");
     assert_eq!(release(&machine, &["upgrade"]).2, ["upgrade --release old", "upgrade --release new"]);
     assert_eq!(release(&machine, &["--new", "demo"]).0, Some(1), "the other steps are open again");
+    assert!(fs::read_to_string(slice).unwrap().ends_with('\n'), "a new run draws its seeds");
 }
 
 #[test]

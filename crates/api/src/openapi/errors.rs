@@ -62,8 +62,8 @@ const ERRORS: [(u16, &str, Scope, &str); 15] = [
         503,
         "Unavailable",
         Scope::Always,
-        "Temporarily unavailable: `no-quorum`, `rpo-guard`, `shutting-down`, `starting`, `provider`; after `timeout` \
-         the outcome is unknown.",
+        "Temporarily unavailable: `no-quorum`, `rpo-guard`, `shutting-down`, `starting`, `provider`, `data-missing`; \
+         after `timeout` the outcome is unknown.",
     ),
 ];
 

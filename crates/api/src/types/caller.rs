@@ -68,7 +68,7 @@ impl Traffic {
     }
 
     /// Adds bytes that were received or are about to be sent.
-    pub(crate) fn add(&self, bytes: u64) {
+    pub fn add(&self, bytes: u64) {
         self.0.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 

@@ -135,6 +135,8 @@ actions! {
     TableDelete = "table.delete",
     /// A dropped table was restored.
     TableRestore = "table.restore",
+    /// Missing data of a tenant was restored from a backup, or its loss was accepted.
+    TenantRecover = "tenant.recover",
     /// A copy of a table was begun, or one of its records was copied.
     TableCopy = "table.copy",
     /// A retention period was changed, or a legal hold was placed or ended.

@@ -76,6 +76,7 @@ pub struct Buckets<'a> {
     source: &'a Source,
     chain: &'a Chain,
     all: Vec<Bucket>,
+    control: Control,
 }
 
 struct Bucket {
@@ -87,10 +88,10 @@ struct Bucket {
 }
 
 /// The blob of a restored row.
-struct Needed {
-    name: BlobName,
-    blob: Blob,
-    created_ms: u64,
+pub(super) struct Needed {
+    pub(super) name: BlobName,
+    pub(super) blob: Blob,
+    pub(super) created_ms: u64,
 }
 
 impl<'a> Buckets<'a> {
@@ -105,7 +106,7 @@ impl<'a> Buckets<'a> {
             let has_keys = !control.is_deleted(tenant) && !control.topology.residences.contains_key(&tenant);
             all.push(Bucket { space: engine.space(&part_name(group), &KEYSPACES)?, tenant, table, has_keys });
         }
-        Ok((!all.is_empty()).then_some(Self { source, chain, all }))
+        Ok((!all.is_empty()).then_some(Self { source, chain, all, control }))
     }
 
     /// Writes the verified blobs into `files`, except those that an interrupted attempt has written. Without `files`,
@@ -118,7 +119,11 @@ impl<'a> Buckets<'a> {
             for bucket in &self.all {
                 bucket.pages(&slots, |page| {
                     let done = parallel_map(&*catalog.store, page, |needed| reader.restore(bucket, needed));
-                    page.iter().zip(done).try_for_each(|(needed, done)| count(&mut counts, needed, done, progress))
+                    let is_given_up = |name: BlobName| self.control.is_given_up(name.tenant, name.id.0);
+                    page.iter()
+                        .zip(done)
+                        .filter(|(needed, done)| done.is_ok() || !is_given_up(needed.name))
+                        .try_for_each(|(needed, done)| count(&mut counts, needed, done, progress))
                 })?;
             }
         }
@@ -190,7 +195,7 @@ impl Bucket {
 }
 
 /// Reads the files of one pass.
-struct Reader<'a> {
+pub(super) struct Reader<'a> {
     source: &'a Source,
     stored: Listing,
     /// The recipients of the last backup. A bucket may have versions of a file for them that a delete marker hides.
@@ -199,20 +204,49 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Tries each file of a blob, and its earlier versions. The error has the kind `NotFound` if there is none.
+    /// Appends the plaintext of a single blob to `out`.
+    pub(super) fn decrypt(
+        source: &Source,
+        last: Option<Tag>,
+        needed: &Needed,
+        secret: &keyring::Secret,
+        out: &mut Vec<u8>,
+    ) -> io::Result<()> {
+        let (folder, key, start) = (Folder(&source.catalog), ChunkKey::new(secret), out.len());
+        let mut read = |from: (&str, Option<&str>)| {
+            out.truncate(start);
+            folder.read(&Entry::new(needed.name, &needed.blob), from, &*source.cipher, |frame| {
+                frame.chunks(SEALED_CHUNK_BYTES).try_for_each(|chunk| {
+                    let number = ((out.len() - start) / format::CHUNK_BYTES) as u64;
+                    let opened = format::open(&key, number, needed.blob.size, chunk.into());
+                    opened.map(|bytes| out.extend_from_slice(&bytes)).map_err(|_| invalid("it is damaged".into()))
+                })
+            })
+        };
+        // Only a change of recipients makes the listing worth its time.
+        let (reader, slot) = (|stored| Reader { source, stored, last, files: None }, needed.name.slot());
+        let first = reader(Listing::default()).try_each(needed.name, &mut read);
+        first.or_else(|_| reader(folder.list(slot..=slot)?).try_each(needed.name, &mut read))
+    }
+
     fn restore(&self, bucket: &Bucket, needed: &Needed) -> io::Result<()> {
-        let (name, catalog) = (needed.name, &self.source.catalog);
+        let name = needed.name;
         if let Some(files) = self.files
             && files.open(name).map_err(local)?.is_some_and(|file| file.size() == sealed_size(needed.blob.size))
         {
             return Ok(());
         }
-        let mut fault = io::Error::from(ErrorKind::NotFound);
+        self.try_each(name, |from| self.read(bucket, needed, from))
+    }
+
+    /// Tries each file of a blob, and its earlier versions. The error has the kind `NotFound` if there is none.
+    fn try_each(&self, name: BlobName, mut read: impl FnMut((&str, Option<&str>)) -> io::Result<()>) -> io::Result<()> {
+        let (catalog, mut fault) = (&self.source.catalog, io::Error::from(ErrorKind::NotFound));
         for tag in self.last.into_iter().chain(self.stored.tags(name).filter(|tag| Some(*tag) != self.last)) {
             let file = Folder(catalog).file(name, tag);
             let earlier = std::iter::once_with(|| catalog.store.versions(&file)).flatten().map(Some);
             for version in std::iter::once(None).chain(earlier) {
-                match self.read(bucket, needed, (&file, version.as_deref())) {
+                match read((&file, version.as_deref())) {
                     Err(error) if error.kind() == ErrorKind::NotFound => {}
                     Err(error) if is_damage(&error) => fault = invalid(format!("{file}: {error}")),
                     done => return done,

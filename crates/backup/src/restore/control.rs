@@ -12,6 +12,7 @@ use anyhow::Context as _;
 use audit::AuditEvent;
 use machine::backups::dump::Summary;
 use machine::backups::rebuild::{Rows, objects};
+use machine::control::gaps::{Gap, Tables};
 use machine::control::{Control, undo};
 use machine::keys;
 use model::cluster::Cluster;
@@ -30,6 +31,10 @@ pub(super) struct Plane {
     pub(super) cluster: Arc<Cluster>,
     /// The objects at the point in time.
     pub(super) control: Control,
+    /// The tables whose data the chain has.
+    pub(super) tables: Tables,
+    /// The size of the audit log at which damage has kept the objects from reaching the point in time.
+    pub(super) stopped_at: Option<u64>,
     /// The changes of that retention, by the index of the first link of the chain that they apply to.
     pub(super) history: BTreeMap<usize, History>,
 }
@@ -86,11 +91,14 @@ impl Source {
             }
             if step.has_objects && index < last { histories.observe(index, &**space) } else { Ok(()) }
         })?;
+        let (at_end, mut stopped_at) = (Control::load(&**space, &description(&**space)?)?, None);
         match cut_ms {
-            Some(at_ms) if chain.last.keep_days > 0 => self.advance(&chain.last, at_ms, space, &mut rows)?,
+            Some(at_ms) if chain.last.keep_days > 0 => {
+                stopped_at = self.advance(&chain.last, at_ms, space, &mut rows)?
+            }
             // Backups of older feature versions (`keep_days` is 0) have no undo log. If the first change in the last
             // link is after the point in time, the objects from before that link are used.
-            Some(at_ms) if entry_ms(&**space, first_entry)? > Some(at_ms) => {
+            Some(at_ms) if last > 0 && entry_ms(&**space, first_entry)? > Some(at_ms) => {
                 let mut batch = Batch::default();
                 batch.delete_range(keys::DATA, [0], [u8::MAX]);
                 before.into_iter().for_each(|(key, value)| batch.put(keys::DATA, key, value));
@@ -100,22 +108,38 @@ impl Source {
         }
         undo::back_to(&**space, cut_ms.unwrap_or(u64::MAX))?;
         histories.observe(last, &**space)?;
-        let described =
-            space.get(keys::META, keys::META_DESCRIPTION)?.context("the backup has no description of its cluster")?;
-        let described = Cluster::parse(&String::from_utf8(described)?)?;
+        let described = description(&**space)?;
         let control = Control::load(&**space, &described)?;
         // The description is of the end of a backup, and the topology of the point in time itself.
         let cluster =
             Arc::new(if control.topology.is_adopted() { control.topology.cluster.clone() } else { described });
-        Ok(Plane { control, cluster, history: histories.changes })
+        let here = cluster.region_named(&self.catalog.region).map(|region| region.id);
+        let here =
+            here.with_context(|| format!("region {} was not in the cluster at that moment", self.catalog.region))?;
+        let mut tables = at_end.tables_in(here);
+        // A table that the backups cover and do not know yet had no records here, or has been destroyed since.
+        if Some(chain.last.moment_ms) >= self.at_ms {
+            let is_unknown = |of: &(TenantId, TableId)| at_end.all_tables(of.0).all(|table| table.id != of.1);
+            tables.extend(control.tables_in(here).into_iter().filter(is_unknown));
+            tables.retain(|(tenant, table)| control.gap(here, *tenant, *table) != Some(Gap::All));
+        }
+        Ok(Plane { control, cluster, tables, stopped_at, history: histories.changes })
     }
 
     /// Replays later backups until the control plane is past the point in time, since a region that was cut off learns
-    /// of changes late. Stops without an error at damage, because the region's own data does not need these backups.
-    fn advance(&self, last: &Manifest, at_ms: u64, space: &Arc<dyn StateStore>, rows: &mut Rows) -> anyhow::Result<()> {
+    /// of changes late. Damage is no error, because the region's own data does not need these backups: see
+    /// [`Plane::stopped_at`].
+    fn advance(
+        &self,
+        last: &Manifest,
+        at_ms: u64,
+        space: &Arc<dyn StateStore>,
+        rows: &mut Rows,
+    ) -> anyhow::Result<Option<u64>> {
         let is_past =
             |state: &State| Ok::<_, io::Error>(entry_ms(&**space, state.audit_size.saturating_sub(1))? > Some(at_ms));
-        let (Some(numbers), mut before) = (self.catalog.numbers(last.number)?, last.clone()) else { return Ok(()) };
+        let (Some(numbers), mut before) = (self.catalog.numbers(last.number)?, last.clone()) else { return Ok(None) };
+        let mut is_damaged = false;
         let mut later = self.catalog.manifests(last.number + 1..=*numbers.end());
         // A gap in the data does not end this: the control plane has an increment of its own, or is unchanged.
         let continues = |before: &Manifest, next: &Manifest| {
@@ -125,7 +149,7 @@ impl Source {
                 && (next.parts[CONTROL].increment.is_some() || next.parts[CONTROL].state == before.parts[CONTROL].state)
         };
         while !is_past(&before.parts[CONTROL].state)?
-            && let Some((_, Ok(next))) = later.next()
+            && let Some((_, Ok(next))) = later.next().inspect(|(_, next)| is_damaged = next.is_err())
             && continues(&before, &next)
         {
             // Read whole before any row is stored, so that damage leaves the state of the backup before.
@@ -135,7 +159,10 @@ impl Source {
                 .iter()
                 .try_for_each(|one| self.read(self.open(one), &|_| {}, |all| increment.append(all.as_bytes())));
             match read {
-                Err(error) if crate::segment::is_damage(&error) => break,
+                Err(error) if crate::segment::is_damage(&error) => {
+                    is_damaged = true;
+                    break;
+                }
                 read => read?,
             }
             if part.state.objects != before.parts[CONTROL].state.objects {
@@ -145,8 +172,15 @@ impl Source {
             rows.settle(None)?;
             before = next;
         }
-        Ok(verify(&**space, before.parts[CONTROL].state.digest())?)
+        verify(&**space, before.parts[CONTROL].state.digest())?;
+        Ok(is_damaged.then_some(before.parts[CONTROL].state.audit_size))
     }
+}
+
+fn description(space: &dyn StateStore) -> anyhow::Result<Cluster> {
+    let text =
+        space.get(keys::META, keys::META_DESCRIPTION)?.context("the backup has no description of its cluster")?;
+    Ok(Cluster::parse(&String::from_utf8(text)?)?)
 }
 
 fn verify(space: &dyn StateStore, expected: [u8; 32]) -> io::Result<()> {

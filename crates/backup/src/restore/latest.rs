@@ -7,6 +7,7 @@ use crate::segment::{Segment, is_damage};
 use anyhow::Context as _;
 use machine::backups::rebuild::objects;
 use machine::control::Control;
+use machine::control::gaps::Tables;
 use machine::keys::{self, KEYSPACES};
 use model::TenantId;
 use model::cluster::Cluster;
@@ -33,29 +34,46 @@ impl Source {
         Ok(self.latest(cluster)?.control.is_strict(TenantId::PLATFORM))
     }
 
-    /// Tries the runs of the newest chain, latest first, and then those of earlier chains.
     pub(super) fn latest(&self, cluster: &Cluster) -> anyhow::Result<Latest> {
-        let nothing = "no backup has a control plane that can be read";
-        let numbers = self.catalog.numbers(0)?.context(nothing)?;
+        self.last_where(cluster, is_damage, |_| true)?.context("no backup has a control plane that can be read")
+    }
+
+    /// Returns the last backup in which the region has all these tables, among those that the key opens.
+    pub(super) fn last_with(
+        &self,
+        cluster: &Cluster,
+        wanted: impl Fn(&Control) -> Option<Tables>,
+    ) -> anyhow::Result<Option<Latest>> {
+        let here = cluster.region_named(&self.catalog.region).context("the backup describes another cluster")?.id;
+        let is_skipped = |error: &io::Error| is_damage(error) || error.kind() == io::ErrorKind::PermissionDenied;
+        self.last_where(cluster, is_skipped, |control| {
+            wanted(control).is_some_and(|all| all.is_subset(&control.tables_in(here)))
+        })
+    }
+
+    /// Tries the runs of the newest chain, latest first, and then those of earlier chains.
+    fn last_where(
+        &self,
+        cluster: &Cluster,
+        is_skipped: fn(&io::Error) -> bool,
+        fits: impl Fn(&Control) -> bool,
+    ) -> anyhow::Result<Option<Latest>> {
+        let Some(numbers) = self.catalog.numbers(0)? else { return Ok(None) };
         let mut end = *numbers.end();
-        loop {
-            let last = self.catalog.last_readable(*numbers.start()..=end)?.context(nothing)?;
+        while let Some(last) = self.catalog.last_readable(*numbers.start()..=end)? {
             for run in self.runs(&last)?.into_iter().rev() {
                 match run.segment.map(|segment| self.objects_in(&segment, &run.last, cluster)) {
-                    Some(Ok(Some(control))) => {
-                        return Ok(Latest {
-                            control,
-                            is_outdated: run.last.number < *numbers.end(),
-                            manifest: run.last,
-                        });
+                    Some(Ok(Some(control))) if fits(&control) => {
+                        let is_outdated = run.last.number < *numbers.end();
+                        return Ok(Some(Latest { control, is_outdated, manifest: run.last }));
                     }
-                    Some(Err(error)) if !is_damage(&error) => return Err(error.into()),
+                    Some(Err(error)) if !is_skipped(&error) => return Err(error.into()),
                     _ => {}
                 }
             }
-            // No run was intact: go on before this chain's full backup. `last_readable` fails once none is left.
             end = last.full.saturating_sub(1);
         }
+        Ok(None)
     }
 
     /// Returns the runs in the chain of a backup.

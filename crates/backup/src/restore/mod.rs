@@ -9,6 +9,7 @@ pub mod buckets;
 mod control;
 mod group;
 mod latest;
+pub mod locks;
 pub mod region;
 pub mod scratch;
 pub mod zone;
@@ -42,10 +43,15 @@ impl Source {
         Ok(self.catalog.chain(self.at_ms)?)
     }
 
-    /// Like [`Self::chain`], but takes the last backup if that is earlier: regions do not fail at the same time.
+    /// Like [`Self::chain`], but takes the last backup before a point in time that none covers: regions do not fail at
+    /// the same time, and a move or a snapshot leaves a gap.
     pub fn region_chain(&self) -> anyhow::Result<Chain> {
-        let last = self.catalog.numbers(0)?.and_then(|numbers| self.catalog.manifest(*numbers.end()).ok());
-        match last.filter(|last| Some(last.moment_ms) < self.at_ms) {
+        let Some((numbers, at_ms)) = self.catalog.numbers(0)?.zip(self.at_ms) else { return self.chain() };
+        let ends = |last: &crate::Manifest| {
+            last.number == *numbers.end()
+                || self.catalog.manifest(last.number + 1).is_ok_and(|next| !next.continues && next.moment_ms > at_ms)
+        };
+        match self.catalog.last_before(&numbers, at_ms)?.filter(ends) {
             Some(last) => Ok(self.catalog.chain_to(last.number, u64::MAX)?),
             None => self.chain(),
         }
@@ -53,7 +59,7 @@ impl Source {
 
     /// Returns the time after which changes in the chain's increments must be left out, if there is one.
     fn cut_ms(&self, chain: &Chain) -> Option<u64> {
-        self.at_ms.filter(|_| chain.links.len() > 1)
+        self.at_ms.filter(|_| chain.links.len() > 1 || Some(chain.last.moment_ms) < self.at_ms)
     }
 
     /// Passes the rows of a segment to `take`.

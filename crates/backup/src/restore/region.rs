@@ -16,6 +16,7 @@ use identity::SessionKey;
 use identity::token::KeyId;
 use machine::backups::rebuild;
 use machine::control::Control;
+use machine::control::gaps::Tables;
 use machine::control::timeline::{self, Beginning, Knowledge, Restore};
 use machine::keys::{self, KEYSPACES};
 use model::cluster::{Cluster, Environment};
@@ -45,6 +46,8 @@ pub struct Restored {
     pub last_timeline: u64,
     /// The restore, if the region starts the cluster.
     pub restore: Restore,
+    /// The tables whose data was restored; `None` after a restore by an earlier release.
+    pub tables: Option<Tables>,
     /// The things that are missing or need attention, for people.
     pub notes: Vec<String>,
     /// Whether the private key of the backups was on the node, instead of a handover.
@@ -65,6 +68,8 @@ pub struct Target<'a> {
     pub entropy: &'a dyn Entropy,
     /// The present time, in milliseconds since 1970.
     pub now_ms: u64,
+    /// Whether the region will run as a copy that reaches no other.
+    pub is_trial: bool,
 }
 
 /// Rebuilds all groups and the archive. [`lead`] makes them ready for a start.
@@ -93,7 +98,8 @@ pub fn rebuild(
         target.entropy.fill(&mut id);
     }
     // A summary by which `misfit` later tells whether another region's backups know more than these.
-    let knowledge = Knowledge::of(&plane.control, &latest.control, latest.manifest.parts[CONTROL].state.audit_size);
+    let entries = plane.stopped_at.unwrap_or(latest.manifest.parts[CONTROL].state.audit_size);
+    let knowledge = Knowledge::of(&plane.control, &latest.control, entries);
     // The id 0 stands for a cluster that was never restored.
     let restore =
         Restore { id: u64::from_le_bytes(id).max(1), from: chain.last.timeline, at_ms: source.at_ms, knowledge };
@@ -107,9 +113,18 @@ pub fn rebuild(
     let (key, now_ms, full_ms) =
         (SessionKey::generate(KeyId::FIRST, target.entropy), target.now_ms, chain.links[0].moment_ms);
     let backups = (region, full_ms);
-    let beginning =
-        Beginning { restore, latest: &latest.control, backups, incarnation, key, now_ms, defect: source.defect };
-    timeline::begin(&space, cluster, &beginning)?;
+    let beginning = Beginning {
+        restore,
+        latest: &latest.control,
+        backups,
+        tables: &plane.tables,
+        is_trial: target.is_trial,
+        incarnation,
+        key,
+        now_ms,
+        defect: source.defect,
+    };
+    let begun = timeline::begin(&space, cluster, &beginning)?;
     for group in (0..cluster.groups).map(GroupId::new) {
         let space = target.engine.space(&part_name(group), &KEYSPACES)?;
         drop(source.data((chain, &plane), group, Arc::clone(&space), progress)?);
@@ -118,17 +133,31 @@ pub fn rebuild(
     if let Some(archive) = target.archive.as_ref().filter(|archive| archive.is_new()) {
         fill_archive(source, chain, archive, progress)?;
     }
-    let mut notes = notes(chain, &plane, &latest, cluster, region);
+    let mut notes = notes(chain, (&plane, &begun), &latest, cluster, region);
+    let locks = source.later_locks(chain, &plane, plane.tables.clone(), target.engine)?;
+    locks.store(&*target.engine.space(&part_name(cluster.home()), &KEYSPACES)?)?;
+    notes.extend(locks.note());
     let (number, moment_ms) = (chain.last.number, source.at_ms.unwrap_or(u64::MAX).min(chain.last.moment_ms));
     if let Some(at_ms) = source.at_ms.filter(|at_ms| *at_ms > moment_ms) {
         let (end, at) = (time(moment_ms), time(at_ms));
         notes.push(format!(
-            "The backups end at {end}: the changes up to {at} are lost, unless their tenant was in another region too."
+            "The backups end at {end}, or have a gap there: the changes up to {at} are lost, unless their tenant was in \
+             another region too."
         ));
     }
     let last_timeline = latest.manifest.timeline;
     let incarnation = incarnation + 1;
-    Ok(Restored { number, moment_ms, incarnation, full_ms, last_timeline, restore, notes, ..Restored::default() })
+    Ok(Restored {
+        number,
+        moment_ms,
+        incarnation,
+        full_ms,
+        last_timeline,
+        restore,
+        notes,
+        tables: Some(plane.tables),
+        ..Restored::default()
+    })
 }
 
 /// Returns the id of a region, or an error if the two descriptions of the cluster distribute data differently.
@@ -160,13 +189,27 @@ fn fill_archive(source: &Source, chain: &Chain, archive: &Arc<Archive>, progress
     Ok(())
 }
 
-fn notes(chain: &Chain, plane: &Plane, latest: &Latest, cluster: &Cluster, here: RegionId) -> Vec<String> {
+fn notes(
+    chain: &Chain,
+    (plane, begun): (&Plane, &Control),
+    latest: &Latest,
+    cluster: &Cluster,
+    here: RegionId,
+) -> Vec<String> {
     let (control, mut notes) = (&plane.control, Vec::new());
     let name = |region: &RegionId| {
         cluster.region(*region).map_or_else(|| control.topology.region_name(*region), |region| region.name.clone())
     };
     for tenant in control.tenants.values().filter(|tenant| tenant.id != TenantId::PLATFORM) {
-        if !tenant.allows(here) && !latest.control.is_deleted(tenant.id) {
+        let is_restored = |table: &model::Table| plane.tables.contains(&(tenant.id, table.id));
+        if tenant.allows(here) && !tenant.tables.iter().all(is_restored) && !latest.control.is_deleted(tenant.id) {
+            notes.push(format!(
+                "This backup lacks tables of tenant {}: unless another region has them, it needs `holdfast restore \
+                 tenant` from an earlier one.",
+                tenant.name
+            ));
+        }
+        if !tenant.allows(here) && !tenant.tables.iter().any(is_restored) && !latest.control.is_deleted(tenant.id) {
             let regions = tenant.allowed_regions.iter().map(name).collect::<Vec<_>>().join(" or ");
             notes.push(match regions.is_empty() {
                 true => format!("Tenant {} has no region: `holdfast tenants move` gives it one.", tenant.name),
@@ -177,12 +220,7 @@ fn notes(chain: &Chain, plane: &Plane, latest: &Latest, cluster: &Cluster, here:
         notes.extend(is_gone.then(|| {
             format!("Tenant {} was deleted later and stays so: see `holdfast tenants restore`.", tenant.name)
         }));
-        let hold = latest
-            .control
-            .retention
-            .holds
-            .get(&tenant.id)
-            .filter(|_| !control.retention.holds.contains_key(&tenant.id));
+        let hold = begun.retention.holds.get(&tenant.id).filter(|_| !control.retention.holds.contains_key(&tenant.id));
         notes.extend(hold.map(|reason| format!("The later legal hold on tenant {} stays: {reason}", tenant.name)));
     }
     let later = latest.control.tenants.values().filter(|tenant| !control.tenants.contains_key(&tenant.id));
@@ -195,10 +233,10 @@ fn notes(chain: &Chain, plane: &Plane, latest: &Latest, cluster: &Cluster, here:
             "Later backups are damaged: repeat the erasures and legal holds that were requested after {since}."
         ));
     }
-    let has_locks = control.table_details.values().any(|details| details.bucket.is_some_and(|bucket| bucket.has_lock));
-    if has_locks && latest.manifest.number > chain.last.number {
-        notes
-            .push("Recordings have the locks of that moment: repeat later holds and retentions of single ones.".into());
+    if plane.stopped_at.is_some() && cluster.regions.len() > 1 {
+        notes.push(
+            "The next backups are damaged, and may know more tables: start the cluster from another region.".into(),
+        );
     }
     if chain.archive.is_none() {
         notes.push("The backups have no archive: only events that the region's log still had can be searched.".into());
@@ -227,7 +265,10 @@ fn topology_notes(before: &Topology, cluster: &Cluster) -> Vec<String> {
         notes.push(format!("Region {} was fenced: such a cluster lifts the fence, and takes its writes.", region.name));
     }
     if let Some(running) = &before.running {
-        notes.push(format!("The change '{}' was running, and ends: begin it again if it is needed.", running.title));
+        notes.push(format!(
+            "The change '{}' was running, and ends if the cluster starts from these backups.",
+            running.title
+        ));
     }
     notes
 }

@@ -2,12 +2,16 @@
 //! with a key that only this process has, so that nothing readable is left on the disk.
 
 use super::buckets::Buckets;
+use super::buckets::{Needed, Reader};
+use super::control::Plane;
 use super::region::{self, Restored, Target};
 use super::{Progress, Source};
 use crate::Chain;
+use crate::blob::file::Tag;
 use crate::schedule::part::{CONTROL, part_name};
 use anyhow::{Context as _, bail};
 use archive::Archive;
+use blobs::{BlobName, Id};
 use encryption::key_file::KeyFile;
 use encryption::{Files, RootKey};
 use keyring::Secret;
@@ -18,6 +22,10 @@ use machine::keys::KEYSPACES;
 use model::cluster::Cluster;
 use model::entropy::Entropy;
 use model::{Record, Table, Tenant};
+use recordings::keys::TenantKey;
+use recordings::lifecycle::lock::LockChange;
+use recordings::lifecycle::relock;
+use recordings::row::{Blob, Row};
 use replica::world::SystemEntropy;
 use replication::evolve::seen;
 use std::path::Path;
@@ -60,7 +68,14 @@ pub fn rehearse(
 ) -> anyhow::Result<Restored> {
     let temporary = Temporary::new(below)?;
     let archive = Some(Arc::new(Archive::open_with(&temporary.folder.path().join("archive"), &temporary.files)?));
-    let target = Target { engine: &temporary.engine, archive, cluster, entropy: &SystemEntropy, now_ms: 0 };
+    let target = Target {
+        engine: &temporary.engine,
+        archive,
+        cluster,
+        entropy: &SystemEntropy,
+        now_ms: 0,
+        is_trial: cluster.is_none(),
+    };
     let mut restored = region::rebuild(source, chain, &target, progress)?;
     if let Some(buckets) = Buckets::find(source, chain, &temporary.engine)? {
         restored.add_blobs(buckets.restore(None, progress)?);
@@ -75,39 +90,108 @@ pub fn description(source: &Source, below: &Path) -> anyhow::Result<Cluster> {
     Ok(Cluster::clone(&plane.cluster))
 }
 
+/// Returns a tenant of which the backups have all tables.
+fn find(source: &Source, plane: &Plane, name: &str) -> anyhow::Result<Arc<Tenant>> {
+    let tenant = plane.control.tenant(name).with_context(|| format!("there was no tenant '{name}' at that moment"))?;
+    let Some(table) = tenant.tables.iter().find(|table| !plane.tables.contains(&(tenant.id, table.id))) else {
+        return Ok(Arc::clone(tenant));
+    };
+    let regions = plane.cluster.regions.iter().filter(|region| tenant.allows(region.id));
+    let (region, regions) = (&source.catalog.region, regions.map(|one| one.name.clone()).collect::<Vec<_>>());
+    if regions.contains(region) {
+        bail!(
+            "the backups of region {region} lack {name}/{} at that moment: give an earlier --at, to a handover too",
+            table.name
+        );
+    }
+    bail!("region {region} may not hold the records of {name}: use the backups of {}", regions.join(" or "))
+}
+
 /// A restored tenant.
 pub struct Scratch {
     /// The tenant, with its tables as they were.
     pub tenant: Arc<Tenant>,
     pub moment_ms: u64,
+    pub locks: super::locks::Locks,
     control: Control,
     rebuild: Rebuild,
+    recipients: Option<Tag>,
     _temporary: Temporary,
 }
 
 impl Scratch {
-    /// Restores a tenant below a folder, which needs room for the data of all tenants in the same group.
+    /// Restores a tenant below a folder, which needs room for the data of all tenants in the same group. Without a
+    /// point in time, it is as in the last backup that has it.
     pub fn restore(source: &Source, tenant: &str, below: &Path, progress: Progress<'_>) -> anyhow::Result<Self> {
-        let (chain, temporary) = (source.chain()?, Temporary::new(below)?);
-        let plane = source.control(&chain, &temporary.engine.space(CONTROL, &KEYSPACES)?, progress)?;
-        let found = plane.control.tenant(tenant).cloned();
-        let tenant = found.with_context(|| format!("there was no tenant '{tenant}' at that moment"))?;
-        let regions = plane.cluster.regions.iter().filter(|region| tenant.allows(region.id));
-        let regions: Vec<&str> = regions.map(|region| region.name.as_str()).collect();
-        if !regions.contains(&source.catalog.region.as_str()) {
-            let (region, others) = (&source.catalog.region, regions.join(" or "));
-            bail!("region {region} may not hold the records of {}: use the backups of {others}", tenant.name);
+        let (mut chain, temporary) = (source.region_chain()?, Temporary::new(below)?);
+        if source.catalog.numbers(chain.last.number + 1)?.is_none() {
+            // The next backup of a running region will have a later point in time, so the last one is no stand-in.
+            chain = source.chain()?;
         }
+        let mut plane = source.control(&chain, &temporary.engine.space(CONTROL, &KEYSPACES)?, progress)?;
+        if let Err(lack) = find(source, &plane, tenant) {
+            // The tenant has left the region, or the region has lost it.
+            let all = |control: &Control| {
+                control.tenant(tenant).map(|one| one.tables.iter().map(|table| (one.id, table.id)).collect())
+            };
+            let earlier = source.at_ms.is_none().then(|| source.last_with(&plane.cluster, all)).transpose()?.flatten();
+            chain = source.catalog.chain_to(earlier.ok_or(lack)?.manifest.number, u64::MAX)?;
+            plane = source.control(&chain, &temporary.engine.space("earlier", &KEYSPACES)?, progress)?;
+        }
+        let tenant = find(source, &plane, tenant)?;
         let group = chain.last.group_of(plane.cluster.partition(tenant.id), plane.cluster.groups);
         let space = temporary.engine.space(&part_name(group), &KEYSPACES)?;
         let rebuild = source.data((&chain, &plane), group, space, progress)?;
-        let moment_ms = source.at_ms.unwrap_or(chain.last.moment_ms);
-        Ok(Self { tenant, moment_ms, control: plane.control, rebuild, _temporary: temporary })
+        let tables = tenant.tables.iter().map(|table| (tenant.id, table.id)).collect();
+        let locks = source.later_locks(&chain, &plane, tables, &temporary.engine)?;
+        let moment_ms = source.at_ms.unwrap_or(u64::MAX).min(chain.last.moment_ms);
+        let recipients = chain.last.recipients.map(Tag::from);
+        Ok(Self { tenant, moment_ms, locks, control: plane.control, rebuild, recipients, _temporary: temporary })
     }
 
     /// Returns the description of a table, with its rules and indexes.
     pub fn describe(&self, table: &Table) -> TableView {
         ::store::catalog::table_view::describe_table(&self.control, self.tenant.id, table, |_| true)
+    }
+
+    pub fn settings(&self, bucket: &Table) -> Option<model::bucket::BucketSettings> {
+        self.control.details(self.tenant.id, bucket.id)?.bucket
+    }
+
+    /// Gives a version the lock that it got later, as far as that is tighter.
+    pub fn tighten(&self, bucket: &Table, version: &mut recordings::row::Version) {
+        let later = self.locks.versions.get(&BlobName { id: version.id, tenant: self.tenant.id, bucket: bucket.id });
+        for change in later.map(|later| relock::missing(version.lock, *later)).unwrap_or_default() {
+            match change {
+                LockChange::Hold(is_held) => version.lock.is_held = is_held,
+                LockChange::Retain(retention) => version.lock.retention = retention,
+            }
+        }
+    }
+
+    fn record(&self, table: model::TableId, id: Id) -> anyhow::Result<Record> {
+        let mut found = self.rebuild.machine().read_local(self.tenant.id, table, &Select::Key(id.to_string()))?;
+        Ok(found.records.pop().with_context(|| format!("the backups lack the row {id}"))?.1)
+    }
+
+    pub fn row(&self, bucket: &Table, id: Id) -> anyhow::Result<Row> {
+        Ok(Row::of_record(&self.record(bucket.id, id)?)?)
+    }
+
+    /// Appends the plaintext of a blob to `out`, once it has matched its hash.
+    pub fn read_blob(
+        &self,
+        source: &Source,
+        bucket: &Table,
+        (id, blob): (Id, &Blob),
+        out: &mut Vec<u8>,
+    ) -> anyhow::Result<()> {
+        let name = BlobName { id, tenant: self.tenant.id, bucket: bucket.id };
+        let key =
+            TenantKey::of_record(&blob.tenant_key.to_string(), &self.record(recordings::keys::TABLE, blob.tenant_key)?);
+        let secret = key.and_then(|key| key.open(name, blob)).context("the keys of its tenant do not open it")?;
+        let needed = Needed { name, blob: blob.clone(), created_ms: 0 };
+        Reader::decrypt(source, self.recipients, &needed, &secret, out).context("its file in the backups")
     }
 
     /// Returns the next records of a table after a key, and the key to go on with.

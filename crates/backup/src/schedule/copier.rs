@@ -1,7 +1,8 @@
 //! Copies the blobs that backups name into the destination. It runs beside the backups, which never wait for it.
 //!
-//! One loop follows the increments. Another compares the chain with the store, under a new lease and after each full or
-//! requested backup, and tries the missing blobs again. So nothing but a [`BlobStatus`] is remembered, and a file that
+//! One loop follows the increments. Another compares the chain with the store, hourly, under a new lease and after each
+//! full or requested backup,
+//! and tries the missing blobs again. So nothing but a [`BlobStatus`] is remembered, and a file that
 //! was lost or is for former recipients is written again. Two nodes that copy the same blob do no harm.
 
 use super::destination::Destination;
@@ -23,9 +24,11 @@ use replica::holdings::BackupState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 /// The number of blobs that each loop copies at once. One for a bucket buffers up to 8 MiB.
 const BLOBS_AT_ONCE: usize = 8;
@@ -33,6 +36,7 @@ const BLOBS_AT_ONCE: usize = 8;
 const BACKUPS_AT_ONCE: u64 = 64;
 /// The number of missing blobs that are remembered; another comparison finds the others. Purged ones count up to it.
 const REMEMBERED_MAX: usize = 100_000;
+const COMPARE_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The bounds of the pause between two attempts, which doubles.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -50,6 +54,8 @@ struct State {
     /// The last backup whose increment was copied, and the backups that were last compared with the store.
     followed: u64,
     compared: Span,
+    /// The full backup of the last chain whose comparison has ended.
+    whole: u64,
     /// The highest [`BlobStatus::through`] so far.
     through: u64,
     missing: BTreeMap<BlobName, Entry>,
@@ -190,11 +196,16 @@ impl<'a> Copier<'a> {
     }
 
     async fn settle(&self) -> Infallible {
-        let mut pause = PAUSE_MIN;
+        let (mut pause, mut due) = (PAUSE_MIN, Instant::now() + COMPARE_INTERVAL);
         loop {
             while self.state.lock().is_settled() {
                 pause = PAUSE_MIN;
-                self.unsettled.notified().await;
+                if self.state.lock().chain.last == 0 {
+                    self.unsettled.notified().await;
+                } else if tokio::time::timeout_at(due, self.unsettled.notified()).await.is_err() {
+                    due = Instant::now() + COMPARE_INTERVAL;
+                    self.compare_again();
+                }
             }
             let (is_compared, chain, missing) = {
                 let state = self.state.lock();
@@ -217,23 +228,48 @@ impl<'a> Copier<'a> {
     async fn compare(&self, chain: Span, missing: BTreeMap<BlobName, Entry>) -> io::Result<()> {
         let read = move |all: Catalog| all.manifest(chain.full).map_err(io::Error::other);
         let (passes, tag) = (inventory::passes(&self.to.with(self.node, read).await?), Some(self.tag));
-        {
+        // The backups up to `copied` had all their files, but for the `known` ones.
+        let (copied, known, mut lost) = {
             let mut state = self.state.lock();
+            let copied = if state.whole == chain.full && !state.has_forgotten { state.followed } else { 0 };
             (state.has_forgotten, state.damage) = (false, None);
-            state.purged.clear();
-        }
+            let mut known = std::mem::take(&mut state.purged);
+            known.extend(state.missing.keys());
+            (copied, known, 0)
+        };
         for slots in passes {
             let (numbers, asked) = (chain.full..=chain.last, slots.clone());
             let find = move |all: Catalog| inventory::absent(&all, numbers, asked, tag).map_err(io::Error::other);
             let (absent, walk) = self.to.with(self.node, find).await?;
             self.note_damage(walk.damage);
+            lost += self.count_lost(&absent, (chain.full..=copied, slots.clone()), &known).await?;
             self.state.lock().missing.retain(|name, _| {
                 absent.contains_key(name) || !slots.contains(&name.slot()) || !missing.contains_key(name)
             });
             self.copy_all(absent).await;
         }
-        self.state.lock().compared = chain;
+        if lost > 0 {
+            let reason = format!("{lost} files of recordings are gone from the backups, and are copied again");
+            super::audit_log::record(self.node, audit::Action::BackupOverdue, None, Some(reason)).await?;
+        }
+        let mut state = self.state.lock();
+        (state.compared, state.whole) = (chain, chain.full);
         Ok(())
+    }
+
+    /// Returns how many of the absent blobs these backups name, which had them before.
+    async fn count_lost(
+        &self,
+        absent: &BTreeMap<BlobName, Entry>,
+        (numbers, slots): (RangeInclusive<u64>, RangeInclusive<u8>),
+        known: &BTreeSet<BlobName>,
+    ) -> io::Result<usize> {
+        if numbers.is_empty() || absent.keys().all(|name| known.contains(name)) {
+            return Ok(0);
+        }
+        let tag = Some(self.tag);
+        let find = move |all: Catalog| inventory::absent(&all, numbers, slots, tag).map_err(io::Error::other);
+        Ok(self.to.with(self.node, find).await?.0.keys().filter(|name| !known.contains(name)).count())
     }
 
     async fn copy_all(&self, entries: BTreeMap<BlobName, Entry>) {
@@ -286,10 +322,10 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// Returns whether the row of a blob is known to be gone, so that its bytes will never come.
+    /// Returns whether the row of a blob is known to be gone or its loss accepted, so that its bytes will never come.
     async fn is_purged(&self, name: BlobName) -> bool {
         let Some(rows) = Rows::of(self.node, name.tenant, name.bucket) else { return false };
-        matches!(rows.get(name.id).await, Ok(None))
+        self.node.control().is_given_up(name.tenant, name.id.0) || matches!(rows.get(name.id).await, Ok(None))
     }
 
     fn note_failure(&self, error: &io::Error) {

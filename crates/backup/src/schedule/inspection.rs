@@ -17,6 +17,9 @@ use std::time::Duration;
 const PAUSE: Duration = Duration::from_secs(30);
 const PAUSE_PER_FILE: Duration = Duration::from_millis(10);
 
+/// The number of inspections in a row that fail before an alert.
+const FAILURES_MAX: u32 = 10;
+
 pub(super) struct Inspector<'a> {
     node: &'a Node,
     to: &'a Arc<Destination>,
@@ -55,6 +58,7 @@ impl<'a> Inspector<'a> {
 
     /// Runs beside the backups, so that a long listing delays none of them.
     pub(super) async fn run(&self) -> Infallible {
+        let mut failures = 0;
         loop {
             let files = self.expected.lock().files.len() as u32;
             tokio::time::sleep(PAUSE + PAUSE_PER_FILE * files).await;
@@ -62,6 +66,13 @@ impl<'a> Inspector<'a> {
             if let Err(error) = self.inspect(&last).await {
                 tracing::warn!(%error, "the backups cannot be compared with their destination");
                 self.node.metrics.backup_failures.inc();
+                failures += 1;
+                if failures == FAILURES_MAX {
+                    let reason = format!("the backups cannot be compared with their destination: {error}");
+                    let _ = record(self.node, audit::Action::BackupOverdue, None, Some(reason)).await;
+                }
+            } else {
+                failures = 0;
             }
         }
     }
@@ -73,7 +84,9 @@ impl<'a> Inspector<'a> {
             return Ok(());
         }
         let (mut expected, manifest) = (std::mem::take(&mut *self.expected.lock()), last.clone());
-        let compare = move |all: Catalog| Ok((expected.compare(&all, &manifest), expected));
+        let compare = move |all: Catalog| {
+            Ok((expected.compare(&all, &manifest).and_then(|()| check_successors(&all, &manifest)), expected))
+        };
         let (compared, expected) = self.to.with(self.node, compare).await?;
         *self.expected.lock() = expected;
         match compared {
@@ -95,6 +108,35 @@ impl<'a> Inspector<'a> {
     }
 }
 
+/// Raises the alert about the newest earlier chain that lacks a file, unless it ends with the backup `reported`.
+pub(super) async fn inspect_earlier(node: &Node, to: &Arc<Destination>, keep_ms: u64, reported: &mut u64) {
+    let found = to.with(node, move |all| earlier_damage(&all, keep_ms).map_err(io::Error::other)).await;
+    let found = found.inspect_err(|error| tracing::warn!(%error, "earlier backups cannot be inspected"));
+    if let Ok(Some((last, damage))) = found {
+        let reason = format!("the earlier chain of backups that ends with {last} is broken: {damage}");
+        if *reported != last && record(node, audit::Action::BackupOverdue, None, Some(reason)).await.is_ok() {
+            *reported = last;
+        }
+    }
+}
+
+fn earlier_damage(all: &Catalog, keep_ms: u64) -> Result<Option<(u64, ManifestError)>, ManifestError> {
+    let Some(numbers) = all.numbers(0)? else { return Ok(None) };
+    let mut full = all.manifest(all.manifest(*numbers.end())?.full)?;
+    // A full backup names no previous one if it is the first, or follows a chain that was reported as broken.
+    while full.previous.is_some() && full.moment_ms > keep_ms {
+        let number = full.number - 1;
+        let compared =
+            all.manifest(number).and_then(|last| Expected::default().compare(all, &last).map(|()| last.full));
+        match compared.and_then(|first| all.manifest(first)) {
+            Ok(earlier) => full = earlier,
+            Err(error) if error.is_damage() => return Ok(Some((number, error))),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(None)
+}
+
 impl Expected {
     fn compare(&mut self, all: &Catalog, last: &Manifest) -> Result<(), ManifestError> {
         self.read_up_to(all, last)?;
@@ -102,7 +144,10 @@ impl Expected {
         loop {
             let mut page = all.store.list(&all.folder(), &after)?;
             page.names.iter().for_each(|name| _ = missing.remove(&hash(name)));
-            let Some(name) = page.names.pop().filter(|_| page.has_more) else { break };
+            let Some(name) = page.names.pop().filter(|name| page.has_more && *name < all.prefix(last.number + 1))
+            else {
+                break;
+            };
             after = name;
         }
         if let Some(number) = missing.values().min() {
@@ -111,7 +156,7 @@ impl Expected {
                 "{count} of its files are missing, the first of backup {number}"
             )));
         }
-        check_successors(all, last)
+        Ok(())
     }
 
     fn read_up_to(&mut self, all: &Catalog, last: &Manifest) -> Result<(), ManifestError> {

@@ -1,6 +1,7 @@
 //! Removes expired backups and checks the destination's object lock. Expiry can take long, so it runs separately.
 
 use super::destination::Destination;
+use super::inspection::inspect_earlier;
 use super::plan;
 use super::status::Status;
 use crate::blob::file::{Folder, Tag};
@@ -9,6 +10,7 @@ use crate::store::Lock;
 use crate::{Catalog, ManifestError};
 use async_trait::async_trait;
 use model::codec::{decode, encode};
+use model::duration::DAY_MS;
 use replica::Node;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
 use replica::world::World;
@@ -47,6 +49,7 @@ impl LeasedTask for Upkeep {
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
         let (node, mut last_round, mut cleared) = (Arc::clone(&lease.node), (0, 0), 0);
+        let (mut inspected_day, mut reported) = (0, 0);
         loop {
             tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
             let (status, now_ms) = (Status::of(&node).unwrap_or_default(), node.world.clock.wall_ms());
@@ -61,6 +64,14 @@ impl LeasedTask for Upkeep {
                 return LeaseLost;
             }
             let keep_ms = plan::keep_ms(status.moment_ms, now_ms, self.0.config.keep_days);
+            // Once a day, because it reads every manifest.
+            if std::mem::replace(&mut inspected_day, now_ms / DAY_MS) != now_ms / DAY_MS {
+                inspect_earlier(&node, &self.0, keep_ms, &mut reported).await;
+            }
+            if has_last_copy(&node) {
+                tracing::warn!("no backup expires while the data of a tenant is missing");
+                continue;
+            }
             match self.0.with(&node, move |catalog| catalog.expire(keep_ms).map_err(io::Error::other)).await {
                 Ok(0) => {}
                 Ok(files) => tracing::info!(files, "expired backups were removed"),
@@ -75,6 +86,16 @@ impl LeasedTask for Upkeep {
             }
         }
     }
+}
+
+/// Returns whether these backups may be all that is left of a tenant.
+fn has_last_copy(node: &Node) -> bool {
+    let control = node.control();
+    control.tenants.values().any(|owner| {
+        control.topology.has_hosted(owner, node.region.id)
+            && !control.is_deleted(owner.id)
+            && owner.tables.iter().any(|table| control.is_missing(owner, table.id))
+    })
 }
 
 /// Removes the blobs that only expired backups name. Returns the first backup that is kept. Reading all lists takes

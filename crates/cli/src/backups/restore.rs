@@ -1,11 +1,12 @@
-//! `holdfast restore`: restores a region, or tables beside the live ones, and hands keys over for a restore.
+//! `holdfast restore`: restores a region, or parts of one into a running cluster, and hands keys over for a restore.
 
 use super::options::{Backups, Handover, Opening, STRICT_MODE, advance, bar};
-use super::tables;
+use super::{recordings, tables, tenant};
 use crate::connection::{Client, Remote};
 use crate::data::name::TableName;
 use crate::terminal::show::plain;
 use anyhow::{Context as _, Result};
+use backup::restore::scratch::Scratch;
 use backup::restore::{Source, scratch};
 use backup::{Recipients, time};
 use clap::Subcommand;
@@ -75,6 +76,43 @@ pub enum Command {
         #[command(flatten)]
         remote: Remote,
     },
+    /// Restore a tenant into the running cluster. Its tables take the place of the live ones, or after a loss of the
+    /// missing ones, and its recordings come back. If it is interrupted, run it again.
+    #[command(after_help = "Example:\n  \
+        holdfast restore tenant acme --identity backup.key --location /mnt/backups --region main/eu --signer KEY")]
+    Tenant {
+        /// The tenant.
+        tenant: String,
+        /// The ending of the names that the replaced tables get. Default: -replaced- and the restored time of day.
+        #[arg(long, allow_hyphen_values = true, value_parser = suffix)]
+        suffix: Option<String>,
+        #[command(flatten)]
+        backups: Backups,
+        #[command(flatten)]
+        opening: Opening,
+        #[command(flatten)]
+        confirmation: crate::terminal::prompt::Confirmation,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Restore recordings that are gone, and files that are lost or damaged, into the running cluster. Those that
+    /// exist stay as they are.
+    #[command(after_help = "Example:\n  \
+        holdfast restore recordings acme/calls --name 2026/03/4711.wav --at 2026-03-02T09:00:00Z \\\n    \
+        --identity backup.key --location /mnt/backups --region main/eu --signer KEY")]
+    Recordings {
+        /// The bucket.
+        #[arg(value_name = "TENANT/BUCKET")]
+        bucket: crate::data::buckets::BucketName,
+        #[command(flatten)]
+        selection: recordings::Selection,
+        #[command(flatten)]
+        backups: Backups,
+        #[command(flatten)]
+        opening: Opening,
+        #[command(flatten)]
+        remote: Remote,
+    },
 }
 
 pub async fn run(command: &Command) -> Result<()> {
@@ -87,8 +125,6 @@ pub async fn run(command: &Command) -> Result<()> {
         }
         Command::Tables { tables, suffix, backups, opening, dry_run, remote } => {
             let (tenant, tables) = names(tables)?;
-            let has_private_key = block_in_place(|| opening.check_place(backups))?;
-            let source = block_in_place(|| opening.source(backups))?;
             // Connected first, because a restore may take long.
             let client = match remote.connect().await {
                 Ok(client) => Some(client.retrying()),
@@ -98,13 +134,46 @@ pub async fn run(command: &Command) -> Result<()> {
                 }
                 Err(error) => return Err(error),
             };
-            if let Some(client) = client.as_ref().filter(|_| has_private_key) {
-                anyhow::ensure!(!is_strict(client, &tenant).await, "{STRICT_MODE}");
-            }
-            let scratch = block_in_place(|| tables::read(&source, &tenant, opening.scratch()))?;
+            let (_, scratch) = read(client.as_ref(), &tenant, backups, opening).await?;
             tables::restore(client.as_ref(), &scratch, &tables, suffix, *dry_run).await
         }
+        Command::Tenant { tenant, suffix, backups, opening, confirmation, remote } => {
+            let client = remote.connect().await?.retrying();
+            let (source, scratch) = read(Some(&client), tenant, backups, opening).await?;
+            confirmation.require(&format!("Put the tables of {tenant} back to that moment?"))?;
+            tenant::restore(&client, &source, &scratch, suffix.clone()).await
+        }
+        Command::Recordings { bucket: name, selection, backups, opening, remote } => {
+            let client = &remote.connect().await?.retrying();
+            let (source, scratch) = &read(Some(client), &name.tenant, backups, opening).await?;
+            let bucket = scratch
+                .tenant
+                .bucket(&name.bucket)
+                .with_context(|| format!("there was no bucket {name} at that moment"))?;
+            let is_whole = recordings::Job { client, source, scratch, bucket, selection }.run().await?;
+            anyhow::ensure!(is_whole, "some recordings were not restored");
+            Ok(())
+        }
     }
+}
+
+/// Checks the user and the key, and unpacks a tenant from the backups.
+async fn read(
+    client: Option<&Client>,
+    tenant: &str,
+    backups: &Backups,
+    opening: &Opening,
+) -> Result<(Source, Scratch)> {
+    let has_private_key = block_in_place(|| opening.check_place(backups))?;
+    let source = block_in_place(|| opening.source(backups))?;
+    if let Some(client) = client {
+        anyhow::ensure!(!(has_private_key && is_strict(client, tenant).await), "{STRICT_MODE}");
+        tables::require_roles(client, tenant).await?;
+    }
+    let scratch = block_in_place(|| tables::read(&source, tenant, opening.scratch()))?;
+    eprintln!("The backups have {tenant} as it was at {}.", time(scratch.moment_ms));
+    scratch.locks.note().iter().for_each(|note| eprintln!("{note}"));
+    Ok((source, scratch))
 }
 
 /// Returns whether the running cluster reports a tenant as strict. Nodes of earlier versions do not know the request.
@@ -173,7 +242,9 @@ fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool, is_trial:
              --rejoin. This one has: restores {restores}, entries {entries}."
         ),
     }
-    println!("A cluster that starts from backups has no sessions, and lacks later changes, such as disabled accounts.");
+    println!(
+        "A cluster that starts from backups has no sessions. Credentials and revocations are those of the last backup."
+    );
     Ok(())
 }
 

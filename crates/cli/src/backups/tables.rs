@@ -23,7 +23,7 @@ const BATCH_RECORDS: usize = 100;
 /// The size in bytes at which a transaction's JSON is full. It leaves room in the request for one more field.
 const BATCH_BYTES: usize = 256 * 1024;
 const CONCURRENCY: usize = 8;
-const BUCKET: &str = "it is a bucket, and recordings are restored only with their region, by `holdfast restore region`";
+const BUCKET: &str = "it is a bucket, which `holdfast restore recordings` restores";
 
 /// The time of the last erasure of each record key, in Unix milliseconds.
 type Erased = BTreeMap<String, u64>;
@@ -39,6 +39,20 @@ pub(super) fn read(source: &Source, tenant: &str, folder: &Path) -> Result<Scrat
     scratch
 }
 
+/// Fails unless the user can create tables and write to them. A grant that is limited to tables covers no new one.
+pub(super) async fn require_roles(client: &Client, tenant: &str) -> Result<()> {
+    let me = client.me().await?;
+    let may = |action: &str| me.permissions.iter().any(|one| one == action);
+    let is_whole = |role: &iam::types::HeldRole| role.tables.is_none() && role.withheld.is_none();
+    let mut agents = me.roles.iter().filter(|held| held.role == "agent").peekable();
+    let writes = if agents.peek().is_some() { agents.any(is_whole) } else { may("record.write") };
+    anyhow::ensure!(
+        me.user.tenant.as_deref() == Some(tenant) && may("table.manage") && writes,
+        "log in as a user of {tenant} with the roles `tenant-admin` and `agent`, both for all tables"
+    );
+    Ok(())
+}
+
 /// Restores the tables with these names, or all. Only a dry run may lack a client.
 pub(super) async fn restore(
     client: Option<&Client>,
@@ -50,25 +64,15 @@ pub(super) async fn restore(
     let (tenant, mut jobs) = (&scratch.tenant.name, Vec::new());
     // All tables are checked before any is written.
     for table in select_tables(scratch, names)? {
-        let mut job =
-            Job { scratch, table, name: format!("{}{suffix}", table.name), erased: Erased::new(), exists: false };
-        Table { name: job.name.clone(), ..table.clone() }.check().with_context(|| format!("--suffix: {}", job.name))?;
-        if let Some(client) = client {
-            (job.erased, job.exists) = (erased(client, table).await?, job.can_resume(client).await?);
-        }
-        jobs.push(job);
+        jobs.push(Job::new(client, scratch, table, suffix).await?);
     }
     for job in jobs {
         let (count, name, of) = (job.fill(client.filter(|_| !dry_run)).await?, &job.name, &job.table.name);
         match client.filter(|_| !dry_run) {
-            Some(client) => job.finish(client).await.map(|()| println!("{tenant}/{name}: {count} records of {of}"))?,
+            Some(client) => {
+                job.finish(client, true).await.map(|()| println!("{tenant}/{name}: {count} records of {of}"))?
+            }
             None => println!("{tenant}/{of}: {count} records would be in {tenant}/{name}"),
-        }
-        if job.exists && !job.erased.is_empty() {
-            eprintln!(
-                "holdfast: {tenant}/{name} existed, and keeps records that were erased from {of} since, which are not \
-                 counted: erase them there too, or choose another --suffix"
-            );
         }
     }
     Ok(())
@@ -110,22 +114,40 @@ async fn erased(client: &Client, table: &Table) -> Result<Erased> {
     Ok(erased)
 }
 
-struct Job<'a> {
+pub(super) struct Job<'a> {
     scratch: &'a Scratch,
     table: &'a Table,
     /// The name of the new table.
-    name: String,
+    pub(super) name: String,
     erased: Erased,
     /// Whether an earlier attempt has created it.
     exists: bool,
 }
 
-impl Job<'_> {
-    fn path(&self, rest: &str) -> String {
+impl<'a> Job<'a> {
+    pub(super) async fn new(
+        client: Option<&Client>,
+        scratch: &'a Scratch,
+        table: &'a Table,
+        suffix: &str,
+    ) -> Result<Self> {
+        let mut job = Self::named(scratch, table, format!("{}{suffix}", table.name));
+        Table { name: job.name.clone(), ..table.clone() }.check().with_context(|| format!("--suffix: {}", job.name))?;
+        if let Some(client) = client {
+            (job.erased, job.exists) = (erased(client, table).await?, job.can_resume(client).await?);
+        }
+        Ok(job)
+    }
+
+    pub(super) const fn named(scratch: &'a Scratch, table: &'a Table, name: String) -> Self {
+        Self { scratch, table, name, erased: Erased::new(), exists: false }
+    }
+
+    pub(super) fn path(&self, rest: &str) -> String {
         format!("/v1/tenants/{}/{rest}", self.scratch.tenant.name)
     }
 
-    fn source(&self) -> TableSource {
+    pub(super) fn source(&self) -> TableSource {
         TableSource { table: self.table.id.get(), moment_ms: self.scratch.moment_ms }
     }
 
@@ -154,7 +176,7 @@ impl Job<'_> {
 
     /// Creates the table without constraints, which stored records need not meet, and writes the records. Returns their
     /// number. Without a client it only counts them.
-    async fn fill(&self, client: Option<&Client>) -> Result<usize> {
+    pub(super) async fn fill(&self, client: Option<&Client>) -> Result<usize> {
         if let Some(client) = client.filter(|_| !self.exists) {
             let field = |one: &model::Field| FieldSpec {
                 name: one.name.clone(),
@@ -189,7 +211,10 @@ impl Job<'_> {
         let (mut after, mut count, mut left_out, path) = (None, 0, 0, self.path("transactions"));
         loop {
             let (mut records, next) = block_in_place(|| self.scratch.records(self.table, after))?;
-            records.retain(|(key, record)| !self.is_erased(key, record));
+            let erased: Vec<_> = records.extract_if(.., |(key, record)| self.is_erased(key, record)).collect();
+            if let Some(client) = client.filter(|_| self.exists) {
+                self.erase(client, erased.into_iter().map(|(key, _)| key).collect()).await?;
+            }
             let parts: Vec<_> = records.iter().map(|(key, record)| self.operations(key, record)).collect();
             let nonempty = parts.iter().filter(|parts| !parts.is_empty()).count();
             (count, left_out) = (count + nonempty, left_out + parts.len() - nonempty);
@@ -212,6 +237,22 @@ impl Job<'_> {
             );
         }
         Ok(count)
+    }
+
+    /// Erases those of these records that an earlier attempt has written before their erasure from the source.
+    async fn erase(&self, client: &Client, keys: Vec<String>) -> Result<()> {
+        let mut records = Vec::new();
+        for key in keys {
+            let path = self.path(&format!("tables/{}/records/{}", self.name, holdfast_client::encode(&key)));
+            records.extend(client.find::<Value>(&path).await?.map(|_| key));
+        }
+        if !records.is_empty() {
+            let begun = client.post(&self.path("erasures"), &json!({"records": {&self.name: records}})).await;
+            begun.with_context(|| {
+                format!("{} has records that were erased from {} since", self.name, self.table.name)
+            })?;
+        }
+        Ok(())
     }
 
     /// Splits a record into a `put` and, if it is large, further `patch`es. Returns each with its size in bytes.
@@ -238,14 +279,20 @@ impl Job<'_> {
     }
 
     /// Gives the table the constraints, indexes and settings that it had.
-    async fn finish(&self, client: &Client) -> Result<()> {
+    pub(super) async fn finish(&self, client: &Client, with_references: bool) -> Result<()> {
         let mut view = self.scratch.describe(self.table);
-        if let Some(field) = &view.expires_at {
-            println!("the records of {} do not expire until `holdfast tables change --expires-at {field}`", self.name);
+        // A table beside the live one is for looking at what has expired too.
+        let expires_at = view.expires_at.take_if(|_| self.name == self.table.name);
+        if let Some(field) = view.expires_at.as_ref().filter(|_| with_references) {
+            let name = format!("{}/{}", self.scratch.tenant.name, self.name);
+            println!(
+                "the records of {} do not expire until `holdfast tables change {name} --expires-at {field}`",
+                self.name
+            );
         }
         // A reference to the table itself moves to the new table. One to a table that is gone is dropped.
         for field in &mut view.fields {
-            let Some(to) = field.references.take() else { continue };
+            let Some(to) = field.references.take().filter(|_| with_references) else { continue };
             let to = if to == self.table.name { self.name.clone() } else { to };
             let kind = if self.scratch.tenant.bucket(&to).is_some() { "buckets" } else { "tables" };
             match client.find::<serde_json::Value>(&self.path(&format!("{kind}/{to}"))).await? {
@@ -265,6 +312,7 @@ impl Job<'_> {
             add_unique_indexes: indexes(true),
             change_fields: view.fields,
             strong: Some(view.strong),
+            expires_at,
             history_days: Some(view.history_days),
             combine_reads: Some(view.combine_reads),
             ..Default::default()

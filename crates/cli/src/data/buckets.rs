@@ -63,8 +63,8 @@ pub struct Settings {
 /// `TENANT/BUCKET`. Both parts are valid names, which need no escaping in a URL.
 #[derive(Clone)]
 pub struct BucketName {
-    tenant: String,
-    bucket: String,
+    pub(crate) tenant: String,
+    pub(crate) bucket: String,
 }
 
 impl BucketName {

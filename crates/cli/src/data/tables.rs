@@ -44,7 +44,13 @@ pub enum Command {
     /// Drop a table. It can be restored until the retention of dropped tables ends.
     Delete(One),
     /// Restore the table or bucket of this name that was dropped last.
-    Restore(One),
+    Restore {
+        #[command(flatten)]
+        one: One,
+        /// Restore an earlier one, by its `dropped_ms` in `holdfast tables list --json`.
+        #[arg(long, value_name = "MILLISECONDS")]
+        dropped_ms: Option<u64>,
+    },
     /// Copy a table as it is now, with its fields, indexes and records. Writes can continue meanwhile.
     Copy {
         #[command(flatten)]
@@ -224,7 +230,10 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             let dropped = client.delete(&table.path()).await?;
             return remote.print(&dropped, |()| format!("{table} is dropped; `holdfast tables restore` undoes it."));
         }
-        Command::Restore(One { table }) => client.trigger(&format!("{}/restore", table.path())).await?,
+        Command::Restore { one: One { table }, dropped_ms } => {
+            let time = [("dropped_ms", dropped_ms.map(|time_ms| time_ms.to_string()))];
+            client.trigger(&query(&format!("{}/restore", table.path()), time)).await?
+        }
         Command::Copy { one: One { table }, name } => {
             return copy(remote, &client, &table, &sibling(&table, &name)?).await;
         }

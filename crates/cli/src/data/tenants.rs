@@ -1,11 +1,13 @@
 //! `holdfast tenants`: the tenants of a cluster, their quotas and their regions.
 
 use crate::connection::Remote;
+use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, time};
 use crate::topology;
 use ::topology::types::TopologyChange;
 use clap::{ArgGroup, Subcommand};
 use holdfast_client::encode;
+use node::types::{MissingData, NewRecovery};
 use store::types::{ErasureView, NewTenant, Quota, TenantChanges, TenantList, TenantView};
 
 #[derive(Subcommand)]
@@ -59,6 +61,14 @@ pub enum Command {
         /// The tenant.
         tenant: String,
     },
+    /// Give up the data of a tenant that is missing after a loss, so that the rest is served. `holdfast restore tenant`
+    /// brings it back instead.
+    AcceptLoss {
+        /// The tenant.
+        tenant: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
     /// Restore a deleted tenant.
     Restore {
         /// The tenant.
@@ -89,9 +99,31 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
                 format!("{tenant} is deleted. It can be restored until {until}; then its data is erased.")
             });
         }
+        Command::AcceptLoss { tenant, confirmation } => {
+            let path = format!("{}/missing", path(&tenant));
+            let found: MissingData = client.read(&path).await?;
+            anyhow::ensure!(found != MissingData::default(), "nothing of {tenant} is known to be missing");
+            eprintln!("{}", missing(&found));
+            confirmation.require("Go on without this data?")?;
+            let request =
+                NewRecovery { tables: [found.lost, found.waiting].concat(), files: found.files, restored_ms: None };
+            return remote.print(&client.post(&path, &request).await?, |left: MissingData| {
+                format!("The loss is on record.\n{}", missing(&left)).trim_end().to_owned()
+            });
+        }
         Command::Restore { tenant } => client.trigger(&format!("{}/restore", path(&tenant))).await?,
     };
     remote.print(&response, |tenant| list(&[tenant]))
+}
+
+fn missing(found: &MissingData) -> String {
+    let lists = [
+        ("Tables and buckets that no region has", &found.lost),
+        ("Tables and buckets that wait for another region", &found.waiting),
+        ("Files of recordings that no running node can read", &found.files),
+    ];
+    let lists = lists.into_iter().filter(|(_, all)| !all.is_empty());
+    lists.map(|(title, all)| format!("{title} ({}): {}", all.len(), all.join(", "))).collect::<Vec<_>>().join("\n")
 }
 
 fn list(tenants: &[TenantView]) -> String {

@@ -18,6 +18,9 @@ pub enum Command {
         /// The time to wait for changes in transit.
         #[arg(long, value_name = "SECONDS", default_value_t = 10)]
         within: u64,
+        /// Look for the file of each recording first. Give large buckets more time with --within.
+        #[arg(long)]
+        files: bool,
     },
     #[command(flatten)]
     Topology(topology::Command),
@@ -28,7 +31,7 @@ pub enum Command {
 pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Status => status(remote).await,
-        Command::Compare { within } => compare::run(remote, within).await,
+        Command::Compare { within, files } => compare::run(remote, within, files).await,
         Command::Topology(command) => topology::run(remote, command).await,
         Command::Trust(command) => trust::run(remote, command).await,
     }

@@ -24,10 +24,13 @@ enum Judgement {
     Different(BTreeSet<String>),
 }
 
-pub(super) async fn run(remote: &Remote, within_seconds: u64) -> anyhow::Result<()> {
+pub(super) async fn run(remote: &Remote, within_seconds: u64, checks_files: bool) -> anyhow::Result<()> {
     // Nodes that were added may have certificates of another authority.
     let client = remote.connect().await?.discover().await;
     let endpoints: Endpoints = client.read("/v1/endpoints").await?;
+    for region in endpoints.regions.iter().filter(|_| checks_files) {
+        client.at(&region.api.join(","))?.trigger("/v1/cluster/convergence").await?;
+    }
     let until = Instant::now() + Duration::from_secs(within_seconds);
     let mut equal: BTreeSet<u16> = BTreeSet::new();
     let mut complete: BTreeSet<String> = BTreeSet::new();
@@ -144,7 +147,7 @@ fn report(
         }
     }
     if unequal.is_empty() {
-        anyhow::ensure!(is_equal, "not equal: files of recordings are missing");
+        anyhow::ensure!(is_equal, "not equal: data is missing");
         return Ok(());
     }
     bail!("not equal: {} of {} partitions", unequal.len(), unequal.len() + equal)

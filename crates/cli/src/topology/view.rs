@@ -91,7 +91,7 @@ pub(super) fn losses(losses: LossList) -> String {
         cells![one.region, one.state, fenced, time(one.forgotten_ms), last, one.late_changes, list(&one.only_there)]
     });
     let header =
-        ["region", "state", "fenced", "forgotten", "last change received", "late changes", "tenants only there"];
+        ["region", "state", "fenced", "forgotten", "received at least until", "late changes", "tenants only there"];
     let missing = losses.regions.iter().flat_map(|region| {
         let row =
             |one: &TenantLoss| cells![region.region, one.tenant, one.changes, time(one.first_ms), time(one.last_ms)];

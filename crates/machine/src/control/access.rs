@@ -279,7 +279,7 @@ fn end(
     drafts
 }
 
-fn put(control: &mut Control, view: &mut View, access: Access) {
+pub(super) fn put(control: &mut Control, view: &mut View, access: Access) {
     view.put(keys::DATA, [b"x".as_slice(), &access.id.to_be_bytes()].concat(), encode(&access));
     control.access.insert(access);
 }

@@ -82,7 +82,9 @@ impl Change {
                 (*tenant, listed(format!("change version {version} of the table {}", name(tenant, table)), changes))
             }
             C::DropTable { tenant, table, .. } => (*tenant, vec![format!("drop the table {}", name(tenant, table))]),
-            C::RestoreTable { tenant, name, .. } => (*tenant, vec![format!("restore the dropped table {name}")]),
+            C::RestoreTable { tenant, name, .. } | C::RestoreDropped { tenant, name, .. } => {
+                (*tenant, vec![format!("restore the dropped table {name}")])
+            }
             C::CopyTable { tenant, from, name: to, .. } => {
                 (*tenant, vec![format!("copy the table {} to {to}", name(tenant, from))])
             }
@@ -96,6 +98,7 @@ impl Change {
             }
             C::Retain { changes, .. } => retention(control, own, changes),
             C::Register { tenant, changes, .. } => return register(control, *tenant, changes),
+            C::Gaps { change: super::gaps::GapChange::Closed { effects, .. }, .. } => (own, effects.clone()),
             C::Secrets { order, .. } => return in_words(control, &order.effects),
             C::CreateDrillTenant { .. } => {
                 let effects = vec!["create a tenant with a service account in which drills write".to_owned()];
@@ -143,6 +146,8 @@ pub(super) const fn draft_of(command: &mut ControlCommand) -> Option<&mut AuditD
         | C::ChangeTable { draft, .. }
         | C::DropTable { draft, .. }
         | C::RestoreTable { draft, .. }
+        | C::RestoreDropped { draft, .. }
+        | C::Gaps { draft, .. }
         | C::CopyTable { draft, .. }
         | C::MakeRestored { draft, .. }
         | C::Rotate { draft, .. }

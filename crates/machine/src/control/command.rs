@@ -54,7 +54,7 @@ pub enum ControlCommand {
     },
     /// An entry for the audit log.
     Audit(AuditDraft),
-    /// Gives a new incarnation to a region that lost all its disks.
+    /// Gives a new incarnation to a region that lost all its disks. Up to feature version 3.
     BeginAnew {
         region: RegionId,
         /// The incarnation in the cluster description.
@@ -176,4 +176,8 @@ pub enum ControlCommand {
     Secrets { order: Box<super::secrets::Order>, draft: AuditDraft },
     /// Creates the tenant in which drills write. Since feature version 3.
     CreateDrillTenant { draft: AuditDraft },
+    /// Opens or ends gaps in the data of regions. Since feature version 4.
+    Gaps { change: super::gaps::GapChange, draft: AuditDraft },
+    /// Restores the table of this name that was dropped at this time. Since feature version 4.
+    RestoreDropped { tenant: TenantId, name: String, dropped_ms: u64, draft: AuditDraft },
 }

@@ -22,6 +22,9 @@ pub(super) fn begin(
     if source.is_bucket() {
         return ControlOutcome::Invalid("a bucket cannot be copied as a table".into());
     }
+    if control.incomplete(&owner, &owner.allowed_regions).any(|table| table.id == from) {
+        return ControlOutcome::Invalid("a region lacks records of this table: see `holdfast cluster status`".into());
+    }
     if is_taken(control, &owner, &name) {
         return ControlOutcome::Exists;
     }

@@ -101,6 +101,8 @@ impl Control {
             }
             Some(b'S') => self.secrets = Arc::new(stored(value)?),
             Some(b'T') => self.set_topology(stored(value)?),
+            Some(b'G') => self.gaps.extend([stored::<(RegionId, Arc<_>)>(value)?]),
+            Some(b'L') => self.lost_files.extend([stored::<(TenantId, Arc<_>)>(value)?]),
             Some(b'n') => self.timeline = stored(value)?,
             Some(b'o') => self.cuts.extend([stored::<(u64, Cut)>(value)?]),
             Some(b'w') => self.former_names.extend([stored::<((TenantId, TableId), BTreeSet<String>)>(value)?]),

@@ -22,6 +22,12 @@ impl Control {
         })
     }
 
+    /// Returns whether a table was created for a restore, and has not taken another one's place.
+    pub fn is_staged(&self, tenant: TenantId, table: TableId) -> bool {
+        self.sources.get(&(tenant, table)).is_some_and(|source| source.is_restored)
+            && !self.former_names.contains_key(&(tenant, table))
+    }
+
     /// Returns all tables that are connected to this one by copies or restores, in either direction, including itself.
     pub fn relatives(&self, tenant: TenantId, table: TableId) -> BTreeSet<TableId> {
         let sources = self.sources.range((tenant, TableId::new(0))..=(tenant, TableId::new(u32::MAX)));

@@ -100,6 +100,10 @@ pub struct Control {
     pub former_names: BTreeMap<(TenantId, TableId), BTreeSet<String>>,
     /// The topology as of this version. A node may know a later one.
     pub topology: Arc<model::Topology>,
+    /// The tables that each region has not got back since it lost its disks.
+    pub(super) gaps: BTreeMap<RegionId, Arc<BTreeMap<(TenantId, TableId), Gap>>>,
+    /// The ids of the files of recordings whose loss somebody has accepted.
+    pub(super) lost_files: BTreeMap<TenantId, Arc<BTreeSet<[u8; 16]>>>,
     /// The restores of the cluster.
     pub timeline: Timeline,
     /// The feature version that all nodes support; it never decreases. Its commands and messages may go to any node.
@@ -360,6 +364,14 @@ pub struct TableDetails {
     /// The field at whose time a record is deleted. Stored last, and only if it is set.
     #[serde(skip)]
     pub expires_at: Option<FieldId>,
+}
+
+/// The part of a table or bucket that a region lacks. New variants go last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Gap {
+    All,
+    /// The changes since its backup, without which it could give a unique value twice or purge a locked recording.
+    Latest,
 }
 
 /// The restores that have led to the present state.

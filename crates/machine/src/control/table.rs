@@ -109,13 +109,15 @@ pub(super) fn restore(
     control: &mut Control,
     view: &mut View,
     tenant: TenantId,
-    name: &str,
+    (name, dropped_ms): (&str, Option<u64>),
     now_ms: u64,
 ) -> ControlOutcome {
     let Some(found) = control.tenants.get(&tenant) else { return ControlOutcome::Missing };
     let is_restorable = |table: &Table| control.is_restorable(Discarded::Table(tenant, table.id), now_ms);
     let named = control.dropped_tables(tenant).filter(|(table, _)| table.name == name && is_restorable(table));
-    let last = named.max_by_key(|(_, at_ms)| *at_ms);
+    let last = named
+        .filter(|(_, at_ms)| dropped_ms.is_none_or(|wanted_ms| wanted_ms == *at_ms))
+        .max_by_key(|(_, at_ms)| *at_ms);
     let Some((table, _)) = last else { return ControlOutcome::Missing };
     if is_taken(control, found, name) {
         return ControlOutcome::Exists;

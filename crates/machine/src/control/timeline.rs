@@ -1,10 +1,12 @@
 //! Restores of the cluster. Each begins a timeline: a history that continues from a point in time of an earlier one.
 //!
-//! Some things that happened after that point in time must not be undone: erasures, legal holds, strict mode, and the
-//! use of ids. An adopted cluster gets the nodes and regions of the description that it is restored with.
+//! Some things that happened after that point in time must not be undone: erasures, legal holds, revocations,
+//! strict mode, and the use of ids.
+//! An adopted cluster gets the nodes and regions of the description that it is restored with.
 
 pub use super::state::{Knowledge, Restore, Timeline};
 
+use super::gaps::{self, Tables};
 use super::retention::{self, RetentionChange};
 use super::state::{Control, Discarded, Erasure, Subject, TableDetails, put_tenant};
 use super::table::put_details;
@@ -25,6 +27,8 @@ use storage::StateStore;
 
 /// The number of ids that a restore skips, because backups of other regions may use ids that this one does not know.
 const IDS_SKIPPED: u32 = 1_000;
+
+const MOVED_SINCE: &str = "it has moved since the restore point: repeat later locks of its recordings, then lift this";
 
 impl Knowledge {
     /// Summarises `control`, the state at the restored point in time, and `latest`, the state in the last backup.
@@ -61,6 +65,10 @@ pub struct Beginning<'a> {
     pub latest: &'a Control,
     /// The region whose backups are restored, and the time of their full one.
     pub backups: (RegionId, u64),
+    /// The tables that these backups have.
+    pub tables: &'a Tables,
+    /// Whether the region runs as a copy that reaches no other.
+    pub is_trial: bool,
     /// The highest incarnation that any region is known to have had.
     pub incarnation: u16,
     /// The new session key. It is not known which of the earlier sessions were revoked.
@@ -97,13 +105,19 @@ pub fn begin(space: &Arc<dyn StateStore>, cluster: &Cluster, beginning: &Beginni
     drop_copies(&mut control, &mut view);
     carry_holds(&mut control, &mut view, latest);
     strict::carry(&mut control, &mut view, latest);
+    super::revocations::carry(&mut control, &mut view, latest);
     super::secrets::carry(&control, &mut view, latest);
     super::register::carry(&mut control, &mut view, latest);
     carry_erasures(&mut control, &mut view, cluster, beginning);
     if control.topology.is_adopted() || latest.topology.is_adopted() {
-        let advice = "correct cluster.toml; `holdfast backups describe` prints the one in the backups";
+        let advice = "correct that in cluster.toml; `holdfast backups describe` prints the nodes of the restore point";
         reseed(&mut control, &mut view, cluster, beginning)
             .map_err(|reason| io::Error::new(io::ErrorKind::InvalidInput, format!("{reason}: {advice}")))?;
+    }
+    // The other regions report what their backups have when they rejoin.
+    for region in cluster.regions.iter().map(|region| region.id) {
+        let tables = if region == beginning.backups.0 { beginning.tables } else { &Tables::new() };
+        gaps::open(&mut control, &mut view, region, tables, !beginning.is_trial);
     }
     space.write(view.take_batch())?;
     Control::load(&**space, cluster)
@@ -113,6 +127,9 @@ pub fn begin(space: &Arc<dyn StateStore>, cluster: &Cluster, beginning: &Beginni
 fn reseed(control: &mut Control, view: &mut View, cluster: &Cluster, beginning: &Beginning<'_>) -> Result<(), String> {
     let (before, latest) = (Arc::clone(&control.topology), beginning.latest);
     let mut next = before.reseed(&latest.topology, cluster, beginning.now_ms)?;
+    if !beginning.is_trial {
+        next.keep_distrust(&before, &latest.topology)?;
+    }
     next.losses.clone_from(&before.losses);
     // The record of a fence from which a region had returned says nothing about its loss by this restore.
     next.losses.retain(|region, _| !before.is_serving(*region) || cluster.region(*region).is_some());
@@ -131,6 +148,7 @@ fn reseed(control: &mut Control, view: &mut View, cluster: &Cluster, beginning: 
         }
     }
     view.put(keys::DATA, topology::ROW, encode(&next));
+    control.set_topology(next);
     Ok(())
 }
 
@@ -157,7 +175,16 @@ fn carry_holds(control: &mut Control, view: &mut View, latest: &Control) {
     let placed = latest.retention.holds.iter().filter(|(tenant, _)| control.tenants.contains_key(tenant));
     let placed = placed.map(|(tenant, reason)| RetentionChange::Hold(*tenant, Some(reason.clone())));
     let ended = control.retention.holds.keys().filter(|tenant| is_gone(**tenant));
-    let changes = placed.chain(ended.map(|tenant| RetentionChange::Hold(*tenant, None))).collect();
+    // The locks that single recordings got later are in the backups of regions that do not get their tenant back.
+    let has_moved = |owner: &&Arc<Tenant>| {
+        let has_lock = |table: &model::Table| table.is_bucket() && latest.needs_latest(owner.id, table.id);
+        let regions = latest.tenants.get(&owner.id).map_or(&[][..], |last| &last.allowed_regions);
+        owner.tables.iter().any(has_lock) && !regions.is_empty() && !regions.iter().any(|id| owner.allows(*id))
+    };
+    let is_free = |owner: &&Arc<Tenant>| !is_gone(owner.id) && !control.retention.holds.contains_key(&owner.id);
+    let moved = control.tenants.values().filter(has_moved).filter(is_free);
+    let moved = moved.map(|owner| RetentionChange::Hold(owner.id, Some(MOVED_SINCE.into())));
+    let changes = moved.chain(placed).chain(ended.map(|tenant| RetentionChange::Hold(*tenant, None))).collect();
     retention::change(control, view, changes);
 }
 

@@ -4,12 +4,14 @@
 //! list, and regions that have left erase the tenant (`leave`). A [`Presence`] is the state of one region. Every
 //! command names the epoch of the topology that asks for it, so one from a stale node changes nothing.
 
+mod compare;
 mod fill;
 mod leave;
 mod source;
 
 pub use crate::command::residence::{Action, Cursor, Fill, Piece, Presence, ResidenceCommand, ResidenceOutcome, Role};
 pub use crate::command::write::KnownResidence;
+pub use compare::Hashes;
 
 use crate::command::remove::{Fence, PurgeCommand};
 use crate::command::{Command, Deferral, Outcome};

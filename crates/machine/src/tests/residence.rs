@@ -81,6 +81,18 @@ fn populated() -> Fixture {
 }
 
 #[test]
+fn comparison_finds_a_missing_record_and_passes_over_later_writes() {
+    let (mut old, mut new) = (populated(), Fixture::new(2));
+    let hashes = old.machine.hashes(TENANT, &[]).unwrap();
+    assert!(is_written(&mut old, add("k007", 1)) && deliver(&old, &mut new, true));
+    assert_eq!((hashes.rows.len(), new.machine.differs(&hashes, |_| true).unwrap()), (201, None));
+    let mut batch = storage::Batch::default();
+    batch.delete(keys::DATA, hashes.rows[100].0.clone());
+    new.machine.read_space().write(batch).unwrap();
+    assert!(new.machine.differs(&hashes, |_| true).unwrap().is_some());
+}
+
+#[test]
 fn copy_of_a_tenant_that_is_written_to_has_every_increment_and_version() {
     let (mut old, mut new) = (populated(), Fixture::new(2));
     keep_versions(&mut new);

@@ -34,6 +34,27 @@ impl Topology {
         Ok(next)
     }
 
+    /// Keeps refusing the nodes and authorities that the last backup refuses. Its online authorities retire too: their
+    /// signature was safe only with the pinned keys, which the new machines do not have.
+    ///
+    /// # Errors
+    /// This topology has a node whose key may be in other hands.
+    pub fn keep_distrust(&mut self, before: &Self, latest: &Self) -> Result<(), String> {
+        for root in [before, latest].into_iter().flat_map(|one| one.trust.retired.iter().chain(&one.trust.online)) {
+            if !self.trust.retired.contains(root) {
+                self.trust.retired.push(root.clone());
+            }
+        }
+        let is_refused = |id: &&NodeId| {
+            latest.trust.revoked.contains(id)
+                || latest.former_nodes.get(id).is_some_and(|one| one.destruction.is_none())
+        };
+        match self.members.keys().find(is_refused).map(|id| self.node_name(*id)) {
+            Some(name) => Err(format!("node {name} was revoked or struck off later, and needs another id and name")),
+            None => Ok(()),
+        }
+    }
+
     /// Takes a tenant over from the topology `before` the restore. Returns those of its regions that are left.
     ///
     /// A change of its regions ends where it is: regions that were copying the tenant erase their copy.

@@ -3,6 +3,7 @@
 mod availability;
 pub(crate) mod groups;
 pub mod history;
+mod missing;
 pub(crate) mod reading;
 mod recordings;
 mod region_links;
@@ -25,6 +26,7 @@ pub struct Overview {
     pub(crate) node: Arc<Node>,
     pub(crate) links: Arc<Links>,
     pub(crate) ingestion: Arc<Ingestion>,
+    pub(crate) repair: Arc<::recordings::repair::Repair>,
     pub(crate) backups: Arc<Scheduler>,
     /// The main metrics of all nodes over the last hours. Simulated nodes take no samples.
     pub(crate) history: Mutex<History>,

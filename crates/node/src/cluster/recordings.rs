@@ -60,7 +60,16 @@ impl Backlogs {
                 });
             };
             if sum.absent > 0 {
-                report(format!("no node that responds has a copy of {} files", sum.absent), None);
+                let owners =
+                    tenants.iter().filter(|(_, one)| one.absent > 0).filter_map(|(id, _)| node.tenant_name(*id));
+                let (owners, remedy) = (
+                    owners.collect::<Vec<_>>().join(", "),
+                    "`holdfast restore recordings`, or `holdfast tenants accept-loss`",
+                );
+                report(
+                    format!("no node that responds has a copy of {} files of {owners}: see {remedy}", sum.absent),
+                    None,
+                );
             }
             // A change of the topology reports the files that it moves.
             if sum.lacking_since_ms.values().any(is_late) && node.topology().running.is_none() {

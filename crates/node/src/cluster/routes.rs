@@ -1,9 +1,12 @@
 //! Routes for the cluster: health, endpoints, status and the comparison of regions.
 
-use super::Overview;
+use super::{Overview, missing};
 use crate::types::{ClusterMetrics, ClusterStatus, Convergence, Endpoints};
+use crate::types::{MissingData, NewRecovery};
 use api::ApiResult;
+use api::extract::{InTenant, Json};
 use api::extract::{NoQuery, Query, State};
+use api::openapi::parameters::TenantDoc;
 use api::response::json;
 use api::types::{Health, Who};
 use axum::response::Response;
@@ -22,6 +25,8 @@ pub fn router() -> OpenApiRouter<Arc<Overview>> {
         .routes(routes!(status))
         .routes(routes!(metrics))
         .routes(routes!(convergence))
+        .routes(routes!(check_files))
+        .routes(routes!(missing_data, recover))
 }
 
 /// Check that this node works
@@ -73,4 +78,37 @@ async fn metrics(topic: State<Overview>, who: Who, Query(query): Query<MetricsQu
 #[utoipa::path(get, path = "/v1/cluster/convergence", tag = "cluster", responses((status = 200, body = Convergence)))]
 async fn convergence(topic: State<Overview>, who: Who, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.convergence(&who).await?)
+}
+
+/// Look for the files of all recordings of this region again
+///
+/// `GET /v1/cluster/convergence` has the result.
+#[utoipa::path(post, path = "/v1/cluster/convergence", tag = "cluster", responses((status = 204)))]
+async fn check_files(topic: State<Overview>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    topic.node.permit(&who, identity::Action::ClusterManage, model::TenantId::PLATFORM, "convergence").await?;
+    topic.node.viewed(&who, "convergence").await?;
+    topic.repair.check_again().await;
+    Ok(api::response::empty(StatusCode::NO_CONTENT))
+}
+
+/// List the data of a tenant that is missing after a loss
+#[utoipa::path(get, path = "/v1/tenants/{tenant}/missing", tag = "tenants", params(TenantDoc),
+    responses((status = 200, body = MissingData)))]
+async fn missing_data(topic: State<Overview>, who: Who, InTenant(tenant): InTenant, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &missing::list(&topic.node, &who, &tenant).await?)
+}
+
+/// Accept the loss of missing data, or report it as restored
+///
+/// The named tables and buckets are served as they are from now on. The response has what is still missing.
+#[utoipa::path(post, path = "/v1/tenants/{tenant}/missing", tag = "tenants", params(TenantDoc),
+    request_body = NewRecovery, responses((status = 200, body = MissingData)))]
+async fn recover(
+    topic: State<Overview>,
+    who: Who,
+    InTenant(tenant): InTenant,
+    _: NoQuery,
+    request: Json<NewRecovery>,
+) -> ApiResult<Response> {
+    json(StatusCode::OK, &missing::settle(&topic.node, &who, &tenant, &request.value).await?)
 }

@@ -62,7 +62,9 @@ impl Overview {
             }
         }
         partitions.sort_by_key(|partition| partition.partition);
-        let lacking = super::recordings::lacking(&self.node).await;
+        let mut lacking = super::recordings::lacking(&self.node).await;
+        let missing = super::missing::reasons(&self.node, |region| region == self.node.region.id);
+        lacking.extend(missing.into_iter().map(|(what, why)| format!("{what}: {why}")));
         Ok(Convergence { region: self.node.region.name.clone(), partitions, lacking })
     }
 
@@ -89,6 +91,8 @@ impl Overview {
         stuck.extend(self.stuck_exposures()?.into_iter().chain(self.stuck_pipeline()));
         stuck.extend(self.stuck_backups(&peers).await);
         stuck.extend(backlogs.stuck(&self.node, EXPOSED_MS_MAX));
+        let missing = super::missing::reasons(&self.node, |region| !self.is_fenced(region));
+        stuck.extend(missing.into_iter().map(|(what, why)| Stuck { what, why, since_ms: None }));
         let silent = self.silent_regions(&peers);
         // If a whole region does not respond, report it once instead of each of its links.
         stuck.extend(

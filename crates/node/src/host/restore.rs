@@ -140,7 +140,8 @@ impl Job<'_> {
         let archive =
             config.archive.enabled.then(|| Archive::open_with(&data.join(siem::search::archiver::FOLDER), &files));
         let (archive, now_ms) = (archive.transpose()?.map(Arc::new), SystemClock::new().wall_ms());
-        let target = Target { engine: &engine, archive, cluster: Some(cluster), entropy: &SystemEntropy, now_ms };
+        let target =
+            Target { engine: &engine, archive, cluster: Some(cluster), entropy: &SystemEntropy, now_ms, is_trial };
         let restored = region::rebuild(source, chain, &target, progress)?;
         let mut restored = Restored { had_private_key: has_private_key, ..restored };
         if let Some(buckets) = Buckets::find(source, chain, &engine)? {

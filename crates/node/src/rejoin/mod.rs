@@ -6,6 +6,7 @@
 //! election. The control group can regain a lost majority ([`plan`]). A region that lost all its disks starts anew
 //! ([`region`]), with the data of its backups if it was [`restored`]. Start at [`Rejoin::control`].
 
+pub(crate) mod gaps;
 pub(crate) mod gates;
 mod plan;
 pub(crate) mod region;
@@ -256,6 +257,7 @@ impl Rejoin {
             (*to, response)
         }));
         let responses = responses.await;
+        let is_joining = |id| self.gates.known.get().state_of(id) == Some(model::topology::NodeState::Joining);
         let (mut refusing, mut reported) = (self.refusing.lock(), BTreeMap::new());
         for (from, response) in responses {
             let status = match response.as_deref().map(decode) {
@@ -273,7 +275,10 @@ impl Rejoin {
                     continue;
                 }
             };
-            reported.insert(from, status);
+            // A node that waits for its first copy has no more than one that lost its disk. Its region must wait for
+            // it all the same, because it would go on in the old incarnation.
+            let is_empty = group == GroupId::CONTROL && !status.is_led && status.voters.is_empty() && is_joining(from);
+            reported.insert(from, MemberStatus { has_lost: status.has_lost || is_empty, ..status });
         }
         reported
     }

@@ -6,6 +6,8 @@
 use super::plan::{Plan, plan};
 use super::{PAUSE, Rejoin, WaitLog};
 use bytes::Bytes;
+use machine::compat::since;
+use machine::control::gaps::{GapChange, Tables};
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::codec::{decode, encode};
@@ -31,7 +33,9 @@ pub enum NewIncarnation {
 
 impl Rejoin {
     /// Finds out whether the region has kept data. This node must have rejoined the control group before.
-    pub async fn region(&self, control: &ControlGroup) -> NewIncarnation {
+    ///
+    /// `restored` has the tables on this node. Without it no gaps are noted, as in earlier releases.
+    pub async fn region(&self, control: &ControlGroup, restored: Option<&Tables>) -> NewIncarnation {
         // Every node is a member of the home group, so it stands for all.
         let (region_peers, group) = (self.region_peers(), self.cluster.home());
         let mut waiting = WaitLog::default();
@@ -53,13 +57,17 @@ impl Rejoin {
                         self.names(&[*first].into())
                     )),
                     None => {
-                        if let Some(incarnation) = self.new_incarnation(control).await {
+                        if let Some(incarnation) = self.new_incarnation(control, restored).await {
                             return NewIncarnation::Yes(incarnation);
                         }
                     }
                 },
                 Plan::WaitFor(silent) => {
-                    waiting.log(&format!("region {} waits for {}", self.region.name, self.names(&silent)));
+                    waiting.log(&format!(
+                        "region {} waits for {}: a node without data needs --rejoin, also one that was joining",
+                        self.region.name,
+                        self.names(&silent)
+                    ));
                 }
                 Plan::Elect => waiting.log(&format!("region {} has no leader yet", self.region.name)),
                 // Only a minority has kept data. Unlike the control group, a data group then needs the operator.
@@ -77,15 +85,22 @@ impl Rejoin {
     }
 
     /// Asks the control plane for an incarnation that the region has never used.
-    async fn new_incarnation(&self, control: &ControlGroup) -> Option<u16> {
+    async fn new_incarnation(&self, control: &ControlGroup, restored: Option<&Tables>) -> Option<u16> {
         let draft = AuditDraft {
             resource: Some(format!("regions/{}", self.region.name)),
             values: Some((Some("\"lost all its disks\"".into()), Some("\"begins anew\"".into()))),
             node: self.member.id,
             ..AuditDraft::new(audit::Action::ClusterMember)
         };
-        let command = ControlCommand::BeginAnew { region: self.region.id, described: self.region.incarnation, draft };
+        let (region, described) = (self.region.id, self.region.incarnation);
+        let command = match restored.filter(|_| control.machine.control().edition >= since::GAPS).cloned() {
+            Some(restored) => {
+                ControlCommand::Gaps { change: GapChange::BeginAnew { region, described, restored }, draft }
+            }
+            None => ControlCommand::BeginAnew { region, described, draft },
+        };
         let done = control.proposer.propose(TenantId::PLATFORM, Bytes::from(encode(&command))).await.ok()?;
+        control.group.wait_applied(done.index).await.ok()?;
         match decode(&done.result) {
             Ok(ControlOutcome::Incarnation(incarnation)) => {
                 tracing::warn!(region = self.region.name, incarnation, "all disks lost: the region starts anew");

@@ -48,7 +48,7 @@ impl Rejoin {
             .map_err(|_| "all nodes were started with --rejoin: one restored node starts without it")?;
         // Fails if the backups belong to another history of the cluster, or to another restore point than its own.
         restored.misfit(&control.machine.control()).map_or(Ok(()), Err)?;
-        let NewIncarnation::Yes(incarnation) = self.region(control).await else {
+        let NewIncarnation::Yes(incarnation) = self.region(control, restored.tables.as_ref()).await else {
             return Err(format!(
                 "other nodes of region {} have its data: empty this data folder to get it",
                 self.region.name

@@ -284,6 +284,7 @@ impl Running {
         let Some(settings) = self.settings.take() else { return };
         let node = &self.node;
         self.tasks.spawn(anchor::run(Arc::clone(node)));
+        self.tasks.spawn(crate::rejoin::gaps::run(Arc::clone(node)));
         self.tasks.spawn(edition::run(Arc::clone(node)));
         self.tasks.spawn(silence::run(Arc::clone(node), Arc::clone(&self.topics.links)));
         self.tasks.spawn(record::run(Arc::clone(node)));
@@ -323,6 +324,7 @@ impl Running {
         let has_lost_disk = matches!(self.recovery, Recovery::Rejoining(_));
         self.recovery = Recovery::Complete;
         self.spawn_tasks();
+        crate::rejoin::gaps::await_filled(&self.node).await;
         if has_lost_disk {
             self.topics.recordings.repair.await_majorities().await;
         }

@@ -77,7 +77,8 @@ impl Disk {
             ),
             None => {
                 rejoin.control(control).await?;
-                rejoin.region(control).await
+                let nothing = (!start.defect.has(machine::defects::LOSS_UNNOTED)).then(Default::default);
+                rejoin.region(control, nothing.as_ref()).await
             }
         };
         let (NewIncarnation::No(incarnation) | NewIncarnation::Yes(incarnation)) = anew;

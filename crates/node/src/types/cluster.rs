@@ -191,3 +191,26 @@ pub struct PartitionHash {
 const fn yes() -> bool {
     true
 }
+
+/// The data of a tenant that its regions lack after a loss.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MissingData {
+    /// The tables and buckets that no region has.
+    pub lost: Vec<String>,
+    /// The tables and buckets for which a region waits for another one.
+    pub waiting: Vec<String>,
+    /// The ids of the files of recordings that no running node can read; at most 10,000.
+    pub files: Vec<String>,
+}
+
+/// The missing data that is to be served as it is from now on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct NewRecovery {
+    /// The names of tables and buckets.
+    pub tables: Vec<String>,
+    /// The ids of files of recordings.
+    pub files: Vec<String>,
+    /// The time of the backup from which they were restored, in Unix milliseconds. Without it, their loss is accepted.
+    pub restored_ms: Option<u64>,
+}

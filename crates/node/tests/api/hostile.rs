@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 const CASES: u32 = 400;
 
-const PLACES: [(&str, &str); 41] = [
+const PLACES: [(&str, &str); 43] = [
     ("POST", "/v1/sessions"),
     ("PUT", "/v1/me/password"),
     ("POST", "/v1/tenants"),
@@ -44,6 +44,8 @@ const PLACES: [(&str, &str); 41] = [
     ("POST", "/v1/notices/refused/replay"),
     ("POST", "/v1/notices/refused/drop"),
     ("POST", "/v1/join"),
+    ("PUT", "/v1/restores/acme/sound"),
+    ("POST", "/v1/tenants/acme/missing"),
     ("POST", "/v1/topology/plans"),
     ("POST", "/v1/topology/changes"),
     ("POST", "/v1/topology/cancellation"),

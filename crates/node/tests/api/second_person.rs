@@ -51,6 +51,10 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
         ],
     ),
     ("needs a right to a bucket, which is granted as that to a table is", &["/v1/tenants/{tenant}/buckets"]),
+    (
+        "finds or brings back missing data, and gives no right",
+        &["/v1/restores/", "/v1/tenants/{tenant}/missing", "/v1/cluster/convergence"],
+    ),
     ("gives the caller's own session in another form, and no right", &["/v1/s3-credentials"]),
     ("removes data or keeps it, and gives no right", &["/v1/tenants/{tenant}/erasures", "/v1/retention"]),
     ("exports only with the caller's own right to records, and gives no right", &["/v1/subject-requests"]),

@@ -18,6 +18,21 @@ use serde_json::json;
 pub(super) async fn grounds(rows: &Rows<'_>, bypasses: bool) -> Result<Grounds> {
     let unconfirmed = || Error::unavailable("no majority of all regions confirms the legal holds; nothing was removed");
     let now_ms = rows.node.confirmed_now().await.ok_or_else(unconfirmed)?;
+    let (control, tenant) = (rows.node.control(), rows.tenant.id);
+    // Another region's backups may have later locks.
+    let counts = |region: &&model::RegionId| {
+        **region == rows.node.region.id
+            || control.topology.is_source(**region) && control.needs_latest(tenant, rows.table)
+    };
+    if rows
+        .tenant
+        .allowed_regions
+        .iter()
+        .filter(counts)
+        .any(|region| control.gap(*region, tenant, rows.table).is_some())
+    {
+        return Err(Error::unavailable("a region has not got this bucket back after a loss; nothing was removed"));
+    }
     Ok(Grounds { now_ms, is_tenant_held: rows.node.control().retention.holds.contains_key(&rows.tenant.id), bypasses })
 }
 

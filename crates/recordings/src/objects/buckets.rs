@@ -38,6 +38,13 @@ impl Recordings {
     /// Checks that a session may take an action on a bucket of its own tenant: `RecordRead`, `RecordWrite`,
     /// `RecordDelete`, or `TableRead` for its settings.
     pub async fn bucket(&self, who: &Who, action: Action, name: &str) -> Result<Bucket> {
+        let bucket = self.permitted_bucket(who, action, name).await?;
+        self.node.require_data(action, &bucket.tenant, bucket.id)?;
+        Ok(bucket)
+    }
+
+    /// Like [`Self::bucket`], also for one whose content this region lacks.
+    pub(super) async fn permitted_bucket(&self, who: &Who, action: Action, name: &str) -> Result<Bucket> {
         let tenant = self.tenant_with(who, name).await?;
         let target = match self.node.target_by(Tenant::bucket, who, action, &tenant.name, name).await {
             Err(Problem::NotFound { .. }) => return Err(Error::NoSuchBucket),
@@ -54,7 +61,7 @@ impl Recordings {
     /// Checks the session and its rights again, for a request that has run for some time.
     pub(super) async fn confirm(&self, who: &Who, bucket: &Bucket) -> Result<Bucket> {
         let who = Who { session: self.node.verified(&who.caller).await?, caller: who.caller.clone() };
-        let now = self.bucket(&who, bucket.action, &bucket.name).await?;
+        let now = self.permitted_bucket(&who, bucket.action, &bucket.name).await?;
         if now.id == bucket.id { Ok(now) } else { Err(Error::NoSuchBucket) }
     }
 
@@ -142,6 +149,7 @@ impl Recordings {
     pub async fn delete_bucket(&self, who: &Who, name: &str) -> Result<()> {
         let (bucket, resource) = self.managed(who, name).await?;
         self.node.resident(&bucket.tenant)?;
+        self.node.require_data(Action::RecordDelete, &bucket.tenant, bucket.id)?;
         let rows = self.rows(&bucket, Action::TableRead)?;
         require_empty(&rows).await?;
         if bucket.tenant.allowed_regions.len() > 1 {
@@ -181,7 +189,7 @@ impl Recordings {
     }
 
     /// Returns a bucket that a session may manage, with its name in the audit log.
-    async fn managed(&self, who: &Who, name: &str) -> Result<(Bucket, String)> {
+    pub(super) async fn managed(&self, who: &Who, name: &str) -> Result<(Bucket, String)> {
         let tenant = self.tenant_with(who, name).await?;
         let shown: String = name.chars().take(model::limit::NAME_BYTES_MAX).collect();
         let resource = format!("tenants/{}/tables/{shown}", tenant.name);

@@ -33,8 +33,6 @@ const GATHER: Duration = Duration::from_millis(200);
 const OWN_UPLOAD_WAIT: Duration = Duration::from_secs(1);
 const CHANGES_AT_ONCE: usize = 256;
 const ATTEMPTS_AT_ONCE: usize = 512;
-/// The number of absent files that an operator is told by name.
-const NAMED_MAX: usize = 5;
 /// The pause after each page of a pass.
 const PAGE_PAUSE: Duration = Duration::from_millis(10);
 /// The time for which a request about one tenant waits for its blobs.
@@ -104,7 +102,9 @@ impl Leader {
 
     fn arrears(&self, scope: &Scope) -> Option<BTreeMap<TenantId, Arrears>> {
         self.step().ok()?;
-        let (node, state) = (&self.node, self.state.lock());
+        let (node, mut state) = (&self.node, self.state.lock());
+        let control = node.control();
+        state.queue.forget_absent(|name| control.is_given_up(name.tenant, name.id.0));
         let mut all = state.queue.arrears(scope);
         all.retain(|tenant, _| node.data_of(*tenant).group.is_led());
         if let Scope::Tenant(tenant, changes) = scope {
@@ -123,10 +123,10 @@ impl Leader {
         sum
     }
 
-    pub(super) fn absent_files(&self, tenant: TenantId) -> Vec<String> {
+    pub(super) fn absent_files(&self, tenant: TenantId) -> Vec<([u8; 16], String)> {
         let state = self.state.lock();
-        let names = state.queue.absent().filter(|name| name.tenant == tenant).take(NAMED_MAX);
-        names.map(|name| format!("{:02x}/{name}", name.slot())).collect()
+        let names = state.queue.absent().filter(|name| name.tenant == tenant);
+        names.map(|name| (name.id.0, format!("{:02x}/{name}", name.slot()))).collect()
     }
 
     pub(super) fn is_settled(&self) -> bool {
@@ -367,8 +367,10 @@ impl Leader {
 
     /// Returns the entries of a page that are not done. Only they are worth reading the regions of their uploads.
     fn left(&self, entries: Vec<Entry>, needs: Vec<Need>) -> Vec<Entry> {
+        let is_given_up =
+            |need: &Need| need.found.is_absent && self.node.control().is_given_up(need.name.tenant, need.name.id.0);
         let (mut left, mut regions) = (Vec::new(), BTreeMap::new());
-        for (entry, need) in entries.into_iter().zip(needs).filter(|(_, need)| !need.is_done()) {
+        for (entry, need) in entries.into_iter().zip(needs).filter(|(_, need)| !need.is_done() && !is_given_up(need)) {
             let owner = BlobName { id: entry.recording, ..need.name };
             let region = *regions.entry(owner).or_insert_with(|| self.region_of(owner).unwrap_or(entry.region));
             left.push(Entry { need, region, ..entry });

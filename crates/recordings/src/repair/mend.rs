@@ -80,6 +80,19 @@ impl Mender {
         self.silent.lock().remove(&node);
     }
 
+    /// Has the holders compare their copies with the hashes. A damaged one counts as absent afterwards.
+    pub(super) async fn verify(&self, needs: &[Need]) {
+        let (topology, here) = (self.node.topology(), self.node.region.id);
+        let wanted: Vec<Vec<NodeId>> = needs.iter().map(|need| holders(&topology, here, need.name.slot())).collect();
+        // Those that have a copy have just responded, so no dead node is waited for.
+        let has_copy =
+            |seen: Seen| seen.into_iter().filter(|(_, held)| *held == Held::Present).map(|(node, _)| node).collect();
+        let nodes: Vec<Vec<NodeId>> = self.look(needs, &wanted).await.into_iter().map(has_copy).collect();
+        let blob = |index: &usize| (needs[*index].name, needs[*index].blob.clone());
+        let requests = requests(&nodes, |indexes| super::holder::Verify(indexes.iter().map(blob).collect()));
+        self.send_all(requests).await;
+    }
+
     /// Repeats [`Mender::mend`] while fetches end, so that a long pass goes no faster than its bytes.
     pub(super) async fn persist(&self, needs: &mut [Need]) {
         let (mut fewest, mut idle) = (usize::MAX, 0);

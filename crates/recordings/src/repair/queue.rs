@@ -190,6 +190,10 @@ impl Queue {
         self.entries.remove(&name);
     }
 
+    pub(super) fn forget_absent(&mut self, is_given_up: impl Fn(&BlobName) -> bool) {
+        self.entries.retain(|name, entry| !(entry.need.found.is_absent && is_given_up(name)));
+    }
+
     fn spill(&mut self, entry: &Entry) {
         let Some(watch) = self.buckets.get_mut(&entry.bucket()) else { return };
         // Parts are left out of the count of recordings, which is a lower bound.

@@ -19,7 +19,7 @@ impl Run {
     }
 
     /// Requests a backup of a region, and waits for it.
-    async fn back_up(&self, region: usize) -> Result<(), String> {
+    pub(super) async fn back_up(&self, region: usize) -> Result<(), String> {
         let (node, status) = (self.first_node(region), Route::Backups.call(&[]).bearer(&self.admin));
         let before = self.must_send(node, &Route::BackUp.call(&[]).bearer(&self.admin)).await?.body;
         let is_made = async || {
@@ -38,7 +38,7 @@ impl Run {
 impl Client {
     /// Asks for backups until the run is over.
     pub async fn request_backups(mut self) {
-        while self.pause(100, 1_500).await {
+        while self.pause(100, 1_500 * u64::from(self.run.swarm.slowness())).await {
             self.switch_region();
             let call = Route::BackUp.call(&[]).bearer(&self.run.admin).query("full", self.random.percent(12));
             let node = self.node();
@@ -153,6 +153,7 @@ impl Workload {
                 client.judge_restored_past().await?;
             }
         }
+        self.run.verify_archive().await?;
         verify::all(&self.run, Vec::new()).await
     }
 }

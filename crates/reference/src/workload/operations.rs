@@ -29,6 +29,7 @@ impl Operator {
                 }
                 Ok(())
             }
+            Course::Mixed(rounds) => Box::pin(self.mix(rounds)).await,
             Course::Walk => self.walk().await,
             Course::Grow { regions, nodes } => {
                 self.require_regions(regions).await?;
@@ -53,7 +54,7 @@ impl Operator {
         self.change_region("remove_region", 0).await
     }
 
-    async fn perform(&mut self, operation: Operation) -> Verdict {
+    pub(super) async fn perform(&mut self, operation: Operation) -> Verdict {
         let region = self.any(&self.view.regions());
         match operation {
             Operation::Adopt => {
@@ -73,7 +74,7 @@ impl Operator {
             Operation::Replace => {
                 let old = self.any(&self.view.active(region));
                 if self.view.active(region).len() >= COPIES && self.random.percent(50) {
-                    self.destroy(&[old]).await;
+                    self.destroy(&[old]).await?;
                 }
                 self.add_node(region, Some(old)).await
             }
@@ -104,16 +105,16 @@ impl Operator {
         }
     }
 
-    fn any<T: Copy>(&mut self, all: &[T]) -> T {
+    pub(super) fn any<T: Copy>(&mut self, all: &[T]) -> T {
         *self.random.pick(all).expect("an operation makes first what it chooses from")
     }
 
-    fn client(&self, tenant: usize) -> Client {
+    pub(super) fn client(&self, tenant: usize) -> Client {
         Client::new(&self.run, tenant, Random::new(self.run.swarm.seed, 0x70b2))
     }
 
     /// Adds nodes until a region has this many active ones.
-    async fn grow(&mut self, region: usize, nodes: usize) -> Verdict {
+    pub(super) async fn grow(&mut self, region: usize, nodes: usize) -> Verdict {
         for _ in self.view.active(region).len()..nodes {
             self.add_node(region, None).await?;
         }
@@ -129,12 +130,12 @@ impl Operator {
         self.change(json!({"type": "drain", "node": self.run.name(node)})).await.map(drop)
     }
 
-    async fn remove(&mut self, region: usize, is_dead: bool) -> Verdict {
+    pub(super) async fn remove(&mut self, region: usize, is_dead: bool) -> Verdict {
         self.grow(region, if is_dead { COPIES } else { 2 }).await?;
         let node = self.any(&self.view.nodes(|member| member.node.region == region));
         let (name, fewer) = (self.run.name(node), self.view.active(region).len() <= COPIES);
         if is_dead {
-            self.destroy(&[node]).await;
+            self.destroy(&[node]).await?;
         }
         self.change(json!({"type": "remove_node", "node": name, "dead": is_dead, "fewer_copies": fewer})).await?;
         if !is_dead {
@@ -202,7 +203,7 @@ impl Operator {
         self.add_node(region, None).await
     }
 
-    async fn require_regions(&mut self, count: usize) -> Verdict {
+    pub(super) async fn require_regions(&mut self, count: usize) -> Verdict {
         for _ in self.view.regions().len()..count {
             self.add_region().await?;
         }
@@ -214,11 +215,11 @@ impl Operator {
     }
 
     /// Returns the regions that serve, except these.
-    fn regions_beside(&self, these: &[usize]) -> Vec<usize> {
+    pub(super) fn regions_beside(&self, these: &[usize]) -> Vec<usize> {
         self.view.regions().into_iter().filter(|region| !these.contains(region)).collect()
     }
 
-    async fn move_tenant(&mut self, tenant: usize, regions: Vec<usize>) -> Verdict {
+    pub(super) async fn move_tenant(&mut self, tenant: usize, regions: Vec<usize>) -> Verdict {
         // Under load, a copy that takes longer than the retention of missing changes begins again.
         self.client(tenant).keep_changes_long().await;
         let names: Vec<String> = regions.iter().map(|region| self.run.region_name(*region)).collect();
@@ -284,6 +285,7 @@ impl Operator {
         let (mut regions, total) = (self.view.regions(), self.view.nodes(|one| one.votes_in_control).len());
         regions.retain(|region| 2 * votes(*region) < total);
         let region = self.any(&regions);
+        self.move_archive_from(region).await?;
         for tenant in 0..self.run.tenants.len() {
             if self.run.tenants[tenant].regions() == [region] {
                 let other = self.any(&self.regions_beside(&[region]));
@@ -320,7 +322,7 @@ impl Operator {
             tenant.begin_move(&tenant.regions().into_iter().filter(|other| *other != region).collect::<Vec<_>>());
         }
         let nodes: Vec<Node> = (0..self.sizes[region]).map(|index| Node { region, index }).collect();
-        self.destroy(&nodes).await;
+        self.destroy(&nodes).await?;
         self.run.tenants.iter().for_each(|tenant| tenant.model.lock().lose(region));
         self.change_region("fence_region", region).await?;
         let losses = self.must(Route::Losses.call(&[])).await?;
@@ -345,6 +347,7 @@ impl Operator {
                 self.move_tenant(tenant, regions).await?;
             }
         }
+        self.move_archive_from(region).await?;
         self.change_region("remove_region", region).await
     }
 }

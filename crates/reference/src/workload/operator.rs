@@ -2,12 +2,12 @@
 //!
 //! Faults last for a few seconds of each change. It then has to end, and every node has to learn of that.
 
-use super::run::{Run, items};
+use super::run::{ARCHIVE, Run, items};
 use super::steady;
 use super::verify::Verdict;
 use super::view::View;
 use crate::route::Call;
-use crate::topology::{Faults, Machines};
+use crate::topology::{Faults, Hazard, Machines};
 use crate::{Check, Node, Random, Response, Route};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -24,6 +24,10 @@ const ALONE_WITHIN: Duration = Duration::from_secs(10);
 /// The least time in which a change must end although it progresses, so that a copy cannot chase new rows for ever.
 const CHANGE_WITHIN: Duration = Duration::from_secs(300);
 
+/// The longest time of a hazard, and the time for which it goes on once a change waits for its end.
+const HAZARD_MAX: Duration = Duration::from_secs(40);
+const HAZARD_NOTICED: Duration = Duration::from_secs(2);
+
 /// An event in the middle of the next change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Twist {
@@ -33,7 +37,7 @@ pub enum Twist {
 
 pub struct Operator {
     pub(super) run: Arc<Run>,
-    machines: Arc<dyn Machines>,
+    pub(super) machines: Arc<dyn Machines>,
     pub random: Random,
     pub view: View,
     pub twist: Option<Twist>,
@@ -42,20 +46,26 @@ pub struct Operator {
     destroyed: BTreeSet<Node>,
     /// The epoch of the list of nodes that the clients use.
     listed_epoch: u64,
+    /// The time at which the present hazards end at the latest.
+    hazards_until: Option<Instant>,
+    /// Whether files may lack copies because of a hazard.
+    needs_repair: bool,
 }
 
 impl Operator {
     pub(super) fn new(run: &Arc<Run>, machines: Arc<dyn Machines>) -> Self {
-        let sizes = run.regions.lock().iter().map(|region| region.nodes.len()).collect();
+        let sizes = run.sizes.lock().clone();
         Self {
             run: Arc::clone(run),
             machines,
-            random: Random::new(run.swarm.seed, 0x70b1),
+            random: Random::new(run.swarm.seed, 0x70b1 + 0x100 * run.restores),
             view: View::default(),
             twist: None,
             sizes,
             destroyed: BTreeSet::new(),
             listed_epoch: 0,
+            hazards_until: None,
+            needs_repair: false,
         }
     }
 
@@ -79,7 +89,7 @@ impl Operator {
     /// Returns any node that serves.
     pub fn node(&mut self) -> Node {
         let nodes = self.view.nodes(|member| member.is_active && !self.destroyed.contains(&member.node));
-        self.random.pick(&nodes).copied().unwrap_or(Node { region: 0, index: 0 })
+        self.random.pick(&nodes).copied().unwrap_or_else(|| self.run.first_node(self.run.serving()[0]))
     }
 
     pub async fn ask(&self, node: Node, call: Call) -> Result<Response, String> {
@@ -138,6 +148,8 @@ impl Operator {
     /// Makes a change. Returns whether it was carried out, and not cancelled.
     pub async fn change(&mut self, change: Value) -> Verdict<bool> {
         self.note(&format!("asks for {change}"));
+        let victim = change["node"].as_str().filter(|_| change["type"] == "remove_node");
+        self.impose_hazards(victim.and_then(|name| self.run.node_named(name))).await?;
         let (from, twist) = (self.view.epoch, self.twist.take());
         self.machines.allow(if twist == Some(Twist::Divide) { Faults::None } else { Faults::Any }).await;
         let (until, mut is_repeated) = (self.deadline(), false);
@@ -151,6 +163,43 @@ impl Operator {
             None => {}
         }
         self.follow(from, Some(&change)).await
+    }
+
+    async fn impose_hazards(&mut self, victim: Option<Node>) -> Verdict {
+        if self.run.archive.lock().agent.is_empty() {
+            return Ok(());
+        }
+        self.await_repair().await?;
+        let (other, victim) = (self.node(), victim.filter(|node| !self.destroyed.contains(node)));
+        for hazard in super::hazards::draw(&self.run, &mut self.random, victim, other) {
+            self.note(&format!("imposes {:.40}", format!("{hazard:?}")));
+            self.needs_repair |= matches!(hazard, Hazard::Unreadable(_) | Hazard::LastCopies(..));
+            self.hazards_until = Some(Instant::now() + HAZARD_MAX);
+            self.machines.impose(hazard).await.map_err(|why| (Check::Service, why))?;
+        }
+        Ok(())
+    }
+
+    async fn lift_hazards(&mut self) -> Verdict {
+        if self.hazards_until.take().is_some() {
+            self.note("lifts the hazards");
+            self.machines.allow(Faults::None).await;
+            self.machines.lift().await.map_err(|why| (Check::Losses, why))?;
+            // Repair would look for lost files again only after a minute.
+            for node in self.view.nodes(|member| self.needs_repair && !self.destroyed.contains(&member.node)) {
+                let _ = self.ask(node, Route::CheckFiles.call(&[])).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps the next loss from hitting files that a hazard has left with one copy.
+    pub async fn await_repair(&mut self) -> Verdict {
+        if std::mem::take(&mut self.needs_repair) {
+            self.run.await_archive_files(self.run.archive_node()).await
+        } else {
+            Ok(())
+        }
     }
 
     /// Plans and begins a change, unless an earlier attempt has begun one after the epoch `from`.
@@ -174,10 +223,12 @@ impl Operator {
 
     /// Returns the losses in a plan that the run has brought about. Any other one must keep the change from ending.
     fn expected_losses(&self, plan: &Value) -> Vec<String> {
-        let has_lost_region = self.view.regions().len() < self.sizes.len();
+        let has_lost_region =
+            self.view.regions().len() < self.sizes.len() || self.run.tenants[0].model.lock().losses > 0;
         let is_expected = |name: &&str| {
             name.starts_with("the audit logs") && !self.run.swarm.has(crate::Feature::Backups)
-                || name.contains("recordings of tenant") && has_lost_region
+                || name.contains("recordings of tenant") && has_lost_region && !name.contains(ARCHIVE)
+                || self.destroyed.iter().any(|node| *name == format!("the pipeline of {}", self.run.name(*node)))
         };
         let names = plan["only_copies"].as_array().into_iter().flatten().filter_map(|copy| copy["name"].as_str());
         names.filter(is_expected).map(str::to_owned).collect()
@@ -226,11 +277,19 @@ impl Operator {
                     until = self.deadline().min(latest);
                 }
             }
+            if noted.contains("no other copy") {
+                self.hazards_until = self.hazards_until.map(|until| until.min(Instant::now() + HAZARD_NOTICED));
+            }
+            if self.hazards_until.is_some_and(|until| until <= Instant::now()) {
+                self.lift_hazards().await?;
+                until = self.deadline();
+            }
             if let Some(change) = change.filter(|_| noted.contains("--accept-loss")) {
                 self.accept_losses(node, change).await;
             }
             self.pause(until, format!("the change does not end: {noted}{failure}")).await?;
         };
+        self.lift_hazards().await?;
         self.spread().await.map(|()| !is_cancelled)
     }
 
@@ -269,6 +328,7 @@ impl Operator {
     pub async fn add_node(&mut self, region: usize, replaces: Option<Node>) -> Verdict {
         let (node, from) = (Node { region, index: self.sizes[region] }, self.view.epoch);
         self.sizes[region] += 1;
+        self.impose_hazards(replaces).await?;
         let rack = self.random.percent(50).then(|| format!("rack{}", self.random.below(3)));
         let (name, replaces) = (self.run.name(node), replaces.map(|old| self.run.name(old)));
         let body = json!({"name": name, "region": self.run.region_name(region), "rack": rack, "replaces": replaces});
@@ -283,8 +343,10 @@ impl Operator {
         self.follow(from, removal.as_ref()).await.map(drop)
     }
 
-    pub async fn destroy(&mut self, nodes: &[Node]) {
+    pub async fn destroy(&mut self, nodes: &[Node]) -> Verdict {
+        self.await_repair().await?;
         self.destroyed.extend(nodes);
         self.machines.destroy(nodes).await;
+        Ok(())
     }
 }

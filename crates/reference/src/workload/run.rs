@@ -98,6 +98,21 @@ impl Tenant {
     }
 }
 
+/// The tenant at rest of a mixed seed: it is in one region, and only the operator writes it, so nothing of it is in doubt.
+#[derive(Clone, Default)]
+pub(super) struct Archive {
+    pub(super) region: usize,
+    /// The token of its administrator, and the secret of its service account. Both are empty in other seeds.
+    pub(super) admin: String,
+    pub(super) agent: String,
+    /// The names of its records, each of which is that of a recording too, with the id of its file.
+    pub(super) files: BTreeMap<String, String>,
+    /// The recordings under a legal hold.
+    pub(super) held: BTreeSet<String>,
+}
+
+pub(super) const ARCHIVE: &str = "initech";
+
 /// A region that the cluster has or had.
 pub(super) struct Region {
     pub(super) name: String,
@@ -123,6 +138,9 @@ pub(super) struct Run {
     /// The points in time at which a restore can be judged, the oldest first.
     pub(super) points: Mutex<Vec<Point>>,
     pub(super) restores: u64,
+    /// The number of nodes that each region had ever had when the last operator ended.
+    pub(super) sizes: Mutex<Vec<usize>>,
+    pub(super) archive: Mutex<Archive>,
     pub(super) is_over: AtomicBool,
     /// Whether the topology changes. A node may then relay a request to any other node of its region.
     pub(super) is_elastic: AtomicBool,

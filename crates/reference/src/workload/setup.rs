@@ -2,7 +2,7 @@
 
 use super::client::Client;
 use super::draw::{BALANCE, ITEMS, NOTE_KEYS, UNITS};
-use super::run::{Run, Tenant, Totp};
+use super::run::{ARCHIVE, Run, Tenant, Totp};
 use super::write::{Condition, Operation};
 use crate::model::Model;
 use crate::model::record::{Change, Effect};
@@ -22,7 +22,7 @@ const CHANGED: &str = "Better-Zebra-9-Stapler";
 
 async fn log_in(run: &Run, login: &str, password: &str, device: &mut Totp) -> Result<String, String> {
     let body = json!({"login": login, "password": password, "totp": device.code(run).await});
-    let session = run.must_send(FIRST, &Route::LogIn.call(&[]).json(body)).await?;
+    let session = run.must_send(run.first_node(run.serving()[0]), &Route::LogIn.call(&[]).json(body)).await?;
     Ok(session.body["token"].as_str().unwrap_or_default().to_owned())
 }
 
@@ -35,6 +35,9 @@ pub async fn log_in_again(run: &mut Run) -> Result<(), String> {
         token
     };
     run.admin = again(run, &run.first.login, &run.first.password).await?;
+    if !run.archive.get_mut().admin.is_empty() {
+        run.archive.get_mut().admin = again(run, &format!("{ARCHIVE}-tenant-admin"), CHANGED).await?;
+    }
     for number in 0..run.tenants.len() {
         let name = run.tenants[number].name;
         if !run.tenants[number].model.lock().presence.is_in_doubt {
@@ -46,10 +49,12 @@ pub async fn log_in_again(run: &mut Run) -> Result<(), String> {
 }
 
 /// Creates a person, and returns the token of a session with a password of the person's own.
-async fn person(run: &Run, by: &str, tenant: &str, role: &str) -> Result<String, String> {
+pub(super) async fn person(run: &Run, by: &str, tenant: &str, role: &str) -> Result<String, String> {
     let login = format!("{tenant}-{role}");
     // A check of a change lists only the records that its caller may read.
     let reads = (role == "tenant-admin" && run.swarm.has(Feature::Queries)).then_some("reader");
+    // A restore writes records.
+    let reads = if tenant == ARCHIVE { Some("agent") } else { reads };
     let grants: Value = [role].into_iter().chain(reads).map(|role| json!({"role": role})).collect();
     let body = json!({"login": login, "person": login, "tenant": tenant, "password": INITIAL, "grants": grants});
     let created = run.must_send(FIRST, &Route::CreateUser.call(&[]).bearer(by).json(body)).await?;

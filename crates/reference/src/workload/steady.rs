@@ -48,6 +48,6 @@ pub(super) async fn insist(run: &Run, tenant: usize, within: Duration) {
         if began.elapsed() > SLOW_AFTER {
             run.cluster.note(&format!("a client of {} has waited {:.1?}", run.tenants[tenant].name, began.elapsed()));
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(PAUSE * run.swarm.slowness()).await;
     }
 }

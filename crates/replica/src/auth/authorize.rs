@@ -16,7 +16,7 @@ use identity::{
     Account, Action, Capability, FieldMask, Grant, Resource, Role, ScopeError, Session, SessionKeys, Subject,
 };
 use machine::control::table::TableDetails;
-use model::{EvolvedFields, Field, FieldId, FieldRule, Table, Tenant, TenantId};
+use model::{EvolvedFields, Field, FieldId, FieldRule, Table, TableId, Tenant, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -144,10 +144,27 @@ impl Node {
 
     /// Checks access to a table for an action, and returns the table as the session may see it.
     pub async fn target(&self, who: &Who, action: Action, tenant: &str, table: &str) -> ApiResult<Target> {
-        self.target_by(Tenant::table, who, action, tenant, table).await
+        let target = self.target_by(Tenant::table, who, action, tenant, table).await?;
+        self.require_data(action, &target.tenant, target.table.id).map(|()| target)
     }
 
-    /// Like [`Node::target`], for what `find` returns: a table or a bucket.
+    /// Refuses an action on the content of a table or bucket that this region has not got back after a loss.
+    pub fn require_data(&self, action: Action, owner: &Tenant, table: TableId) -> ApiResult<()> {
+        let control = self.control();
+        if action == Action::TableRead || control.gap(self.region.id, owner.id, table).is_none() {
+            return Ok(());
+        }
+        let detail = match control.is_missing(owner, table) {
+            true => {
+                "this data went with the disks of its regions: it needs `holdfast restore tenant`, or `holdfast \
+                     tenants accept-loss`"
+            }
+            false => "this region has lost its disks, and waits for this data from the tenant's other regions",
+        };
+        Err(Problem::unavailable(api::Unavailable::DataMissing, detail, std::time::Duration::from_secs(1)))
+    }
+
+    /// Like [`Node::target`], for what `find` returns: a table or a bucket. It leaves out [`Node::require_data`].
     pub async fn target_by(
         &self,
         find: for<'a> fn(&'a Tenant, &str) -> Option<&'a Table>,

@@ -36,11 +36,12 @@ pub(super) async fn fill(node: &Node, archive: &Arc<Archive>) {
     let mut others: Vec<NodeId> =
         node.region_nodes().iter().map(|one| one.id).filter(|id| *id != node.local.id).collect();
     let until = Instant::now() + COPY_TIMEOUT;
-    // A node without an archive is dropped, and one that fails is asked again, until none is left or the time is up.
+    // A node that fails is asked again, until it is removed or the time is up.
     while let Some(from) = others.pop().filter(|_| Instant::now() < until) {
         match receive(node, from, archive).await {
             Ok(true) => return tracing::info!(from = node.node_name(from), "the archive of events was copied"),
             Ok(false) => {}
+            Err(_) if node.topology().state_of(from).is_none() => {}
             Err(error) => {
                 tracing::warn!(from = node.node_name(from), %error, "the archive of events was not copied yet");
                 others.insert(0, from);

@@ -10,7 +10,8 @@ use crate::nemesis::storm::Storm;
 use crate::scenario::{Scenario, Script};
 use crate::world::{Shape, World};
 use reference::Feature;
-use std::sync::Arc;
+use reference::topology::Course;
+use reference::{MIXED_FROM, Workload};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -23,7 +24,7 @@ pub(super) fn shape(options: &Options, scenario: Scenario) -> Shape {
     let (regions, nodes, groups) = scenario.size(options.seed);
     let mut shape = Shape { regions, nodes, groups, is_elastic: true, ..model::shape(&options.swarm()) };
     // A copy fetches one piece in each round trip, and these clients insert faster than the smallest pieces carry.
-    if options.swarm().has(reference::Feature::Queries) {
+    if options.swarm().has(reference::Feature::Queries) || options.seed >= MIXED_FROM {
         shape.sizes.piece_bytes *= 8;
     }
     shape
@@ -52,7 +53,8 @@ async fn change_and_check(
     report: &mut Report,
 ) -> Result<(), String> {
     let (nemesis, has_backups) = (options.nemesis(), options.swarm().has(Feature::Backups));
-    let mut workload = model::start(options, world, nemesis.skew_max(), PAUSE).await?;
+    let pause = PAUSE * options.swarm().slowness();
+    let mut workload = model::start(options, world, nemesis.skew_max(), pause).await?;
     let (mut fleet, machines) = Fleet::new(world, Storm::new(nemesis, scenario.aim()), true);
     let outage_max = if scenario.has_faults { model::PATIENCE } else { OUTAGE_MAX };
     let work = async {
@@ -66,6 +68,9 @@ async fn change_and_check(
         }
     };
     fleet.during(world, Box::pin(work)).await;
+    if options.seed >= MIXED_FROM && !workload.has_failed() && world.trace.findings().is_empty() {
+        fleet = restore_and_go_on(options, scenario, world, &mut workload, fleet).await?;
+    }
     let result = workload.report();
     (report.operations, report.acknowledged, report.routes) = (result.requests, result.successes, result.routes);
     result.violations.into_iter().chain(world.fault()).for_each(|finding| world.trace.finding(finding));
@@ -73,11 +78,39 @@ async fn change_and_check(
     if options.swarm().has(Feature::Recordings) && world.trace.findings().is_empty() {
         await_repair(world, &result.purged).await?;
     }
-    if let Some(topology) = world.topology().filter(|_| has_backups && world.trace.findings().is_empty()) {
-        world.cluster = Arc::new(topology.cluster.clone());
+    if has_backups && world.trace.findings().is_empty() {
+        world.describe_anew();
         world.rebuild(None)?;
     }
     Ok(())
+}
+
+/// Destroys and restores the cluster, and in some seeds changes it again.
+async fn restore_and_go_on(
+    options: Options,
+    scenario: Scenario,
+    world: &mut World,
+    workload: &mut Workload,
+    before: Fleet,
+) -> Result<Fleet, String> {
+    world.describe_anew();
+    let at_ms = workload.restore_points().into_iter().find(|at_ms| world.is_covered(*at_ms)).flatten();
+    world.restore(at_ms).await?;
+    let (mut fleet, machines) = Fleet::new(world, Storm::new(options.nemesis(), scenario.aim()), true);
+    fleet.residency = before.residency;
+    let work = async {
+        workload.restored(at_ms).await;
+        if let Some(course) = Course::after_restore(options.seed).filter(|_| !workload.has_failed()) {
+            workload.resume();
+            workload.operate(machines, course, model::PATIENCE).await;
+            workload.rest().await;
+        }
+        if !workload.has_failed() {
+            workload.back_up().await;
+        }
+    };
+    fleet.during(world, Box::pin(work)).await;
+    Ok(fleet)
 }
 
 /// Waits until the nodes are as the topology says, and their stored state passes all checks.

@@ -10,7 +10,7 @@ use crate::{logging, setup};
 use async_trait::async_trait;
 use model::{NodeId, Topology};
 use reference::Node;
-use reference::topology::{Faults, Machines};
+use reference::topology::{Faults, Hazard, Machines};
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -33,6 +33,10 @@ enum Order {
     CutOff(Vec<Node>),
     Destroy(Vec<Node>),
     Allow(Faults),
+    Impose(Hazard),
+    Lift,
+    Stop(usize),
+    Replace { region: usize, restores: bool },
 }
 
 /// The workload's side. It sends one order at a time, and waits for its end.
@@ -78,6 +82,23 @@ impl Machines for Provider {
     async fn allow(&self, faults: Faults) {
         self.order(Order::Allow(faults)).await;
     }
+
+    async fn impose(&self, hazard: Hazard) -> Result<(), String> {
+        self.order(Order::Impose(hazard)).await;
+        Ok(())
+    }
+
+    async fn lift(&self) -> Result<(), String> {
+        self.order(Order::Lift).await;
+        Ok(())
+    }
+
+    async fn lose(&self, region: usize, restores: bool, _: &str, on_loss: &(dyn Fn() + Sync)) -> Result<(), String> {
+        self.order(Order::Stop(region)).await;
+        on_loss();
+        self.order(Order::Replace { region, restores }).await;
+        Ok(())
+    }
 }
 
 /// The world's side.
@@ -90,6 +111,9 @@ pub(super) struct Fleet {
     pub(super) residency: Residency,
     looked_at: Instant,
     digests_at: Instant,
+    /// Whether the workload keeps nodes down, and the time at which it last did.
+    is_disturbed: bool,
+    disturbed_at: Instant,
 }
 
 impl Fleet {
@@ -97,7 +121,20 @@ impl Fleet {
         let (sender, orders) = mpsc::channel(1);
         let provider = Provider { orders: sender, handles: Arc::clone(&world.handles), attempts: AtomicUsize::new(0) };
         let (groups, residency, now) = (Groups::default(), Residency::default(), Instant::now());
-        (Self { orders, storm, is_checked, groups, residency, looked_at: now, digests_at: now }, Arc::new(provider))
+        (
+            Self {
+                orders,
+                storm,
+                is_checked,
+                groups,
+                residency,
+                looked_at: now,
+                digests_at: now,
+                is_disturbed: false,
+                disturbed_at: now,
+            },
+            Arc::new(provider),
+        )
     }
 
     /// Looks after the cluster until some work is done, or until the first finding.
@@ -147,7 +184,8 @@ impl Fleet {
     fn check(&mut self, world: &World) -> Findings {
         self.looked_at = Instant::now();
         let mut findings = Findings::new();
-        self.groups.look(world, self.storm.calm_since(), &mut findings);
+        let calm_since = self.storm.calm_since().filter(|_| !self.is_disturbed).map(|at| at.max(self.disturbed_at));
+        self.groups.look(world, calm_since, &mut findings);
         self.residency.content_reaches_only_permitted_regions(world, &mut findings);
         if self.digests_at.elapsed() >= DIGESTS_INTERVAL {
             self.digests_at = Instant::now();
@@ -155,6 +193,10 @@ impl Fleet {
             state::equal_vectors_mean_equal_digests(world, &mut findings);
         }
         findings
+    }
+
+    fn calm_down(&mut self) {
+        (self.is_disturbed, self.disturbed_at) = (false, Instant::now());
     }
 
     async fn carry_out(&mut self, world: &mut World, order: Order) {
@@ -172,6 +214,37 @@ impl Fleet {
                     world.trace.log(format!("{id} is destroyed"));
                     world.destroy(id).await;
                 }
+            }
+            Order::Impose(Hazard::Unreadable(files)) => world.hide(&files, None),
+            Order::Impose(Hazard::LastCopies(files, node)) => world.hide(&files, conditions.id_of(node)),
+            Order::Impose(Hazard::Away(node)) => {
+                world.crash(ids(vec![node])[0], 0).await;
+                self.is_disturbed = true;
+            }
+            Order::Impose(Hazard::SlowLink(node)) => {
+                *conditions.far.lock() = conditions.id_of(node);
+                world.start(ids(vec![node])[0], false).await;
+            }
+            // Simulated nodes have no pipeline.
+            Order::Impose(Hazard::SinkDown) => {}
+            Order::Lift => {
+                world.unhide();
+                *conditions.far.lock() = None;
+                self.calm_down();
+            }
+            Order::Stop(region) => {
+                self.is_disturbed = true;
+                for id in world.of_region(region) {
+                    world.crash(id, 0).await;
+                }
+            }
+            Order::Replace { region, restores } => {
+                match restores {
+                    true => world.restore_region(region).await.unwrap_or_else(|finding| world.trace.finding(finding)),
+                    false => world.replace(&world.of_region(region)).await,
+                }
+                self.groups = Groups::default();
+                self.calm_down();
             }
             Order::Allow(faults) => self.storm.allow(world, faults).await,
         }

@@ -26,7 +26,7 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// Returns the number of nodes in each region of a seed. Regions of one node take a third of the time, and show the
 /// same bugs between regions.
 pub fn nodes_of(seed: u64) -> u64 {
-    if Random::new(seed, 0x40de).percent(35) { NODES } else { 1 }
+    if Random::new(seed, 0x40de).percent(35) && reference::Focus::of(seed).is_none() { NODES } else { 1 }
 }
 
 pub(super) fn shape(swarm: &Swarm) -> Shape {

@@ -53,12 +53,7 @@ impl Options {
         let swarm = Swarm::new(self.seed);
         let swarm = match self.load {
             Load::Model | Load::Logs | Load::Hunt(_) => swarm,
-            // A deleted tenant cannot move, and the check of secrets relies on the node that a request is sent to.
-            Load::Topology(Scenario { script: Script::Drawn | Script::Walk, .. }) => {
-                let swarm = swarm.without(Feature::Leavers).without(Feature::Secrets);
-                // A bucket with remote copies takes no uploads once its tenant has one region.
-                if swarm.has(Feature::Recordings) { swarm.without(Feature::Durability) } else { swarm }
-            }
+            Load::Topology(Scenario { script: Script::Drawn | Script::Walk, .. }) => swarm.for_changes(),
             Load::Topology(_) | Load::Scale { .. } => Swarm { features: Vec::new(), ..swarm },
         };
         if self.plant.is_none_or(Plant::needs_backups) { swarm } else { swarm.without(Feature::Backups) }
@@ -67,6 +62,7 @@ impl Options {
     /// Returns the time for which faults occur.
     pub(super) fn duration(&self) -> Duration {
         Random::new(self.seed, 0x1e46).millis(8_000, 20_000)
+            * if reference::Focus::of(self.seed).is_some() { 2 } else { 1 }
     }
 }
 

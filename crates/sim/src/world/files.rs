@@ -17,6 +17,28 @@ impl World {
         self.machines[&id].blobs.contents()
     }
 
+    /// Takes files away until [`World::unhide`]. With `last`, only those of that machine, and the others lose them.
+    pub fn hide(&mut self, ids: &[String], last: Option<NodeId>) {
+        let own = last.map(|id| self.blobs_of(id));
+        let is_hit =
+            |name: &BlobName| ids.contains(&name.id.to_string()) && own.as_ref().is_none_or(|own| own.contains(name));
+        for (id, machine) in &mut self.machines {
+            for (name, bytes) in machine.blobs.contents().into_iter().filter(|(name, _)| is_hit(name)) {
+                machine.blobs.remove(name).expect("memory does not fail");
+                machine.hidden.extend(last.is_none_or(|last| last == *id).then_some((name, bytes)));
+            }
+        }
+    }
+
+    pub fn unhide(&mut self) {
+        for machine in self.machines.values_mut() {
+            for (name, bytes) in machine.hidden.drain(..) {
+                let mut file = machine.blobs.create(name, None).expect("the disk had room for it");
+                file.write(&bytes).and_then(|()| file.commit(true)).expect("the disk had room for it");
+            }
+        }
+    }
+
     /// Changes the bytes of a machine's copy.
     pub fn damage(&mut self, id: NodeId, name: BlobName) {
         self.trace.log(format!("the copy of {name} on {id} is damaged"));

@@ -4,6 +4,7 @@ use super::{World, audit_key};
 use crate::clock::EPOCH_MS;
 use crate::plant::Plant;
 use crate::random::{Random, SeededEntropy};
+use crate::setup;
 use backup::restore::Source;
 use backup::restore::buckets::Buckets;
 use backup::restore::region::{self, Restored, Target};
@@ -37,29 +38,39 @@ impl World {
     /// # Errors
     /// The finding, if one cannot be restored.
     pub fn rebuild(&self, at_ms: Option<u64>) -> Result<Vec<(MemoryEngine, Restored)>, String> {
+        self.rebuild_some(&self.cluster.regions, at_ms)
+    }
+
+    fn rebuild_some(&self, regions: &[Region], at_ms: Option<u64>) -> Result<Vec<(MemoryEngine, Restored)>, String> {
         let entropy = SeededEntropy::new(Random::new(self.seed, self.trace.now_us()));
         let rebuild = |of: &Region| {
             let (source, engine, now_ms) =
                 (self.source(of, at_ms), MemoryEngine::auto_sync(), EPOCH_MS + self.trace.now_us() / 1_000);
-            let target =
-                Target { engine: &engine, archive: None, cluster: Some(&self.cluster), entropy: &entropy, now_ms };
+            let target = Target {
+                engine: &engine,
+                archive: None,
+                cluster: Some(&self.cluster),
+                entropy: &entropy,
+                now_ms,
+                is_trial: false,
+            };
             let restored = source.chain().and_then(|chain| region::rebuild(&source, &chain, &target, &|_| {}));
             restored
                 .map(|restored| (engine, restored))
                 .map_err(|error| format!("backups: {} at {at_ms:?}: {error:#}", of.name))
         };
-        self.cluster.regions.iter().map(rebuild).collect()
+        regions.iter().map(rebuild).collect()
     }
 
     /// Writes the blobs of a rebuilt region to a machine's disk. Missing ones are no error: their copy may not have ended.
     fn restore_blobs(
         &self,
-        region: usize,
+        region: &Region,
         at_ms: Option<u64>,
         engine: &MemoryEngine,
         to: model::NodeId,
     ) -> Result<(), String> {
-        let source = self.source(&self.cluster.regions[region], at_ms);
+        let source = self.source(region, at_ms);
         let chain = source.chain().map_err(|error| format!("{error:#}"))?;
         let buckets = Buckets::find(&source, &chain, engine).map_err(|error| format!("{error:#}"))?;
         let Some(buckets) = buckets else { return Ok(()) };
@@ -78,7 +89,7 @@ impl World {
         for id in self.all() {
             self.crash(id, 0).await;
             self.machine(id).lose_blobs();
-            (self.machine(id).disk, self.machine(id).incarnation) = (None, 0);
+            (self.machine(id).disk, self.machine(id).incarnation, self.machine(id).known) = (None, 0, None);
         }
         let (regions, mut random) = (self.rebuild(at_ms)?, Random::new(self.seed, self.trace.now_us()));
         // One region starts the control group: a random one of those whose backups lack nothing that another's have.
@@ -87,23 +98,61 @@ impl World {
         };
         let first =
             (0..regions.len()).filter(|region| may_start(&regions[*region].1)).max_by_key(|_| random.below(1_000));
-        let (mut disks, lost) = (Vec::new(), |restored| Disk::Lost(Box::new(|_| Ok(())), restored));
-        // A region's first node gets the restored disk, as the only member of its groups. Outside the starting region
-        // it drops its control state and rejoins (`Disk::Lost`). All other nodes rejoin with empty disks.
-        for (index, (engine, restored)) in regions.into_iter().enumerate() {
-            let (nodes, starts) = (self.of_region(index), first == Some(index));
-            self.restore_blobs(index, at_ms, &engine, nodes[0]).map_err(|error| format!("backups: {error:#}"))?;
-            let led = region::lead(&engine, self.cluster.groups, nodes[0], starts);
-            led.and_then(|()| if starts { Ok(()) } else { clear_control(&engine) })
-                .map_err(|error| format!("backups: {error}"))?;
-            engine.sync_at_once(false);
-            (self.machine(nodes[0]).disk, self.machine(nodes[0]).incarnation) =
-                (Some(engine.crash()), restored.incarnation);
-            disks.push((nodes[0], if starts { Disk::Restored } else { lost(Some(Box::new(restored))) }));
-            disks.extend(nodes[1..].iter().map(|id| (*id, lost(None))));
+        let (mut disks, cluster) = (Vec::new(), Arc::clone(&self.cluster));
+        for (index, rebuilt) in regions.into_iter().enumerate() {
+            disks.extend(self.mount(&cluster.regions[index], rebuilt, at_ms, first == Some(index))?);
         }
         self.rejoin(disks).await;
         Ok(())
+    }
+
+    /// Takes the nodes and regions of the present topology as the description for a restore.
+    pub fn describe_anew(&mut self) {
+        if let Some(topology) = self.topology() {
+            let mut cluster = topology.cluster.clone();
+            cluster.regions.iter_mut().for_each(|region| region.incarnation = 0);
+            self.cluster = Arc::new(cluster);
+        }
+    }
+
+    /// Gives the crashed nodes of a region new disks, and restores it from its last backup.
+    ///
+    /// # Errors
+    /// The finding, if it cannot be restored.
+    pub async fn restore_region(&mut self, position: usize) -> Result<(), String> {
+        self.describe_anew();
+        self.lost_disks += 1;
+        for id in self.of_region(position) {
+            self.machine(id).lose_blobs();
+            self.machine(id).disk = None;
+        }
+        let region = self.cluster.region(setup::region_id(position)).expect("it is in the topology").clone();
+        let rebuilt = self.rebuild_some(std::slice::from_ref(&region), None)?.remove(0);
+        let disks = self.mount(&region, rebuilt, None, false)?;
+        self.rejoin(disks).await;
+        Ok(())
+    }
+
+    /// Gives a region's first node the restored disk, as the only member of its groups. Unless it `starts` the cluster,
+    /// it drops its control state and rejoins (`Disk::Lost`). All other nodes rejoin with empty disks.
+    fn mount(
+        &mut self,
+        of: &Region,
+        (engine, restored): (MemoryEngine, Restored),
+        at_ms: Option<u64>,
+        starts: bool,
+    ) -> Result<Vec<(model::NodeId, Disk)>, String> {
+        let (nodes, lost) =
+            (self.of_region(setup::position(of.id)), |restored| Disk::Lost(Box::new(|_| Ok(())), restored));
+        self.restore_blobs(of, at_ms, &engine, nodes[0]).map_err(|error| format!("backups: {error:#}"))?;
+        let led = region::lead(&engine, self.cluster.groups, nodes[0], starts);
+        led.and_then(|()| if starts { Ok(()) } else { clear_control(&engine) })
+            .map_err(|error| format!("backups: {error}"))?;
+        engine.sync_at_once(false);
+        (self.machine(nodes[0]).disk, self.machine(nodes[0]).incarnation) =
+            (Some(engine.crash()), restored.incarnation);
+        let first = (nodes[0], if starts { Disk::Restored } else { lost(Some(Box::new(restored))) });
+        Ok([first].into_iter().chain(nodes[1..].iter().map(|id| (*id, lost(None)))).collect())
     }
 }
 

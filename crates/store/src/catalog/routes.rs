@@ -141,13 +141,28 @@ async fn drop_table(topic: State<Catalog>, who: Who, at: InTable, _: NoQuery) ->
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
+/// The parameters of the restore of a dropped table.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct RestoreQuery {
+    /// The time at which it was dropped, as the list of tables has it. Default: the last time.
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
+    dropped_ms: Option<u64>,
+}
+
 /// Restore a dropped table
 ///
-/// Restores the table of this name that was dropped last, with its records.
-#[utoipa::path(post, path = "/v1/tenants/{tenant}/tables/{table}/restore", tag = "tables", params(TenantDoc, TableDoc),
-    responses((status = 200, body = TableView)))]
-async fn restore_table(topic: State<Catalog>, who: Who, at: InTable, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.restore_table(&who, &at.tenant, &at.table).await?)
+/// Restores a table of this name, with its records.
+#[utoipa::path(post, path = "/v1/tenants/{tenant}/tables/{table}/restore", tag = "tables",
+    params(TenantDoc, TableDoc, RestoreQuery), responses((status = 200, body = TableView)))]
+async fn restore_table(
+    topic: State<Catalog>,
+    who: Who,
+    at: InTable,
+    Query(query): Query<RestoreQuery>,
+) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.restore_table(&who, &at.tenant, &at.table, query.dropped_ms).await?)
 }
 
 /// Copy a table

@@ -167,13 +167,24 @@ impl Catalog {
         }
     }
 
-    pub async fn restore_table(&self, who: &Who, tenant: &str, table: &str) -> ApiResult<TableView> {
+    pub async fn restore_table(
+        &self,
+        who: &Who,
+        tenant: &str,
+        table: &str,
+        dropped_ms: Option<u64>,
+    ) -> ApiResult<TableView> {
         let owner = self.node.own_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
         self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
         let draft = self.node.draft(who, audit::Action::TableRestore);
         let draft = AuditDraft { resource: Some(resource), ..draft };
-        let command = ControlCommand::RestoreTable { tenant: owner.id, name: table.to_owned(), draft };
+        let (tenant, name) = (owner.id, table.to_owned());
+        let command = match dropped_ms {
+            None => ControlCommand::RestoreTable { tenant, name, draft },
+            Some(_) if self.node.control().edition < since::GAPS => return Err(Problem::conflict(OLD_NODES)),
+            Some(dropped_ms) => ControlCommand::RestoreDropped { tenant, name, dropped_ms, draft },
+        };
         match self.node.submit(&command).await? {
             ControlOutcome::Table(table) => self.table_view(owner.id, &table),
             ControlOutcome::Exists => Err(Problem::conflict("another table has taken this name")),

@@ -169,6 +169,10 @@ pub async fn answer(node: &Node, peer: &Peer, request: &[u8]) -> Option<Vec<u8>>
         until(&node.data_of(tenant).machine, SEEN_WAIT, || node.resident(owner).is_ok()).await;
     }
     let result = match command {
+        Command::Fence(..) => execute(node, command, &seen).await,
+        _ if control.incomplete(owner, &[node.region.id]).next().is_some() => {
+            Err(HomeFailed::Group(ProposeFailed::Moved))
+        }
         Command::Read(_) if node.is_adopted() => read_at_home(node, owner, command, &seen).await,
         _ => execute(node, command, &seen).await,
     };

@@ -3,10 +3,12 @@
 //! The leader of the tenant's group compares the topology with the region's [`Presence`], and takes
 //! the next step ([`run`]). The coordinator of the change only raises barriers and asks for progress ([`Inspect`]).
 
+mod compare;
 mod copy;
 mod report;
 mod task;
 
+pub use compare::compare;
 pub use report::{Inspect, Order, Report, State};
 pub use task::run;
 
@@ -19,6 +21,7 @@ use std::sync::Arc;
 /// Registers the handlers of the requests of other nodes.
 pub fn register(calls: &mut Calls, node: &Arc<Node>) {
     calls.on(node, copy::serve);
+    calls.on(node, compare::serve);
     calls.on(node, report::serve);
     crate::replication::fence::register(calls, node);
 }

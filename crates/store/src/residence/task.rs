@@ -6,11 +6,14 @@ use super::copy;
 use super::report::{Inspect, State, has_indexes};
 use crate::replication::share::throttled;
 use machine::command::{Command, Outcome};
+use machine::compat::since;
+use machine::control::gaps::Gap;
 use machine::regions::residence::{Action, Fill, Presence, ResidenceCommand, ResidenceOutcome, Role};
 use model::topology::Residence;
-use model::{Tenant, TenantId, VersionVector};
+use model::{RegionId, TableId, Tenant, TenantId, VersionVector};
 use replica::Node;
 use replica::wait::SEEN_WAIT;
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -109,6 +112,16 @@ async fn next_of_member(node: &Node, owner: &Tenant, residence: &Residence, own:
 
 /// Copies the tenant again if another region has it for certain: the change logs may not have its earlier content.
 async fn recover(node: &Node, owner: &Tenant, epoch: u64) -> Next {
+    let lacks = |region: RegionId| -> BTreeSet<TableId> {
+        let control = node.control();
+        let tables = control.all_tables(owner.id).map(|table| table.id);
+        tables.filter(|table| control.gap(region, owner.id, *table) == Some(Gap::All)).collect()
+    };
+    // A copy would refuse the tenant meanwhile, and for good if its source were lost too.
+    let is_restored = epoch == 0 && node.control().edition >= since::GAPS && lacks(node.region.id).is_empty();
+    if is_restored {
+        return Some((epoch, Action::Open));
+    }
     let (topology, request) =
         (node.topology(), Inspect { tenant: owner.id, wanted: VersionVector::new(), order: None });
     let (group, mut have_all_responded) = (topology.group_of(node.partition_of(owner.id)), true);
@@ -118,6 +131,14 @@ async fn recover(node: &Node, owner: &Tenant, epoch: u64) -> Next {
         }
         match node.call_region(region, group, &request).await {
             Some(report) if report.state == State::Serving => return Some((epoch, Action::Begin)),
+            // A region that was restored too has no role, and its gaps tell whether it has more than this one.
+            Some(report) if report.state == State::Unmoved => {
+                node.confirmed_now().await?;
+                let (there, here) = (lacks(region), lacks(node.region.id));
+                if there.len() < here.len() && there.is_subset(&here) {
+                    return Some((epoch, Action::Begin));
+                }
+            }
             Some(_) => {}
             None => have_all_responded = false,
         }

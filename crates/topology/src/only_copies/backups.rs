@@ -14,7 +14,7 @@ impl Inquiry<'_> {
         to: &[RegionId],
         absent_files: u64,
     ) {
-        if self.first_backed_up(leaving).await.is_none() {
+        if self.first_backed_up(leaving).await.is_none() || self.has(crate::defects::MOVED_WITHOUT_BACKUP) {
             return;
         }
         let (mut heirs, name) = (to.to_vec(), format!("the backups of tenant {}", owner.name));
@@ -43,7 +43,7 @@ impl Inquiry<'_> {
     /// backups, and no later point in time can be restored until the next one. A failure shows in the status.
     pub async fn close_gaps(&self, tenant: TenantId, regions: Vec<RegionId>) -> Vec<String> {
         let (topology, mut waiting) = (self.facts.topology, Vec::new());
-        for region in regions {
+        for region in regions.into_iter().filter(|_| !self.has(crate::defects::MOVED_WITHOUT_BACKUP)) {
             if let Some(BackupState::Running) =
                 self.ask_all(region, &BackUp { epoch: topology.epoch, tenant }).await.pop()
             {

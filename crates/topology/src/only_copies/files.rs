@@ -2,17 +2,21 @@
 //! disk that is not mounted, so only an operator gives it up.
 
 use super::inquiry::Inquiry;
+use crate::defects;
 use crate::recordings::{arrears, leftovers, reason};
 use model::topology::Change;
 use model::{NodeId, RegionId, Tenant, TenantId, VersionVector};
 use replica::backlog::{self, Arrears, Scope};
 use replica::holdings::AbsentFiles;
 
+/// The number of absent files that an operator is told by name.
+const NAMED_MAX: usize = 5;
+
 impl Inquiry<'_> {
     /// A node that runs hands its files over, and the region makes up for those of one that does not.
     pub(super) async fn files_of_node(&mut self, node: NodeId, region: RegionId) {
         let (facts, mut sum) = (self.facts, Arrears::default());
-        if backlog::tenants(facts.control, region).is_empty() {
+        if backlog::tenants(facts.control, region).is_empty() || self.has(defects::LAST_FILES_REMOVED) {
             return;
         }
         let is_running = facts.survey.is_reachable(node);
@@ -46,7 +50,7 @@ impl Inquiry<'_> {
             let Some(found) = all.remove(&owner.id) else { continue };
             self.answer.pending.extend(reason(facts, *region, &found, found.below_majority));
             most = most.max(found.absent);
-            if is_left {
+            if is_left && !self.has(defects::ABSENT_TAKEN_FOR_GONE) {
                 self.absent(*region, owner.id, found.absent).await;
             }
         }
@@ -83,13 +87,19 @@ impl Inquiry<'_> {
         }
     }
 
-    /// The name has the number, so that an acceptance covers no further files.
+    /// The name has a digest of the files, so that an acceptance covers no others.
     async fn describe(&self, region: RegionId, tenant: TenantId, count: u64) -> (String, String) {
-        let paths = self.ask_all(region, &AbsentFiles(tenant)).await.concat();
+        let mut all = self.ask_all(region, &AbsentFiles(tenant)).await.concat();
+        all.sort();
+        let digest = blake3::hash(&all.iter().flat_map(|(id, _)| *id).collect::<Vec<u8>>()).to_hex();
+        let paths: Vec<String> = all.into_iter().take(NAMED_MAX).map(|(_, path)| path).collect();
         let more = if count > paths.len() as u64 { " and others" } else { "" };
         let files = if count == 1 { "1 file".to_owned() } else { format!("{count} files") };
         (
-            format!("{files} of recordings of tenant {}", self.node.tenant_name(tenant).unwrap_or_default()),
+            format!(
+                "{files} of recordings of tenant {} (set {digest:.8})",
+                self.node.tenant_name(tenant).unwrap_or_default()
+            ),
             format!("no running node can read {}{more}", paths.join(", ")),
         )
     }

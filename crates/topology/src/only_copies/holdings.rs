@@ -7,10 +7,21 @@ use replica::holdings::{Events, Holdings, ListHoldings};
 impl Inquiry<'_> {
     pub(super) async fn holdings_of_node(&mut self, node: NodeId, region: RegionId) {
         if self.facts.survey.is_reachable(node) {
-            self.disk(node).await;
+            if self.disk(node).await.is_some_and(|holdings| holdings.has_archive) && self.is_for_step {
+                self.archive(node, region).await;
+            }
         } else if self.region_has(region, |holdings| holdings.has_buffers).await == Some(true) {
             let detail = "it does not respond, and may have acknowledged events in its buffers".to_owned();
             self.answer.loses(format!("the pipeline of {}", self.facts.topology.node_name(node)), detail);
+        }
+    }
+
+    /// The removal waits for nodes that copy the archive, and one without an archive copies nothing.
+    async fn archive(&mut self, node: NodeId, region: RegionId) {
+        let all = self.ask_all(region, &ListHoldings(false)).await;
+        if all.iter().flatten().filter(|holdings| holdings.has_archive).count() < 2 {
+            let name = format!("the archive of events of {}", self.facts.topology.node_name(node));
+            self.answer.awaits(name, "no other running node of its region has opened one".into());
         }
     }
 
@@ -41,6 +52,9 @@ impl Inquiry<'_> {
     }
 
     async fn disk(&mut self, node: NodeId) -> Option<Holdings> {
+        if self.has(crate::defects::BUFFERS_IGNORED) {
+            return None;
+        }
         let (name, answer) = (self.facts.topology.node_name(node), &mut self.answer);
         let holdings = match self.node.call(node, &ListHoldings(true)).await {
             Ok(Ok(holdings)) => holdings,
@@ -54,7 +68,8 @@ impl Inquiry<'_> {
             }
         };
         // Without `..`, so that a new member cannot be overlooked.
-        let Holdings { events, unknown_folders, has_backups: _, has_buffers: _, notifications: _ } = &holdings;
+        let Holdings { events, unknown_folders, has_archive: _, has_backups: _, has_buffers: _, notifications: _ } =
+            &holdings;
         let Events { is_open, undelivered, dead_letters } = events;
         if *is_open && undelivered.is_empty() {
             answer.pending.push(format!("{name} closes the sources of its pipeline"));

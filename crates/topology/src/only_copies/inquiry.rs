@@ -24,6 +24,10 @@ impl<'a> Inquiry<'a> {
         Self { is_for_step: true, ..Self::for_plan(node, facts) }
     }
 
+    pub(super) fn has(&self, defect: model::Defect) -> bool {
+        self.node.home().machine.has(defect)
+    }
+
     /// Returns the responses of the running nodes of a region.
     pub(super) async fn ask_all<C: Call>(&self, region: RegionId, request: &C) -> Vec<C::Response> {
         let mut calls = Vec::new();

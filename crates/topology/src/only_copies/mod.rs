@@ -6,8 +6,8 @@
 //! |---|---|
 //! | records | the members of its group, or the version vectors of the other regions: the stages of each change |
 //! | files of recordings | `files` |
-//! | audit logs, reads, archive | in a region as for records, and by `leave::flush`; of a whole region, `backups` |
-//! | buffers, dead letters, notifications, any unknown folder | `holdings` |
+//! | audit logs, reads | in a region as for records, and by `leave::flush`; of a whole region, `backups` |
+//! | archive of events, buffers, dead letters, notifications, any unknown folder | `holdings` |
 //! | the protection by backups | `backups` |
 
 mod answer;

@@ -105,6 +105,9 @@ pub(super) fn obstacle(facts: Facts<'_>, owner: &Tenant, to: &[RegionId]) -> Opt
     if let Some(reason) = control.retention.holds.get(&owner.id).filter(|_| is_left) {
         return Some(format!("the tenant is under a legal hold ({reason}), so no region may erase it"));
     }
+    if let Some(table) = control.incomplete(owner, &owner.allowed_regions).next() {
+        return Some(format!("a region lacks the data of {}: see `holdfast cluster status`", table.name));
+    }
     control.copies(owner.id).next().map(|(table, _)| format!("the copy into table {} has not ended", table.name))
 }
 

@@ -10,6 +10,8 @@ use machine::control::erasure::Subject;
 use machine::control::topology::Update;
 use model::topology::{Barrier, Move, RegionState, Residence};
 use model::{RegionId, Tenant, TenantId, VersionVector};
+use replica::call::Call;
+use replica::holdings::Prove;
 use store::residence::{Inspect, Order, Report, State};
 
 /// The time after which a barrier that has not led to the commit is lifted, so that writes go on.
@@ -82,6 +84,7 @@ impl Mover<'_> {
         waiting.extend(self.unfenced_erasures());
         unless(waiting)?;
         self.await_changes(&moving.to, &written, None).await?;
+        self.await_comparison(moving).await?;
         self.await_proof(&moving.to, &written).await?;
         let at_ms = self.facts.now_ms;
         let update = self.edit(|residence, epoch| {
@@ -100,6 +103,7 @@ impl Mover<'_> {
             futures::join!(self.ask(&leaving, &nothing, bar(true)), self.ask(&staying, &nothing, bar(false)));
         let mut cut = VersionVector::new();
         for (region, report) in closed?.into_iter().chain(barred?) {
+            unless(self.lack(region, &report).into_iter().collect())?;
             if report.barrier.0 != barrier.epoch {
                 return Err(vec![format!("region {} has not raised the barrier", self.name(region))]);
             }
@@ -200,6 +204,18 @@ impl Mover<'_> {
         unless(waiting).map(|()| members)
     }
 
+    /// Waits until the coming regions have compared their copies with one that is to be erased.
+    async fn await_comparison(&self, moving: &Move) -> Waited<()> {
+        let Some(from) = without(&self.owner.allowed_regions, &moving.to).pop() else { return Ok(()) };
+        let request = Prove { tenant: self.owner.id, from, id: moving.id };
+        let asked: Vec<_> = moving.to.iter().map(|region| self.inspect(*region, &request)).collect();
+        let reasons = moving.to.iter().zip(join_all(asked).await).filter_map(|(region, response)| {
+            let state = response.map_or_else(|| Some("does not respond, or needs an upgrade".into()), Result::err)?;
+            Some(format!("region {} {state}", self.name(*region)))
+        });
+        unless(reasons.collect())
+    }
+
     /// Waits until the regions `to` have the recordings of these changes, and the backup that the others had.
     async fn await_proof(&self, to: &[RegionId], changes: &VersionVector) -> Waited<()> {
         let answer = Inquiry::for_step(&self.manager.node, self.facts).of_tenant(self.owner, to, changes).await;
@@ -209,8 +225,12 @@ impl Mover<'_> {
     /// Returns the reason why an old or a new region does not have all of the tenant.
     fn lack(&self, region: RegionId, report: &Report) -> Option<String> {
         let (name, is_old) = (self.name(region), self.owner.allows(region));
+
         match report.state {
             State::Filling { copied_bytes } => Some(format!("region {name} has copied {}", size(copied_bytes))),
+            _ if self.facts.control.incomplete(self.owner, &[region]).next().is_some() => {
+                Some(format!("region {name} has not got the tenant back since it lost its disks"))
+            }
             State::Unmoved | State::Serving if is_old => None,
             State::Filled | State::Serving if !is_old => {
                 (!report.has_indexes).then(|| format!("region {name} builds the indexes"))
@@ -249,9 +269,9 @@ impl Mover<'_> {
     }
 
     /// Asks the leader of the tenant's group, which has just responded to the survey, so that no dead node costs time.
-    async fn inspect(&self, region: RegionId, request: &Inspect) -> Option<Report> {
+    async fn inspect<C: Call>(&self, region: RegionId, request: &C) -> Option<C::Response> {
         let (node, topology) = (&self.manager.node, self.facts.topology);
-        let group = topology.group_of(node.partition_of(request.tenant));
+        let group = topology.group_of(node.partition_of(self.owner.id));
         let leader = self.facts.survey.leader(topology, region, group)?.0;
         node.call(leader, request).await.ok()
     }

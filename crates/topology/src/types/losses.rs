@@ -23,7 +23,8 @@ pub struct RegionLoss {
     pub fenced_ms: u64,
     /// The time at which the region was forgotten, in Unix milliseconds.
     pub forgotten_ms: Option<u64>,
-    /// The time of its last change that reached another region, in Unix milliseconds; none if that is not known.
+    /// The time of its last change in the change log of another region, in Unix milliseconds; none if that is not
+    /// known. Later changes may have arrived in a snapshot.
     pub last_change_ms: Option<u64>,
     /// Its last changes that reached another region. Empty once it is unfenced.
     pub cut: Vec<CutPosition>,

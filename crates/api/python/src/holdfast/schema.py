@@ -18,6 +18,7 @@ LogKind: TypeAlias = Literal["failed-logins", "access-log"]
 MeasureClass: TypeAlias = Literal["enforced", "evidenced", "organisational"]
 MeasureState: TypeAlias = Literal["satisfied", "no-evidence", "failed", "waiting", "not-applicable", "risk-accepted"]
 Priority: TypeAlias = Literal["low", "medium", "high", "critical"]
+RestoreState: TypeAlias = Literal["present", "restored", "incomplete", "withheld", "replaced"]
 RetentionMode: TypeAlias = Literal["governance", "compliance"]
 SearchLanguage: TypeAlias = Literal["words", "sql"]
 Severity: TypeAlias = Literal["informational", "low", "medium", "high", "critical"]
@@ -2292,6 +2293,17 @@ class Missing(TypedDict):
     """The last sequence number that the session has seen."""
 
 
+class MissingData(TypedDict):
+    """The data of a tenant that its regions lack after a loss."""
+
+    files: list[str]
+    """The ids of the files of recordings that no running node can read; at most 10,000."""
+    lost: list[str]
+    """The tables and buckets that no region has."""
+    waiting: list[str]
+    """The tables and buckets for which a region waits for another one."""
+
+
 class MomentOfAct(TypedDict):
     """An action on the incident."""
 
@@ -2508,6 +2520,19 @@ class NewRecording(TypedDict):
     """The user's metadata, by names in lower case. `subject` names the people in the recording, for erasures."""
     name: str
     """The name, which is the object's key in S3: 1 to 1,024 bytes."""
+
+
+class NewRecovery(TypedDict):
+    """The missing data that is to be served as it is from now on."""
+
+    files: NotRequired[list[str]]
+    """The ids of files of recordings."""
+    restored_ms: NotRequired[int | None]
+    """The time of the backup from which they were restored, in Unix milliseconds. Without it, their loss is
+    accepted.
+    """
+    tables: NotRequired[list[str]]
+    """The names of tables and buckets."""
 
 
 class NewRelease(TypedDict):
@@ -3418,7 +3443,9 @@ class RegionLoss(TypedDict):
     forgotten_ms: NotRequired[int | None]
     """The time at which the region was forgotten, in Unix milliseconds."""
     last_change_ms: NotRequired[int | None]
-    """The time of its last change that reached another region, in Unix milliseconds; none if that is not known."""
+    """The time of its last change in the change log of another region, in Unix milliseconds; none if that is not
+    known. Later changes may have arrived in a snapshot.
+    """
     late_changes: NotRequired[int | None]
     """The number of changes beyond the cut that it had when it was unfenced. They are merged like any others."""
     missing: list[TenantLoss]
@@ -3697,6 +3724,15 @@ class RenamedTechnique(TypedDict):
     """The version of the matrix that introduced the new id."""
     written: str
     """The id in the rule."""
+
+
+class RestoreProgress(TypedDict):
+    """The progress of a version's restore."""
+
+    state: RestoreState
+    """The state after the request."""
+    wanted: list[int]
+    """The positions of the parts to send, from 0. Only a request without bytes gets them."""
 
 
 class RetainedVersion(TypedDict):

@@ -63,6 +63,7 @@ impl Retention {
             return Err(Problem::conflict(OLD_NODES));
         }
         self.node.resident(owner)?;
+        wanted.keys().try_for_each(|bucket| self.node.require_data(Action::RecordDelete, owner, *bucket))?;
         let draft = self.node.draft(who, audit::Action::RecordingPurge);
         let draft = AuditDraft { fields: vec![bucket::field().name], ..draft };
         let (wanted, mut results) = (Vec::from_iter(wanted), Vec::new());

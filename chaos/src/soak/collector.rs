@@ -1,0 +1,103 @@
+//! The sink of the nodes' pipelines, which must get every event that a source has acknowledged.
+
+use anyhow::Result;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+
+/// The time in which a node delivers its buffer once the sink is back.
+const DELIVERED_WITHIN: Duration = Duration::from_secs(90);
+
+#[derive(Default)]
+struct State {
+    is_down: bool,
+    /// The messages of the events that are acknowledged, and have not arrived.
+    owed: BTreeSet<String>,
+}
+
+pub struct Collector {
+    address: SocketAddr,
+    state: Arc<Mutex<State>>,
+    sources: BTreeMap<String, SocketAddr>,
+    count: u64,
+    _server: JoinSet<()>,
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Collector {
+    pub async fn start() -> Result<Self> {
+        let (listener, state) = (TcpListener::bind("127.0.0.1:0").await?, Arc::<Mutex<State>>::default());
+        let (address, shared, mut server) = (listener.local_addr()?, Arc::clone(&state), JoinSet::new());
+        server.spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                // A node may be killed or stopped in the middle of a request.
+                let _ = tokio::time::timeout(Duration::from_secs(2), serve(stream, &shared)).await;
+            }
+        });
+        Ok(Self { address, state, sources: BTreeMap::new(), count: 0, _server: server })
+    }
+
+    /// Returns a pipeline for a node. Its source has another address with the port of its API, which is thus free.
+    pub fn pipeline(&mut self, node: &model::cluster::Node) -> String {
+        let source = SocketAddr::from(([127, 0, 0, 2], node.api.port));
+        self.sources.insert(node.name.clone(), source);
+        format!(
+            "[sources.posted]\ntype = 'http'\naddress = '{source}'\n\n[sinks.soc]\ntype = 'otlp'\ninputs = ['posted']\n\
+             url = 'http://{}/v1/logs'\nbuffer = {{ max_bytes = 16777216 }}\n",
+            self.address
+        )
+    }
+
+    /// Goes down, and gives each running node an event.
+    pub async fn fail(&mut self) -> Result<()> {
+        lock(&self.state).is_down = true;
+        let client = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(5)).build()?;
+        for (node, source) in &self.sources {
+            self.count += 1;
+            let message = format!("event {} of {node}.", self.count);
+            let post = client.post(format!("http://{source}/v1/events")).json(&serde_json::json!({"message": message}));
+            if post.send().await.is_ok_and(|response| response.status().is_success()) {
+                lock(&self.state).owed.insert(message);
+            }
+        }
+        anyhow::ensure!(!lock(&self.state).owed.is_empty(), "no source takes an event");
+        Ok(())
+    }
+
+    /// Comes back, and waits for all events.
+    pub async fn recover(&self) -> Result<()> {
+        lock(&self.state).is_down = false;
+        let began = Instant::now();
+        loop {
+            let owed = lock(&self.state).owed.clone();
+            if owed.is_empty() {
+                return Ok(());
+            }
+            anyhow::ensure!(began.elapsed() < DELIVERED_WITHIN, "acknowledged events never reach their sink: {owed:?}");
+            tokio::time::sleep(crate::process::POLL).await;
+        }
+    }
+}
+
+async fn serve(stream: TcpStream, state: &Mutex<State>) -> Result<()> {
+    let (mut stream, mut line, mut body) = (BufReader::new(stream), String::new(), Vec::new());
+    while stream.read_line(&mut line).await? > 2 {
+        if let Some(length) = std::mem::take(&mut line).to_lowercase().strip_prefix("content-length:") {
+            body = vec![0; length.trim().parse()?];
+        }
+    }
+    stream.read_exact(&mut body).await?;
+    let (is_down, text) = (lock(state).is_down, String::from_utf8_lossy(&body));
+    lock(state).owed.retain(|message| is_down || !text.contains(message));
+    let status = if is_down { "503 Service Unavailable" } else { "200 OK" };
+    Ok(stream
+        .write_all(format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n").as_bytes())
+        .await?)
+}

@@ -1,0 +1,168 @@
+//! The machines of a mixed seed, which join, lose their disks and are restored by the commands of the manual.
+
+use super::collector::Collector;
+use super::endpoints::Endpoints;
+use crate::cluster::Lab;
+use crate::process::Birth;
+use anyhow::{Context as _, Result, ensure};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::process::Command;
+
+pub struct Site {
+    pub lab: Lab,
+    pub collector: Collector,
+    pub endpoints: Arc<Endpoints>,
+    binary: PathBuf,
+    plant: Option<String>,
+    recipient: String,
+}
+
+impl Site {
+    /// Gives the nodes of a new cluster backups and a pipeline.
+    pub async fn new(lab: Lab, endpoints: Arc<Endpoints>, binary: &Path, plant: Option<&str>) -> Result<Self> {
+        let keys =
+            Command::new("age-keygen").output().await.context("age-keygen cannot be run: install the package age")?;
+        let keys = String::from_utf8(keys.stdout)?;
+        let recipient =
+            keys.split_whitespace().find(|word| word.starts_with("age1")).context("no public key")?.to_owned();
+        fs::write(lab.directory().join("backup.key"), keys)?;
+        fs::create_dir(lab.directory().join("backups"))?;
+        fs::write(lab.directory().join("bundle.pem"), lab.authority()?)?;
+        let (binary, plant, collector) = (binary.canonicalize()?, plant.map(str::to_owned), Collector::start().await?);
+        let mut site = Self { lab, collector, endpoints, binary, plant, recipient };
+        site.names().iter().try_for_each(|name| site.configure(name))?;
+        Ok(site)
+    }
+
+    pub fn names(&self) -> Vec<String> {
+        self.lab.description().nodes().map(|(_, node)| node.name.clone()).collect()
+    }
+
+    pub fn path(&self, node: &str, file: &str) -> PathBuf {
+        self.lab.directory().join("nodes").join(node).join(file)
+    }
+
+    /// Returns the nodes whose processes run. One that has left the cluster has ended by itself.
+    pub fn running(&mut self) -> Vec<String> {
+        let mut names = self.names();
+        names.retain(|name| self.lab.node(name).is_ok_and(|node| node.check().unwrap_or(false)));
+        names
+    }
+
+    fn configure(&mut self, name: &str) -> Result<()> {
+        let (_, node) = self.lab.description().node_named(name).context("the node is not described")?;
+        fs::write(self.path(name, "pipeline.toml"), self.collector.pipeline(node))?;
+        let mut config: toml::Table = toml::from_str(&fs::read_to_string(self.path(name, "node.toml"))?)?;
+        // A founder shares the file of `holdfast init`, which must stay as it is.
+        fs::copy(self.lab.directory().join("bundle.pem"), self.path(name, "ca.pem"))?;
+        config["tls"]["authority"] = "ca.pem".into();
+        config.extend(toml::from_str::<toml::Table>(&format!(
+            "backup = {{ to = '../../backups', recipients = ['{}'] }}\ndetection.pipeline = 'pipeline.toml'\n\
+             recordings.reserve_mib = 64",
+            self.recipient
+        ))?);
+        fs::write(self.path(name, "node.toml"), toml::to_string(&config)?)?;
+        if let Some(plant) = &self.plant {
+            self.lab.node(name)?.install(&self.binary.with_file_name("sim"))?;
+            self.lab.node(name)?.arguments.push(format!("--plant={plant}"));
+        }
+        Ok(())
+    }
+
+    async fn holdfast(&self, line: &str) -> Result<String> {
+        let output =
+            Command::new(&self.binary).args(line.split_whitespace()).current_dir(self.lab.directory()).output().await?;
+        ensure!(output.status.success(), "holdfast {line:.40}: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(String::from_utf8(output.stdout)?)
+    }
+
+    fn session(&self, node: &str, token: &str) -> Result<String> {
+        let (_, node) = self.lab.description().node_named(node).context("the node is not described")?;
+        Ok(format!("--api https://{} --ca bundle.pem --token={token}", node.api))
+    }
+
+    pub async fn join(&mut self, name: &str, token: &str) -> Result<()> {
+        self.holdfast(&format!("join {token} --folder nodes/{name}")).await?;
+        self.lab.describe(&self.binary, &fs::read_to_string(self.path(name, "cluster.toml"))?)?;
+        let bundle = fs::read(self.path(name, "ca.pem"))?;
+        fs::write(self.lab.directory().join("bundle.pem"), &bundle)?;
+        self.endpoints.renew(&self.lab, &bundle)?;
+        self.configure(name)?;
+        self.lab.node(name)?.start(Birth::Again)
+    }
+
+    /// Kills the nodes of a region, after it has noted the present description.
+    pub async fn stop_region(&mut self, region: &str, token: &str) -> Result<()> {
+        let running = self.running();
+        let node =
+            self.lab.nodes_of(region).into_iter().rfind(|name| running.contains(name)).context("no node runs")?;
+        let text = self.holdfast(&format!("cluster describe {}", self.session(&node, token)?)).await?;
+        self.lab.describe(&self.binary, &text)?;
+        self.lab.kill(&self.lab.nodes_of(region)).map(drop)
+    }
+
+    /// Gives the nodes of a region empty disks, and these authorities.
+    fn wipe(&mut self, region: &str, authorities: &str) -> Result<()> {
+        for name in self.lab.nodes_of(region) {
+            if self.path(&name, "data").exists() {
+                self.lab.node(&name)?.wipe()?;
+            }
+            fs::copy(self.lab.directory().join(authorities), self.path(&name, "ca.pem"))?;
+        }
+        Ok(())
+    }
+
+    fn backups_of(&self, region: &str) -> String {
+        format!("--config nodes/{}/node.toml --identity backup.key", self.lab.nodes_of(region)[0])
+    }
+
+    pub async fn replace_region(&mut self, region: &str, restores: bool) -> Result<()> {
+        self.wipe(region, "bundle.pem")?;
+        if restores {
+            self.holdfast(&format!("restore region {}", self.backups_of(region))).await?;
+        }
+        self.lab.rejoin(&self.lab.nodes_of(region))
+    }
+
+    pub async fn restore_tenant(&self, tenant: &str, region: &str, token: &str) -> Result<()> {
+        let session = self.session(&self.lab.nodes_of(region)[0], token)?;
+        self.holdfast(&format!("restore tenant {tenant} --yes {} {session}", self.backups_of(region))).await.map(drop)
+    }
+
+    /// Destroys the cluster, and restores it to a point in time, or else to its last backups. Returns which it was.
+    pub async fn restore(&mut self, mut at_ms: Option<u64>) -> Result<Option<u64>> {
+        let running = self.running();
+        self.lab.kill(&running)?;
+        let last = running.last().context("no node runs")?;
+        let text =
+            self.holdfast(&format!("backups describe --config nodes/{last}/node.toml --identity backup.key")).await?;
+        self.lab.describe(&self.binary, &text)?;
+        self.holdfast("certificates renew . --replace-foreign").await?;
+        let first = loop {
+            let at = at_ms.map(|at_ms| {
+                format!("--at {}", model::Value::Time(at_ms.cast_signed()).to_text_json()).replace('"', "")
+            });
+            let (mut restored, mut has_gap) = (Vec::new(), false);
+            for region in self.lab.description().regions.clone() {
+                self.wipe(&region.name, "ca.pem")?;
+                let line =
+                    format!("restore region {} {}", self.backups_of(&region.name), at.as_deref().unwrap_or_default());
+                let said = self.holdfast(&line).await?;
+                let entries =
+                    said.split_once(", entries ").and_then(|(_, rest)| rest.split('.').next()?.parse::<u64>().ok());
+                has_gap |= said.contains("have a gap");
+                restored.push((entries, region.nodes[0].name.clone()));
+            }
+            // The model cannot tell what a gap has taken.
+            if at_ms.take_if(|_| has_gap).is_none() {
+                break restored.into_iter().max().context("there is no region")?.1;
+            }
+        };
+        for name in self.names() {
+            self.lab.node(&name)?.start(if name == first { Birth::Again } else { Birth::Rejoin })?;
+        }
+        self.lab.ready(super::nemesis::BACK_WITHIN).await.map(|()| at_ms)
+    }
+}

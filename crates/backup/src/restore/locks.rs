@@ -1,0 +1,172 @@
+//! Finds the locks that recordings got after the restored point in time. A restored region repeats them at its start.
+
+use super::Source;
+use super::control::Plane;
+use crate::chain::Broken;
+use crate::schedule::part::part_name;
+use crate::{Chain, ManifestError};
+use anyhow::Context as _;
+use blobs::{BlobName, Id};
+use machine::control::gaps::Tables;
+use machine::keys::{self, KEYSPACES};
+use model::cluster::Region;
+use model::codec::decode;
+use model::{Record, TableId, TenantId};
+use recordings::lifecycle::relock;
+use recordings::row::{Lock, Row};
+use replication::Change;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use storage::batch::Write;
+use storage::{Batch, Engine, StateStore};
+
+/// The later locks of versions, as far as they are tighter.
+#[derive(Default)]
+pub struct Locks {
+    pub versions: BTreeMap<BlobName, Lock>,
+    /// Whether later backups are damaged, or not in the handover.
+    pub is_partial: bool,
+}
+
+impl Locks {
+    pub fn note(&self) -> Option<String> {
+        if self.is_partial {
+            return Some(
+                "Some later backups cannot be read: repeat the holds and retentions of recordings in them.".into(),
+            );
+        }
+        (!self.versions.is_empty()).then(|| format!("Recordings that keep a later lock: {}.", self.versions.len()))
+    }
+
+    /// Stores them in the home group of a restored region.
+    pub(super) fn store(&self, home: &dyn StateStore) -> io::Result<()> {
+        let mut batch = Batch::default();
+        for (key, value) in self.versions.iter().map(|(name, lock)| relock::row(*name, *lock)) {
+            batch.put(keys::DUTY, key, value);
+        }
+        home.write(batch)
+    }
+}
+
+impl Source {
+    /// Finds the locks of the buckets among the restored `tables`, each in the last backup that has it.
+    pub(super) fn later_locks(
+        &self,
+        chain: &Chain,
+        plane: &Plane,
+        mut tables: Tables,
+        engine: &dyn Engine,
+    ) -> anyhow::Result<Locks> {
+        let mut locks = Locks::default();
+        tables.retain(|(tenant, table)| {
+            self.at_ms.is_some()
+                && plane.control.is_bucket(*tenant, *table)
+                && plane.control.needs_latest(*tenant, *table)
+        });
+        let here = plane.cluster.region_named(&self.catalog.region).context("the backup describes another cluster")?;
+        // If the region has lost its disks since, its last backups may not have the recordings at all.
+        let latest = self.catalog.last_readable(self.catalog.numbers(0)?.context("there is no backup")?)?;
+        for incarnation in BTreeSet::from([chain.last.incarnation, latest.map_or(u16::MAX, |last| last.incarnation)]) {
+            self.add_locks(chain, plane, tables.clone(), (here, incarnation), engine, &mut locks)?;
+        }
+        Ok(locks)
+    }
+
+    fn add_locks(
+        &self,
+        chain: &Chain,
+        plane: &Plane,
+        mut tables: Tables,
+        (here, incarnation): (&Region, u16),
+        engine: &dyn Engine,
+        locks: &mut Locks,
+    ) -> anyhow::Result<()> {
+        while let Some(first) = tables.pop_first() {
+            let found = self.last_with(&plane.cluster, |control| {
+                (control.incarnation(here) <= incarnation).then(|| [first].into())
+            })?;
+            let Some(last) = found else { continue };
+            // An earlier backup need not be the last one of the other buckets.
+            let others = if last.is_outdated { Tables::new() } else { &tables & &last.control.tables_in(here.id) };
+            tables = &tables - &others;
+            let buckets = others.into_iter().chain([first]).collect();
+            if let Err(error) =
+                self.read_locks((chain, last.manifest.number), plane, &buckets, engine, &mut locks.versions)
+            {
+                let is_closed = |cause: &ManifestError| matches!(cause, ManifestError::Io(why) if why.kind() == io::ErrorKind::PermissionDenied);
+                if !error.downcast_ref::<Broken>().is_some_and(|one| one.damaged.is_some() || is_closed(&one.cause)) {
+                    return Err(error);
+                }
+                locks.is_partial = true;
+            }
+        }
+        Ok(())
+    }
+
+    fn read_locks(
+        &self,
+        (chain, last): (&Chain, u64),
+        plane: &Plane,
+        buckets: &Tables,
+        engine: &dyn Engine,
+        locks: &mut BTreeMap<BlobName, Lock>,
+    ) -> anyhow::Result<()> {
+        let (last, cluster) = (self.catalog.chain_to(last, u64::MAX)?, &plane.cluster);
+        let part = |of: &Chain, tenant| part_name(of.last.group_of(cluster.partition(tenant), cluster.groups));
+        let mut note = |name: BlobName, row: Option<Row>| -> io::Result<()> {
+            locks.remove(&name);
+            let Some(Row::Version(later)) = row else { return Ok(()) };
+            let key = keys::record(name.tenant, name.bucket, &name.id.to_string());
+            let restored = engine.space(&part(chain, name.tenant), &KEYSPACES)?.get(keys::DATA, &key)?;
+            let lock = match restored.and_then(|row| row_of(&row)) {
+                Some(Row::Version(restored)) => restored.lock,
+                // Another region may have had it at that time.
+                _ if Some(later.created_ms) <= self.at_ms => Lock::default(),
+                _ => later.lock,
+            };
+            locks.extend((!relock::missing(lock, later.lock).is_empty()).then_some((name, later.lock)));
+            Ok(())
+        };
+        // Only the last two links of the restored chain can have later changes.
+        let is_same = last.links[0].number == chain.links[0].number;
+        let from = if is_same { chain.links.len().saturating_sub(2).max(1) } else { 0 };
+        let parts: BTreeSet<String> = buckets.iter().map(|(tenant, _)| part(&last, *tenant)).collect();
+        // A handover ends in the middle of each part, so all are read in spite of an error.
+        let read = parts.iter().map(|part| {
+            self.steps(&last, (part, from), |_, _, file| {
+                let take = |batch: &Batch| batch.writes().try_for_each(|row| versions(buckets, row, &mut note));
+                file.map_or(Ok(()), |file| self.read(file, &|_| {}, take))
+            })
+        });
+        read.collect::<Vec<_>>().into_iter().collect()
+    }
+}
+
+fn row_of(record: &[u8]) -> Option<Row> {
+    Row::of_record(&decode(record).ok().filter(Record::exists)?).ok()
+}
+
+/// Passes the rows of these buckets in a row of a backup to `each`; `None` for a deletion.
+fn versions(
+    buckets: &Tables,
+    (keyspace, key, value): Write<'_>,
+    each: &mut impl FnMut(BlobName, Option<Row>) -> io::Result<()>,
+) -> io::Result<()> {
+    let name = |tenant: TenantId, bucket: TableId, key: &str| {
+        buckets.get(&(tenant, bucket))?;
+        Some(BlobName { id: Id::parse(key)?, tenant, bucket })
+    };
+    match (keyspace, value.value()) {
+        (keys::DATA, Some(record)) => {
+            let (tenant, table, key) = keys::parse_record(key);
+            name(tenant, table, key).map_or(Ok(()), |name| each(name, row_of(record)))
+        }
+        (keys::CHANGE, Some(change)) => {
+            let change: Change = decode(change).map_err(crate::invalid)?;
+            change.body().into_iter().flat_map(|body| &body.ops).try_for_each(|op| {
+                name(change.header.tenant, op.table, &op.key).map_or(Ok(()), |name| each(name, Row::of_op(op)))
+            })
+        }
+        _ => Ok(()),
+    }
+}

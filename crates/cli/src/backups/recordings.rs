@@ -1,0 +1,209 @@
+//! Brings the recordings of a backup back into a running cluster: versions that are gone, and files that are lost.
+
+use crate::connection::Client;
+use crate::terminal::show::plain;
+use anyhow::{Context as _, Result};
+use backup::restore::Source;
+use backup::restore::scratch::Scratch;
+use futures::{StreamExt as _, stream};
+use holdfast_client::Method;
+use model::Table;
+use recordings::objects::{RestoreStep, RestoredPart};
+use recordings::row::{Body, Row, Version};
+use recordings::types::{BucketRetention, NewBucket, RestoreProgress, RestoreState};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::task::block_in_place;
+
+const CONCURRENCY: usize = 8;
+/// The size of the parts that are in memory together, in MiB. A larger one is there alone.
+const BUFFERS_MIB: u32 = 256;
+/// The time limit of a request, and the rate by which it grows with the recording, in bytes a second.
+const TIMEOUT_MIN: Duration = Duration::from_secs(60);
+const RATE_MIN: u64 = 100_000;
+
+/// The recordings of a bucket to restore.
+#[derive(clap::Args, Default)]
+pub struct Selection {
+    /// Only the recording of this name, with all its versions. Can be repeated.
+    #[arg(long)]
+    name: Vec<String>,
+    /// Only the recordings whose names begin with this.
+    #[arg(long, default_value = "", hide_default_value = true, conflicts_with = "name")]
+    prefix: String,
+    /// Restore into this bucket instead, such as a recording that was overwritten without versioning.
+    #[arg(long, value_name = "BUCKET")]
+    into: Option<String>,
+}
+
+pub(super) struct Job<'a> {
+    pub(super) client: &'a Client,
+    pub(super) source: &'a Source,
+    pub(super) scratch: &'a Scratch,
+    pub(super) bucket: &'a Table,
+    pub(super) selection: &'a Selection,
+}
+
+impl Job<'_> {
+    fn target(&self) -> &str {
+        self.selection.into.as_ref().unwrap_or(&self.bucket.name)
+    }
+
+    /// Returns the next selected versions after a key, and the key to go on with.
+    fn page(&self, after: Option<String>) -> Result<(Vec<Version>, Option<String>)> {
+        let ((records, next), mut versions) =
+            (block_in_place(|| self.scratch.records(self.bucket, after))?, Vec::new());
+        let Selection { name, prefix, .. } = self.selection;
+        for (_, record) in records.iter().filter(|(_, record)| record.exists()) {
+            if let Row::Version(mut version) = Row::of_record(record)?
+                && version.name.starts_with(prefix)
+                && (name.is_empty() || name.contains(&version.name))
+            {
+                self.scratch.tighten(self.bucket, &mut version);
+                versions.push(version);
+            }
+        }
+        Ok((versions, next))
+    }
+
+    /// Returns the order of each name's newest version without versioning. Fails if the selection matches nothing.
+    fn newest(&self) -> Result<BTreeMap<String, u64>> {
+        let (mut newest, mut after, mut is_empty) = (BTreeMap::<String, u64>::new(), None, true);
+        let mut unmatched = self.selection.name.clone();
+        loop {
+            let (versions, next) = self.page(after)?;
+            is_empty &= versions.is_empty();
+            unmatched.retain(|name| versions.iter().all(|version| version.name != *name));
+            for version in versions.into_iter().filter(|version| version.is_null) {
+                let order = newest.entry(version.name).or_default();
+                *order = version.order.max(*order);
+            }
+            after = next;
+            if after.is_none() {
+                break;
+            }
+        }
+        let prefix = Some(&self.selection.prefix).filter(|prefix| is_empty && !prefix.is_empty());
+        match unmatched.first().or(prefix) {
+            Some(name) => {
+                anyhow::bail!("{} had no recording {name:?} at that moment: give another --at", self.bucket.name)
+            }
+            None => Ok(newest),
+        }
+    }
+
+    /// Creates the bucket as it was, if there is none.
+    async fn create(&self) -> Result<()> {
+        let path = format!("/v1/tenants/{}/buckets", self.scratch.tenant.name);
+        if self.client.find::<serde_json::Value>(&format!("{path}/{}", self.target())).await?.is_some() {
+            return Ok(());
+        }
+        let settings = self.scratch.settings(self.bucket).context("it is no bucket")?;
+        let new = NewBucket {
+            name: self.target().to_owned(),
+            versioning: Some(settings.versioning.into()),
+            object_lock: settings.has_lock,
+            default_retention: settings
+                .default_retention
+                .map(|one| BucketRetention { mode: one.mode.into(), days: one.days }),
+            remote_copies: settings.remote_copies,
+        };
+        self.client.post(&path, &new).await.map(drop)
+    }
+
+    /// Restores the versions, and prints the result. Returns whether none has failed.
+    pub(super) async fn run(&self) -> Result<bool> {
+        model::bucket::check_name(self.target()).map_err(|reason| anyhow::anyhow!("--into: {reason}"))?;
+        let (newest, buffers) = (self.newest()?, Semaphore::new(BUFFERS_MIB as usize));
+        self.create().await?;
+        let (mut counts, mut after) = (BTreeMap::<RestoreState, u64>::new(), None);
+        loop {
+            let (versions, next) = self.page(after)?;
+            let steps = versions.into_iter().map(|version| {
+                let is_replaced =
+                    version.body == Body::Deletion || version.is_null && newest[&version.name] > version.order;
+                RestoreStep { version, is_replaced, part: None }
+            });
+            let mut done = stream::iter(steps)
+                .map(async |step| (self.restore(&step, &buffers).await, step))
+                .buffer_unordered(CONCURRENCY);
+            while let Some((state, step)) = done.next().await {
+                let state = state.context("run this again: it goes on")?;
+                if state == RestoreState::Replaced && !step.is_replaced {
+                    eprintln!(
+                        "holdfast: {} was overwritten: it needs `restore recordings --into`",
+                        plain(&step.version.name)
+                    );
+                }
+                *counts.entry(state).or_default() += u64::from(!step.is_replaced);
+            }
+            after = next;
+            if after.is_none() {
+                break;
+            }
+        }
+        let count = |state| counts.get(&state).copied().unwrap_or(0);
+        let others = [
+            (RestoreState::Present, "were intact"),
+            (RestoreState::Withheld, "are erased or restricted"),
+            (RestoreState::Replaced, "were overwritten"),
+            (RestoreState::Incomplete, "FAILED"),
+        ];
+        let others = others
+            .iter()
+            .filter(|(state, _)| count(*state) > 0)
+            .map(|(state, text)| format!(", {} {text}", count(*state)));
+        let (tenant, restored) = (&self.scratch.tenant.name, count(RestoreState::Restored));
+        println!("{tenant}/{}: {restored} versions restored{}", self.target(), others.collect::<String>());
+        Ok(count(RestoreState::Incomplete) == 0)
+    }
+
+    async fn restore(&self, step: &RestoreStep, buffers: &Semaphore) -> Result<RestoreState> {
+        let (RestoreProgress { state, wanted }, pieces) = (self.send(step, head(step)).await?, step.version.pieces());
+        if wanted.is_empty() {
+            return Ok(state);
+        }
+        let fail = |reason: String| {
+            eprintln!("holdfast: {}: {}", plain(&step.version.name), plain(&reason));
+            Ok(RestoreState::Incomplete)
+        };
+        for position in wanted {
+            let piece = pieces.get(usize::from(position)).context("the live version has other parts")?;
+            let _room = buffers.acquire_many(BUFFERS_MIB.min((piece.size >> 20) as u32)).await?;
+            match block_in_place(|| self.read(step, position, piece.id)) {
+                Ok(body) => self.send(step, body).await?,
+                // One damaged file must not keep the others away.
+                Err(error) => return fail(format!("{error:#}")),
+            };
+        }
+        match self.send(step, head(step)).await?.state {
+            RestoreState::Present => Ok(RestoreState::Restored),
+            RestoreState::Incomplete => fail("too few nodes have stored it".into()),
+            state => Ok(state),
+        }
+    }
+
+    fn read(&self, step: &RestoreStep, position: u16, id: recordings::Id) -> Result<Vec<u8>> {
+        let row = self.scratch.row(self.bucket, id)?;
+        let checksum = if let Row::Part(part) = &row { part.checksum.clone() } else { None };
+        let mut body = head(&RestoreStep { part: Some(RestoredPart { position, checksum }), ..step.clone() });
+        self.scratch.read_blob(self.source, self.bucket, row.blob().context("the row has no file")?, &mut body)?;
+        Ok(body)
+    }
+
+    async fn send(&self, step: &RestoreStep, body: Vec<u8>) -> Result<RestoreProgress> {
+        let path = format!("/v1/restores/{}/{}", self.scratch.tenant.name, self.target());
+        let limit = TIMEOUT_MIN + Duration::from_secs(step.version.content().map_or(0, |one| one.size) / RATE_MIN);
+        let client = self.client.within(limit);
+        client
+            .send(Method::PUT, &path, |request| request.body("application/octet-stream", body).within(limit))
+            .await?
+            .read()
+    }
+}
+
+fn head(step: &RestoreStep) -> Vec<u8> {
+    let encoded = model::codec::encode(step);
+    [&(encoded.len() as u32).to_be_bytes(), &encoded[..]].concat()
+}

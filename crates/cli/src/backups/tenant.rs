@@ -1,0 +1,94 @@
+//! Restores a whole tenant into a running cluster: its recordings, and its tables beside the live ones, whose places
+//! they then take. Each step can be repeated.
+
+use super::{recordings, tables};
+use crate::connection::Client;
+use anyhow::{Result, ensure};
+use backup::restore::Source;
+use backup::restore::scratch::Scratch;
+use node::types::{MissingData, NewRecovery};
+use serde_json::json;
+use store::types::TableView;
+
+const REPLACED: &str = "-replaced-";
+
+pub(super) async fn restore(client: &Client, source: &Source, scratch: &Scratch, suffix: Option<String>) -> Result<()> {
+    // The same for a rerun, and another one than the tables of an earlier restore have.
+    let suffix =
+        &suffix.unwrap_or_else(|| REPLACED.to_owned() + &backup::time(scratch.moment_ms)[11..19].replace(':', ""));
+    let (tenant, mut jobs, mut kept, mut is_whole) = (&scratch.tenant, Vec::new(), Vec::new(), true);
+    let path = |rest: &str| format!("/v1/tenants/{}/{rest}", tenant.name);
+    let lost = client.read::<MissingData>(&path("missing")).await?.lost;
+    // After a loss, the tables that are served may have later writes.
+    let is_wanted = |table: &&model::Table| {
+        !table.is_bucket()
+            && (lost.is_empty() && !table.name.contains(REPLACED)
+                || [table.name.clone(), table.name.clone() + suffix].iter().any(|name| lost.contains(name)))
+    };
+    for table in tenant.tables.iter().filter(is_wanted) {
+        let live = client.find::<TableView>(&path(&format!("tables/{}", table.name))).await?;
+        let placed = tables::Job::named(scratch, table, table.name.clone());
+        let is_swapped = live.as_ref().is_some_and(|live| live.restored_from == Some(placed.source()))
+            && client.find::<TableView>(&path(&format!("tables/{}{suffix}", table.name))).await?.is_some();
+        kept.extend((is_swapped && lost.is_empty()).then_some(table.name.as_str()));
+        let beside =
+            if is_swapped { None } else { Some(tables::Job::new(Some(client), scratch, table, suffix).await?) };
+        jobs.push((placed, beside, live.is_some()));
+    }
+    let mut restored = Vec::new();
+    for bucket in tenant.tables.iter().filter(|table| table.is_bucket()) {
+        let is_done = recordings::Job { client, source, scratch, bucket, selection: &Default::default() }.run().await?;
+        restored.extend((is_done && lost.contains(&bucket.name)).then(|| bucket.name.clone()));
+        is_whole &= is_done;
+    }
+    for (placed, beside, _) in &jobs {
+        if let Some(beside) = beside {
+            println!("{}/{}: {} records", tenant.name, placed.name, beside.fill(Some(client)).await?);
+            beside.finish(client, false).await?;
+        }
+    }
+    for (placed, beside, exists) in &jobs {
+        let Some(beside) = beside else { continue };
+        if !exists {
+            // Only a swap renames a table.
+            client
+                .post(&path("tables"), &json!({"name": placed.name, "fields": [{"name": "none", "kind": "text"}]}))
+                .await?;
+        }
+        client.patch(&path(&format!("tables/{}", placed.name)), &json!({"swap_with": beside.name})).await?;
+    }
+    let report = async |tables: Vec<String>| match tables.is_empty() {
+        true => client.read::<MissingData>(&path("missing")).await,
+        false => {
+            let recovery = NewRecovery { tables, files: Vec::new(), restored_ms: Some(scratch.moment_ms) };
+            client.post(&path("missing"), &recovery).await?.read()
+        }
+    };
+    let lost = report(restored).await?.lost;
+    // References are checked against their tables, which are in place now.
+    for (placed, ..) in &jobs {
+        placed.finish(client, true).await?;
+    }
+    let replaced: Vec<_> = jobs.iter().map(|(placed, _, exists)| (placed.name.clone() + suffix, *exists)).collect();
+    let left =
+        report(replaced.iter().map(|(name, _)| name.clone()).filter(|name| lost.contains(name)).collect()).await?;
+    for (name, existed) in replaced {
+        let (table, is_empty) = (path(&format!("tables/{name}")), lost.contains(&name) || !existed);
+        if !(is_empty && client.delete(&table).await.is_ok()) && client.find::<TableView>(&table).await?.is_some() {
+            println!("{}/{name} is the replaced table: delete it when it is not needed", tenant.name);
+        }
+    }
+    ensure!(
+        left.lost.is_empty(),
+        "that backup does not have all of {}: try another --at or region before `holdfast tenants accept-loss {}`",
+        left.lost.join(", "),
+        tenant.name
+    );
+    ensure!(is_whole, "some recordings were not restored");
+    ensure!(
+        kept.is_empty(),
+        "an earlier run has put {} in place, and later writes to them stay: to go back again, give another --suffix",
+        kept.join(", ")
+    );
+    Ok(())
+}

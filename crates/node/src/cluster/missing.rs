@@ -1,0 +1,105 @@
+//! The data of tenants that regions lack after a loss: in the status, and the requests that list and settle it.
+
+use crate::types::{MissingData, NewRecovery};
+use api::types::Who;
+use api::{ApiResult, Problem};
+use identity::Action;
+use machine::compat::since;
+use machine::control::ControlCommand;
+use machine::control::gaps::GapChange;
+use machine::draft::AuditDraft;
+use model::{RegionId, Tenant, TenantId};
+use recordings::Id;
+use replica::Node;
+use replica::holdings::AbsentFiles;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+const FILES_MAX: usize = 10_000;
+/// The number of tables that a line names.
+const NAMED_MAX: usize = 5;
+
+/// Returns each tenant of which one of these regions lacks data, with the reason.
+pub(super) fn reasons(node: &Node, counts: impl Fn(RegionId) -> bool) -> Vec<(String, String)> {
+    let control = node.control();
+    let reason = |owner: &Arc<Tenant>| {
+        let mut regions = owner.allowed_regions.clone();
+        regions.retain(|region| counts(*region) && control.incomplete(owner, &[*region]).next().is_some());
+        let tables: Vec<_> = control.incomplete(owner, &regions).collect();
+        let names = tables.iter().take(NAMED_MAX).map(|table| table.name.as_str()).collect::<Vec<_>>().join(", ");
+        let (name, more) = (&owner.name, if tables.len() > NAMED_MAX { " and others" } else { "" });
+        let regions = regions.iter().map(|region| node.region_name(*region)).collect::<Vec<_>>().join(" and ");
+        let remedy = match tables.iter().any(|table| control.is_missing(owner, table.id)) {
+            true => format!("no other region has it, so run `holdfast restore tenant {name}`"),
+            false => "start all its regions".to_owned(),
+        };
+        let why = format!(
+            "data of {names}{more} is missing in {regions}: {remedy}, or `holdfast tenants accept-loss {name}`"
+        );
+        (!tables.is_empty()).then(|| (format!("tenant {name}"), why))
+    };
+    control.tenants.values().filter(|owner| !control.is_deleted(owner.id)).filter_map(reason).collect()
+}
+
+/// Returns the tenant, to the platform's operators and to its own administrators.
+async fn permitted(node: &Node, who: &Who, tenant: &str) -> ApiResult<(Arc<Tenant>, String)> {
+    let resource = format!("tenants/{tenant}/missing");
+    if who.session.tenant() == TenantId::PLATFORM {
+        node.permit(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
+        return Ok((node.control().tenant(tenant).cloned().ok_or(Problem::not_found("tenant"))?, resource));
+    }
+    let owner = node.own_tenant(who, tenant).await?;
+    node.permit(who, Action::TableManage, owner.id, &resource).await?;
+    Ok((owner, resource))
+}
+
+async fn find(node: &Node, owner: &Tenant) -> MissingData {
+    let (control, request, mut calls) = (node.control(), AbsentFiles(owner.id), Vec::new());
+    for to in owner.allowed_regions.iter().flat_map(|region| control.topology.nodes_in(*region)) {
+        calls.push(node.call(to, &request));
+    }
+    let ids = futures::future::join_all(calls).await.into_iter().flatten().flatten().map(|(id, _)| id);
+    let ids: BTreeSet<_> = ids.filter(|id| !control.is_given_up(owner.id, *id)).collect();
+    let files = ids.into_iter().take(FILES_MAX).map(|id| Id(id).to_string()).collect();
+    let mut found = MissingData { files, ..MissingData::default() };
+    for table in control.incomplete(owner, &owner.allowed_regions) {
+        if control.is_missing(owner, table.id) { &mut found.lost } else { &mut found.waiting }.push(table.name.clone());
+    }
+    found
+}
+
+pub(super) async fn list(node: &Node, who: &Who, tenant: &str) -> ApiResult<MissingData> {
+    let (owner, resource) = permitted(node, who, tenant).await?;
+    node.viewed(who, &resource).await?;
+    Ok(find(node, &owner).await)
+}
+
+/// Ends the named gaps, and returns what is still missing.
+pub(super) async fn settle(node: &Node, who: &Who, tenant: &str, request: &NewRecovery) -> ApiResult<MissingData> {
+    let (owner, resource) = permitted(node, who, tenant).await?;
+    if node.control().edition < since::GAPS {
+        return Err(Problem::conflict(replica::control::OLD_NODES));
+    }
+    // Only what is missing counts: the request is safe to repeat, and tells the platform nothing of other tables.
+    let (control, found) = (node.control(), find(node, &owner).await);
+    let named = control.incomplete(&owner, &owner.allowed_regions).filter(|table| request.tables.contains(&table.name));
+    let (tables, names): (BTreeSet<_>, Vec<_>) = named.map(|table| (table.id, table.name.as_str())).unzip();
+    let absent = BTreeSet::from_iter(&found.files);
+    let files: BTreeSet<_> =
+        request.files.iter().filter(|id| absent.contains(id)).filter_map(|id| Id::parse(id)).map(|id| id.0).collect();
+    if tables.is_empty() && files.is_empty() {
+        return node.viewed(who, &resource).await.map(|()| found);
+    }
+    let how = if request.restored_ms.is_some() { "as restored" } else { "and accept their loss" };
+    let effects = vec![format!("serve [{}] and {} files of {tenant} {how}", names.join(", "), files.len())];
+    let values = serde_json::json!({"tables": names, "files": files.len(), "restored_ms": request.restored_ms});
+    let draft = AuditDraft {
+        tenant: Some(owner.name.clone()),
+        resource: Some(resource),
+        values: Some((None, Some(values.to_string()))),
+        ..node.draft(who, audit::Action::TenantRecover)
+    };
+    let change = GapChange::Closed { tenant: owner.id, tables, files, effects };
+    node.submit(&ControlCommand::Gaps { change, draft }).await?;
+    Ok(find(node, &owner).await)
+}

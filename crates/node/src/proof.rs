@@ -1,0 +1,73 @@
+//! Proves this region's copy of a tenant by its content, for a move that is about to erase another one.
+//!
+//! The work advances only while the move asks for it, so it needs no task, and ends with the move.
+
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
+use recordings::Recordings;
+use replica::call::Calls;
+use replica::holdings::Prove;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use transport::Peer;
+
+/// The time for which one request works.
+const STEP: Duration = Duration::from_secs(3);
+
+#[derive(Clone)]
+struct Proof {
+    request: Prove,
+    count: Arc<AtomicU64>,
+    work: Shared<BoxFuture<'static, Result<(), String>>>,
+    /// The reason why the attempt before has failed.
+    failure: Option<String>,
+}
+
+struct Prover {
+    recordings: Arc<Recordings>,
+    current: Mutex<Option<Proof>>,
+}
+
+pub(crate) fn register(calls: &mut Calls, recordings: &Arc<Recordings>) {
+    let prover = Arc::new(Prover { recordings: Arc::clone(recordings), current: Mutex::default() });
+    calls.on(&prover, |prover, _: Peer, request: Prove| async move {
+        let Proof { count, work, failure, .. } = prover.proof_for(request);
+        Some(tokio::time::timeout(STEP, work).await.unwrap_or_else(|_| {
+            Err(failure.unwrap_or_else(|| format!("has compared {} records and files", count.load(Ordering::Relaxed))))
+        }))
+    });
+}
+
+impl Prover {
+    fn proof_for(&self, request: Prove) -> Proof {
+        let mut current = self.current.lock();
+        let known = current.take().filter(|proof| proof.request == request);
+        let failure = known.as_ref().and_then(|proof| proof.work.peek()?.clone().err());
+        let proof = known.filter(|_| failure.is_none()).unwrap_or_else(|| {
+            let count = Arc::<AtomicU64>::default();
+            let work = prove(Arc::clone(&self.recordings), request, Arc::clone(&count)).boxed().shared();
+            Proof { request, count, work, failure }
+        });
+        current.insert(proof).clone()
+    }
+}
+
+async fn prove(
+    recordings: Arc<Recordings>,
+    Prove { tenant, from, .. }: Prove,
+    count: Arc<AtomicU64>,
+) -> Result<(), String> {
+    let node = &recordings.node;
+    store::residence::compare(node, tenant, from, &count).await?;
+    // A new region checks each file as it arrives. The files of one that stays may have lain for weeks.
+    if node.control().tenants.get(&tenant).is_some_and(|owner| owner.allows(node.region.id)) {
+        recordings
+            .repair
+            .read_all(tenant, &count)
+            .await
+            .map_err(|error| format!("cannot read its recordings: {error}"))?;
+    }
+    Ok(())
+}

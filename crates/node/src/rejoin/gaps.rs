@@ -1,0 +1,115 @@
+//! Ends the gaps of a region that has lost its disks, as it gets its tables back from the other regions.
+
+use futures::{StreamExt as _, stream};
+use machine::control::gaps::{Gap, GapChange, Tables};
+use machine::control::{Control, ControlCommand};
+use machine::draft::AuditDraft;
+use model::{TableId, Tenant, TenantId, VersionVector};
+use replica::Node;
+use std::sync::Arc;
+use std::time::Duration;
+use store::residence::{Inspect, Report, State};
+
+const PAUSE: Duration = Duration::from_millis(500);
+/// The time for which a node that starts its region waits for tables that are on their way.
+const START_WAIT: Duration = Duration::from_secs(10);
+const TENANTS_AT_ONCE: usize = 64;
+
+/// Runs until the region has no gaps. It gets new ones only before its nodes start.
+pub(crate) async fn run(node: Arc<Node>) {
+    let is_outdated = || {
+        node.topology()
+            .cluster
+            .region(node.region.id)
+            .is_some_and(|own| node.control().incarnation(own) < node.region.incarnation)
+    };
+    while is_outdated() || !node.control().gaps_in(node.region.id).is_empty() {
+        if node.home().group.is_leader() {
+            fill(&node).await;
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Waits briefly for [`run`] to end the gaps that no silent region and no missing backup keeps open.
+pub(crate) async fn await_filled(node: &Node) {
+    let is_on_its_way = || {
+        let control = node.control();
+        control.gaps_in(node.region.id).iter().any(|(tenant, tables)| {
+            let is_back = |table: &TableId| {
+                let owner = &control.tenants[tenant];
+                let is_there = |region| control.gap(region, *tenant, *table) != Some(Gap::All);
+                !control.is_missing(owner, *table) && node.other_regions(owner).into_iter().all(is_there)
+            };
+            tables.iter().any(is_back)
+        })
+    };
+    let until = tokio::time::Instant::now() + START_WAIT;
+    while is_on_its_way() && tokio::time::Instant::now() < until {
+        tokio::time::sleep(PAUSE / 10).await;
+    }
+}
+
+async fn fill(node: &Node) {
+    let (control, region, mut checks) = (node.control(), node.region.id, Vec::new());
+    for (tenant, tables) in control.gaps_in(region) {
+        checks.push(filled(node, &control, &control.tenants[&tenant], tables));
+    }
+    let tables = Tables::from_iter(stream::iter(checks).buffered(TENANTS_AT_ONCE).concat().await);
+    if tables.is_empty() {
+        return;
+    }
+    let draft = AuditDraft {
+        resource: Some(format!("regions/{}", node.region.name)),
+        values: Some((None, Some(format!("\"has got {} tables back\"", tables.len())))),
+        node: node.local.id,
+        ..AuditDraft::new(audit::Action::ClusterMember)
+    };
+    let change = GapChange::Filled { region, tables, incarnations: control.incarnations.clone() };
+    // The next round repeats it.
+    let _ = node.propose_control(&ControlCommand::Gaps { change, draft }).await;
+}
+
+/// Returns those of a tenant's tables that this region has got back, or does not need any more.
+async fn filled(node: &Node, control: &Control, owner: &Tenant, mut tables: Vec<TableId>) -> Vec<(TenantId, TableId)> {
+    let (tenant, here) = (owner.id, node.region.id);
+    let is_gone = control.is_destroyed(machine::control::destroy::Discarded::Tenant(tenant));
+    if is_gone || !control.topology.receives(owner, here) {
+        return tables.into_iter().map(|table| (tenant, table)).collect();
+    }
+    tables.retain(|table| !control.is_missing(owner, *table));
+    if tables.is_empty() {
+        return Vec::new();
+    }
+    let (group, mut request) = (node.group_of(tenant), Inspect { tenant, wanted: VersionVector::new(), order: None });
+    let is_whole = |report: &Report| matches!(report.state, State::Unmoved | State::Serving);
+    let (mut changes, mut sources, mut has_all) = (VersionVector::new(), vec![here], true);
+    for region in node.other_regions(owner).into_iter().filter(|region| control.topology.is_source(*region)) {
+        let report = node.call_region(region, group, &request).await;
+        has_all &= report.is_some();
+        if let Some(report) = report.filter(is_whole) {
+            changes.join(&report.applied);
+            sources.push(region);
+        }
+    }
+    request.wanted = changes;
+    let own = node.call_holder(group, &request).await;
+    // Backups from before the tenant came have its changes without their content, so only a new copy counts then.
+    let needs_copy = control.topology.residences.get(&tenant).is_some_and(|residence| residence.added.contains(&here))
+        && tables.iter().any(|table| control.gap(here, tenant, *table) == Some(Gap::All));
+    let has_copy = |own: &Report| match owner.allows(here) {
+        true if needs_copy => own.state == State::Serving,
+        true => is_whole(own),
+        // A region that was copying the tenant for a move begins that copy again.
+        false => matches!(own.state, State::Filled | State::Serving),
+    };
+    if !own.is_ok_and(|own| has_copy(&own) && own.applied.covers(&request.wanted)) {
+        return Vec::new();
+    }
+    let has_locks = recordings::lifecycle::relock::repeat(node, tenant).await.is_ok();
+    let is_back = |table: &TableId| {
+        sources.iter().any(|region| control.gap(*region, tenant, *table) != Some(Gap::All))
+            && (has_all && has_locks || !control.needs_latest(tenant, *table))
+    };
+    tables.into_iter().filter(is_back).map(|table| (tenant, table)).collect()
+}

@@ -1,0 +1,55 @@
+//! Repeats the locks that versions got after the point in time of a restore, which leaves them in the home group.
+//!
+//! They become ordinary changes, so that all regions get them. Until then the bucket has a gap, and nothing is purged.
+
+use super::home::{self, Act};
+use super::lock::LockChange;
+use crate::error::{Error, Result};
+use crate::row::{Lock, Row};
+use crate::rows::Rows;
+use blobs::BlobName;
+use machine::draft::AuditDraft;
+use model::TenantId;
+use model::codec::{decode, encode};
+use replica::Node;
+use replica::problems::internal;
+
+/// The name under which the rows are among those of tasks.
+pub const TASK: &str = "recordings/relock";
+
+/// Returns the row that asks for the lock of a version.
+pub fn row(version: BlobName, lock: Lock) -> (Vec<u8>, Vec<u8>) {
+    let key = [&version.tenant.get().to_be_bytes()[..], &encode(&version)].concat();
+    (machine::keys::duty_row(TASK, &key), encode(&(version, lock)))
+}
+
+/// Returns the changes that make a lock as tight as a later one.
+pub fn missing(lock: Lock, later: Lock) -> Vec<LockChange> {
+    let is_tighter = later.retention.is_some_and(|new| {
+        lock.retention.is_none_or(|old| {
+            new.until_ms > old.until_ms || new.mode != old.mode && new.mode == model::bucket::LockMode::Compliance
+        })
+    });
+    let hold = (later.is_held && !lock.is_held).then_some(LockChange::Hold(true));
+    hold.into_iter().chain(is_tighter.then_some(LockChange::Retain(later.retention))).collect()
+}
+
+/// Gives a tenant's versions their later locks, in the buckets that still have a gap here.
+pub async fn repeat(node: &Node, tenant: TenantId) -> Result<()> {
+    let stored = node.home().machine.task_rows(TASK, &tenant.get().to_be_bytes());
+    for (_, row) in stored.map_err(|error| internal("the later locks cannot be read", &error))? {
+        let (name, later): (BlobName, Lock) = decode(&row).map_err(|error| internal("a lock is damaged", &error))?;
+        let gap = node.control().gap(node.region.id, tenant, name.bucket);
+        let Some(rows) = gap.and_then(|_| Rows::of(node, tenant, name.bucket)) else { continue };
+        let Some(Row::Version(version)) = rows.get(name.id).await?.map(|stored| stored.row) else { continue };
+        for change in missing(version.lock, later) {
+            let (tenant, node) = (Some(rows.tenant.name.clone()), node.local.id);
+            let draft = AuditDraft { tenant, node, ..AuditDraft::new(audit::Action::RecordingLock) };
+            match home::decide(&rows, Act::Lock { id: name.id, change, bypasses: true }, draft).await {
+                Ok(_) | Err(Error::Locked(_) | Error::NoSuchVersion) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,71 @@
+//! Checks that this region has every record of a tenant that another one has, before that one erases them.
+
+use machine::control::destroy::Discarded;
+use machine::regions::residence::Hashes;
+use model::{RegionId, TenantId};
+use replica::Node;
+use replica::call::Call;
+use replica::wait::{SEEN_WAIT, aside};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use transport::Peer;
+
+/// The number of attempts at a range, and the pause between them. A purge or a concurrent write can make one differ.
+const ATTEMPTS_MAX: u32 = 10;
+const PAUSE: Duration = Duration::from_millis(300);
+
+/// Asks for the hashes of a tenant's records after a key.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Hash(TenantId, Vec<u8>);
+
+impl Call for Hash {
+    const NAME: &'static str = "residence.hash";
+    const CROSSES_REGIONS: bool = true;
+    type Response = Hashes;
+}
+
+pub(super) async fn serve(node: Arc<Node>, peer: Peer, Hash(tenant, after): Hash) -> Option<Hashes> {
+    let (control, place, machine) = (node.control(), node.place(tenant), Arc::clone(&node.data_of(tenant).machine));
+    let owner = control.tenants.get(&tenant).filter(|owner| control.topology.receives(owner, peer.region))?;
+    let hashes = aside(move || machine.hashes(tenant, &after)).await.ok()?.ok()?;
+    (node.serves(tenant) && node.place(tenant) == place && node.resident(owner).is_ok()).then_some(hashes)
+}
+
+/// Compares all records, and counts them. The error completes a sentence about this region.
+pub async fn compare(node: &Node, tenant: TenantId, with: RegionId, count: &AtomicU64) -> Result<(), String> {
+    let (mut request, mut attempts) = (Hash(tenant, Vec::new()), 0);
+    loop {
+        match compare_range(node, with, &request).await {
+            Ok(hashes) => {
+                count.fetch_add(hashes.rows.len() as u64, Ordering::Relaxed);
+                let Some(next) = hashes.next else { return Ok(()) };
+                (request.1, attempts) = (next, 0);
+            }
+            Err(reason) if attempts == ATTEMPTS_MAX => return Err(reason),
+            Err(_) => {
+                attempts += 1;
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+    }
+}
+
+async fn compare_range(node: &Node, with: RegionId, request: &Hash) -> Result<Hashes, String> {
+    let (tenant, other) = (request.0, node.region_name(with));
+    let hashes = node.call_region(with, node.group_of(tenant), request).await;
+    let hashes = hashes.ok_or_else(|| format!("gets no hashes from {other}"))?;
+    if !node.has_seen(tenant, &hashes.seen, SEEN_WAIT).await {
+        return Err("catches up with the changes".into());
+    }
+    let (control, machine) = (node.control(), Arc::clone(&node.data_of(tenant).machine));
+    let counts = move |table| !control.is_destroyed(Discarded::Table(tenant, table));
+    match aside(move || machine.differs(&hashes, counts).map(|table| (table, hashes))).await {
+        Ok(Ok((None, hashes))) => Ok(hashes),
+        Ok(Ok((Some(table), _))) => {
+            Err(format!("differs from {other} in the table with the id {table}: cancel the move"))
+        }
+        _ => Err("cannot read its copy".into()),
+    }
+}
