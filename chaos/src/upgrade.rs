@@ -114,6 +114,8 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
         bank.start_transfers();
     }
     tokio::time::sleep(PHASE).await;
+    // From the third release on, a new cluster records its own edition too.
+    let old_editions = editions(&stage.site).await?;
     let nodes = house.lab.nodes_of("eu");
     let (last, first) = nodes.split_last().context("a region without nodes")?;
     let there = first.iter().map(|node| (node, to));
@@ -129,7 +131,7 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
     if options.same_edition {
         replace(&mut house.lab, last, to).await?;
     } else {
-        of_editions.push(finish(&mut house.lab, &stage.site, last, to).await?);
+        of_editions.push(finish(&mut house.lab, &stage.site, &old_editions, last, to).await?);
     }
     // Pages of earlier releases can show a part of a transaction.
     if let Some(bank) = &mut bank {
@@ -165,15 +167,16 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
 }
 
 /// Replaces the last node, and checks that the new edition begins then and not before.
-async fn finish(lab: &mut Lab, site: &Site, last: &str, to: &Path) -> Result<Finding> {
+async fn finish(lab: &mut Lab, site: &Site, old_editions: &[String], last: &str, to: &Path) -> Result<Finding> {
     let mut finding = Finding { examined: 1, ..Finding::new("the new edition begins with the last node") };
-    if let Some(edition) = edition(site).await? {
+    let is_new = |edition: &String| !old_editions.contains(edition);
+    if let Some(edition) = editions(site).await?.into_iter().find(is_new) {
         finding.violate(|| format!("{edition} began while {last} ran the old version"));
     }
     replace(lab, last, to).await?;
     let began = Instant::now();
     while began.elapsed() < EDITION_WITHIN {
-        if let Some(edition) = edition(site).await? {
+        if let Some(edition) = editions(site).await?.into_iter().find(is_new) {
             println!("  {edition} began after {:.1} s", began.elapsed().as_secs_f64());
             return Ok(finding);
         }
@@ -183,11 +186,12 @@ async fn finish(lab: &mut Lab, site: &Site, last: &str, to: &Path) -> Result<Fin
     Ok(finding)
 }
 
-/// Returns the edition that the audit log says the cluster was upgraded to, if any.
-async fn edition(site: &Site) -> Result<Option<String>> {
+/// Returns the editions that the audit log says the cluster was upgraded to.
+async fn editions(site: &Site) -> Result<Vec<String>> {
     let call = call(Method::GET, "/v1/audit/entries?action=cluster.upgrade&log=control-65535", &site.admin.token);
     let answer = site.client.must(site.front(), &call).await?;
-    Ok(answer.body["entries"][0]["event"]["resource"].as_str().map(str::to_owned))
+    let entries = answer.body["entries"].as_array().into_iter().flatten();
+    Ok(entries.filter_map(|entry| entry["event"]["resource"].as_str().map(str::to_owned)).collect())
 }
 
 /// Checks that a node does not serve with the old version any more, and gives it the new one again.
