@@ -86,7 +86,8 @@ async fn filled(node: &Node, control: &Control, owner: &Tenant, mut tables: Vec<
     let (mut changes, mut sources, mut has_all) = (VersionVector::new(), vec![here], true);
     for region in node.other_regions(owner).into_iter().filter(|region| control.topology.is_source(*region)) {
         let report = node.call_region(region, group, &request).await;
-        has_all &= report.is_some();
+        // A complete copy may have changes that were lost here, and is about to serve. A partial one takes no writes.
+        has_all &= report.as_ref().is_some_and(|report| report.state != State::Filled);
         if let Some(report) = report.filter(is_whole) {
             changes.join(&report.applied);
             sources.push(region);

@@ -140,6 +140,7 @@ impl Restore<'_> {
         }
         let draft = self.draft(audit::Action::RecordingUpload);
         node.record(name.tenant, draft.clone()).await?;
+        // Before the file: after a crash it is then reported as missing, instead of staying exempt from that.
         if node.control().is_given_up(name.tenant, id.0) {
             let change = GapChange::Found { tenant: name.tenant, file: id.0 };
             node.submit(&ControlCommand::Gaps { change, draft: AuditDraft { values: None, ..draft } }).await?;
