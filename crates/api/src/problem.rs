@@ -136,8 +136,8 @@ pub enum Problem {
     },
     /// 410: the changes after a consumer's position have expired, or the position is of an earlier table of this name.
     #[error(
-        "the changes after this position have expired, or the table was replaced: read the records again, and follow \
-         from the position in that response"
+        "the changes after this position have expired, the table was replaced, or its records look different without a \
+         change, as after a restriction: read the records again, and follow from the position in that response"
     )]
     ChangesGone,
     /// 412.

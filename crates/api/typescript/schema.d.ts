@@ -8602,6 +8602,11 @@ export interface components {
          *     }
          */
         SqlQuery: {
+            /**
+             * @description The values of `$1`, `$2` and so on. A text takes its type from its place, as a quoted constant does. A list is
+             *     for `x = ANY ($1)`.
+             */
+            parameters?: unknown[];
             /** @description One `SELECT`. A table has its fields as columns, and `key`, or `_key` if a field has that name. */
             sql: string;
             /**
@@ -17988,6 +17993,11 @@ export interface operations {
                 filter?: string;
                 /** @description Whether each change has `old` and `new`: the record just before and after it. Needs the table's `history_days`. */
                 images?: boolean;
+                /**
+                 * @description Whether the consumer keeps a copy of the records; true by default with `filter`. It then gets `410` once records
+                 *     look different without a change, as after a restriction, and `425` from a region that is behind its position.
+                 */
+                live?: boolean;
             };
             header?: {
                 /** @description The consistency token of the previous response, or of the read or write after which to begin. */

@@ -80,6 +80,10 @@ pub mod since {
 
     /// The control plane knows which data a region lacks, and a dropped table is restored by its time.
     pub const GAPS: Edition = Fourth;
+    /// A region notes the highest field id that the records of a table have had.
+    pub const LAST_FIELDS: Edition = Fourth;
+    /// Positions in the change feed name the restrictions and fields with which the records were read.
+    pub const LIVE_VIEWS: Edition = Fourth;
 }
 
 impl Edition {

@@ -21,6 +21,9 @@ pub struct Follow {
     /// Print the record as it was just before and after each change. The table must keep earlier versions.
     #[arg(long)]
     images: bool,
+    /// End with an error once a copy of the records would be wrong, as after a restriction [default: true with a filter]
+    #[arg(long, value_name = "BOOL")]
+    live: Option<bool>,
 }
 
 impl Follow {
@@ -30,6 +33,7 @@ impl Follow {
             ("wait", Some(WAIT_S.to_string())),
             ("filter", self.filter),
             ("images", self.images.then(|| "true".into())),
+            ("live", self.live.map(|live| live.to_string())),
         ];
         let (path, mut position) = (query(&format!("{}/changes", self.table.path()), parameters), None::<String>);
         loop {

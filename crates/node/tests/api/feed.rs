@@ -1,8 +1,10 @@
-//! Tests of filters and images in the change feed.
+//! Tests of filters, images and live views in the change feed.
 
-use crate::fixture::{Answer, Client};
+use crate::fixture::{Answer, Client, RECORDS, until};
+use crate::globex::accepted;
 use identity::Role;
 use serde_json::{Value, json};
+use transport::MemoryNetwork;
 
 const LIVE: &str = "/v1/tenants/acme/tables/live";
 const NOT_ENDED: &str = "filter=state!%3Dended";
@@ -90,4 +92,71 @@ async fn a_filter_needs_history_and_drops_no_change_without_images() {
     let members = ["/matches", "/new", "/images_missing"];
     let seen = shown(&alice, &position, &format!("images=true&{NOT_ENDED}"), &members).await;
     assert_eq!(seen, json!([[false, null, true], [false, null, true]]));
+}
+
+/// Returns the position of a list.
+async fn listed(client: &Client) -> String {
+    client.get(&format!("{LIVE}/records")).await.header("holdfast-session").to_owned()
+}
+
+/// Checks that live views have to list again, and that other consumers go on.
+async fn assert_outdated(client: &Client, position: &str) {
+    for (query, status) in
+        [(NOT_ENDED, 410), ("live=true", 410), ("limit=9", 200), ("filter=state%3Da&live=false", 200)]
+    {
+        assert_eq!(ask(client, position, query).await.status, status, "{query}");
+    }
+    accepted(&ask(client, &listed(client).await, NOT_ENDED).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_live_view_is_told_of_a_restriction_and_of_its_end() {
+    let (alice, _) = start().await;
+    create(&alice, "a", json!({"state": "ringing"})).await;
+    accepted(&alice.post("/v1/subject-requests", json!({"id": "t-1", "right": "restriction"})).await);
+    let take = async |step: Value| accepted(&alice.post("/v1/subject-requests/t-1", step).await);
+    take(json!({"step": "add", "records": {"live": ["a"]}})).await;
+    let first = alice.get(&format!("{LIVE}/export")).await.header("holdfast-session").to_owned();
+    for step in ["restrict", "lift"] {
+        let (path, position) = (format!("{LIVE}/changes?{NOT_ENDED}"), listed(&alice).await);
+        let headers = [("holdfast-session", position.as_str())];
+        let (waiting, _) = tokio::join!(biased; alice.send("GET", &path, &headers, ""), take(json!({"step": step})));
+        assert_eq!(waiting.status, 410, "{step}");
+        assert_outdated(&alice, &position).await;
+    }
+    assert_outdated(&alice, &first).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_live_view_is_told_of_other_grants_and_fields_but_not_of_a_new_field() {
+    let (alice, position) = start().await;
+    alice.add_user("mia", "acme", identity::Grant::whole(Role::Agent)).await;
+    for fields in [json!(["state"]), json!(["state", "note"])] {
+        let position = listed(&alice.of("mia")).await;
+        let grants = json!({"grants": [{"role": "agent", "tables": {"live": fields}}]});
+        accepted(&alice.json("PATCH", "/v1/users/mia", &[], grants).await);
+        assert_outdated(&alice.of("mia"), &position).await;
+    }
+    accepted(&alice.json("PATCH", LIVE, &[], json!({"add_fields": [{"name": "queue", "kind": "text"}]})).await);
+    accepted(&ask(&alice, &position, NOT_ENDED).await);
+    accepted(&alice.json("PATCH", LIVE, &[], json!({"rename_fields": {"note": "remark"}})).await);
+    assert_outdated(&alice, &position).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_region_that_is_behind_serves_neither_a_live_view_nor_the_tokens_of_two_tasks() {
+    let (network, changes) = (MemoryNetwork::new(7), RECORDS.replace("records", "changes?wait=0"));
+    let [eu, us] = Client::start_regions(&network, ["eu", "us"]).await;
+    let write = async |client: &Client, key: &str| {
+        client.put(&format!("{RECORDS}/{key}"), &[]).await.header("holdfast-session").to_owned()
+    };
+    let read = async |path: &str, token: &str| us.send("GET", path, &[("holdfast-session", token)], "").await.status;
+    until(async || (us.get(RECORDS).await.status == 200).then_some(())).await;
+    network.partition(&[eu.node.local.id], &[us.node.local.id]);
+    let (there, here) = (write(&eu, "a").await, write(&us, "b").await);
+    let (live, both) = (format!("{changes}&live=true"), format!("{here}~{there}"));
+    assert_eq!([read(&changes, &there).await, read(&live, &there).await], [200, 425]);
+    assert_eq!([read(RECORDS, &here).await, read(RECORDS, &both).await], [200, 425]);
+    network.heal_all();
+    until(async || (read(&live, &there).await == 200 && read(RECORDS, &both).await == 200).then_some(())).await;
 }

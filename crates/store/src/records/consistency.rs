@@ -1,7 +1,7 @@
 //! Consistency tokens, and bounded waits: for the changes in a token, and for a write's durability in other regions.
 
 use super::Records;
-use super::cursor::TABLE_SEPARATOR;
+use super::cursor::SEPARATOR;
 use super::recovery_point::REMOTE_WAIT_MS;
 use crate::types::Durable;
 use api::ApiResult;
@@ -24,12 +24,15 @@ impl Records {
         token.sign(&keys).map_err(|error| internal("a consistency token could not be made", &error))
     }
 
-    /// Returns the version vector in a consistency token.
+    /// Returns the version vector in a consistency token, or the join of those in several.
     pub(super) fn seen_by(&self, tenant: TenantId, token: &str) -> ApiResult<VersionVector> {
         let keys = self.node.session_keys().ok_or_else(starting)?;
-        let signed = token.split_once(TABLE_SEPARATOR).map_or(token, |(signed, _)| signed);
-        VectorToken::verify(signed, &keys, &self.node.cluster().name, tenant)
-            .map_err(|error| Problem::invalid("Holdfast-Session", error.to_string()))
+        let (mut seen, mut parts) = (VersionVector::new(), token.split(SEPARATOR));
+        for signed in parts.next().into_iter().chain(parts.filter(|part| !part.contains('.'))) {
+            let vector = VectorToken::verify(signed, &keys, &self.node.cluster().name, tenant);
+            seen.join(&vector.map_err(|error| Problem::invalid("Holdfast-Session", error.to_string()))?);
+        }
+        Ok(seen)
     }
 
     /// Waits until this node has all changes in the token, or fails with `Behind`.

@@ -4,6 +4,7 @@
 //! and never applied to something else.
 
 use super::Records;
+use super::visibility::Visibility;
 use api::ApiResult;
 use api::problem::Problem;
 use machine::compat::since;
@@ -11,8 +12,8 @@ use model::{Origin, RegionId, VersionVector};
 use replica::Node;
 use replica::auth::authorize::Target;
 
-/// Separates the signed part of a consistency token, which never contains it, from the table that follows.
-pub(super) const TABLE_SEPARATOR: char = '~';
+/// Separates the parts of a consistency token: signed ones, which have no point, and those of a position.
+pub(super) const SEPARATOR: char = '~';
 
 /// Returns the error for a page token that was valid when it was issued.
 pub(super) fn outdated(why: &str) -> Problem {
@@ -68,6 +69,14 @@ pub(super) struct Position {
     pub(super) seen: VersionVector,
     /// A change that it has received in part: origin, sequence number, and the first operation that it lacks.
     pub(super) partial: Option<(Origin, u64, u16)>,
+    /// The visibility with which it has read them; `None` in a token that is not from this table's lists or feed.
+    pub(super) visibility: Option<Visibility>,
+}
+
+impl Position {
+    pub(super) const fn new(seen: VersionVector, visibility: Visibility) -> Self {
+        Self { seen, partial: None, visibility: Some(visibility) }
+    }
 }
 
 impl Records {
@@ -77,26 +86,32 @@ impl Records {
     }
 
     /// Returns a consistency token that is also a position in this table's change feed: `TOKEN~NAME.ID`, then any
-    /// partial change. The suffix is not signed: a client that alters it misleads only itself.
-    pub(super) fn sign_position(&self, target: &Target, Position { seen, partial }: Position) -> ApiResult<String> {
+    /// partial change, then `~VISIBILITY`. The suffix is not signed: a client that alters it misleads only itself.
+    pub(super) fn sign_position(&self, target: &Target, position: Position) -> ApiResult<String> {
+        let Position { seen, partial, visibility } = position;
         let token = self.sign(target.tenant.id, seen)?;
         if !self.has_positions() {
             return Ok(token);
         }
         let rest = partial.map(|(of, sequence, op)| format!(".{}.{}.{sequence}.{op}", of.region.get(), of.incarnation));
         let (name, id) = (&target.table.name, target.table.id.get());
-        Ok(format!("{token}{TABLE_SEPARATOR}{name}.{id}{}", rest.unwrap_or_default()))
+        let visibility = visibility.filter(|_| self.node.control().edition >= since::LIVE_VIEWS);
+        let visibility = visibility.map(|visibility| format!("{SEPARATOR}{visibility}")).unwrap_or_default();
+        Ok(format!("{token}{SEPARATOR}{name}.{id}{}{visibility}", rest.unwrap_or_default()))
     }
 
     /// Returns the position in any consistency token. Fails if the token is for an earlier table of this name.
     pub(super) fn position_in(&self, target: &Target, token: &str) -> ApiResult<Position> {
         let seen = self.seen_by(target.tenant.id, token)?;
-        let named = token.split_once(TABLE_SEPARATOR).and_then(|(_, table)| table.split_once('.'));
+        let mut parts = token.split(SEPARATOR);
+        let named = parts.find_map(|part| part.split_once('.'));
         let Some((_, numbers)) = named.filter(|(name, _)| *name == target.table.name) else {
-            return Ok(Position { seen, partial: None });
+            return Ok(Position { seen, ..Position::default() });
         };
-        match parse_numbers(numbers).ok_or_else(|| Problem::invalid("Holdfast-Session", "its end was changed"))? {
-            (id, partial) if id == target.table.id.get() => Ok(Position { seen, partial }),
+        let changed = || Problem::invalid("Holdfast-Session", "its end was changed");
+        let visibility = parts.next().map(|text| Visibility::parse(text).ok_or_else(changed)).transpose()?;
+        match parse_numbers(numbers).ok_or_else(changed)? {
+            (id, partial) if id == target.table.id.get() => Ok(Position { seen, partial, visibility }),
             _ => Err(Problem::ChangesGone),
         }
     }
@@ -130,7 +145,7 @@ mod tests {
 
         #[test]
         fn arbitrary_text_never_panics(text in "[ 0-9.aé]{0,24}") {
-            let _ = (parse_numbers(&text), parse_index_position(&text));
+            let _ = (parse_numbers(&text), parse_index_position(&text), Visibility::parse(&text));
         }
     }
 }

@@ -7,6 +7,7 @@ use super::cursor::invalid_token;
 use super::pins::Snapshot;
 use super::report::copy_target;
 use super::validity::Validity;
+use super::visibility::Visibility;
 use super::{Records, filter, find, read};
 use crate::types::{Read, ReadOptions, RecordPage};
 use api::ApiResult;
@@ -80,7 +81,7 @@ impl Records {
         // The check below compares with the target that this has updated.
         reading.is_current().await?;
         self.check_export(pinned, &snapshot, &reading.target)?;
-        let position = super::cursor::Position { seen: snapshot.reader.vector(), partial: None };
+        let position = super::cursor::Position::new(snapshot.reader.vector(), snapshot.visibility);
         let token = self.sign_position(target, position)?;
         let more = self.keep_export(pinned, &snapshot, more)?;
         Ok(Read { value: RecordPage { records, more }, token })
@@ -97,7 +98,8 @@ impl Records {
         let validity = Validity::of(&self.node, target.tenant.id, &[target.table.id]);
         let token = options.token.as_deref();
         let reader = self.report_snapshot(&reading.who, &target.tenant, token, target.resource("*")).await?;
-        Ok(Snapshot { reader, target, filter, validity })
+        let visibility = Visibility::of(&self.node, &reading.who, &target);
+        Ok(Snapshot { reader, target, filter, validity, visibility })
     }
 
     /// Ends an export unless the session sees the table as at its beginning, and nothing was erased or moved since.

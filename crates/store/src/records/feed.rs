@@ -5,6 +5,7 @@
 use super::cursor::Position;
 use super::images::{Passed, matches, matches_around};
 use super::read::{requested_fields, view};
+use super::visibility::Visibility;
 use super::{Records, filter, versions};
 use crate::defects;
 use crate::types::{ChangeList, Follow, Read, ReadOptions};
@@ -70,14 +71,21 @@ impl Records {
     ) -> ApiResult<Read<ChangeList>> {
         let (tenant, table) = (reading.target.tenant.id, reading.target.table.id);
         let (data, partition, began) = (self.node.data_of(tenant), self.node.partition_of(tenant), Instant::now());
+        let visibility = Visibility::of(&self.node, &reading.who, &reading.target);
         let mut at = match &options.token {
             Some(token) => self.position_in(&reading.target, token)?,
             None => {
                 self.selection(&reading.target, follow, options)?;
-                let now = Position { seen: data.machine.vector(partition), partial: None };
+                let now = Position::new(data.machine.vector(partition), visibility);
                 return Ok(Read { value: ChangeList::default(), token: self.sign_position(&reading.target, now)? });
             }
         };
+        at.visibility.get_or_insert(visibility);
+        if follow.is_live {
+            self.renew_visibility(&mut at, &reading, follow)?;
+            // Records of a region that lacks changes of the position would undo these in the view.
+            Box::pin(self.catch_up(tenant, options.token.as_deref())).await?;
+        }
         // A consumer that does not wait has no other chance to see a write that was acknowledged just now.
         if follow.wait.is_zero() && self.node.edition() >= since::READ_INDEX {
             let Some(index) = data.group.read_index().await else {
@@ -99,7 +107,8 @@ impl Records {
                 }
                 continue;
             }
-            let Step { changes, at: next, rest, .. } = step?;
+            let Step { changes, at: mut next, rest, .. } = step?;
+            self.renew_visibility(&mut next, &reading, follow)?;
             // An empty response needs the wait to be over, and the log to be scanned up to where it was at the start
             // (or for `SCAN_WAIT`). A change with an unknown field is waited for instead, and ends in an error.
             let is_scanned = rest == Rest::Nothing || next.seen.covers(&at_start) || began.elapsed() >= SCAN_WAIT;
@@ -119,6 +128,15 @@ impl Records {
                 }
                 Rest::UnknownField => _ = timeout(POLL_INTERVAL, schema.changed()).await,
             }
+        }
+    }
+
+    /// Gives a position the present visibility. Fails if a live view has become wrong without a change of its records.
+    fn renew_visibility(&self, at: &mut Position, reading: &Reading<'_>, follow: &Follow) -> ApiResult<()> {
+        let now = Visibility::of(&self.node, &reading.who, &reading.target);
+        match at.visibility.replace(now) {
+            Some(before) if follow.is_live && !before.holds(now, &reading.target) => Err(Problem::ChangesGone),
+            _ => Ok(()),
         }
     }
 

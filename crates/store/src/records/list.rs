@@ -4,6 +4,7 @@ use super::Records;
 use super::cursor::{Basis, Position, bind, outdated, parse_index_position, unbind};
 use super::find::{Asked, Finder, PLAN_MARK, fields_basis, with_mask};
 use super::read::{requested_fields, unsortable, view};
+use super::visibility::Visibility;
 use crate::defects;
 use crate::types::{KeyRange, Read, ReadOptions, RecordPage};
 use api::ApiResult;
@@ -82,12 +83,13 @@ impl Records {
             Box::pin(self.find(&Request { target, range, after, options, fields }, &asked, draft)).await?
         };
         reading.require_schema(&found.records).await?;
+        let visibility = Visibility::of(&self.node, who, target);
         let view = |(key, record): &(String, Record)| view(target, &wanted, options.values, key, record);
         let records =
             found.records.iter().filter(|(key, _)| !self.is_restricted(target, key)).filter_map(view).collect();
         let mut value = RecordPage { records, more: found.more.map(|last| bind(&bases, &(start + &last))) };
         self.node.export_table(who, target, &wanted, &mut value.records).await?;
-        Ok(Read { value, token: self.sign_position(target, Position { seen: found.vector, partial: None })? })
+        Ok(Read { value, token: self.sign_position(target, Position::new(found.vector, visibility))? })
     }
 
     /// Reads a page by a filter or an order. Also returns the beginning of positions in the list.

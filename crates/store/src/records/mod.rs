@@ -25,6 +25,7 @@ mod slots;
 mod sql;
 mod validity;
 mod versions;
+mod visibility;
 mod write;
 
 use crate::patterns::Patterns;

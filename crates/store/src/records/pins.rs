@@ -2,6 +2,7 @@
 //! it, so they are limited in number and time.
 
 use super::validity::Validity;
+use super::visibility::Visibility;
 use api::ApiResult;
 use api::problem::Problem;
 use machine::reads::reader::Reader;
@@ -29,6 +30,7 @@ pub(super) struct Snapshot {
     pub(super) target: Target,
     pub(super) filter: Option<Filter>,
     pub(super) validity: Validity,
+    pub(super) visibility: Visibility,
 }
 
 struct Pin<T> {

@@ -16,6 +16,8 @@ pub struct Follow {
     pub filter: Option<String>,
     /// Whether each change comes with the record before and after it.
     pub images: bool,
+    /// Whether the consumer keeps a copy of the records, and is refused if that would become wrong.
+    pub is_live: bool,
 }
 
 /// Changes of a table, in the order in which they happened.

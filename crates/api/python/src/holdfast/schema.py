@@ -4343,6 +4343,10 @@ class SqlColumn(TypedDict):
 class SqlQuery(TypedDict):
     """A query in SQL."""
 
+    parameters: NotRequired[list[Any]]
+    """The values of `$1`, `$2` and so on. A text takes its type from its place, as a quoted constant does. A list is
+    for `x = ANY ($1)`.
+    """
     sql: str
     """One `SELECT`. A table has its fields as columns, and `key`, or `_key` if a field has that name."""
     time_zone: NotRequired[str | None]

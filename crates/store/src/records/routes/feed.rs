@@ -58,6 +58,9 @@ pub(crate) struct FollowQuery {
     filter: Option<String>,
     /// Whether each change has `old` and `new`: the record just before and after it. Needs the table's `history_days`.
     images: Option<bool>,
+    /// Whether the consumer keeps a copy of the records; true by default with `filter`. It then gets `410` once records
+    /// look different without a change, as after a restriction, and `425` from a region that is behind its position.
+    live: Option<bool>,
 }
 
 /// Follow the changes of a table
@@ -81,10 +84,12 @@ async fn follow(
     if wait > WAIT_S_MAX {
         return Err(Problem::invalid("wait", format!("0 to {WAIT_S_MAX} seconds")));
     }
+    let filter = query.filter.filter(|filter| !filter.trim().is_empty());
     let follow = Follow {
         wait: Duration::from_secs(wait),
         limit: page_limit(query.limit)?,
-        filter: query.filter.filter(|filter| !filter.trim().is_empty()),
+        is_live: query.live.unwrap_or(filter.is_some()),
+        filter,
         images: query.images.unwrap_or(false),
     };
     let options = read_options(None, query.fields.as_deref(), query.values, consumer_token(&headers)?)?;

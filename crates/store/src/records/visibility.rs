@@ -1,0 +1,75 @@
+//! The facts besides changes that decide how a session sees a table's records. The change feed cannot deliver them, so
+//! a position carries their digests, and a live view is refused once they differ.
+//!
+//! No digest depends on a record's key, or on a field that the session may not see.
+
+use api::types::Who;
+use machine::control::register::restriction_id;
+use model::codec::encode;
+use model::register::kind;
+use replica::Node;
+use replica::auth::authorize::Target;
+use serde::Serialize;
+use std::fmt;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Visibility {
+    user: u64,
+    /// The highest id of a visible field.
+    last_field: u64,
+    /// The digest of the visible fields.
+    fields: u64,
+    /// The digest of restrictions, and of the losses of regions.
+    records: u64,
+}
+
+impl Visibility {
+    pub(super) fn of(node: &Node, who: &Who, target: &Target) -> Self {
+        let last_field = target.table.fields.iter().map(|field| u64::from(field.id.get())).max().unwrap_or(0);
+        let (fields, records) = (fields_digest(target, last_field), records_digest(node, target));
+        Self { user: who.session.user().get(), last_field, fields, records }
+    }
+
+    /// Returns whether records that were read with `self` still look the same. The fields of a position that another
+    /// user has handed over say nothing about this one's.
+    pub(super) fn holds(self, now: Self, target: &Target) -> bool {
+        self.records == now.records && (self.user != now.user || self.fields == fields_digest(target, self.last_field))
+    }
+
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let numbers: Option<Vec<u64>> = text.split('.').map(|number| u64::from_str_radix(number, 16).ok()).collect();
+        let [user, last_field, fields, records] = numbers?.try_into().ok()?;
+        Some(Self { user, last_field, fields, records })
+    }
+}
+
+impl fmt::Display for Visibility {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:x}.{:x}.{:x}.{:x}", self.user, self.last_field, self.fields, self.records)
+    }
+}
+
+/// Leaves out later fields if the session sees all: these are new, so their values come as changes.
+fn fields_digest(target: &Target, last_field: u64) -> u64 {
+    let is_whole = target.mask.is_whole();
+    let fields = target.table.fields.iter().filter(|field| !is_whole || u64::from(field.id.get()) <= last_field);
+    digest(&(is_whole, fields.collect::<Vec<_>>()))
+}
+
+/// Includes lifted restrictions, since a page may have been read while they held.
+fn records_digest(node: &Node, target: &Target) -> u64 {
+    let (control, tenant) = (node.control(), &target.tenant);
+    let mut restrictions = Vec::new();
+    for table in control.relatives(tenant.id, target.table.id) {
+        let (start, all) = (restriction_id(table, ""), control.register(tenant.id).of_kind(kind::RESTRICTION));
+        let own = all.filter(|entry| entry.content.id.starts_with(&start));
+        restrictions.extend(own.map(|entry| (entry.version, entry.changed_ms, entry.closed_ms)));
+    }
+    let begun_anew = control.incarnations.iter().filter(|(region, _)| tenant.allowed_regions.contains(region));
+    let forgotten = control.topology.former_regions.values().filter(|region| region.cuts.is_some());
+    digest(&(restrictions, begun_anew.collect::<Vec<_>>(), forgotten.count()))
+}
+
+fn digest(facts: &impl Serialize) -> u64 {
+    u64::from_be_bytes(*blake3::hash(&encode(facts)).as_bytes().first_chunk().expect("a hash has 32 bytes"))
+}
