@@ -27,6 +27,9 @@ pub async fn keep(cluster: &Cluster) -> Result<(), Error> {
         println!("{} is {}", record.key, contact.name);
     }
 
+    let report = cluster.sql_with("acme", "SELECT count(*) FROM contacts WHERE city = $1", ["Bern"], None).await?;
+    println!("{} in Bern", report.rows[0][0]);
+
     let mut changes = book.follow(position);
     loop {
         let change = changes.next().await?; // as they happen, for ever

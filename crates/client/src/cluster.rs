@@ -5,6 +5,7 @@ use crate::connect::{addresses, connections};
 use crate::discover::Connections;
 use crate::error::{Error, Kind, Problem};
 use crate::nodes::Nodes;
+use crate::position::advance;
 use crate::request::{Request, WITHIN};
 use http::{Method, StatusCode};
 use serde::Deserialize;
@@ -26,8 +27,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(800);
 
 /// Access to a cluster.
 ///
-/// Clones share what the client has seen: every answer is at least as new, in every region. Requests of one session
-/// follow each other; tasks that run at the same time each take a [`Cluster::copy`].
+/// Clones share what the client has seen: every answer is at least as new, in every region. Tasks may share it.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     connections: Arc<Connections>,
@@ -95,7 +95,7 @@ impl Cluster {
         Ok(Self { nodes: Arc::new(Nodes::new(addresses(nodes)?)), ..self.copy() })
     }
 
-    /// Returns access for another task: what it will see is its own.
+    /// Returns access with a position of its own.
     #[must_use]
     pub fn copy(&self) -> Self {
         Self { seen: Arc::new(Mutex::new(self.seen())), ..self.clone() }
@@ -175,8 +175,9 @@ impl Cluster {
             return Err(Error::Settings(fault));
         }
         let answer = self.deliver(&request).await?;
-        if let Some(seen) = answer.header("holdfast-session") {
-            *self.seen.lock().unwrap_or_else(PoisonError::into_inner) = Some(seen.to_owned());
+        if let Some(token) = answer.header("holdfast-session") {
+            let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+            *seen = Some(advance(seen.as_deref().unwrap_or_default(), token));
         }
         answer.accepted()
     }

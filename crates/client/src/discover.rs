@@ -34,16 +34,18 @@ impl Connections {
         self.current().0.clone()
     }
 
-    fn trust(&self, authorities: &[String]) {
+    fn trust(&self, listed: &[String], keeps_others: bool) {
         let mut current = self.current();
+        let others = current.1.iter().filter(|known| keeps_others && !listed.contains(known));
+        let authorities: Vec<String> = listed.iter().chain(others).cloned().collect();
         if let Some(ca) = self.ca.as_ref().filter(|_| current.1 != authorities)
-            && let Ok(http) = connections(ca.as_deref(), authorities)
+            && let Ok(http) = connections(ca.as_deref(), &authorities)
         {
-            *current = (http, authorities.to_vec());
+            *current = (http, authorities);
         }
     }
 
-    /// Asks a node for the list if its answer shows a later topology, or may mean that the tenant is not in its region.
+    /// Asks a node for the list if its answer shows another topology, or may mean that the tenant is not in its region.
     /// Returns whether it does mean that.
     pub(crate) async fn follow(
         &self,
@@ -57,7 +59,7 @@ impl Connections {
         };
         // The known list may be that of another tenant's session, and the header may be older than the refusal.
         let is_forbidden = answer.status == StatusCode::FORBIDDEN && Problem::read(answer).kind == Kind::Forbidden;
-        if !is_forbidden && (epoch <= nodes.epoch() || answer.status == StatusCode::UNAUTHORIZED) {
+        if !is_forbidden && (epoch == nodes.epoch() || answer.status == StatusCode::UNAUTHORIZED) {
             return false;
         }
         let (request, http) = (Request::get("/v1/nodes").bearer(token), self.http());
@@ -66,7 +68,7 @@ impl Connections {
             return false;
         };
         if nodes.learn(place, &list) {
-            self.trust(&list.authorities);
+            self.trust(&list.authorities, nodes.has_gone_back());
         }
         is_forbidden && list.is_elsewhere()
     }

@@ -20,7 +20,7 @@ pub enum Error {
     /// An answer has another form than expected.
     #[error("the response cannot be parsed: {0}")]
     Unreadable(String),
-    /// An address or a certificate cannot be used.
+    /// An address, a certificate or a value cannot be used. Nothing was sent.
     #[error("{0}")]
     Settings(String),
 }

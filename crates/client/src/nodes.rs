@@ -46,6 +46,8 @@ struct State {
     first: (usize, Instant),
     /// The epoch of the last list.
     epoch: u64,
+    /// Whether it is lower than the one before: its node lags, or the cluster was restored.
+    has_gone_back: bool,
     /// The addresses that any list has had.
     named: BTreeSet<String>,
 }
@@ -69,7 +71,8 @@ impl Nodes {
             Known { name: None, nodes, has_left: false }
         };
         let regions = regions.into_iter().map(known).collect();
-        Self(Mutex::new(State { regions, first: (0, Instant::now()), epoch: 0, named: BTreeSet::new() }))
+        let first = (0, Instant::now());
+        Self(Mutex::new(State { regions, first, epoch: 0, has_gone_back: false, named: BTreeSet::new() }))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -109,16 +112,24 @@ impl Nodes {
         self.state().epoch
     }
 
-    /// Takes the list that a node of the region at `place` has sent. Returns false if it is empty or outdated.
+    pub(crate) fn has_gone_back(&self) -> bool {
+        self.state().has_gone_back
+    }
+
+    /// Takes the list that a node of the region at `place` has sent. Returns false if it is empty.
     ///
-    /// An address that the cluster has never named stays, because it may be that of a load balancer.
+    /// An address that the cluster has never named stays, because it may be that of a load balancer. The list of an
+    /// epoch that has gone back only adds nodes.
     pub(crate) fn learn(&self, place: usize, list: &NodeList) -> bool {
         let mut state = self.state();
-        let State { regions, epoch, named, .. } = &mut *state;
+        let State { regions, epoch, has_gone_back, named, .. } = &mut *state;
         let nodes: Vec<&ListedNode> = list.nodes.iter().filter(|node| node.url.starts_with("https://")).collect();
         regions[place].name.get_or_insert_with(|| list.region.clone());
-        if list.epoch < *epoch || nodes.is_empty() {
+        if nodes.is_empty() {
             return false;
+        }
+        if list.epoch != *epoch {
+            *has_gone_back = list.epoch < *epoch;
         }
         *epoch = list.epoch;
         for ListedNode { region: name, url } in &nodes {
@@ -134,7 +145,7 @@ impl Nodes {
         for known in regions {
             known.has_left = known.name.as_ref().is_some_and(|name| nodes.iter().all(|node| node.region != *name));
             // A write whose outcome is unknown can only be repeated in its region, so that keeps its nodes.
-            if !known.has_left {
+            if !known.has_left && !*has_gone_back {
                 known.nodes.retain(|url| !named.contains(url) || nodes.iter().any(|node| node.url == *url));
             }
         }
@@ -167,7 +178,11 @@ mod tests {
         assert!(nodes.learn(0, &list(2, &[("eu", "a"), ("eu", "b"), ("us", "c")])));
         assert_eq!(order(&nodes), "0balancer 0a 0b 1c");
         assert!(nodes.learn(0, &list(4, &[("eu", "b"), ("us", "c")])));
-        assert!(!nodes.learn(0, &list(3, &[("eu", "a")])));
+        for _ in 0..2 {
+            assert!(nodes.learn(0, &list(3, &[("eu", "restored")])));
+            assert_eq!(order(&nodes), "0balancer 0b 0restored 1c");
+        }
+        assert!(nodes.learn(0, &list(4, &[("eu", "b"), ("us", "c")])));
         assert_eq!(order(&nodes), "0balancer 0b 1c");
         assert!(nodes.learn(0, &list(5, &[("us", "c")])));
         assert_eq!(order(&nodes), "1c 0balancer 0b");

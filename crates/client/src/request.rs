@@ -1,5 +1,6 @@
 //! Requests to any path of the API.
 
+use crate::finite;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use serde::Serialize;
@@ -64,9 +65,17 @@ impl Request {
         self.header("authorization", format!("Bearer {}", token.trim()))
     }
 
-    /// Sets a JSON body.
+    /// Sets a JSON body. The request fails if JSON cannot hold a value, such as NaN.
     pub fn json(self, body: &impl Serialize) -> Self {
-        self.body("application/json", serde_json::to_vec(body).expect("bodies are JSON"))
+        match finite::check(body).and_then(|()| serde_json::to_vec(body)) {
+            Ok(body) => self.body("application/json", body),
+            Err(error) => self.failing(Some(error.to_string())),
+        }
+    }
+
+    /// Makes the request fail without being sent, if there is a reason.
+    pub(crate) fn failing(self, fault: Option<String>) -> Self {
+        Self { fault: self.fault.or(fault), ..self }
     }
 
     /// Sets a body of another media type.

@@ -9,6 +9,7 @@ pub use record::Record;
 use crate::answer::Answer;
 use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::finite;
 use crate::request::{Request, SCAN_WITHIN, encode};
 use find::{Find, Records};
 use follow::Changes;
@@ -25,6 +26,8 @@ pub struct Update {
     etag: Option<String>,
     condition: Option<String>,
     creates: bool,
+    /// The reason why it cannot be sent.
+    fault: Option<String>,
 }
 
 impl Update {
@@ -33,9 +36,12 @@ impl Update {
         Self::default()
     }
 
-    /// Sets a field.
+    /// Sets a field. The change fails if the value is NaN or infinite.
     pub fn set(mut self, field: &str, value: impl Into<Value>) -> Self {
-        self.set.insert(field.to_owned(), value.into());
+        match finite::convert(field, value) {
+            Ok(value) => drop(self.set.insert(field.to_owned(), value)),
+            Err(fault) => self.fault = Some(fault),
+        }
         self
     }
 
@@ -115,7 +121,7 @@ impl Table {
         struct Inserted {
             key: String,
         }
-        let request = Request::new(Method::POST, format!("{}/records", self.path)).json(&json!({"fields": fields}));
+        let request = Request::new(Method::POST, format!("{}/records", self.path)).json(&body(fields)?);
         Ok(self.cluster.send(request).await?.json::<Inserted>()?.key)
     }
 
@@ -124,7 +130,7 @@ impl Table {
     /// # Errors
     /// See [`Table::get`].
     pub async fn create(&self, key: &str, fields: impl Serialize) -> Result<String, Error> {
-        let request = Request::new(Method::PUT, self.record(key)).json(&json!({"fields": fields}));
+        let request = Request::new(Method::PUT, self.record(key)).json(&body(fields)?);
         self.write(request.header("if-none-match", "*")).await
     }
 
@@ -133,7 +139,7 @@ impl Table {
     /// # Errors
     /// See [`Table::get`].
     pub async fn replace(&self, key: &str, fields: impl Serialize, etag: Option<&str>) -> Result<String, Error> {
-        let request = Request::new(Method::PUT, self.record(key)).json(&json!({"fields": fields}));
+        let request = Request::new(Method::PUT, self.record(key)).json(&body(fields)?);
         self.write(request.header("if-match", tag(etag))).await
     }
 
@@ -150,7 +156,7 @@ impl Table {
         if update.creates {
             body["create"] = true.into();
         }
-        let mut request = Request::new(Method::PATCH, self.record(key)).json(&body);
+        let mut request = Request::new(Method::PATCH, self.record(key)).json(&body).failing(update.fault);
         if !update.creates || update.etag.is_some() {
             request = request.header("if-match", tag(update.etag.as_deref()));
         }
@@ -250,6 +256,11 @@ impl Table {
         let answer: Answer = self.cluster.send(request).await?;
         Ok(answer.json::<Written>()?.etag)
     }
+}
+
+/// Returns the body of a write of a whole record.
+fn body(fields: impl Serialize) -> Result<Value, Error> {
+    Ok(json!({"fields": finite::to_value(&fields).map_err(Error::Settings)?}))
 }
 
 /// Returns the precondition that a record has this etag, or that it exists.

@@ -2,9 +2,10 @@
 
 use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::finite;
 use crate::request::{Request, SCAN_WITHIN, encode};
 use http::Method;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 /// The result of an operation of a transaction.
@@ -74,8 +75,29 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::send`].
     pub async fn sql(&self, tenant: &str, sql: &str, time_zone: Option<&str>) -> Result<Rows, Error> {
-        let request =
-            Request::new(Method::POST, path(tenant, "sql")).json(&json!({"sql": sql, "time_zone": time_zone}));
+        self.sql_with(tenant, sql, json!([]), time_zone).await
+    }
+
+    /// Like [`Cluster::sql`], with the values of `$1`, `$2` and so on in a tuple, array or vector. Times, dates and
+    /// decimals are texts; a list among the values is for `= ANY($1)`.
+    ///
+    /// # Errors
+    /// As [`Cluster::send`].
+    pub async fn sql_with(
+        &self,
+        tenant: &str,
+        sql: &str,
+        parameters: impl Serialize,
+        time_zone: Option<&str>,
+    ) -> Result<Rows, Error> {
+        let mut body = json!({"sql": sql, "time_zone": time_zone});
+        match finite::to_value(&parameters).map_err(Error::Settings)? {
+            // Earlier releases refuse this member.
+            Value::Array(values) if values.is_empty() => {}
+            values @ Value::Array(_) => body["parameters"] = values,
+            _ => return Err(Error::Settings("the parameters are no list: put a single one in brackets".into())),
+        }
+        let request = Request::new(Method::POST, path(tenant, "sql")).json(&body);
         self.send(request.within(SCAN_WITHIN)).await?.json()
     }
 }

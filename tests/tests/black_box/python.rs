@@ -1,4 +1,4 @@
-//! The Python client as its examples use it, and the tests of the Python and TypeScript clients that need no server.
+//! The Python client as its examples use it, and the own tests of the Python and TypeScript clients.
 
 use crate::bed::{Bed, WITHIN, said, until};
 use crate::client::Client;
@@ -50,6 +50,26 @@ fn the_typescript_client_loses_no_value() {
     let tested = node.args(["--test", "../crates/api/typescript/tests/values.test.js"]).output();
     let tested = tested.expect("there is Node");
     assert!(tested.status.success(), "{}", said(&tested));
+}
+
+#[tokio::test]
+async fn the_installed_packages_work_as_applications_run_them() {
+    let (bed, folder) = (Bed::start("eu", "1").await, tempfile::tempdir().expect("there is room for a folder"));
+    let installed = Command::new("tests/black_box/failover/install").arg("../crates/api").arg(folder.path()).output();
+    let installed = installed.await.expect("there is a shell");
+    assert!(installed.status.success(), "{}", said(&installed));
+    let first = people::first(&bed, &bed.client("eu-1")).await;
+    first.post("/v1/tenants", json!({"name": "acme"})).await.is(201);
+    let admin = people::person(&first, "tina", "acme", json!([{"role": "tenant-admin"}])).await;
+    let user = people::person(&admin, "dev", "acme", json!([{"role": "agent"}, {"role": "tenant-admin"}])).await;
+    let (ca, token) = (bed.path("ca.pem"), user.token.as_deref().expect("the user has a session"));
+    for (program, tests) in [("python3", "applications.py"), ("node", "applications.js")] {
+        let mut command = Command::new(program);
+        command.arg(tests).current_dir(folder.path()).env("PYTHONPATH", "site").env("NODE_EXTRA_CA_CERTS", &ca);
+        command.env("HOLDFAST_API", user.base()).env("HOLDFAST_CA", &ca).env("HOLDFAST_TOKEN", token);
+        let tested = command.kill_on_drop(true).output().await.expect("there are Python and Node");
+        assert!(tested.status.success(), "{}", said(&tested));
+    }
 }
 
 #[tokio::test]

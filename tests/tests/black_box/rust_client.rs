@@ -1,10 +1,12 @@
-//! The Rust client: the example of its README. `failover` has it while nodes and regions are lost.
+//! The Rust client: its example, and many tasks. `failover` has it while nodes and regions are lost.
 
 use crate::bed::{Bed, until};
 use crate::people::{self, Tenant};
-use holdfast_client::{Cluster, Error, Find, Kind, Request};
+use futures::FutureExt as _;
+use holdfast_client::{Cluster, Error, Find, Kind, Request, Update};
 use reqwest::Method;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::path::Path;
 
 #[path = "../../../crates/client/examples/contacts.rs"]
@@ -68,4 +70,39 @@ async fn the_example_of_the_readme_works() {
     assert!(
         matches!(odd.send(Request::get("/v1/me")).await, Err(Error::Unavailable(why)) if why.contains("certificate"))
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tasks_share_a_client_and_lose_no_value() {
+    let bed = Bed::start("eu", "1").await;
+    let cluster = enter(&bed, &address(&bed, "eu-1")).await;
+    let (book, mut tasks) = (cluster.table("acme", "contacts"), tokio::task::JoinSet::new());
+    let mut changes = book.follow(book.position().await.unwrap());
+    for (book, key) in (0..32).map(|number| (book.clone(), format!("k'{number}"))) {
+        tasks.spawn(async move {
+            drop(book.get("cancelled").now_or_never());
+            book.find(Find::all()).next().await.unwrap();
+            book.create(&key, json!({"name": key, "visits": 1})).await.unwrap();
+        });
+    }
+    tasks.join_all().await;
+    let unseen = cluster.send(Request::get(format!("{}/changes?wait=0", book.path()))).await.unwrap();
+    assert_eq!(unseen.json::<serde_json::Value>().unwrap()["changes"], json!([]));
+    for _ in 0..32 {
+        if changes.next().now_or_never().is_none() {
+            changes.next().await.expect("a cancelled call loses no change");
+        }
+    }
+
+    for refused in [
+        book.update("k'1", Update::new().set("visits", f64::NAN)).await.map(drop),
+        book.replace("k'1", BTreeMap::from([("visits", Some(f32::INFINITY))]), None).await.map(drop),
+        book.insert(BTreeMap::from([("visits", u128::MAX)])).await.map(drop),
+        book.count(Find::all().field("city", f64::NAN)).await.map(drop),
+        cluster.sql_with("acme", "SELECT $1", [f64::NAN], None).await.map(drop),
+    ] {
+        assert!(matches!(refused, Err(Error::Settings(_))), "{refused:?}");
+    }
+    let query = "SELECT key FROM contacts WHERE name = ANY($1) AND visits = $2";
+    assert_eq!(cluster.sql_with("acme", query, (["k'1", "name"], 1), None).await.unwrap().rows, [["k'1"]]);
 }

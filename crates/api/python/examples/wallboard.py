@@ -17,10 +17,11 @@ from urllib.parse import parse_qs, urlsplit
 import holdfast
 
 TENANT, TABLE, ZONE = "acme", "call_log", "UTC"
+EARLIER_DAYS = 6
 CURRENT = 'state IN ("ringing", "answered")'
 REPORT = """SELECT CAST(at AS DATE) AS day, queue, count(*) AS calls,
 round(coalesce(sum(seconds), 0) / 60.0, 1) AS minutes
-FROM call_log WHERE at >= current_date - 6 GROUP BY day, queue ORDER BY day DESC, queue"""
+FROM call_log WHERE at >= current_date - $1 GROUP BY day, queue ORDER BY day DESC, queue"""
 PAGE = """<!doctype html><html lang="en"><meta charset="utf-8"><title>Wallboard</title>
 <style>body { font-family: sans-serif } th, td { padding: 0 1em; text-align: left } p { color: #b00 }</style>
 <h2>Callers</h2><input id="q" aria-label="Name or phone number" placeholder="Name or phone number">
@@ -108,7 +109,7 @@ class Handler(BaseHTTPRequestHandler):
                 self.send(HTTPStatus.OK, search(parse_qs(url.query).get("q", [""])[0]))
             elif url.path == "/report":
                 with cluster.copy() as own:
-                    self.send(HTTPStatus.OK, own.sql(TENANT, REPORT, time_zone=ZONE))
+                    self.send(HTTPStatus.OK, own.sql(TENANT, REPORT, [EARLIER_DAYS], time_zone=ZONE))
             elif url.path != "/live":
                 self.send(HTTPStatus.NOT_FOUND, {"error": "no such page"})
             elif (calls := live.calls) is None:

@@ -36,7 +36,9 @@ class Order(unittest.TestCase):
         for epoch, names, order in [
             (2, "e1 e2 u1", "balancer e1 e2 u1"),
             (4, "e2 u1", "balancer e2 u1"),
-            (3, "e1", "balancer e2 u1"),
+            (3, "e1", "balancer e2 e1 u1"),
+            (3, "e1", "balancer e2 e1 u1"),
+            (4, "e2 u1", "balancer e2 u1"),
             (5, "", "balancer e2 u1"),
             (6, "u1", "u1 balancer e2"),
             (7, "e3 u1", "balancer e3 u1"),
@@ -78,6 +80,14 @@ class Requests(unittest.TestCase):
         self.assertEqual([self.write(self.cluster), self.write(self.cluster)], ["e1 e1?", "e1"])
         self.refusals["e1"] = (503, "no-quorum")
         self.assertEqual(self.write(self.cluster.copy()), "e1 e2")
+
+    def test_the_nodes_of_a_cluster_that_was_restored_to_a_lower_epoch_are_learnt(self) -> None:
+        self.epoch, self.names = 9, "e1"
+        self.write(self.cluster)
+        self.epoch, self.names = 2, "e1 e3"
+        self.assertEqual(self.write(self.cluster), "e1 e1?")
+        self.refusals["e1"] = (503, "no-quorum")
+        self.assertEqual(self.write(self.cluster), "e1 e3")
 
     def test_a_copy_begins_with_the_node_that_another_has_found(self) -> None:
         self.names, self.refusals["e1"] = "e1 u1", (503, "no-quorum")

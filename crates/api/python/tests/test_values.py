@@ -7,6 +7,7 @@ import math
 import unittest
 from datetime import date
 from decimal import Decimal
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -52,6 +53,12 @@ class Values(unittest.TestCase):
         for number in (math.nan, math.inf, Decimal("NaN")):
             self.assertRaisesRegex(ValueError, "finite", filter_text, {"a": number})
         self.send.assert_not_called()
+
+    def test_the_position_never_goes_back(self) -> None:
+        for step in json.loads((Path(__file__).parents[2] / "tests/positions.json").read_text()):
+            self.send.return_value = Answer(200, {"holdfast-session": step["token"]}, {"etag": "1"})
+            self.calls.upsert("c")
+            self.assertEqual(self.cluster.seen, step["seen"], step["case"])
 
     def test_a_text_is_no_list(self) -> None:
         for key in ("key", ""):

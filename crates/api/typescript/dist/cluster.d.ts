@@ -1,6 +1,7 @@
 import { type Answer, type Options } from "./request.js";
 import type { Input, Method, Output, Path, Schema } from "./routes.js";
-import { type Fields, type Sent, Table } from "./table.js";
+import { type Abortable, type Fields, type Sent, Table } from "./table.js";
+import { type Value } from "./values.js";
 export interface Settings {
     /** The addresses of each region's nodes, the nearest region first. */
     regions: readonly (readonly string[])[];
@@ -15,14 +16,19 @@ export interface Settings {
     /** Replaces the global `fetch`. */
     fetch?: typeof fetch;
 }
+interface SqlOptions extends Abortable {
+    /** The values of `$1`, `$2` and so on; an array among them is for `= ANY($1)`. */
+    parameters?: readonly (Value | Uint8Array | readonly Value[])[];
+    timeZone?: string;
+}
 type Rest<Given> = object extends Given ? [given?: Given] : [given: Given];
 export declare class Cluster {
     #private;
     token: string | undefined;
     /** The position of this client. Every response is at least as new, in every region. */
     seen: string | undefined;
-    constructor({ regions, token, timeoutMs, discover, patient, fetch: send }: Settings);
-    /** Returns a client for a task that runs beside this one: the position that it reaches is its own. */
+    constructor(settings: Settings);
+    /** Returns a client with a position of its own. Both share what they learn of the nodes. */
     copy(): Cluster;
     /** Begins a session. `code` is the one-time code, if the user has a second factor. */
     login(login: string, password: string, code?: string): Promise<void>;
@@ -30,16 +36,14 @@ export declare class Cluster {
     table<F extends object = Fields>(tenant: string, name: string): Table<F>;
     tables(tenant: string): Promise<Schema<"TableList">>;
     /** Creates a table. Refused with the kind `conflict` if it exists. */
-    createTable<F extends object = Fields>(tenant: string, table: Schema<"NewTable">): Promise<Table<F>>;
+    createTable<F extends object = Fields>(tenant: string, table: Schema<"NewTable">, options?: Abortable): Promise<Table<F>>;
     /** Carries out all operations or none, and returns the result of each. */
-    transact(tenant: string, operations: Schema<"OperationBody">[]): Promise<Schema<"OperationResult">[]>;
+    transact(tenant: string, operations: Schema<"OperationBody">[], options?: Abortable): Promise<Schema<"OperationResult">[]>;
     /**
      * Runs a `SELECT` over a tenant's tables, and returns its rows by column name.
      * Throws `RangeError` if they are too many, or if two columns have the same name.
      */
-    sql<Row extends object = Fields>(tenant: string, sql: string, options?: {
-        timeZone?: string;
-    }): Promise<Row[]>;
+    sql<Row extends object = Fields>(tenant: string, sql: string, options?: SqlOptions): Promise<Row[]>;
     /** Sends a request to a route of the API, with the types of its document, and returns the body of the response. */
     request<M extends Method, P extends Path<M>>(method: M, route: P, ...[given]: Rest<Input<M, P> & Options>): Promise<Output<M, P>>;
     /** Sends a request to any path. A body becomes JSON, unless it is an `ArrayBuffer`. */

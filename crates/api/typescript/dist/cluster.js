@@ -2,15 +2,19 @@
 import { Delivery } from "./delivery.js";
 import { HoldfastError } from "./errors.js";
 import { Nodes } from "./nodes.js";
-import { IDEMPOTENCY_KEY, isRead, newKey, takesKey } from "./request.js";
+import { advance } from "./position.js";
+import { IDEMPOTENCY_KEY, newKey, takesKey } from "./request.js";
 import { SCAN, Table } from "./table.js";
-import { json, segment } from "./values.js";
+import { json, only, parameter, segment } from "./values.js";
+const SETTINGS = ["regions", "token", "timeoutMs", "discover", "patient", "fetch"];
 export class Cluster {
     token;
     /** The position of this client. Every response is at least as new, in every region. */
     seen;
     #route;
-    constructor({ regions, token, timeoutMs = 10_000, discover = true, patient = true, fetch: send }) {
+    constructor(settings) {
+        only(settings, ...SETTINGS);
+        const { regions, token, timeoutMs = 10_000, discover = true, patient = true, fetch: send } = settings;
         const wrong = regions.flat().find((url) => !url.startsWith("https://") && url !== globalThis.location?.origin);
         if (wrong !== undefined) {
             throw new TypeError(`${wrong}: HTTPS is required: use an address such as https://eu-1.example.com:8443`);
@@ -24,7 +28,7 @@ export class Cluster {
             timeoutMs,
         };
     }
-    /** Returns a client for a task that runs beside this one: the position that it reaches is its own. */
+    /** Returns a client with a position of its own. Both share what they learn of the nodes. */
     copy() {
         const other = new Cluster({ regions: [], token: this.token });
         other.seen = this.seen;
@@ -45,13 +49,17 @@ export class Cluster {
         return this.request("GET", "/v1/tenants/{tenant}/tables", { path: { tenant } });
     }
     /** Creates a table. Refused with the kind `conflict` if it exists. */
-    async createTable(tenant, table) {
-        await this.request("POST", "/v1/tenants/{tenant}/tables", { path: { tenant }, body: table });
+    async createTable(tenant, table, options = {}) {
+        await this.request("POST", "/v1/tenants/{tenant}/tables", {
+            ...only(options, "signal"),
+            path: { tenant },
+            body: table,
+        });
         return this.table(tenant, table.name);
     }
     /** Carries out all operations or none, and returns the result of each. */
-    async transact(tenant, operations) {
-        const given = { path: { tenant }, body: { operations } };
+    async transact(tenant, operations, options = {}) {
+        const given = { ...only(options, "signal"), path: { tenant }, body: { operations } };
         return (await this.request("POST", "/v1/tenants/{tenant}/transactions", given)).results;
     }
     /**
@@ -59,7 +67,11 @@ export class Cluster {
      * Throws `RangeError` if they are too many, or if two columns have the same name.
      */
     async sql(tenant, sql, options) {
-        const sent = { ...SCAN, body: { sql, time_zone: options?.timeZone } };
+        const { parameters = [], timeZone, signal } = only(options ?? {}, "parameters", "timeZone", "signal");
+        if (!Array.isArray(parameters))
+            throw new TypeError("`parameters` must be an array, with the value of $1 first");
+        const body = { sql, time_zone: timeZone, parameters: parameters.length > 0 ? parameter(parameters) : undefined };
+        const sent = { ...SCAN, body, signal };
         const { columns, rows, truncated } = (await this.send("POST", `/v1/tenants/${segment(tenant)}/sql`, sent))
             .body;
         if (truncated)
@@ -72,17 +84,17 @@ export class Cluster {
     /** Sends a request to a route of the API, with the types of its document, and returns the body of the response. */
     async request(method, route, ...[given]) {
         const { path, ...sent } = (given ?? {});
-        const filled = route.replace(/{(\w+)}/g, (_, name) => segment(String(path?.[name] ?? "")));
+        const filled = route.replace(/{(\w+)}/g, (_, name) => segment(path?.[name]));
         return (await this.send(method, filled, sent)).body;
     }
     /** Sends a request to any path. A body becomes JSON, unless it is an `ArrayBuffer`. */
     async send(method, path, sent = {}) {
+        only(sent, "query", "body", "headers", "timeoutMs", "attemptMs", "signal");
         const request = this.#prepare(method, path, sent);
         const answer = await new Delivery(this.#route, request).run();
-        // A read that began at an earlier position, as those of a follower do, must not take this client back.
-        if (!isRead(request) || !this.seen || this.seen === request.headers.get("holdfast-session")) {
-            this.seen = answer.headers.get("holdfast-session") ?? this.seen;
-        }
+        const token = answer.headers.get("holdfast-session");
+        if (token)
+            this.seen = advance(this.seen, token);
         if (answer.status >= 400)
             throw new HoldfastError(answer.status, answer.body);
         return answer;
@@ -111,7 +123,7 @@ export class Cluster {
  */
 export function connect(settings = {}) {
     const { env = {} } = globalThis.process ?? {};
-    const regions = settings.regions ?? env.HOLDFAST_API?.match(/\S+/g)?.map((region) => region.split(","));
+    const regions = only(settings, ...SETTINGS).regions ?? env.HOLDFAST_API?.match(/\S+/g)?.map((region) => region.split(","));
     if (!regions) {
         throw new TypeError("HOLDFAST_API is not set: set it to node addresses, such as https://eu-1.example.com:8443");
     }

@@ -141,7 +141,7 @@ export class Delivery {
         return result !== undefined && "status" in result && result.headers.has("idempotency-replayed");
     }
     /**
-     * Asks for the nodes if a response shows a later topology, or may mean that the tenant is not in this region.
+     * Asks for the nodes if a response shows another topology, or may mean that the tenant is not in this region.
      * Returns whether it does mean that.
      */
     async #discover(region, url, answer) {
@@ -151,7 +151,7 @@ export class Delivery {
             return false;
         // The known list may be that of another tenant's session, and the header may be older than the refusal.
         const isForbidden = answer.status === 403 && kindOf(answer) === "forbidden";
-        if (!isForbidden && Number(epoch) <= nodes.epoch)
+        if (!isForbidden && Number(epoch) === nodes.epoch)
             return false;
         const result = await this.#listNodes(url);
         const list = "status" in result && result.status === 200 && result.body;

@@ -6,6 +6,8 @@ const ALIVE_MS = 1_000;
 export class Nodes {
     /** The epoch of the last list. */
     epoch = 0;
+    /** Whether `epoch` is lower than the one before. Its node lags or was restored, so its list only adds nodes. */
+    #hasGoneBack = false;
     #regions;
     /** The addresses that any list has had. */
     #named = new Set();
@@ -51,8 +53,10 @@ export class Nodes {
     learn(from, list) {
         const names = new Map(list.nodes.flatMap(({ url, region }) => (url?.startsWith("https://") ? [[url, region]] : [])));
         from.name ??= list.region;
-        if (list.epoch < this.epoch || names.size === 0)
+        if (names.size === 0)
             return;
+        if (list.epoch !== this.epoch)
+            this.#hasGoneBack = list.epoch < this.epoch;
         this.epoch = list.epoch;
         for (const [url, name] of names) {
             this.#named.add(url);
@@ -68,8 +72,9 @@ export class Nodes {
         for (const region of this.#regions) {
             region.hasLeft = region.name !== undefined && ![...names.values()].includes(region.name);
             // A write whose outcome is unknown can only be repeated in its region, so that keeps its nodes.
-            if (!region.hasLeft)
-                region.urls = region.urls.filter((url) => names.has(url) || !this.#named.has(url));
+            if (region.hasLeft || this.#hasGoneBack)
+                continue;
+            region.urls = region.urls.filter((url) => names.has(url) || !this.#named.has(url));
         }
     }
 }

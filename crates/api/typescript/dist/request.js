@@ -1,5 +1,5 @@
 // A request, and one attempt of it at one node.
-import { json } from "./values.js";
+import { json, parse } from "./values.js";
 export const IDEMPOTENCY_KEY = "idempotency-key";
 const QUERY = /^\/v1\/tenants\/[^/]+\/(sql|tables\/[^/]+\/lookup)(\?|$)/;
 const WRITE = /^(\/v1\/tenants\/[^/]+)\/(?:transactions|tables\/([^/]+)\/records)(?:[/?]|$)/;
@@ -39,7 +39,7 @@ export async function attempt(send, node, { method, path, headers, body, signal 
         const response = await send(node + path, { method, headers, body, signal: control.signal, redirect: "error" });
         const bytes = await response.arrayBuffer();
         const isJson = bytes.byteLength > 0 && /^application\/(\w+\+)?json/.test(response.headers.get("content-type") ?? "");
-        const parsed = isJson ? JSON.parse(new TextDecoder().decode(bytes)) : undefined;
+        const parsed = isJson ? parse(new TextDecoder().decode(bytes)) : undefined;
         return { status: response.status, headers: response.headers, bytes, body: parsed };
     }
     catch (error) {

@@ -48,17 +48,17 @@ type Written<F> = {
 type Amounts<F> = {
     [Name in keyof F]?: number;
 };
+export type Abortable = Pick<Options, "signal">;
 /** A write is refused with the kind `precondition-failed` unless the record has this etag, and matches this filter. */
-interface Conditions {
+interface Conditions extends Abortable {
     etag?: string;
     if?: Filter;
 }
-interface Listing {
+interface Listing extends Abortable {
     /** The fields to return; all by default. */
     fields?: string[];
-    /** With `text`, whole numbers and times are texts, which keeps numbers beyond 2^53 exact. */
+    /** With `text`, whole numbers and times are texts. Otherwise a whole number beyond 2^53 is a `bigint`. */
     values?: "number" | "text";
-    signal?: AbortSignal;
 }
 /** A table. Methods throw `HoldfastError` if a request is refused; writes return the new etag. */
 export declare class Table<F extends object = Fields> {
@@ -66,47 +66,52 @@ export declare class Table<F extends object = Fields> {
     readonly path: string;
     constructor(cluster: Sender, tenant: string, name: string);
     /** Returns a record, or `null` if the table has none with this key. */
-    get(key: string, { signal, ...query }?: Listing): Promise<TableRecord<F> | null>;
+    get(key: string, options?: Listing): Promise<TableRecord<F> | null>;
     /** Returns the records that exist with these keys, 500 at most, all of one moment. */
-    lookup(keys: string[]): Promise<Map<string, TableRecord<F>>>;
+    lookup(keys: string[], options?: Listing): Promise<Map<string, TableRecord<F>>>;
     /** Creates a record. Refused with the kind `precondition-failed` if it exists. */
-    create(key: string, fields: Written<F>): Promise<string>;
+    create(key: string, fields: Written<F>, options?: Abortable, ...surplus: never[]): Promise<string>;
     /** Creates a record, and returns the key that it was given. */
-    insert(fields: Written<F>): Promise<string>;
+    insert(fields: Written<F>, options?: Abortable): Promise<string>;
     /** Gives an existing record exactly these fields. */
-    replace(key: string, fields: Written<F>, when?: Conditions): Promise<string>;
+    replace(key: string, fields: Written<F>, when?: Conditions, ...surplus: never[]): Promise<string>;
     /** Sets some fields of an existing record, and adds to its counters. */
     update(key: string, set: Written<F>, options?: Conditions & {
         add?: Amounts<F>;
-    }): Promise<string>;
+    }, ...surplus: never[]): Promise<string>;
     /** Like `update`, but creates the record if there is none. */
-    upsert(key: string, set: Written<F>, options?: {
+    upsert(key: string, set: Written<F>, options?: Abortable & {
         add?: Amounts<F>;
         if?: Filter;
-    }): Promise<string>;
-    delete(key: string, when?: Conditions): Promise<void>;
+    }, ...surplus: never[]): Promise<string>;
+    delete(key: string, when?: Conditions, ...surplus: never[]): Promise<void>;
     /** Yields the records that match, up to `limit`. A filter and an order need an index; `prefix` is that of the keys. */
-    find(filter?: Filter, { limit, signal, ...query }?: Listing & {
+    find(filter?: Filter, options?: Listing & {
         order?: string;
         prefix?: string;
         limit?: number;
     }): AsyncGenerator<TableRecord<F>>;
     /** Yields the records that match, all of one moment. It needs no index. */
-    export(filter?: Filter, { signal, ...query }?: Listing): AsyncGenerator<TableRecord<F>>;
-    count(filter?: Filter): Promise<number>;
+    export(filter?: Filter, options?: Listing): AsyncGenerator<TableRecord<F>>;
+    count(filter?: Filter, options?: Abortable): Promise<number>;
     /** Returns the present position for `follow`. Take it before you list records, so that nothing is missed. */
-    position(): Promise<string>;
-    /** Yields the changes after a position, or from now on, as they happen. It goes on in another region. */
-    follow(position?: string, { filter, signal, ...rest }?: Listing & {
+    position(options?: Abortable): Promise<string>;
+    /**
+     * Yields the changes after a position, or from now on, as they happen. It goes on in another region.
+     * With `live`, the default if there is a filter, it is refused with the kind `changes-gone` or `behind` where a copy
+     * of the records would become wrong.
+     */
+    follow(position?: string, options?: Listing & {
         filter?: Filter;
         images?: boolean;
+        live?: boolean;
     }): AsyncGenerator<Change<F>, never>;
     describe(): Promise<Schema<"TableView">>;
     /** Changes fields, indexes and settings. `dryRun` only lists the records in the way; with `check` they refuse it. */
-    change(changes: Schema<"TableChanges">, options?: {
+    change(changes: Schema<"TableChanges">, options?: Abortable & {
         dryRun?: boolean;
         check?: boolean;
     }): Promise<Schema<"TableView">>;
-    drop(): Promise<void>;
+    drop(options?: Abortable): Promise<void>;
 }
 export {};

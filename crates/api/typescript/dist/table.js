@@ -1,6 +1,6 @@
 // A tenant's table: its records, changes and fields.
 import { HoldfastError } from "./errors.js";
-import { conditionText, filterText, segment } from "./values.js";
+import { conditionText, filterText, keyText, only, segment } from "./values.js";
 /** The time limit of a request that may read whole tables: enough for two nodes to try. */
 export const SCAN = { timeoutMs: 60_000 };
 /** The time that a node waits for changes. */
@@ -10,7 +10,21 @@ const FOLLOW = { timeoutMs: 60_000, attemptMs: 15_000 };
 /** The number of changes that are recognised if they come again. */
 const KNOWN_MAX = 10_000;
 const PAGE_RECORDS = 500;
+const LISTING = ["fields", "values", "signal"];
+/** Returns the options of a write that takes an etag. A record may stand for its own. */
+function conditions(given, surplus, ...others) {
+    const ofRecord = given?.etag && "updated_ms" in given ? ["key", "fields", "updated_ms"] : [];
+    return writing(given, surplus, "etag", "if", ...others, ...ofRecord);
+}
+/** Returns the options of a write. An argument after them may be a condition, which must not be dropped. */
+function writing(given, surplus, ...names) {
+    if (surplus.length > 0)
+        throw new TypeError("there are too many arguments: give all options in one object");
+    return only(given, ...names, "signal");
+}
 function unchanged(etag) {
+    if (typeof (etag ?? "") !== "string")
+        throw new TypeError("`etag` must be a text: give the record's etag");
     if (etag === "")
         throw new RangeError("`etag` is empty: give the record's etag, or leave it out");
     return { "if-match": etag ? `"${etag}"` : "*" };
@@ -25,7 +39,8 @@ export class Table {
         this.path = `/v1/tenants/${segment(tenant)}/tables/${segment(name)}`;
     }
     /** Returns a record, or `null` if the table has none with this key. */
-    async get(key, { signal, ...query } = {}) {
+    async get(key, options = {}) {
+        const { signal, ...query } = only(options, ...LISTING, "level", "at");
         try {
             return await this.#ask("GET", `/records/${segment(key)}`, { query, signal });
         }
@@ -39,63 +54,84 @@ export class Table {
         }
     }
     /** Returns the records that exist with these keys, 500 at most, all of one moment. */
-    async lookup(keys) {
+    async lookup(keys, options = {}) {
+        const { signal, ...query } = only(options, ...LISTING, "level");
         if (!Array.isArray(keys))
             throw new TypeError("`keys` must be an array: put a single one in brackets");
         if (keys.length === 0)
             return new Map();
-        const { records } = await this.#ask("POST", "/lookup", { body: { keys } });
+        const sent = { body: { keys: Array.from(keys, keyText) }, query, signal };
+        const { records } = await this.#ask("POST", "/lookup", sent);
         return new Map(records.map((record) => [record.key, record]));
     }
     /** Creates a record. Refused with the kind `precondition-failed` if it exists. */
-    create(key, fields) {
-        return this.#write("PUT", key, { body: { fields }, headers: { "if-none-match": "*" } });
+    async create(key, fields, options = {}, ...surplus) {
+        const { signal } = writing(options, surplus);
+        return this.#write("PUT", key, { body: { fields }, headers: { "if-none-match": "*" }, signal });
     }
     /** Creates a record, and returns the key that it was given. */
-    async insert(fields) {
-        return (await this.#ask("POST", "/records", { body: { fields } })).key;
+    async insert(fields, options = {}) {
+        const { signal } = only(options, "signal");
+        return (await this.#ask("POST", "/records", { body: { fields }, signal })).key;
     }
     /** Gives an existing record exactly these fields. */
-    async replace(key, fields, when = {}) {
+    async replace(key, fields, when = {}, ...surplus) {
+        const { etag, signal } = conditions(when, surplus);
         const query = { if: conditionText(when.if) };
-        return this.#write("PUT", key, { body: { fields }, query, headers: unchanged(when.etag) });
+        return this.#write("PUT", key, { body: { fields }, query, headers: unchanged(etag), signal });
     }
     /** Sets some fields of an existing record, and adds to its counters. */
-    async update(key, set, options = {}) {
+    async update(key, set, options = {}, ...surplus) {
+        const { etag, signal } = conditions(options, surplus, "add");
         const body = { set, increment: options.add, if: conditionText(options.if) };
-        return this.#write("PATCH", key, { body, headers: unchanged(options.etag) });
+        return this.#write("PATCH", key, { body, headers: unchanged(etag), signal });
     }
     /** Like `update`, but creates the record if there is none. */
-    async upsert(key, set, options = {}) {
-        return this.#write("PATCH", key, {
-            body: { set, increment: options.add, if: conditionText(options.if), create: true },
-        });
+    async upsert(key, set, options = {}, ...surplus) {
+        const { add, signal } = writing(options, surplus, "add", "if");
+        const body = { set, increment: add, if: conditionText(options.if), create: true };
+        return this.#write("PATCH", key, { body, signal });
     }
-    async delete(key, when = {}) {
-        const sent = { query: { if: conditionText(when.if) }, headers: unchanged(when.etag) };
+    async delete(key, when = {}, ...surplus) {
+        const { etag, signal } = conditions(when, surplus);
+        const sent = { query: { if: conditionText(when.if) }, headers: unchanged(etag), signal };
         await this.#ask("DELETE", `/records/${segment(key)}`, sent);
     }
     /** Yields the records that match, up to `limit`. A filter and an order need an index; `prefix` is that of the keys. */
-    find(filter, { limit = Infinity, signal, ...query } = {}) {
+    find(filter, options = {}) {
+        only(options, ...LISTING, "order", "prefix", "limit", "level", "from", "to");
+        const { limit = Infinity, signal, ...query } = options;
+        if (limit === null || Number.isNaN(Number(limit)))
+            throw new TypeError("`limit` must be a number");
         const size = Math.min(limit, PAGE_RECORDS);
         return this.#pages("/records", { query: { ...query, filter: filterText(filter), limit: size }, signal }, limit);
     }
     /** Yields the records that match, all of one moment. It needs no index. */
-    export(filter, { signal, ...query } = {}) {
+    export(filter, options = {}) {
+        const { signal, ...query } = only(options, ...LISTING, "limit");
         return this.#pages("/export", { ...SCAN, query: { ...query, filter: filterText(filter) }, signal }, Infinity);
     }
-    async count(filter) {
-        return (await this.#ask("GET", "/count", { query: { filter: filterText(filter) } })).count;
+    async count(filter, options = {}) {
+        const sent = { ...only(options, "signal"), query: { filter: filterText(filter) } };
+        return (await this.#ask("GET", "/count", sent)).count;
     }
     /** Returns the present position for `follow`. Take it before you list records, so that nothing is missed. */
-    async position() {
-        return positionOf(await this.#cluster.send("GET", `${this.path}/records`, { query: { limit: 1 } }));
+    async position(options = {}) {
+        const sent = { ...only(options, "signal"), query: { limit: 1 } };
+        return positionOf(await this.#cluster.send("GET", `${this.path}/records`, sent));
     }
-    /** Yields the changes after a position, or from now on, as they happen. It goes on in another region. */
-    async *follow(position, { filter, signal, ...rest } = {}) {
+    /**
+     * Yields the changes after a position, or from now on, as they happen. It goes on in another region.
+     * With `live`, the default if there is a filter, it is refused with the kind `changes-gone` or `behind` where a copy
+     * of the records would become wrong.
+     */
+    async *follow(position, options = {}) {
+        if (typeof (position ?? "") !== "string")
+            throw new TypeError("`position` must be a text: give options after it");
+        const { filter, signal, ...rest } = only(options, ...LISTING, "filter", "images", "live", "limit");
         const query = { ...rest, filter: filterText(filter), wait: WAIT_SECONDS };
         const known = new Set();
-        for (let at = position ?? (await this.position());;) {
+        for (let at = position ?? (await this.position({ signal }));;) {
             const sent = { ...FOLLOW, query, signal, headers: { "holdfast-session": at } };
             const answer = await this.#cluster.send("GET", `${this.path}/changes`, sent);
             const { changes } = answer.body;
@@ -114,12 +150,13 @@ export class Table {
         return this.#ask("GET", "");
     }
     /** Changes fields, indexes and settings. `dryRun` only lists the records in the way; with `check` they refuse it. */
-    change(changes, options = {}) {
-        const query = { dry_run: options.dryRun || undefined, check: options.check };
-        return this.#ask("PATCH", "", { ...SCAN, body: changes, query });
+    async change(changes, options = {}) {
+        const { dryRun, check, signal } = only(options, "dryRun", "check", "signal");
+        const query = { dry_run: dryRun || undefined, check };
+        return this.#ask("PATCH", "", { ...SCAN, body: changes, query, signal });
     }
-    async drop() {
-        await this.#ask("DELETE", "");
+    async drop(options = {}) {
+        await this.#ask("DELETE", "", only(options, "signal"));
     }
     async #ask(method, below, sent) {
         return (await this.#cluster.send(method, this.path + below, sent)).body;

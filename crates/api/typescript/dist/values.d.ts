@@ -1,14 +1,25 @@
 export type Value = string | number | bigint | boolean | Date | null;
 /** A text such as `city = "Basel" AND name = "An*"`, or exact values of fields; a list means any of them. */
 export type Filter = string | Record<string, Value | readonly Value[]>;
+/** Returns the options of a call. Throws `TypeError` for any that would be ignored. */
+export declare function only<Given extends object>(options: Given, ...names: string[]): Given;
+/** Reads JSON. A whole number that `number` would round becomes a `bigint`. */
+export declare function parse(text: string): unknown;
 /** Returns a value as JSON. Throws `TypeError` instead of writing something else in its place. */
 export declare function json(value: unknown): string;
-/** Returns a value as it stands in a filter. With `prefix`, it matches the texts that begin with it. */
-export declare function literal(value: Value, { prefix }?: {
-    prefix?: boolean | undefined;
+/** Returns a parameter of SQL as the API takes it. */
+export declare function parameter(value: unknown): unknown;
+/**
+ * Returns a value as it stands in a filter. With `prefix`, it matches the texts that begin with it.
+ * It is not for SQL, which takes parameters.
+ */
+export declare function literal(value: Value, options?: {
+    prefix?: boolean;
 }): string;
 export declare function filterText(filter: Filter | undefined): string | undefined;
 /** Returns the condition of a write. An empty one would let every write through. */
 export declare function conditionText(condition: Filter | undefined): string | undefined;
+/** Returns a name or key as a text. */
+export declare function keyText(key: unknown): string;
 /** Returns a name or key as it stands in a path. */
-export declare function segment(text: string): string;
+export declare function segment(key: unknown): string;

@@ -3,10 +3,13 @@
 import { Delivery, type Route } from "./delivery.js";
 import { HoldfastError } from "./errors.js";
 import { Nodes } from "./nodes.js";
-import { type Answer, IDEMPOTENCY_KEY, isRead, newKey, type Options, type Outgoing, takesKey } from "./request.js";
+import { advance } from "./position.js";
+import { type Answer, IDEMPOTENCY_KEY, newKey, type Options, type Outgoing, takesKey } from "./request.js";
 import type { Input, Method, Output, Path, Schema } from "./routes.js";
-import { type Fields, SCAN, type Sent, Table } from "./table.js";
-import { json, segment } from "./values.js";
+import { type Abortable, type Fields, SCAN, type Sent, Table } from "./table.js";
+import { json, only, parameter, segment, type Value } from "./values.js";
+
+const SETTINGS = ["regions", "token", "timeoutMs", "discover", "patient", "fetch"];
 
 export interface Settings {
   /** The addresses of each region's nodes, the nearest region first. */
@@ -23,6 +26,12 @@ export interface Settings {
   fetch?: typeof fetch;
 }
 
+interface SqlOptions extends Abortable {
+  /** The values of `$1`, `$2` and so on; an array among them is for `= ANY($1)`. */
+  parameters?: readonly (Value | Uint8Array | readonly Value[])[];
+  timeZone?: string;
+}
+
 type Rest<Given> = object extends Given ? [given?: Given] : [given: Given];
 
 export class Cluster {
@@ -31,7 +40,9 @@ export class Cluster {
   seen: string | undefined;
   #route: Route;
 
-  constructor({ regions, token, timeoutMs = 10_000, discover = true, patient = true, fetch: send }: Settings) {
+  constructor(settings: Settings) {
+    only(settings, ...SETTINGS);
+    const { regions, token, timeoutMs = 10_000, discover = true, patient = true, fetch: send } = settings;
     const wrong = regions.flat().find((url) => !url.startsWith("https://") && url !== globalThis.location?.origin);
     if (wrong !== undefined) {
       throw new TypeError(`${wrong}: HTTPS is required: use an address such as https://eu-1.example.com:8443`);
@@ -46,7 +57,7 @@ export class Cluster {
     };
   }
 
-  /** Returns a client for a task that runs beside this one: the position that it reaches is its own. */
+  /** Returns a client with a position of its own. Both share what they learn of the nodes. */
   copy(): Cluster {
     const other = new Cluster({ regions: [], token: this.token });
     other.seen = this.seen;
@@ -71,14 +82,26 @@ export class Cluster {
   }
 
   /** Creates a table. Refused with the kind `conflict` if it exists. */
-  async createTable<F extends object = Fields>(tenant: string, table: Schema<"NewTable">): Promise<Table<F>> {
-    await this.request("POST", "/v1/tenants/{tenant}/tables", { path: { tenant }, body: table });
+  async createTable<F extends object = Fields>(
+    tenant: string,
+    table: Schema<"NewTable">,
+    options: Abortable = {},
+  ): Promise<Table<F>> {
+    await this.request("POST", "/v1/tenants/{tenant}/tables", {
+      ...only(options, "signal"),
+      path: { tenant },
+      body: table,
+    });
     return this.table(tenant, table.name);
   }
 
   /** Carries out all operations or none, and returns the result of each. */
-  async transact(tenant: string, operations: Schema<"OperationBody">[]): Promise<Schema<"OperationResult">[]> {
-    const given = { path: { tenant }, body: { operations } };
+  async transact(
+    tenant: string,
+    operations: Schema<"OperationBody">[],
+    options: Abortable = {},
+  ): Promise<Schema<"OperationResult">[]> {
+    const given = { ...only(options, "signal"), path: { tenant }, body: { operations } };
     return (await this.request("POST", "/v1/tenants/{tenant}/transactions", given)).results;
   }
 
@@ -86,9 +109,12 @@ export class Cluster {
    * Runs a `SELECT` over a tenant's tables, and returns its rows by column name.
    * Throws `RangeError` if they are too many, or if two columns have the same name.
    */
-  async sql<Row extends object = Fields>(tenant: string, sql: string, options?: { timeZone?: string }): Promise<Row[]> {
+  async sql<Row extends object = Fields>(tenant: string, sql: string, options?: SqlOptions): Promise<Row[]> {
     type Result = { columns: { name: string }[]; rows: unknown[][]; truncated: boolean };
-    const sent = { ...SCAN, body: { sql, time_zone: options?.timeZone } };
+    const { parameters = [], timeZone, signal } = only(options ?? {}, "parameters", "timeZone", "signal");
+    if (!Array.isArray(parameters)) throw new TypeError("`parameters` must be an array, with the value of $1 first");
+    const body = { sql, time_zone: timeZone, parameters: parameters.length > 0 ? parameter(parameters) : undefined };
+    const sent = { ...SCAN, body, signal };
     const { columns, rows, truncated } = (await this.send<Result>("POST", `/v1/tenants/${segment(tenant)}/sql`, sent))
       .body;
     if (truncated) throw new RangeError(`the result is cut after ${rows.length} rows: narrow the query, or add LIMIT`);
@@ -104,18 +130,17 @@ export class Cluster {
     ...[given]: Rest<Input<M, P> & Options>
   ): Promise<Output<M, P>> {
     const { path, ...sent } = (given ?? {}) as Sent & { path?: Record<string, unknown> };
-    const filled = route.replace(/{(\w+)}/g, (_, name) => segment(String(path?.[name] ?? "")));
+    const filled = route.replace(/{(\w+)}/g, (_, name) => segment(path?.[name]));
     return (await this.send<Output<M, P>>(method, filled, sent)).body;
   }
 
   /** Sends a request to any path. A body becomes JSON, unless it is an `ArrayBuffer`. */
   async send<Body = unknown>(method: string, path: string, sent: Sent = {}): Promise<Answer<Body>> {
+    only(sent, "query", "body", "headers", "timeoutMs", "attemptMs", "signal");
     const request = this.#prepare(method, path, sent);
     const answer = await new Delivery(this.#route, request).run();
-    // A read that began at an earlier position, as those of a follower do, must not take this client back.
-    if (!isRead(request) || !this.seen || this.seen === request.headers.get("holdfast-session")) {
-      this.seen = answer.headers.get("holdfast-session") ?? this.seen;
-    }
+    const token = answer.headers.get("holdfast-session");
+    if (token) this.seen = advance(this.seen, token);
     if (answer.status >= 400) throw new HoldfastError(answer.status, answer.body);
     return answer as Answer<Body>;
   }
@@ -143,7 +168,8 @@ export class Cluster {
  */
 export function connect(settings: Partial<Settings> = {}): Cluster {
   const { env = {} } = (globalThis as { process?: { env?: Record<string, string | undefined> } }).process ?? {};
-  const regions = settings.regions ?? env.HOLDFAST_API?.match(/\S+/g)?.map((region) => region.split(","));
+  const regions =
+    only(settings, ...SETTINGS).regions ?? env.HOLDFAST_API?.match(/\S+/g)?.map((region) => region.split(","));
   if (!regions) {
     throw new TypeError("HOLDFAST_API is not set: set it to node addresses, such as https://eu-1.example.com:8443");
   }

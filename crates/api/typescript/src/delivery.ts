@@ -149,7 +149,7 @@ export class Delivery {
   }
 
   /**
-   * Asks for the nodes if a response shows a later topology, or may mean that the tenant is not in this region.
+   * Asks for the nodes if a response shows another topology, or may mean that the tenant is not in this region.
    * Returns whether it does mean that.
    */
   async #discover(region: Region, url: string, answer: Answer): Promise<boolean> {
@@ -158,7 +158,7 @@ export class Delivery {
     if (!discover || !epoch || answer.status === 401 || !this.#request.headers.has("authorization")) return false;
     // The known list may be that of another tenant's session, and the header may be older than the refusal.
     const isForbidden = answer.status === 403 && kindOf(answer) === "forbidden";
-    if (!isForbidden && Number(epoch) <= nodes.epoch) return false;
+    if (!isForbidden && Number(epoch) === nodes.epoch) return false;
     const result = await this.#listNodes(url);
     const list = "status" in result && result.status === 200 && (result.body as Schema<"NodeList"> | undefined);
     if (!list || !Array.isArray(list.nodes)) return false;

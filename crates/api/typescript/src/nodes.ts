@@ -18,6 +18,8 @@ export interface Region {
 export class Nodes {
   /** The epoch of the last list. */
   epoch = 0;
+  /** Whether `epoch` is lower than the one before. Its node lags or was restored, so its list only adds nodes. */
+  #hasGoneBack = false;
   readonly #regions: Region[];
   /** The addresses that any list has had. */
   readonly #named = new Set<string>();
@@ -67,7 +69,8 @@ export class Nodes {
       list.nodes.flatMap(({ url, region }) => (url?.startsWith("https://") ? [[url, region]] : [])),
     );
     from.name ??= list.region;
-    if (list.epoch < this.epoch || names.size === 0) return;
+    if (names.size === 0) return;
+    if (list.epoch !== this.epoch) this.#hasGoneBack = list.epoch < this.epoch;
     this.epoch = list.epoch;
     for (const [url, name] of names) {
       this.#named.add(url);
@@ -80,7 +83,8 @@ export class Nodes {
     for (const region of this.#regions) {
       region.hasLeft = region.name !== undefined && ![...names.values()].includes(region.name);
       // A write whose outcome is unknown can only be repeated in its region, so that keeps its nodes.
-      if (!region.hasLeft) region.urls = region.urls.filter((url) => names.has(url) || !this.#named.has(url));
+      if (region.hasLeft || this.#hasGoneBack) continue;
+      region.urls = region.urls.filter((url) => names.has(url) || !this.#named.has(url));
     }
   }
 }

@@ -1,6 +1,6 @@
 // A request, and one attempt of it at one node.
 
-import { json } from "./values.js";
+import { json, parse } from "./values.js";
 
 /** The settings of one request. */
 export interface Options {
@@ -86,7 +86,7 @@ export async function attempt(
     const bytes = await response.arrayBuffer();
     const isJson =
       bytes.byteLength > 0 && /^application\/(\w+\+)?json/.test(response.headers.get("content-type") ?? "");
-    const parsed = isJson ? JSON.parse(new TextDecoder().decode(bytes)) : undefined;
+    const parsed = isJson ? parse(new TextDecoder().decode(bytes)) : undefined;
     return { status: response.status, headers: response.headers, bytes, body: parsed };
   } catch (error) {
     signal?.throwIfAborted();

@@ -3,7 +3,7 @@
 import { HoldfastError } from "./errors.js";
 import type { Answer, Options } from "./request.js";
 import type { Schema } from "./routes.js";
-import { conditionText, type Filter, filterText, segment } from "./values.js";
+import { conditionText, type Filter, filterText, keyText, only, segment } from "./values.js";
 
 /** The time limit of a request that may read whole tables: enough for two nodes to try. */
 export const SCAN = { timeoutMs: 60_000 };
@@ -14,6 +14,7 @@ const FOLLOW = { timeoutMs: 60_000, attemptMs: 15_000 };
 /** The number of changes that are recognised if they come again. */
 const KNOWN_MAX = 10_000;
 const PAGE_RECORDS = 500;
+const LISTING = ["fields", "values", "signal"];
 
 export type Fields = Record<string, unknown>;
 
@@ -60,21 +61,35 @@ interface Sender {
 type Written<F> = { [Name in keyof F]?: F[Name] | Date | bigint | Uint8Array | null };
 type Amounts<F> = { [Name in keyof F]?: number };
 
+export type Abortable = Pick<Options, "signal">;
+
 /** A write is refused with the kind `precondition-failed` unless the record has this etag, and matches this filter. */
-interface Conditions {
+interface Conditions extends Abortable {
   etag?: string;
   if?: Filter;
 }
 
-interface Listing {
+interface Listing extends Abortable {
   /** The fields to return; all by default. */
   fields?: string[];
-  /** With `text`, whole numbers and times are texts, which keeps numbers beyond 2^53 exact. */
+  /** With `text`, whole numbers and times are texts. Otherwise a whole number beyond 2^53 is a `bigint`. */
   values?: "number" | "text";
-  signal?: AbortSignal;
+}
+
+/** Returns the options of a write that takes an etag. A record may stand for its own. */
+function conditions<Given extends Conditions>(given: Given, surplus: unknown[], ...others: string[]): Given {
+  const ofRecord = given?.etag && "updated_ms" in given ? ["key", "fields", "updated_ms"] : [];
+  return writing(given, surplus, "etag", "if", ...others, ...ofRecord);
+}
+
+/** Returns the options of a write. An argument after them may be a condition, which must not be dropped. */
+function writing<Given extends Abortable>(given: Given, surplus: unknown[], ...names: string[]): Given {
+  if (surplus.length > 0) throw new TypeError("there are too many arguments: give all options in one object");
+  return only(given, ...names, "signal");
 }
 
 function unchanged(etag?: string) {
+  if (typeof (etag ?? "") !== "string") throw new TypeError("`etag` must be a text: give the record's etag");
   if (etag === "") throw new RangeError("`etag` is empty: give the record's etag, or leave it out");
   return { "if-match": etag ? `"${etag}"` : "*" };
 }
@@ -92,7 +107,8 @@ export class Table<F extends object = Fields> {
   }
 
   /** Returns a record, or `null` if the table has none with this key. */
-  async get(key: string, { signal, ...query }: Listing = {}): Promise<TableRecord<F> | null> {
+  async get(key: string, options: Listing = {}): Promise<TableRecord<F> | null> {
+    const { signal, ...query } = only(options, ...LISTING, "level", "at");
     try {
       return await this.#ask("GET", `/records/${segment(key)}`, { query, signal });
     } catch (error) {
@@ -104,78 +120,107 @@ export class Table<F extends object = Fields> {
   }
 
   /** Returns the records that exist with these keys, 500 at most, all of one moment. */
-  async lookup(keys: string[]): Promise<Map<string, TableRecord<F>>> {
+  async lookup(keys: string[], options: Listing = {}): Promise<Map<string, TableRecord<F>>> {
+    const { signal, ...query } = only(options, ...LISTING, "level");
     if (!Array.isArray(keys)) throw new TypeError("`keys` must be an array: put a single one in brackets");
     if (keys.length === 0) return new Map();
-    const { records } = await this.#ask<{ records: TableRecord<F>[] }>("POST", "/lookup", { body: { keys } });
+    const sent = { body: { keys: Array.from(keys, keyText) }, query, signal };
+    const { records } = await this.#ask<{ records: TableRecord<F>[] }>("POST", "/lookup", sent);
     return new Map(records.map((record) => [record.key, record]));
   }
 
   /** Creates a record. Refused with the kind `precondition-failed` if it exists. */
-  create(key: string, fields: Written<F>): Promise<string> {
-    return this.#write("PUT", key, { body: { fields }, headers: { "if-none-match": "*" } });
+  async create(key: string, fields: Written<F>, options: Abortable = {}, ...surplus: never[]): Promise<string> {
+    const { signal } = writing(options, surplus);
+    return this.#write("PUT", key, { body: { fields }, headers: { "if-none-match": "*" }, signal });
   }
 
   /** Creates a record, and returns the key that it was given. */
-  async insert(fields: Written<F>): Promise<string> {
-    return (await this.#ask<{ key: string }>("POST", "/records", { body: { fields } })).key;
+  async insert(fields: Written<F>, options: Abortable = {}): Promise<string> {
+    const { signal } = only(options, "signal");
+    return (await this.#ask<{ key: string }>("POST", "/records", { body: { fields }, signal })).key;
   }
 
   /** Gives an existing record exactly these fields. */
-  async replace(key: string, fields: Written<F>, when: Conditions = {}): Promise<string> {
+  async replace(key: string, fields: Written<F>, when: Conditions = {}, ...surplus: never[]): Promise<string> {
+    const { etag, signal } = conditions(when, surplus);
     const query = { if: conditionText(when.if) };
-    return this.#write("PUT", key, { body: { fields }, query, headers: unchanged(when.etag) });
+    return this.#write("PUT", key, { body: { fields }, query, headers: unchanged(etag), signal });
   }
 
   /** Sets some fields of an existing record, and adds to its counters. */
-  async update(key: string, set: Written<F>, options: Conditions & { add?: Amounts<F> } = {}): Promise<string> {
+  async update(
+    key: string,
+    set: Written<F>,
+    options: Conditions & { add?: Amounts<F> } = {},
+    ...surplus: never[]
+  ): Promise<string> {
+    const { etag, signal } = conditions(options, surplus, "add");
     const body = { set, increment: options.add, if: conditionText(options.if) };
-    return this.#write("PATCH", key, { body, headers: unchanged(options.etag) });
+    return this.#write("PATCH", key, { body, headers: unchanged(etag), signal });
   }
 
   /** Like `update`, but creates the record if there is none. */
-  async upsert(key: string, set: Written<F>, options: { add?: Amounts<F>; if?: Filter } = {}): Promise<string> {
-    return this.#write("PATCH", key, {
-      body: { set, increment: options.add, if: conditionText(options.if), create: true },
-    });
+  async upsert(
+    key: string,
+    set: Written<F>,
+    options: Abortable & { add?: Amounts<F>; if?: Filter } = {},
+    ...surplus: never[]
+  ): Promise<string> {
+    const { add, signal } = writing(options, surplus, "add", "if");
+    const body = { set, increment: add, if: conditionText(options.if), create: true };
+    return this.#write("PATCH", key, { body, signal });
   }
 
-  async delete(key: string, when: Conditions = {}): Promise<void> {
-    const sent = { query: { if: conditionText(when.if) }, headers: unchanged(when.etag) };
+  async delete(key: string, when: Conditions = {}, ...surplus: never[]): Promise<void> {
+    const { etag, signal } = conditions(when, surplus);
+    const sent = { query: { if: conditionText(when.if) }, headers: unchanged(etag), signal };
     await this.#ask("DELETE", `/records/${segment(key)}`, sent);
   }
 
   /** Yields the records that match, up to `limit`. A filter and an order need an index; `prefix` is that of the keys. */
   find(
     filter?: Filter,
-    { limit = Infinity, signal, ...query }: Listing & { order?: string; prefix?: string; limit?: number } = {},
+    options: Listing & { order?: string; prefix?: string; limit?: number } = {},
   ): AsyncGenerator<TableRecord<F>> {
+    only(options, ...LISTING, "order", "prefix", "limit", "level", "from", "to");
+    const { limit = Infinity, signal, ...query } = options;
+    if (limit === null || Number.isNaN(Number(limit))) throw new TypeError("`limit` must be a number");
     const size = Math.min(limit, PAGE_RECORDS);
     return this.#pages("/records", { query: { ...query, filter: filterText(filter), limit: size }, signal }, limit);
   }
 
   /** Yields the records that match, all of one moment. It needs no index. */
-  export(filter?: Filter, { signal, ...query }: Listing = {}): AsyncGenerator<TableRecord<F>> {
+  export(filter?: Filter, options: Listing = {}): AsyncGenerator<TableRecord<F>> {
+    const { signal, ...query } = only(options, ...LISTING, "limit");
     return this.#pages("/export", { ...SCAN, query: { ...query, filter: filterText(filter) }, signal }, Infinity);
   }
 
-  async count(filter?: Filter): Promise<number> {
-    return (await this.#ask<{ count: number }>("GET", "/count", { query: { filter: filterText(filter) } })).count;
+  async count(filter?: Filter, options: Abortable = {}): Promise<number> {
+    const sent = { ...only(options, "signal"), query: { filter: filterText(filter) } };
+    return (await this.#ask<{ count: number }>("GET", "/count", sent)).count;
   }
 
   /** Returns the present position for `follow`. Take it before you list records, so that nothing is missed. */
-  async position(): Promise<string> {
-    return positionOf(await this.#cluster.send("GET", `${this.path}/records`, { query: { limit: 1 } }));
+  async position(options: Abortable = {}): Promise<string> {
+    const sent = { ...only(options, "signal"), query: { limit: 1 } };
+    return positionOf(await this.#cluster.send("GET", `${this.path}/records`, sent));
   }
 
-  /** Yields the changes after a position, or from now on, as they happen. It goes on in another region. */
+  /**
+   * Yields the changes after a position, or from now on, as they happen. It goes on in another region.
+   * With `live`, the default if there is a filter, it is refused with the kind `changes-gone` or `behind` where a copy
+   * of the records would become wrong.
+   */
   async *follow(
     position?: string,
-    { filter, signal, ...rest }: Listing & { filter?: Filter; images?: boolean } = {},
+    options: Listing & { filter?: Filter; images?: boolean; live?: boolean } = {},
   ): AsyncGenerator<Change<F>, never> {
+    if (typeof (position ?? "") !== "string") throw new TypeError("`position` must be a text: give options after it");
+    const { filter, signal, ...rest } = only(options, ...LISTING, "filter", "images", "live", "limit");
     const query = { ...rest, filter: filterText(filter), wait: WAIT_SECONDS };
     const known = new Set<string>();
-    for (let at = position ?? (await this.position()); ; ) {
+    for (let at = position ?? (await this.position({ signal })); ; ) {
       const sent = { ...FOLLOW, query, signal, headers: { "holdfast-session": at } };
       const answer = await this.#cluster.send<{ changes: Change<F>[] }>("GET", `${this.path}/changes`, sent);
       const { changes } = answer.body;
@@ -194,16 +239,17 @@ export class Table<F extends object = Fields> {
   }
 
   /** Changes fields, indexes and settings. `dryRun` only lists the records in the way; with `check` they refuse it. */
-  change(
+  async change(
     changes: Schema<"TableChanges">,
-    options: { dryRun?: boolean; check?: boolean } = {},
+    options: Abortable & { dryRun?: boolean; check?: boolean } = {},
   ): Promise<Schema<"TableView">> {
-    const query = { dry_run: options.dryRun || undefined, check: options.check };
-    return this.#ask("PATCH", "", { ...SCAN, body: changes, query });
+    const { dryRun, check, signal } = only(options, "dryRun", "check", "signal");
+    const query = { dry_run: dryRun || undefined, check };
+    return this.#ask("PATCH", "", { ...SCAN, body: changes, query, signal });
   }
 
-  async drop(): Promise<void> {
-    await this.#ask("DELETE", "");
+  async drop(options: Abortable = {}): Promise<void> {
+    await this.#ask("DELETE", "", only(options, "signal"));
   }
 
   async #ask<Body>(method: string, below: string, sent?: Sent): Promise<Body> {

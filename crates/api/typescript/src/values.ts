@@ -8,12 +8,40 @@ export type Filter = string | Record<string, Value | readonly Value[]>;
 /** The types that JSON would turn into `null` or `{}`, or leave out. */
 const LOST = ["Function", "AsyncFunction", "Symbol", "Map", "Set", "Promise", "ArrayBuffer"];
 const COMPARABLE = ["String", "Number", "BigInt", "Boolean", "Date", "Null", "Uint8Array"];
+/** The texts and the numbers in JSON. */
+const TOKENS = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+/** The beginning of a text that stands for a number while JSON is read or written. It never leaves this module. */
+const MARK = `number${Math.random().toString(36).slice(2)}${Math.random().toString(36).slice(2)}:`;
+const MARKED = new RegExp(`"${MARK}([^"]+)"`, "g");
 
+const isUnsafe = (value: unknown): value is number => Number.isInteger(value) && !Number.isSafeInteger(value);
 const typeOf = (value: unknown) => Object.prototype.toString.call(value).slice("[object ".length, -1);
+
+/** Returns the options of a call. Throws `TypeError` for any that would be ignored. */
+export function only<Given extends object>(options: Given, ...names: string[]): Given {
+  const hint = `give an object with any of ${names.join(", ")}`;
+  if (typeOf(options) !== "Object") throw new TypeError(`options cannot have the type ${typeOf(options)}: ${hint}`);
+  for (const [name, value] of Object.entries(options)) {
+    if (!names.includes(name)) throw new TypeError(`there is no option \`${name}\` here: ${hint}`);
+    if (Number.isNaN(value)) throw new TypeError(`the option \`${name}\` is NaN`);
+  }
+  return options;
+}
+
+/** Reads JSON. A whole number that `number` would round becomes a `bigint`. */
+export function parse(text: string): unknown {
+  if (!/[:,[]\s*-?\d{16}/.test(text)) return JSON.parse(text);
+  const mark = (token: string) => (/^-?\d+$/.test(token) && isUnsafe(Number(token)) ? `"${MARK}${token}"` : token);
+  return JSON.parse(text.replace(TOKENS, mark), (_, value) =>
+    typeof value === "string" && value.startsWith(MARK) ? BigInt(value.slice(MARK.length)) : value,
+  );
+}
 
 /** Returns a value as JSON. Throws `TypeError` instead of writing something else in its place. */
 export function json(value: unknown): string {
-  return JSON.stringify(value, function (this: Record<string, unknown>, name, converted) {
+  // The depth of each object in a record: 1 for its fields, more for their lists and maps.
+  const depths = new Map<unknown, number>();
+  const text = JSON.stringify(value, function (this: Record<string, unknown>, name, converted) {
     // `toJSON` has already made `null` of an invalid date, and an object of Node's `Buffer`.
     const given = this[name];
     const type = typeOf(given);
@@ -22,12 +50,33 @@ export function json(value: unknown): string {
     if (LOST.includes(typeOf(converted))) throw refuse(`the type ${type}`);
     if (given === undefined && Array.isArray(this)) throw refuse("undefined in a list");
     if (given instanceof Uint8Array) return btoa(Array.from(given, (byte) => String.fromCharCode(byte)).join(""));
-    return typeof converted === "bigint" ? converted.toString() : converted;
+    // It may be rounded already. With an exponent, a node takes it as a floating-point number only.
+    if (isUnsafe(converted)) return MARK + converted.toExponential();
+    const depth = depths.get(this) ?? 0;
+    if (typeof converted === "object" && (depth || name === "fields" || name === "set"))
+      depths.set(converted, depth + 1);
+    if (typeof converted !== "bigint") return converted;
+    // A field converts a text to its type, but a list or map would keep it as a text.
+    return (depth > 1 && converted >= -(2n ** 63n) && converted < 2n ** 64n ? MARK : "") + converted;
   });
+  return text.replace(MARKED, "$1");
 }
 
-/** Returns a value as it stands in a filter. With `prefix`, it matches the texts that begin with it. */
-export function literal(value: Value, { prefix = false } = {}): string {
+/** Returns a parameter of SQL as the API takes it. */
+export function parameter(value: unknown): unknown {
+  if (isUnsafe(value)) throw new RangeError(`${value} may have been rounded: give a bigint or a text`);
+  if (value instanceof Uint8Array)
+    return `\\x${Array.from(value, (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
+  return Array.isArray(value) ? value.map(parameter) : value;
+}
+
+/**
+ * Returns a value as it stands in a filter. With `prefix`, it matches the texts that begin with it.
+ * It is not for SQL, which takes parameters.
+ */
+export function literal(value: Value, options: { prefix?: boolean } = {}): string {
+  // `values.map(literal)` gives an index.
+  const { prefix = false } = typeof options === "number" ? {} : only(options, "prefix");
   if (!COMPARABLE.includes(typeOf(value))) {
     throw new TypeError(`a filter cannot hold the type ${typeOf(value)}: give a text, number, boolean, Date or null`);
   }
@@ -60,8 +109,16 @@ function comparison([name, values]: [string, Value | readonly Value[]]): string 
   return `${name} IN (${Array.from(values, (value) => literal(value)).join(", ")})`;
 }
 
+/** Returns a name or key as a text. */
+export function keyText(key: unknown): string {
+  if (typeof key === "string" || typeof key === "bigint" || Number.isSafeInteger(key)) return String(key);
+  const what = typeof key === "number" ? key : `of the type ${typeOf(key)}`;
+  throw new TypeError(`a name or key cannot be ${what}: give a text or a safe integer`);
+}
+
 /** Returns a name or key as it stands in a path. */
-export function segment(text: string): string {
+export function segment(key: unknown): string {
+  const text = keyText(key);
   // `fetch` would resolve these, and address something else.
   if (/^\.{0,2}$/.test(text)) throw new RangeError(`"${text}" cannot be part of a path`);
   return encodeURIComponent(text);

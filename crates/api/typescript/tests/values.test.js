@@ -1,6 +1,7 @@
 // Conditions, values and columns arrive whole, or the client throws. No test opens a connection.
 
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { Cluster } from "../dist/index.js";
 
@@ -58,6 +59,30 @@ test("an unusable filter or list of keys throws", async () => {
   await assert.rejects(calls.count({ queue: [] }), /list for queue is empty/);
   await assert.rejects(calls.lookup("key"), /must be an array/);
   assert.deepEqual(sent, []);
+});
+
+test("the position never goes back", async () => {
+  let step;
+  const fetch = async () => new Response(null, { headers: { "holdfast-session": step.token } });
+  const cluster = new Cluster({ regions: [["https://e1"]], fetch });
+  for (step of JSON.parse(readFileSync(new URL("../../tests/positions.json", import.meta.url)))) {
+    await cluster.table("acme", "calls").delete("c");
+    assert.equal(cluster.seen, step.seen, step.case);
+  }
+});
+
+test("a list of a lower epoch adds its nodes, and drops none", async () => {
+  let epoch, names, running;
+  const fetch = async (url) => {
+    if (new URL(url).host !== running) throw new Error("connect refused");
+    const nodes = names.map((name) => ({ region: "e", url: `https://${name}` }));
+    return Response.json({ epoch, region: "e", nodes }, { headers: { "holdfast-topology": epoch } });
+  };
+  const cluster = new Cluster({ regions: [["https://e1"]], token: "secret", patient: false, fetch });
+  [epoch, names, running] = [9, ["e1", "e2"], "e1"];
+  await cluster.send("GET", "/v1/me");
+  [epoch, names] = [2, ["e1", "e3"]];
+  for (running of ["e1", "e3", "e2"]) await cluster.send("GET", "/v1/me");
 });
 
 test("columns of the same name throw", async () => {

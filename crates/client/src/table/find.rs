@@ -3,6 +3,7 @@
 use super::record::Record;
 use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::finite;
 use crate::request::Request;
 use serde::Deserialize;
 use serde_json::Value;
@@ -18,6 +19,8 @@ pub struct Find {
     filter: Vec<String>,
     parameters: Vec<(&'static str, String)>,
     recipient: Option<String>,
+    /// The reason why it cannot be sent.
+    fault: Option<String>,
 }
 
 impl Find {
@@ -26,9 +29,12 @@ impl Find {
         Self::default()
     }
 
-    /// Adds the condition that a field has exactly this value, or any of an array. An empty array is refused.
+    /// Adds the condition that a field has exactly this value, or any of an array. An empty array or NaN is refused.
     pub fn field(mut self, name: &str, value: impl Into<Value>) -> Self {
-        let value: Value = value.into();
+        let value = match finite::convert(name, value) {
+            Ok(value) => value,
+            Err(fault) => return Self { fault: Some(fault), ..self },
+        };
         self.filter.push(match value.as_array() {
             Some(values) => format!("{name} IN ({})", values.iter().map(literal).collect::<Vec<_>>().join(", ")),
             None => format!("{name} = {}", literal(&value)),
@@ -82,7 +88,9 @@ impl Find {
         if let Some(recipient) = &self.recipient {
             request = request.header("holdfast-recipient", recipient);
         }
-        self.parameters.into_iter().fold(request, |request, (name, value)| request.query(name, value))
+        self.parameters
+            .into_iter()
+            .fold(request.failing(self.fault), |request, (name, value)| request.query(name, value))
     }
 }
 

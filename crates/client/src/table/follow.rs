@@ -83,11 +83,18 @@ impl Changes {
         Self { request: self.request.query("images", true), ..self }
     }
 
+    /// Says whether the caller keeps a copy of the records, as is assumed with a filter. [`Changes::next`] then fails with
+    /// [`crate::Kind::ChangesGone`] or [`crate::Kind::Behind`] where that copy would become wrong.
+    #[must_use]
+    pub fn live(self, is_live: bool) -> Self {
+        Self { request: self.request.query("live", is_live), ..self }
+    }
+
     /// Waits for the next change. After an error it can be called again, and misses nothing.
     ///
     /// # Errors
     /// As [`Cluster::send`]. The type `changes-gone` means that the records have to be read again: the changes are not kept
-    /// any more, or another table has the name.
+    /// any more, another table has the name, or a [live](Changes::live) copy has become wrong.
     pub async fn next(&mut self) -> Result<Change, Error> {
         loop {
             while let Some(change) = self.page.pop_front() {

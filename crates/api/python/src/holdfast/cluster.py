@@ -13,11 +13,13 @@ from urllib.parse import urlencode
 
 from holdfast import blocking
 from holdfast.connections import Blocking, Connection, Message, Pool, Streams
-from holdfast.delivery import IDEMPOTENCY_KEY, Delivery, is_read, takes_key
+from holdfast.delivery import IDEMPOTENCY_KEY, Delivery, takes_key
 from holdfast.errors import Answer, HoldfastError, OutcomeUnknownError, UnavailableError
+from holdfast.lock import LOCK
 from holdfast.nodes import Nodes
+from holdfast.position import advance
 from holdfast.table import SCAN_SECONDS, AsyncTable, Table
-from holdfast.values import plain, segment
+from holdfast.values import Values, plain, segment, sql_parameters
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -38,7 +40,7 @@ __all__ = [
 
 @dataclass
 class AsyncCluster:
-    """Access to a cluster, for asyncio. Tasks may share it; one that must read its own writes takes a `copy`.
+    """Access to a cluster, for asyncio. Tasks may share it.
 
     `regions` has the addresses of each region's nodes, the nearest region first. `ca` is the file with the cluster's
     authority. With `discover`, the client also uses the nodes that the cluster names; turn it off behind a load
@@ -102,12 +104,17 @@ class AsyncCluster:
         answer = await self.request("POST", f"{_path(tenant)}/transactions", body={"operations": list(operations)})
         return cast("list[OperationResult]", answer.body["results"])
 
-    async def sql(self, tenant: str, sql: str, *, time_zone: str | None = None) -> list[dict[str, Any]]:
+    async def sql(
+        self, tenant: str, sql: str, parameters: Sequence[Values] = (), *, time_zone: str | None = None
+    ) -> list[dict[str, Any]]:
         """Run a `SELECT` over a tenant's tables, and return its rows by column name.
 
-        Raise `OverflowError` if they are too many, and `ValueError` if two columns have the same name.
+        `parameters` are the values of `$1`, `$2` and so on; a list among them is for `= ANY($1)`.
+        Raise `OverflowError` if the rows are too many, and `ValueError` if two columns have the same name.
         """
-        body = {"sql": sql, "time_zone": time_zone}
+        body: dict[str, object] = {"sql": sql, "time_zone": time_zone}
+        if values := sql_parameters(parameters):
+            body["parameters"] = values
         result = (await self.request("POST", f"{_path(tenant)}/sql", body=body, seconds=SCAN_SECONDS)).body
         if result["truncated"]:
             message = f"the result is cut after {len(result['rows'])} rows: narrow the query, or add LIMIT"
@@ -140,9 +147,9 @@ class AsyncCluster:
         until = time.monotonic() + (seconds or self.seconds)
         delivery = Delivery(self._pool, self._nodes, message, self.discover, until, attempt_seconds, self.seconds)
         answer = await delivery.run()
-        # A read that began at an earlier position, as those of a follower do, must not take this client back.
-        if not is_read(method, path) or self.seen in {None, message.headers.get("holdfast-session")}:
-            self.seen = answer.headers.get("holdfast-session", self.seen)
+        if token := answer.headers.get("holdfast-session"):
+            with LOCK:
+                self.seen = advance(self.seen, token)
         is_fine = missing_is_fine and answer.status == HTTPStatus.NOT_FOUND
         if answer.status >= HTTPStatus.BAD_REQUEST and not is_fine:
             raise HoldfastError.of(answer)
@@ -150,19 +157,19 @@ class AsyncCluster:
 
     def _message(self, method: str, path: str, body: object, headers: Mapping[str, str]) -> Message:
         sent = {"accept": "application/json", **({"authorization": f"Bearer {self.token}"} if self.token else {})}
-        if self.seen:
-            sent["holdfast-session"] = self.seen
+        if seen := self.seen:
+            sent["holdfast-session"] = seen
         if takes_key(method, path):
             sent[IDEMPOTENCY_KEY] = uuid.uuid4().hex
         content = None
         if body is not None:
-            content = json.dumps(body, default=plain).encode()
+            content = json.dumps(body, default=plain, allow_nan=False).encode()
             sent["content-type"] = "application/json"
         return Message(method, path, sent | {name.lower(): value for name, value in headers.items()}, content)
 
 
 class Cluster:
-    """Access to a cluster, for one thread; `copy` it for others. It is an `AsyncCluster` whose methods block."""
+    """Access to a cluster, for any threads and forked processes. It is an `AsyncCluster` whose methods block."""
 
     regions: Sequence[Sequence[str]] = blocking.shared("regions")
     ca: str | None = blocking.shared("ca")

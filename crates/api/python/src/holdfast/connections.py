@@ -6,6 +6,7 @@ import asyncio
 import http.client
 import io
 import json
+import os
 import selectors
 import ssl
 import time
@@ -17,6 +18,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from holdfast.errors import Answer
+from holdfast.lock import LOCK
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -27,6 +29,8 @@ IDLE_SECONDS = 50.0
 """The time after which a connection is not used again: a node closes it after 60 seconds."""
 IDLE_MAX = 16
 """The number of idle connections to a node. Further ones are closed."""
+_inherited: list[object] = []
+"""The idle connections of parent processes. To close or finalise one could disturb the parent's event loop."""
 
 
 class NotSentError(Exception):
@@ -168,7 +172,7 @@ def _answer(status: int, headers: Iterable[tuple[str, str]], content: bytes) -> 
 
 
 class Pool:
-    """The idle connections of a client, and the authorities that it trusts."""
+    """The idle connections of a client, and the authorities that it trusts. Threads may share it."""
 
     def __init__(self, kind: type[Connection], ca: str | None) -> None:
         """Prepare the connections, which are made when they are needed."""
@@ -179,7 +183,16 @@ class Pool:
         self.authorities: Sequence[str] = ()
         self._ca = ca
         self._tls = ssl.create_default_context(cafile=ca)
-        self._idle: dict[str, list[tuple[Connection, float]]] = {}
+        self._process = os.getpid()
+        self._connections: dict[str, list[tuple[Connection, float]]] = {}
+
+    @property
+    def _idle(self) -> dict[str, list[tuple[Connection, float]]]:
+        """Return the connections of this process. Over one of its parent, it would read the responses of others."""
+        if self._process != os.getpid():
+            _inherited.append(self._connections)
+            self._process, self._connections = os.getpid(), {}
+        return self._connections
 
     async def send(self, url: str, message: Message, seconds: float) -> Answer:
         """Send a request to one node, once. Raise `NotSentError` or `LostError` if there is no answer."""
@@ -192,10 +205,11 @@ class Pool:
             if is_lost:
                 raise LostError(repr(error)) from error
             raise
-        idle = self._idle.setdefault(url, [])
-        idle.append((connection, time.monotonic()))
-        if len(idle) > IDLE_MAX:
-            idle.pop(0)[0].close()
+        with LOCK:
+            idle = self._idle.setdefault(url, [])
+            idle.append((connection, time.monotonic()))
+            if len(idle) > IDLE_MAX:
+                idle.pop(0)[0].close()
         return answer
 
     def trust(self, authorities: Sequence[str]) -> None:
@@ -209,18 +223,21 @@ class Pool:
 
     def close(self, kept: Iterable[str] = ()) -> None:
         """Close the idle connections to all nodes but these."""
-        for url in self._idle.keys() - set(kept):
-            for connection, _ in self._idle.pop(url):
-                connection.close()
+        with LOCK:
+            for url in self._idle.keys() - set(kept):
+                for connection, _ in self._idle.pop(url):
+                    connection.close()
 
     def _take(self, url: str) -> Connection | None:
         """Return an idle connection. A write over one that the node has closed would have an unknown outcome."""
-        while self._idle.get(url):
-            connection, since = self._idle[url].pop()
+        while True:
+            with LOCK:
+                if not self._idle.get(url):
+                    return None
+                connection, since = self._idle[url].pop()
             if time.monotonic() - since < IDLE_SECONDS and connection.is_open():
                 return connection
             connection.close()
-        return None
 
     async def _open(self, url: str, seconds: float) -> Connection:
         parts = urlsplit(url)

@@ -155,7 +155,7 @@ class Delivery:
         return False
 
     async def _follow(self, region: int, url: str, answer: Answer) -> bool:
-        """Ask for the nodes if an answer shows a later topology, or may mean that the tenant is not in this region.
+        """Ask for the nodes if an answer shows another topology, or may mean that the tenant is not in this region.
 
         Return whether it does mean that.
         """
@@ -164,7 +164,7 @@ class Delivery:
             return False
         # The known list may be that of another tenant's session, and the header may be older than the refusal.
         is_forbidden = answer.status == HTTPStatus.FORBIDDEN and HoldfastError.of(answer).kind == "forbidden"
-        if not is_forbidden and int(epoch) <= self.nodes.epoch:
+        if not is_forbidden and int(epoch) == self.nodes.epoch:
             return False
         # The answer to the request itself must not be lost over an unreadable list.
         with contextlib.suppress(NotSentError, LostError, OSError, ValueError, KeyError, TypeError):

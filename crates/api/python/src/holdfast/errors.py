@@ -34,6 +34,10 @@ class HoldfastError(Exception):
         named = "; ".join(f"{one.get('at')}: {one.get('message')}" for one in self.violations)
         super().__init__(f"{status} {self.kind}: {self.detail}{' (' + named + ')' if named else ''}")
 
+    def __reduce__(self) -> tuple[object, ...]:
+        """Let the error pass from a worker process to its parent."""
+        return type(self), (self.status, self.problem), self.__dict__
+
     @classmethod
     def of(cls, answer: Answer) -> HoldfastError:
         """Read an answer."""
@@ -48,6 +52,11 @@ class UnavailableError(Exception):
     def __init__(self, why: str) -> None:
         """Say what this means, and what the last node did."""
         super().__init__(f"{self.meaning}; {why}")
+        self._why = why
+
+    def __reduce__(self) -> tuple[object, ...]:
+        """Let the error pass from a worker process to its parent."""
+        return type(self), (self._why,), self.__dict__
 
 
 class OutcomeUnknownError(UnavailableError):

@@ -5,10 +5,11 @@ Nodes that the cluster names are added to those that the client was given. Regio
 
 from __future__ import annotations
 
-import threading
 import time
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
+
+from holdfast.lock import LOCK
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -41,7 +42,8 @@ class Nodes:
     """The place of the region that is asked first, and the time since which it is."""
     authorities: tuple[str, ...] = ()
     """The authorities of the last list."""
-    _lock: threading.Lock = field(default_factory=threading.Lock, repr=False, compare=False)
+    has_gone_back: bool = False
+    """Whether `epoch` is lower than the one before: its node lags, or the cluster was restored."""
 
     @classmethod
     def of(cls, regions: Sequence[Sequence[str]]) -> Nodes:
@@ -56,7 +58,7 @@ class Nodes:
             yield node
 
     def _order(self) -> list[tuple[int, str]]:
-        with self._lock:
+        with LOCK:
             if time.monotonic() - self.first[1] > HOME_SECONDS:
                 self.first = (0, time.monotonic())
             places = sorted(range(len(self.regions)), key=lambda at: (self.regions[at].has_left, at != self.first[0]))
@@ -64,26 +66,30 @@ class Nodes:
 
     def prefer(self, place: int, url: str) -> None:
         """Begin the next request with the node that answered."""
-        with self._lock:
+        with LOCK:
             region = self.regions[place]
             region.urls = tuple(sorted(region.urls, key=lambda other: other != url))
             if place != self.first[0]:
                 self.first = (place, time.monotonic())
 
     def learn(self, place: int, listed: NodeList) -> bool:
-        """Take the list that a node of the region at `place` has sent. Return false if it is empty or outdated.
+        """Take the list that a node of the region at `place` has sent. Return false if it is empty.
 
         An address that the cluster has never named stays, because it may be that of a load balancer.
+        The list of an epoch that has gone back only adds nodes and authorities.
         """
-        with self._lock:
+        with LOCK:
             return self._learn(place, listed)
 
     def _learn(self, place: int, listed: NodeList) -> bool:
         names = {node["url"]: node["region"] for node in listed["nodes"] if str(node["url"]).startswith("https://")}
         self.regions[place].name = self.regions[place].name or listed["region"]
-        if listed["epoch"] < self.epoch or not names:
+        if not names:
             return False
-        self.authorities = tuple(listed["authorities"])
+        if listed["epoch"] != self.epoch:
+            self.has_gone_back = listed["epoch"] < self.epoch
+        kept = self.authorities if self.has_gone_back else ()
+        self.authorities = tuple(dict.fromkeys([*kept, *listed["authorities"]]))
         self.epoch, self.named = listed["epoch"], self.named.union(names)
         for url, name in names.items():
             if known := next((region for region in self.regions if url in region.urls), None):
@@ -95,6 +101,6 @@ class Nodes:
         for region in self.regions:
             region.has_left = region.name is not None and region.name not in names.values()
             # A write whose outcome is unknown can only be repeated in its region, so that keeps its nodes.
-            if not region.has_left:
+            if not region.has_left and not self.has_gone_back:
                 region.urls = tuple(url for url in region.urls if url in names or url not in self.named)
         return True

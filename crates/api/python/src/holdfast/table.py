@@ -168,6 +168,9 @@ class AsyncTable:
         A filter is text such as `city = "Basel" AND name = "An*"`. Conditions and `order` need an index.
         `prefix` is the beginning of the keys, and cannot be combined with conditions.
         """
+        if limit is not None and math.isnan(limit):
+            message = "`limit` is NaN: give a whole number"
+            raise ValueError(message)
         left = math.inf if limit is None else limit
         query = {"filter": filter_text(conditions), "order": order, "prefix": prefix, "limit": min(left, PAGE_RECORDS)}
         return self._pages("records", query, left, None)
@@ -188,12 +191,13 @@ class AsyncTable:
         return answer.headers["holdfast-session"]
 
     async def follow(
-        self, position: str | None = None, conditions: Filter = None, *, images: bool = False
+        self, position: str | None = None, conditions: Filter = None, *, images: bool = False, live: bool | None = None
     ) -> AsyncIterator[Change]:
         """Return the changes after a position, or from now on, as they happen; it never ends.
 
         It goes on in another region if this one is lost. With `conditions`, it has the changes of records that match
-        before or after them.
+        before or after them. With `live`, the default if there are conditions, it is refused with the kind
+        `changes-gone` or `behind` where a copy of the records would become wrong.
         """
         known: dict[str, None] = {}
         at = position or await self.position()
@@ -201,7 +205,7 @@ class AsyncTable:
             answer = await self.cluster.request(
                 "GET",
                 f"{self.path}/changes",
-                query={"wait": WAIT_SECONDS, "filter": filter_text(conditions), "images": images or None},
+                query={"wait": WAIT_SECONDS, "filter": filter_text(conditions), "images": images or None, "live": live},
                 headers={"holdfast-session": at},
                 seconds=GIVE_UP_SECONDS,
                 attempt_seconds=ANSWER_SECONDS,
@@ -258,7 +262,7 @@ class AsyncTable:
 
 @dataclass(frozen=True)
 class Table:
-    """An `AsyncTable` whose methods block. Follow it with a `copy` of the cluster, in a thread of its own."""
+    """An `AsyncTable` whose methods block."""
 
     cluster: Cluster
     tenant: str
@@ -300,6 +304,9 @@ def _texts(name: str, texts: Sequence[str]) -> list[str]:
 
 
 def _unchanged(etag: str | None) -> dict[str, str]:
+    if not isinstance(etag, str | None):
+        message = f"`etag` cannot be a {type(etag).__name__}: give the record's etag, and a condition as `only_if`"
+        raise TypeError(message)
     if etag == "":
         message = "`etag` is empty: give the record's etag, or None to write whatever it is"
         raise ValueError(message)

@@ -17,11 +17,22 @@ Filter = Mapping[str, Values] | str | None
 """A text such as `city = "Basel" AND name = "An*"`, or exact values of fields; a list means any of them."""
 
 
+def sql_parameters(values: Sequence[Values]) -> list[object]:
+    """Return the parameters of a query as the API takes them."""
+    if isinstance(values, str | bytes) or not isinstance(values, Sequence):
+        message = "`parameters` must be a list, with the value of $1 first"
+        raise TypeError(message)
+    return [_parameter(value) for value in values]
+
+
 def plain(value: object) -> str:
     """Return a date, a time, an exact number or bytes as text, for JSON."""
     if isinstance(value, date):
         return value.isoformat()
     if isinstance(value, Decimal):
+        if not value.is_finite():
+            message = f"{value} cannot be sent: give a finite number"
+            raise ValueError(message)
         return format(value, "f")
     if isinstance(value, bytes):
         return b64encode(value).decode()
@@ -30,7 +41,10 @@ def plain(value: object) -> str:
 
 
 def literal(value: Value, *, prefix: bool = False) -> str:
-    """Return a value as it stands in a filter. With `prefix`, it matches the texts that begin with it."""
+    """Return a value as it stands in a filter. With `prefix`, it matches the texts that begin with it.
+
+    It is not for SQL, which takes parameters.
+    """
     if not isinstance(value, Value):
         message = f"a filter cannot hold a {type(value).__name__}: give a text, number, boolean, date or None"
         raise TypeError(message)
@@ -62,7 +76,18 @@ def filter_text(conditions: Filter) -> str | None:
 
 def segment(text: str) -> str:
     """Return a name or key as it stands in a path."""
+    if not isinstance(text, str | bytes):
+        message = f"a name or key cannot be a {type(text).__name__}: give a text"
+        raise TypeError(message)
     return quote(text, safe="")
+
+
+def _parameter(value: Values) -> object:
+    if isinstance(value, bytes):
+        return f"\\x{value.hex()}"
+    if isinstance(value, Sequence | AbstractSet) and not isinstance(value, str):
+        return [_parameter(item) for item in value]
+    return str(value) if isinstance(value, int) and abs(value) >= 2**63 else value
 
 
 def _comparison(name: str, values: Values) -> str:

@@ -1,0 +1,94 @@
+// The client as plain JavaScript runs it, against the cluster of the environment. It needs an administrator's token.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { connect } from "holdfast";
+
+const KEYS = Array.from({ length: 32 }, (_, number) => `k${number}`);
+const LARGE = 1767089700123456789n;
+const name = `t${process.pid}`;
+const cluster = connect({ timeoutMs: 60_000 });
+const fields = ["text", "int", "float", "time", "list", "map"].map((kind) => ({ name: `a_${kind}`, kind }));
+const table = await cluster.createTable("acme", { name, fields, history_days: 1 });
+
+test("a misplaced condition, option or key throws, and nothing is written", async () => {
+  const etag = await table.create("x", { a_text: "fresh" });
+  const [set, when] = [{ a_text: "stale" }, { if: 'a_text = "other"' }];
+  for (const wrong of [
+    () => table.upsert("x", set, { etag: "old" }),
+    () => table.update("x", set, { only_if: when.if }),
+    () => table.update("x", set, {}, when),
+    () => table.update("x", set, { etag: 0 }),
+    () => table.replace("x", set, "old"),
+    () => table.delete("x", "old"),
+    () => table.create("y", set, when),
+    () => table.insert(set, { key: "y" }),
+    () => table.change({ history_days: 0 }, { dry_run: true }),
+    () => table.find(undefined, { filter: when.if }).next(),
+    () => table.find(undefined, { limit: NaN }).next(),
+    () => table.follow({ filter: when.if }).next(),
+    () => cluster.transact("acme", [{ op: "delete", table: name, key: "x" }], when),
+    () => cluster.sql("acme", "SELECT 1", { time_zone: "UTC" }),
+    () => cluster.send("GET", "/v1/me", { header: {} }),
+    () => connect({ timeout: 1 }),
+    ...[undefined, null, {}, 1.5, NaN, 2 ** 53].flatMap((key) => [
+      () => table.upsert(key, set),
+      () => table.lookup([key]),
+    ]),
+  ]) {
+    await assert.rejects(async () => wrong(), TypeError, String(wrong));
+  }
+  assert.deepEqual([await table.count(), (await table.get("x")).etag], [1, etag]);
+});
+
+test("an integer stands for a key, and a record for its etag", async () => {
+  await table.create(7, { a_int: 1 });
+  const record = await table.get("7", { level: "local" });
+  await table.update(7, { a_int: 2 }, record);
+  await assert.rejects(table.delete(7, record), { kind: "precondition-failed" });
+});
+
+test("no integer is rounded", async () => {
+  const values = { a_text: `\\":${LARGE}`, a_int: LARGE, a_float: 2 ** 60, a_list: [-LARGE, 1], a_map: { set: LARGE } };
+  const key = await table.insert(values);
+  await table.replace(key, (await table.get(key)).fields);
+  assert.deepEqual((await table.lookup([key])).get(key).fields, values);
+  assert.deepEqual(await cluster.sql("acme", `SELECT max(a_int) AS most FROM ${name}`), [{ most: LARGE }]);
+  await assert.rejects(table.insert({ a_int: Number(LARGE) }), /rounded/);
+  await assert.rejects(table.insert({ a_list: [Number(LARGE)] }), /rounded/);
+  await assert.rejects(table.export({ a_int: Number(LARGE) }).next(), /rounded/);
+});
+
+test("the position has the writes of all tasks, although the first response arrives last", async () => {
+  let others;
+  const delayed = async (url, request) => {
+    const response = await fetch(url, request);
+    if (url.endsWith("/first")) others = await Promise.all(KEYS.map((key) => shared.upsert(key, { a_text: key })));
+    return response;
+  };
+  const own = connect({ fetch: delayed, timeoutMs: 60_000 });
+  const shared = own.table("acme", name);
+  await shared.create("first", { a_int: 1 });
+  const { body } = await own.send("GET", `${table.path}/changes?wait=0`);
+  assert.deepEqual([others.length, body.changes], [KEYS.length, []]);
+});
+
+test("cancelled requests and abandoned iterators leave the client usable", async () => {
+  const position = await table.position();
+  for (const [ms, key] of KEYS.entries()) {
+    const etag = await table.upsert(key, { a_int: ms });
+    await assert.rejects(table.follow(undefined, { signal: AbortSignal.timeout(ms) }).next(), { name: "TimeoutError" });
+    await assert.rejects(table.delete(key, { signal: AbortSignal.abort() }), { name: "AbortError" });
+    for (const items of [table.find(), table.export(), table.follow(position)]) await items.next();
+    assert.equal((await table.get(key)).etag, etag);
+  }
+});
+
+test("SQL takes parameters as values", async () => {
+  const values = { a_text: `' OR "key" = $2`, a_int: LARGE, a_time: new Date(86_400_000) };
+  const key = await table.insert(values);
+  const query = `SELECT key FROM ${name} WHERE a_text = $1 AND a_int = $2 AND a_time = $3 AND key = ANY($4)`;
+  const run = (...parameters) => cluster.sql("acme", query, { parameters });
+  for (const wrong of [NaN, undefined, 2 ** 53]) await assert.rejects(run(wrong), /cannot be sent|rounded/);
+  assert.deepEqual(await run(...Object.values(values), [key, "other"]), [{ key }]);
+});

@@ -1,0 +1,58 @@
+//! The position of a client. It never goes back, in whichever order and from whichever regions responses arrive.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use std::collections::BTreeMap;
+
+const SIGNATURE_BYTES: usize = 32;
+
+type Vector = BTreeMap<(u64, u64), u64>;
+
+/// Returns a position with the changes of both: one of them, or several tokens that the next node will merge.
+pub(crate) fn advance(seen: &str, token: &str) -> String {
+    let signed = token.split_once('~').map_or(token, |(signed, _)| signed);
+    let Some(new) = vector(signed) else { return token.to_owned() };
+    let known = seen.split('~').filter_map(|part| Some((part, vector(part)?)));
+    let (kept, vectors): (Vec<&str>, Vec<Vector>) = known.filter(|(_, known)| !covers(&new, known)).unzip();
+    match () {
+        () if kept.is_empty() => token.to_owned(),
+        () if vectors.iter().any(|known| covers(known, &new)) => seen.to_owned(),
+        () => format!("{signed}~{}", kept.join("~")),
+    }
+}
+
+fn covers(one: &Vector, other: &Vector) -> bool {
+    other.iter().all(|(origin, sequence)| one.get(origin).unwrap_or(&0) >= sequence)
+}
+
+/// Reads a token as docs/reference/interface.md describes it.
+fn vector(token: &str) -> Option<Vector> {
+    let bytes = URL_SAFE_NO_PAD.decode(token).ok()?;
+    let [1, _, _, _, _, name_bytes, rest @ ..] = &bytes[..] else { return None };
+    let encoded = rest.get(usize::from(*name_bytes)..rest.len().checked_sub(SIGNATURE_BYTES)?)?;
+    let number = |bytes: &[u8]| bytes.iter().rfold(0, |sum: u64, byte| sum << 7 | u64::from(byte & 0x7f));
+    let numbers: Vec<u64> = encoded.split_inclusive(|byte| *byte < 0x80).map(number).collect();
+    let [_tenant, _count, origins @ ..] = &numbers[..] else { return None };
+    Some(origins.as_chunks().0.iter().map(|&[region, incarnation, last]| ((region, incarnation), last)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_position_never_goes_back() {
+        let (steps, mut seen) = (std::fs::read("../api/tests/positions.json").unwrap(), String::new());
+        for step in serde_json::from_slice::<Vec<BTreeMap<String, String>>>(&steps).unwrap() {
+            seen = advance(&seen, &step["token"]);
+            assert_eq!(seen, step["seen"], "{}", step["case"]);
+        }
+    }
+
+    #[test]
+    fn no_token_panics() {
+        for (byte, count) in (0..=255).flat_map(|byte| (0..64).map(move |count| (byte, count))) {
+            vector(&URL_SAFE_NO_PAD.encode([vec![1, 0, 0, 0, 0, byte % 32], vec![byte; count]].concat()));
+        }
+    }
+}
