@@ -22,11 +22,8 @@ impl Patterns {
         if let Some(known) = known {
             return Ok(known.is_match(text));
         }
-        let whole = format!("^(?:{pattern})$");
-        let compiled = regex::RegexBuilder::new(&whole).size_limit(PATTERN_BYTES_MAX).build().map_err(|error| {
-            // The last line of the message says what is wrong; those before it point into the pattern.
-            format!("the pattern cannot be read: {}", error.to_string().lines().last().unwrap_or_default().trim())
-        })?;
+        // Earlier releases stored patterns such as `a)|(b`. The second group keeps both halves between the anchors.
+        let compiled = compile(&format!("^(?:(?:{pattern}))$"))?;
         let is_match = compiled.is_match(text);
         let mut known = self.0.lock();
         if known.len() >= PATTERNS_MAX {
@@ -37,9 +34,24 @@ impl Patterns {
     }
 }
 
+/// Compiles a pattern as it is, so that its parentheses must be balanced.
+pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
+    regex::RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build().map_err(|error| {
+        // The last line of the message says what is wrong; those before it point into the pattern.
+        format!("the pattern cannot be read: {}", error.to_string().lines().last().unwrap_or_default().trim())
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unbalanced_pattern_is_refused_and_a_stored_one_matches_whole_texts() {
+        assert!(compile("a)|(b").unwrap_err().contains("unopened group"));
+        let matches = |text| Patterns::default().matches("a)|(b", text).unwrap();
+        assert_eq!(["a", "b", "ax", "xb"].map(matches), [true, true, false, false]);
+    }
 
     #[test]
     fn a_pattern_matches_whole_texts_and_is_kept() {

@@ -253,6 +253,7 @@ impl Catalog {
         };
         let optional = |part, json: &Option<serde_json::Value>| json.as_ref().map(|json| value(part, json)).transpose();
         if let Some(pattern) = &spec.pattern {
+            crate::patterns::compile(pattern).map_err(|why| ("pattern", why))?;
             let text = spec.default.as_ref().and_then(serde_json::Value::as_str);
             let fits = self.patterns.matches(pattern, text.unwrap_or_default()).map_err(|why| ("pattern", why))?;
             if text.is_some() && !fits {
