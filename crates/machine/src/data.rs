@@ -453,6 +453,7 @@ impl Step<'_> {
         match new {
             Some(new) => {
                 self.view.put(keys::DATA, keys::record(tenant, table, key), encode(new));
+                self.raise_last_field(tenant, table, new)?;
                 began = self.put_version(tenant, table, key, old, new)?;
             }
             None => self.view.delete(keys::DATA, keys::record(tenant, table, key)),

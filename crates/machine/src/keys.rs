@@ -262,6 +262,11 @@ pub fn fences(tenant: TenantId, table: TableId) -> Vec<u8> {
     [b"w".as_slice(), &tenant.get().to_be_bytes(), &table.get().to_be_bytes()].concat()
 }
 
+/// `w` tenant table 0: the highest field id that a record of the table has had.
+pub fn last_field(tenant: TenantId, table: TableId) -> Vec<u8> {
+    [fences(tenant, table), vec![0]].concat()
+}
+
 /// `h` tenant: the state of a tenant whose regions were changed.
 pub fn presence(tenant: TenantId) -> Vec<u8> {
     [b"h".as_slice(), &tenant.get().to_be_bytes()].concat()

@@ -7,14 +7,22 @@
 pub use crate::command::remove::{ErasedRecords, Fence};
 
 use crate::command::Outcome;
-use crate::data::Step;
+use crate::compat::since;
+use crate::data::{DataMachine, Step};
 use crate::defects;
 use crate::keys;
 use crate::state::derived::{Fences, WHOLE_TENANT};
 use crate::view::stored;
 use model::codec::{decode, encode};
-use model::{FieldId, Hlc, TableId, TenantId, VersionVector};
+use model::{FieldId, Hlc, Record, TableId, TenantId, VersionVector};
 use std::io;
+
+impl DataMachine {
+    /// Returns the highest field id that a record of the table has had. A node that does not know it is outdated.
+    pub fn last_field(&self, tenant: TenantId, table: TableId) -> io::Result<Option<FieldId>> {
+        self.space.get(keys::DUTY, &keys::last_field(tenant, table))?.as_deref().map(stored).transpose()
+    }
+}
 
 impl Step<'_> {
     pub(crate) fn fence(&mut self, tenant: TenantId, fence: Fence) -> io::Result<Outcome> {
@@ -82,8 +90,22 @@ impl Step<'_> {
         let row = self.view.get(keys::DUTY, &keys::fences(tenant, table))?;
         let mut found = row.as_deref().map(decode_fences).transpose()?.unwrap_or_default();
         found.has_presence = table == WHOLE_TENANT && self.view.get(keys::DUTY, &keys::presence(tenant))?.is_some();
+        found.last_field =
+            self.view.get(keys::DUTY, &keys::last_field(tenant, table))?.as_deref().map(stored).transpose()?;
         self.state.fences.insert((tenant, table), found);
         Ok(found)
+    }
+
+    pub(crate) fn raise_last_field(&mut self, tenant: TenantId, table: TableId, record: &Record) -> io::Result<()> {
+        let Some(&id) = record.fields.keys().next_back().filter(|_| self.edition >= since::LAST_FIELDS) else {
+            return Ok(());
+        };
+        let old = self.fences(tenant, table)?;
+        if old.last_field < Some(id) {
+            self.view.put(keys::DUTY, keys::last_field(tenant, table), encode(&id));
+            self.state.fences.insert((tenant, table), Fences { last_field: Some(id), ..old });
+        }
+        Ok(())
     }
 
     pub(crate) fn put_fences(&mut self, tenant: TenantId, table: TableId, fences: Fences) {

@@ -76,6 +76,9 @@ pub(crate) struct Fences {
     /// Writes of records whose time in this field is before this one are deferred. Stored last, and only if it is set.
     #[serde(skip)]
     pub(crate) due: Option<(FieldId, Hlc)>,
+    /// The value of [`keys::last_field`]. It spares each write a lookup.
+    #[serde(skip)]
+    pub(crate) last_field: Option<FieldId>,
 }
 
 impl Fences {

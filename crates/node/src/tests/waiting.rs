@@ -12,7 +12,7 @@ use model::{FieldId, Merge, TableId, Value};
 use serde_json::json;
 use std::time::Duration;
 use store::records::export::Wanted;
-use store::types::{Change, ReadOptions};
+use store::types::{Change, KeyRange, ReadOptions};
 
 impl Shop {
     /// Writes a field of `ann`, as another node does that may know more than this one.
@@ -73,6 +73,32 @@ async fn a_record_with_an_unknown_field_is_refused_unless_the_control_plane_does
     shop.node.control.group.shutdown().await;
     let refused = shop.topics.records.get_record(&shop.who, &at, &options).await.err();
     assert!(format!("{refused:?}").contains("does not know yet"), "{refused:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_filter_is_refused_if_a_record_that_it_leaves_out_has_an_unknown_field() {
+    for (field, is_cut_off, is_refused) in [(1, true, false), (4, false, false), (4, true, true)] {
+        let (shop, options) = (Shop::start(None).await, ReadOptions::default());
+        shop.write_elsewhere(field).await;
+        if is_cut_off {
+            shop.node.control.group.shutdown().await;
+        }
+        let (records, who, filter) = (&shop.topics.records, &shop.who, Some("name != \"new\" AND NOT name = null"));
+        let range =
+            KeyRange { filter: filter.map(Into::into), order: Some("key".into()), limit: 9, ..KeyRange::default() };
+        for error in [
+            records.query(who, ACME, PEOPLE, &range, &options).await.err(),
+            records.count(who, ACME, PEOPLE, &KeyRange::default(), &options).await.err(),
+            records.export_page(who, (ACME, PEOPLE), &Wanted { filter, after: None, limit: 9 }, &options).await.err(),
+        ] {
+            let told = error.map(|error| format!("{error:?}"));
+            assert_eq!(
+                told.as_ref().map(|told| told.contains("does not know yet")),
+                is_refused.then_some(true),
+                "{told:?}"
+            );
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

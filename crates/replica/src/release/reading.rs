@@ -5,7 +5,7 @@
 use crate::auth::authorize::Target;
 use crate::auth::session::Checked;
 use crate::node::Node;
-use crate::problems::RETRY_AFTER;
+use crate::problems::{RETRY_AFTER, internal};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::Who;
@@ -59,8 +59,7 @@ impl<'a> Reading<'a> {
     /// through different groups, and a response without the new field would look complete.
     pub async fn require_schema<K: Sync>(&self, records: &[(K, Record)]) -> ApiResult<()> {
         if records.iter().any(|(_, record)| self.has_unknown_field(record)) && !Box::pin(self.wait_for_schema()).await {
-            let detail = "a record has a field that this node does not know yet: retry, or use another node";
-            return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
+            return Err(unknown_field());
         }
         Ok(())
     }
@@ -84,6 +83,25 @@ impl<'a> Reading<'a> {
         let now = &self.target;
         Ok(before.table == now.table && before.mask == now.mask && before.details == now.details)
     }
+}
+
+impl Node {
+    /// Catches up with the control plane if any record of the table has a field that `target` lacks. A filter, a count
+    /// or a sum also depends on the records that it does not return, and a new merge rule stores values under a new id.
+    /// Call it between the read and [`Reading::is_current`]. `is_ahead` says that the read saw changes that this node lacks.
+    pub async fn require_fields(&self, target: &Target, is_ahead: bool) -> ApiResult<()> {
+        let stored = self.data_of(target.tenant.id).machine.last_field(target.tenant.id, target.table.id);
+        let stored = stored.map_err(|error| internal("the state of a table cannot be read", &error))?;
+        if is_ahead || stored > Some(last_field(target)) {
+            Box::pin(self.confirmed_now()).await.ok_or_else(unknown_field)?;
+        }
+        Ok(())
+    }
+}
+
+fn unknown_field() -> Problem {
+    let detail = "a record may have a field that this node does not know yet: retry, or use another node";
+    Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER)
 }
 
 /// Returns the highest id that a field of the table has had, hidden ones included. Later fields get higher ones.

@@ -6,7 +6,8 @@ use super::find::{Asked, Finder, PLAN_MARK, fields_basis, with_mask};
 use super::read::{requested_fields, unsortable, view};
 use super::visibility::Visibility;
 use crate::defects;
-use crate::types::{KeyRange, Read, ReadOptions, RecordPage};
+use crate::replication::home;
+use crate::types::{KeyRange, Level, Read, ReadOptions, RecordPage};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
@@ -80,7 +81,13 @@ impl Records {
             let select = with_mask(Select::Range { from, to, after, limit: limit_of(range) }, fields);
             (self.read_at_level(target, select, options, draft).await?, String::new())
         } else {
-            Box::pin(self.find(&Request { target, range, after, options, fields }, &asked, draft)).await?
+            let (found, start) =
+                Box::pin(self.find(&Request { target, range, after, options, fields }, &asked, draft)).await?;
+            let tenant = target.tenant.id;
+            let is_remote = options.level == Level::Home && home::of(&self.node, &target.tenant) != self.node.region.id;
+            let here = || self.node.data_of(tenant).machine.vector(self.node.partition_of(tenant));
+            self.node.require_fields(target, is_remote && !here().covers(&found.vector)).await?;
+            (found, start)
         };
         reading.require_schema(&found.records).await?;
         let visibility = Visibility::of(&self.node, who, target);

@@ -60,6 +60,7 @@ impl Records {
         let mut reading = Reading::begin(&self.node, who, tenant, table).await?;
         loop {
             let response = self.count_records(&reading, range, options).await;
+            self.node.require_fields(&reading.target, false).await?;
             if reading.is_current().await? {
                 return response;
             }
@@ -96,6 +97,7 @@ impl Records {
         let mut reading = Reading::begin(&self.node, who, tenant, table).await?;
         loop {
             let response = self.list_duplicates(&reading, fields, page).await;
+            self.node.require_fields(&reading.target, false).await?;
             if reading.is_current().await? {
                 return response;
             }

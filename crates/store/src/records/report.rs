@@ -37,13 +37,14 @@ impl Records {
         Ok(reader)
     }
 
-    /// Audits a read of a table. The response may be sent when this returns.
+    /// Audits a read of a table, and makes sure that this node knows all fields of its records.
     pub(super) async fn audit_report(&self, target: &Target, draft: AuditDraft) -> ApiResult<()> {
         if self.node.edition() >= since::READ_INDEX {
-            self.node.record_read(target.tenant.id, target.table.id, draft).await
+            self.node.record_read(target.tenant.id, target.table.id, draft).await?;
         } else {
-            self.node.record(target.tenant.id, draft).await
+            self.node.record(target.tenant.id, draft).await?;
         }
+        self.node.require_fields(target, false).await
     }
 
     /// Runs blocking work on a thread of low priority, which a program that it starts inherits. In the simulator it
