@@ -42,6 +42,17 @@ fn a_table_with_several_groups_of_rows_comes_back() {
 }
 
 #[test]
+fn trailing_zeros_come_back_although_they_vary_in_each_row() {
+    let texts = || ["1.50", "2"].into_iter().cycle().take(200_010);
+    let mut writer = Writer::new(Vec::new(), &[("price", FieldKind::Decimal)]).unwrap();
+    for text in texts() {
+        writer.push([Some(&Value::Decimal(text.parse().unwrap()))].into_iter()).unwrap();
+    }
+    let rows = read(written(&writer.finish().unwrap()).path()).unwrap();
+    assert!(rows.iter().map(|cells| cells[0].as_deref().unwrap()).eq(texts()));
+}
+
+#[test]
 fn a_file_that_is_cut_off_says_so() {
     let bytes = std::fs::read(PANDAS).unwrap();
     let file = written(&bytes[..bytes.len() / 2]);

@@ -1,6 +1,8 @@
 // The reading of files to import, without a browser.
 
+import { readFileSync } from "node:fs";
 import { expect } from "@playwright/test";
+import { guarded, unguarded } from "../src/pages/data/csv";
 import { convert, KEY, likelyDelimiter, type Options, readSource, readText } from "../src/pages/data/rows";
 import type { Kind } from "../src/pages/data/values";
 import { test } from "./fixtures/browser";
@@ -49,6 +51,19 @@ test("a cell is read as meant, or refused with its line", () => {
     refused(/^4: .*key is empty/),
     refused(/^5: .*not JSON/),
   ]);
+});
+
+test("formulas are guarded as by the command line", () => {
+  for (const [text, cell] of JSON.parse(readFileSync("../pipeline/src/sheet/guarded.json", "utf8")))
+    expect([guarded(text), unguarded(cell)]).toEqual([cell, text]);
+});
+
+test("the work of a spreadsheet or pandas is undone or refused", () => {
+  const file = 'key,a\n1,"=""0113"""\nkey,a\n2,1.0\n3,"4,41135E+11"\n4,441134960001.0\n5,#N/A';
+  expect(read("text", file)).toEqual(["0113", "1.0", refused(/^5: /), refused(/^6: /), refused(/^7: /)]);
+  expect(() => read("text", "key,a\n1,x\na,key")).toThrow("line 3 is a header");
+  expect(read("text", 'key,"a"\n1,\n2,""\n"3","4,4E+11"')).toEqual([null, "", "4,4E+11"]);
+  expect(read("text", "key\n0113", { targets: [KEY] })).toEqual([null]);
 });
 
 test("a file with a stray quote, or in another encoding, is refused as a whole", async () => {

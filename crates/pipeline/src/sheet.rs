@@ -2,6 +2,7 @@
 //! common delimiter and line end, with or without rows above the header. [`Encoding`] decodes such a file, and
 //! [`workbook`] reads Excel's own format.
 
+pub mod cell;
 mod encoding;
 mod shown;
 mod split;
@@ -9,6 +10,7 @@ mod text;
 mod western;
 pub mod workbook;
 
+use crate::source::DELIMITERS;
 use crate::table;
 use events::source::text::line;
 use split::{Cell, Split, split};
@@ -21,6 +23,8 @@ pub use events::source::text::document;
 /// An iterator over the rows of a CSV file.
 pub struct Sheet {
     names: Vec<String>,
+    /// For each name, whether it has quotes although that of the keys has none.
+    quoted: Vec<bool>,
     /// The position of the column that [`File::open`] looked for, unless its name has quotes: a program that quotes
     /// everything means nothing by it.
     key: Option<usize>,
@@ -76,7 +80,38 @@ pub fn is_normal(text: &str) -> bool {
     line(text.as_bytes()) == text
 }
 
+/// Whether a row repeats the header, as in files that were joined.
+///
+/// # Errors
+/// Fails if it is a header with other columns, since the rows after it would go to the wrong ones.
+pub fn repeats_header(names: &[String], cells: &[String], line: u64) -> io::Result<bool> {
+    let is_name = |cell: &String, name: &String| cell.trim_matches(['\u{feff}', '"', ' ']).eq_ignore_ascii_case(name);
+    let is_missing = |name: &&String| !cells.iter().any(|cell| is_name(cell, name));
+    let mut named = names.iter().filter(|name| !name.is_empty());
+    // One of three or more names may be missing, but not the first.
+    if named.next().is_none_or(|first| is_missing(&first))
+        || named.clone().filter(is_missing).count() > usize::from(named.count() > 1)
+    {
+        return Ok(false);
+    }
+    let empty = String::new();
+    if (0..names.len().max(cells.len()))
+        .all(|at| is_name(cells.get(at).unwrap_or(&empty), names.get(at).unwrap_or(&empty)))
+    {
+        return Ok(true);
+    }
+    Err(io::Error::other(format!("line {line} is a header with other columns than the first: split the file there")))
+}
+
 impl File {
+    /// Opens a file without a header as a table with one column.
+    pub fn open_list(from: impl Read + Send + 'static, column: &str) -> Result<Self, OpenError> {
+        let text = Text::open(from)?;
+        let delimiter = text.buffered().iter().copied().find(|byte| DELIMITERS.contains(byte)).unwrap_or(b',');
+        let (names, quoted) = (vec![column.to_owned()], Vec::new());
+        Ok(Self::Sheet(Sheet { names, quoted, key: None, delimiter, is_spaced: false, text }))
+    }
+
     /// Opens a file. The header of a table is the first row with a column of this name.
     ///
     /// # Errors
@@ -105,12 +140,13 @@ impl Sheet {
             let key = names.iter().position(|name| name.trim_start_matches('_').eq_ignore_ascii_case(column));
             let header = split(row, delimiter, is_spaced).cells;
             let key = key.filter(|key| header.get(*key).is_some_and(|cell| !cell.is_quoted));
-            Ok((names, key, delimiter, is_spaced))
+            let quoted = header.iter().map(|cell| cell.is_quoted && key.is_some()).collect();
+            Ok((names, quoted, key, delimiter, is_spaced))
         });
-        let ((names, key, delimiter, is_spaced), at) =
+        let ((names, quoted, key, delimiter, is_spaced), at) =
             found.map_err(|names| OpenError::NoHeader(names.unwrap_or_default()))?;
         text.skip(at);
-        Ok(Self { names, key, delimiter, is_spaced, text })
+        Ok(Self { names, quoted, key, delimiter, is_spaced, text })
     }
 
     pub fn delimiter(&self) -> char {
@@ -120,6 +156,11 @@ impl Sheet {
     /// Returns the names of the columns.
     pub fn names(&self) -> &[String] {
         &self.names
+    }
+
+    /// Whether the name of a column has quotes although that of the keys has none.
+    pub fn is_quoted(&self, column: usize) -> bool {
+        self.quoted.get(column) == Some(&true)
     }
 
     fn row(&mut self) -> io::Result<Option<Row>> {
@@ -143,7 +184,9 @@ impl Sheet {
             let key = self.key.and_then(|key| cells.get(key));
             let is_verbatim = key.is_some_and(|key| key.is_quoted && !key.bytes.is_empty());
             let cells: Vec<String> = cells.into_iter().map(|cell| decode(cell, is_verbatim)).collect();
-            if is_verbatim || cells.iter().any(|cell| !cell.trim().is_empty()) {
+            if is_verbatim
+                || cells.iter().any(|cell| !cell.trim().is_empty()) && !repeats_header(&self.names, &cells, line)?
+            {
                 let is_last = self.text.is_at_end()?;
                 return Ok(Some(Row { line, cells, quoted, last_line, is_last, has_end, is_open }));
             }
@@ -162,7 +205,7 @@ fn decode(cell: Cell, is_verbatim: bool) -> String {
 impl Iterator for Sheet {
     type Item = io::Result<Row>;
 
-    /// Returns the next row that is not empty.
+    /// Returns the next row that is neither empty nor the header again.
     fn next(&mut self) -> Option<Self::Item> {
         self.row().transpose()
     }

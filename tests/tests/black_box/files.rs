@@ -96,6 +96,22 @@ async fn a_table_comes_back_from_every_format_as_it_was() {
 }
 
 #[tokio::test]
+async fn bare_keys_become_records_and_those_that_exist_keep_their_fields() {
+    let bed = Bed::start("eu", "1").await;
+    let agent = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await.agent;
+    agent.put(&people::record("acme", "01"), json!({"fields": {"name": "Ann"}})).await.is(201);
+    let file = bed.path("numbers.txt");
+    for (text, option) in [("phone\n01\n02\n", "--key=phone"), ("03\r\n01\r\n", "--no-header"), ("01", "--no-header")] {
+        std::fs::write(&file, text).unwrap();
+        let output = run(&["records", "import", "acme/contacts", &file, option], &remote(&bed, &agent));
+        assert!(output.status.success(), "{}", said(&output));
+    }
+    for (key, name) in [("01", json!("Ann")), ("02", json!(null)), ("03", json!(null))] {
+        assert_eq!(agent.get(&people::record("acme", key)).await.is(200).json()["fields"]["name"], name);
+    }
+}
+
+#[tokio::test]
 async fn a_row_that_only_the_cluster_can_refuse_is_named_too() {
     let bed = Bed::start("eu", "1").await;
     let Tenant { admin, agent } = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await;

@@ -8,7 +8,7 @@ use arrow_array::types::{
     UInt64Type,
 };
 use arrow_array::{Array, ArrowPrimitiveType, PrimitiveArray};
-use arrow_schema::{DataType, TimeUnit};
+use arrow_schema::{DataType, FieldRef, TimeUnit};
 use base64::Engine as _;
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
@@ -40,9 +40,10 @@ pub enum Kind {
     },
     /// Dates and times in ISO 8601; beyond the year 9999 in milliseconds since 1970.
     Time,
-    /// Lengths of time, as whole numbers of the unit that is 10 to the power of `-digits` seconds.
+    /// Lengths of time, as whole numbers of the unit that is 10 to the power of `-digits` seconds. They may be inside
+    /// lists, structs and maps; `digits` is `None` if those mix units.
     Duration {
-        digits: i32,
+        digits: Option<i32>,
     },
     Other,
 }
@@ -54,13 +55,26 @@ impl Kind {
             DataType::Float32 => Self::Float { bits: f32::MANTISSA_DIGITS },
             DataType::Float64 => Self::Float { bits: f64::MANTISSA_DIGITS },
             DataType::Timestamp(..) | DataType::Date32 => Self::Time,
-            DataType::Duration(TimeUnit::Second) => Self::Duration { digits: 0 },
-            DataType::Duration(TimeUnit::Millisecond) => Self::Duration { digits: 3 },
-            DataType::Duration(TimeUnit::Microsecond) => Self::Duration { digits: 6 },
-            DataType::Duration(TimeUnit::Nanosecond) => Self::Duration { digits: 9 },
+            DataType::Duration(TimeUnit::Second) => Self::Duration { digits: Some(0) },
+            DataType::Duration(TimeUnit::Millisecond) => Self::Duration { digits: Some(3) },
+            DataType::Duration(TimeUnit::Microsecond) => Self::Duration { digits: Some(6) },
+            DataType::Duration(TimeUnit::Nanosecond) => Self::Duration { digits: Some(9) },
+            DataType::List(item)
+            | DataType::LargeList(item)
+            | DataType::FixedSizeList(item, _)
+            | DataType::Map(item, _) => Self::of_members(std::slice::from_ref(item)),
+            DataType::Struct(members) => Self::of_members(members),
             other if other.is_numeric() => Self::Number,
             _ => Self::Other,
         }
+    }
+
+    fn of_members(members: &[FieldRef]) -> Self {
+        let kinds = members.iter().map(|member| Self::of(member.data_type()));
+        let durations = kinds.filter(|kind| matches!(kind, Self::Duration { .. }));
+        durations
+            .reduce(|one, other| if one == other { one } else { Self::Duration { digits: None } })
+            .unwrap_or(Self::Other)
     }
 }
 

@@ -66,6 +66,12 @@ impl Table {
         fields.map(|(at, field)| duration(at).unwrap_or_else(|| Kind::of(field.data_type()))).collect()
     }
 
+    /// Whether the footer has a [flag](super::Writer::flag).
+    pub fn has_flag(&self, name: &str) -> bool {
+        let entries = self.reader.metadata().file_metadata().key_value_metadata();
+        entries.into_iter().flatten().any(|entry| entry.key == name)
+    }
+
     pub fn row_count(&self) -> u64 {
         u64::try_from(self.reader.metadata().file_metadata().num_rows()).unwrap_or_default()
     }

@@ -4,8 +4,8 @@
 use model::decimal::SCALE_MAX;
 use std::collections::VecDeque;
 
-/// The number of runs after which the scales of a column are no longer kept. The numbers stay exact.
-const RUNS_MAX: usize = 200_000;
+/// The number of runs of a column beyond which an export fails. Other programs refuse a footer entry of 100 MB.
+const RUNS_MAX: usize = 10_000_000;
 
 /// The least number of digits after the point in each row, as runs of (digits, rows).
 #[derive(Default)]
@@ -28,9 +28,14 @@ impl Scales {
     }
 
     /// Returns the entry in the footer; `None` if no zeros need to be kept.
-    pub(super) fn text(&self) -> Option<String> {
-        let runs: Vec<String> = self.0.iter().map(|(scale, rows)| format!("{scale}x{rows}")).collect();
-        self.0.iter().any(|(scale, _)| *scale > 0).then(|| runs.join(" "))
+    pub(super) fn text(&self) -> Result<Option<String>, &'static str> {
+        if self.0.len() > RUNS_MAX {
+            return Err("the trailing zeros of a decimal field vary too often for Parquet: export CSV or NDJSON");
+        }
+        let mut runs = String::new();
+        runs.extend(self.0.iter().map(|(scale, rows)| format!("{scale}x{rows} ")));
+        runs.pop();
+        Ok(self.0.iter().any(|(scale, _)| *scale > 0).then_some(runs))
     }
 
     /// Adds a row.
@@ -40,7 +45,7 @@ impl Scales {
         let fits = |scale: usize| {
             fraction.is_none_or(|digits| scale == digits.len() || scale < digits.len() && !digits.ends_with('0'))
         };
-        if self.0.len() == RUNS_MAX {
+        if self.0.len() > RUNS_MAX {
             return;
         }
         match self.0.back_mut() {

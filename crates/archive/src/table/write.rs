@@ -136,6 +136,11 @@ impl<W: Write + Send> Writer<W> {
         Ok(Self { writer, schema, columns, rows: 0 })
     }
 
+    /// Adds a flag to the footer, which other programs ignore.
+    pub fn flag(&mut self, name: String) {
+        self.writer.append_key_value_metadata(KeyValue::new(name, String::new()));
+    }
+
     /// Adds a row with a value for each column.
     ///
     /// # Errors
@@ -161,7 +166,7 @@ impl<W: Write + Send> Writer<W> {
         self.encode()?;
         for (field, column) in self.schema.fields().iter().zip(&self.columns) {
             if let Column::Decimal(_, scales) = column
-                && let Some(text) = scales.text()
+                && let Some(text) = scales.text().map_err(|reason| ParquetError::General(reason.into()))?
             {
                 self.writer.append_key_value_metadata(KeyValue::new(Scales::key(field.name()), text));
             }

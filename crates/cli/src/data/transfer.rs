@@ -17,5 +17,6 @@ mod rows;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod texts;
 mod times;
 mod widths;

@@ -53,6 +53,9 @@ def main() -> None:
     # Spark stores times in this old form.
     pq.write_table(table, "spark-times.parquet", use_deprecated_int96_timestamps=True, compression="gzip")
 
+    waits = pa.array([[{"wait": 95_000}]], pa.list_(pa.struct([("wait", pa.duration("ms"))])))
+    pq.write_table(pa.table({"key": ["a"], "tags": waits}), "waits.parquet")
+
     duckdb.sql("SET TimeZone = 'UTC'")
     duckdb.sql("COPY (FROM \"table\") TO 'duckdb.parquet' (COMPRESSION lz4_raw)")
     duckdb.sql("COPY (SELECT * EXCLUDE tags FROM \"table\") TO 'duckdb.csv'")

@@ -1,11 +1,7 @@
 //! Writes CSV (RFC 4180) for spreadsheet programs. No cell may ever be run as a formula.
 
 use super::words::SAMPLE;
-
-/// The characters that begin a formula, also in the full-width forms that some locales accept.
-const FORMULA: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
-/// The characters after which a program that expects another separator than the comma begins a cell.
-const SEPARATORS: [char; 2] = [';', '\n'];
+use pipeline::sheet::cell::{guarded, quoted};
 
 /// Returns the file. The rows of a sample company get a column that says so.
 pub(super) fn write(columns: &[&str], rows: Vec<Vec<String>>, is_sample: bool) -> String {
@@ -22,19 +18,8 @@ fn line<'a>(cells: impl Iterator<Item = &'a str>) -> String {
     cells.map(cell).collect::<Vec<_>>().join(",") + "\r\n"
 }
 
-/// Quotes a text, and puts an apostrophe before each character that could begin a formula.
 fn cell(text: &str) -> String {
-    let (mut cell, mut is_start) = (String::from("\""), true);
-    for letter in text.chars().map(|letter| if letter.is_control() && letter != '\n' { ' ' } else { letter }) {
-        if is_start && FORMULA.contains(&letter) {
-            cell.push('\'');
-        } else if letter == '"' {
-            cell.push('"');
-        }
-        cell.push(letter);
-        is_start = SEPARATORS.contains(&letter) || is_start && (letter.is_whitespace() || letter == '"');
-    }
-    cell + "\""
+    quoted(&guarded(&text.replace(|letter: char| letter.is_control() && letter != '\n', " ")))
 }
 
 #[cfg(test)]

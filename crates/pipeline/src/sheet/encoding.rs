@@ -70,12 +70,16 @@ impl Encoding {
     }
 
     /// Returns the first of these numbered lines that speaks against Windows-1252, if [`Self::detect`] would fail.
-    pub(crate) fn foreign_line<'a>(lines: impl Iterator<Item = (u64, &'a [u8])>) -> Option<u64> {
+    pub fn foreign_line<'a>(lines: impl Iterator<Item = (u64, &'a [u8])>) -> Option<u64> {
         let mut evidence = Evidence::default();
         for (number, line) in lines {
             evidence.add(line, number);
         }
-        evidence.odd_line.filter(|_| evidence.verdict().is_err())
+        evidence.foreign_line()
+    }
+
+    pub fn is_unicode(self) -> bool {
+        self.0.is_some_and(|encoding| encoding.output_encoding() == UTF_8)
     }
 
     pub fn name(self) -> &'static str {
@@ -102,6 +106,10 @@ struct Evidence {
     odd_words: u64,
     /// The first line that speaks against Windows-1252.
     odd_line: Option<u64>,
+    /// The first line with ð, ý or þ, whose bytes are ğ, ı and ş in Turkish, ţ in Romanian, and š and ž in the Baltic.
+    icelandic_line: Option<u64>,
+    /// Whether a line has other letters of Icelandic, which those languages lack.
+    has_icelandic_vowels: bool,
 }
 
 impl Evidence {
@@ -136,6 +144,8 @@ impl Evidence {
         let (text, _) = WINDOWS_1252.decode_without_bom_handling(line);
         self.has_other = true;
         self.is_impossible |= has_unicode || text.contains(|letter: char| !letter.is_ascii() && letter.is_control());
+        self.icelandic_line = self.icelandic_line.or(text.contains(['ð', 'ý', 'þ', 'Ð', 'Ý', 'Þ']).then_some(number));
+        self.has_icelandic_vowels |= text.contains(['á', 'í', 'ó', 'ú', 'Á', 'Í', 'Ó', 'Ú']);
         for word in western::words(&text) {
             self.words += 1;
             self.odd_words += u64::from(!western::is_plausible(word));
@@ -145,14 +155,17 @@ impl Evidence {
         }
     }
 
+    fn foreign_line(&self) -> Option<u64> {
+        let odd = self.odd_line.filter(|_| self.is_impossible || self.odd_words * WORDS_PER_ODD > self.words);
+        odd.or(self.icelandic_line.filter(|_| !self.has_icelandic_vowels))
+    }
+
     fn verdict(&self) -> io::Result<Encoding> {
-        match self.odd_line {
-            Some(line) if self.is_impossible || self.odd_words * WORDS_PER_ODD > self.words => {
-                Err(io::Error::other(format!(
-                    "line {line} is not UTF-8, and does not look like Western European text: --encoding names the \
+        match self.foreign_line() {
+            Some(line) => Err(io::Error::other(format!(
+                "line {line} is not UTF-8, and does not look like Western European text: --encoding names the \
                      encoding, such as {EXAMPLES}; --dry-run shows the result"
-                )))
-            }
+            ))),
             _ if !self.has_other => Ok(Encoding(Some(UTF_8))),
             _ => Ok(Encoding((!self.has_unicode).then_some(WINDOWS_1252))),
         }
@@ -221,7 +234,8 @@ mod tests {
     #[test]
     fn western_text_needs_no_option() {
         let texts = "Müller|Straße|MÜLLER|Françoise Lefèvre|cœur|Muñoz|¿Qué?|Conceição|Simões|Søren Kjær|Åsa|Þórður|\
-            Niccolò|Forlì|O’Brien|Ann’s|dell’arte|£5|5 m³|20 °C|€|nº 1|„Gruß“ für|Mo–Fr|Škoda|Hämäläinen|José";
+            Niccolò|Forlì|O’Brien|Ann’s|dell’arte|£5|5 m³|20 °C|€|nº 1|„Gruß“ für|Mo–Fr|Škoda|Hämäläinen|José|\
+            João|irmã|Guimarães|Inês|forêt|pêche|Août|bûche|Michèle|Bjørn|Frøya|Sæther|Siân";
         for text in texts.split('|') {
             assert_eq!(read(&saved(text, "cp1252"), None).unwrap(), text);
         }
@@ -231,6 +245,10 @@ mod tests {
     fn other_text_is_refused_until_its_encoding_is_named() {
         for (name, texts) in [
             ("windows-1250", "Łukasz|Dvořák|Michał|Kamiński|Wiśniewski|Dąbrowski|Němec|Černý|Jiří|Petrović|Győr"),
+            ("windows-1250", "Brăila|Ioniţă|Będzin|Częstochowa|Zięba|Szűcs|Kovačová|Břeclav|Přerov|Třinec|Đukan"),
+            ("windows-1254", "Yılmaz|Doğan|Şahin|İzmir"),
+            ("windows-1257", "Šiauliai|Žukauskas|Bērziņš"),
+            ("iso-8859-15", "5 €|cœur"),
             ("windows-1251", "Иван Петров|Лев"),
             ("shift_jis", "山田太郎|田中|さくら|タナカ"),
             ("mac-roman", "Müller|José|Köln|Bär|Muñoz|García|López|Straße|François|Genève"),

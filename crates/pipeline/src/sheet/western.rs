@@ -60,14 +60,18 @@ fn has_case(word: &[char], at: usize) -> bool {
     !word[at].is_uppercase() || before == ' ' || !(before.is_lowercase() || after.is_lowercase())
 }
 
-/// Checks the letters whose bytes are č, ě, ů, ř, ń, ś, ć, ő and ş further east, and ö on a Mac.
+/// Checks the letters whose bytes are č, ě, ů, ř, ń, ś, ć, ő, ű, ę, ă and ş further east, and ö on a Mac.
 fn is_spelled(word: &[char], at: usize) -> bool {
     let [before, after] = neighbours(word, at);
     let is_consonant = |letter: char| letter != ' ' && !VOWELS.contains(letter);
     match word[at] {
         'è' => !"aeiouk".contains(after) && !"ae".contains(before),
         'ì' | 'ù' => after == ' ',
-        'ø' | 'þ' => !VOWELS.contains(before),
+        'ø' => !(VOWELS.contains(before) || "bdkptv".contains(before) && "aei".contains(after) && word.len() > at + 3),
+        'þ' => !VOWELS.contains(before),
+        'ã' => "oesz ".contains(after),
+        'ê' => !"bdgk".contains(after) && before != 'z',
+        'û' => before != 'z' && !"gksz".contains(after),
         'ñ' => VOWELS.contains(after) || word.len() == 1,
         'œ' => "uilds".contains(after),
         'æ' => before != 'i' || after != ' ',
@@ -82,6 +86,8 @@ fn is_placed(word: &[char], at: usize) -> bool {
     let [before, after] = neighbours(word, at);
     let (head, tail) = (&word[..at], &word[at + 1..]);
     match word[at] {
+        // This is € in ISO 8859-15.
+        '¤' => false,
         '¿' if before == ' ' => true,
         '³' if before == 'm' && after == ' ' => true,
         sign if DETACHED.contains(sign) => {

@@ -1,10 +1,12 @@
 //! Conversion between the cells of a file and the values of fields.
 
 use super::dates::{Order, to_iso};
-use super::numbers::{Choice, Mark, is_shortened, is_shortened_text, lost_digits, plain as plain_number};
+use super::numbers::{Choice, Mark, is_round, is_shortened, lost_digits, plain as plain_number};
+use super::texts::{self, Floats};
 use super::times::{self, Counts, Length, Repeated, Unit};
 use jiff::tz::TimeZone;
 use model::{FieldKind, Value};
+use pipeline::sheet::cell::{constant, guarded, quoted, unguarded};
 use serde_json::Value as Json;
 
 /// The column with the keys in an export.
@@ -13,10 +15,9 @@ pub(super) const KEY: &str = "key";
 pub(super) const OTHER_KEY: &str = "_key";
 /// The words with which spreadsheets begin a last row of sums.
 const TOTALS: [&str; 6] = ["total", "totals", "grand total", "sum", "summe", "gesamt"];
-/// The first characters that make a spreadsheet treat a cell as a formula (CSV injection).
-const FORMULAS: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
-const YES: [&str; 5] = ["true", "yes", "y", "1", "on"];
-const NO: [&str; 5] = ["false", "no", "n", "0", "off"];
+/// The words for booleans, with those that spreadsheets write in other languages.
+const YES: &str = "true t yes y 1 1.0 on ja oui wahr vrai verdadero verdadeiro vero waar sant sand sann prawda";
+const NO: &str = "false f no n 0 0.0 off nein non falsch faux falso onwaar falskt falsk usann fałsz";
 
 /// A cell of a file in any format.
 #[derive(Clone, Debug, Default)]
@@ -31,8 +32,8 @@ pub(super) enum Cell {
     Exact(String),
     /// A number of a format that has types. A point is its decimal mark, whatever the options say.
     Number(String),
-    /// A duration of Parquet: a count of 10 to the power of `-digits` seconds.
-    Duration { count: String, digits: i32 },
+    /// A duration of Parquet: a count of 10 to the power of `-digits` seconds, or JSON with such counts.
+    Duration { count: String, digits: Option<i32> },
     /// A value in the syntax of the API.
     Json(Json),
     /// The reason why the cell has no value.
@@ -48,6 +49,7 @@ pub(super) struct Format {
     /// The order of dates with dots.
     pub(super) dotted: Order,
     pub(super) counts: Counts,
+    pub(super) floats: Floats,
     /// Whether the file has quotes that it does not need, so that `""` is an empty cell.
     pub(super) has_idle_quotes: bool,
 }
@@ -79,6 +81,12 @@ pub(super) struct Cells {
     /// Keep the apostrophe of texts such as '=1, for a file that was exported with this option.
     #[arg(long)]
     pub(super) no_formula_guard: bool,
+    /// Store texts such as 4.4E+11, 1067.0 and #N/A as they are, although they look like a spreadsheet's work.
+    #[arg(long)]
+    pub(super) keep_texts: bool,
+    /// Take rows with fewer cells than the header to lack their last cells.
+    #[arg(long)]
+    pub(super) short_rows: bool,
 }
 
 impl Cell {
@@ -101,7 +109,8 @@ impl Cell {
     pub(super) fn text(&self) -> Option<&str> {
         match self {
             Self::Written(text) | Self::Quoted(text) | Self::Exact(text) | Self::Number(text) => {
-                Some(unescape_formula(text.trim()))
+                let text = constant(text).unwrap_or(text).trim();
+                Some(text.strip_prefix('\'').filter(|rest| rest.starts_with(['+', '-'])).unwrap_or(text))
             }
             Self::Empty | Self::Duration { .. } | Self::Json(_) | Self::Broken(_) => None,
         }
@@ -119,12 +128,10 @@ impl Cells {
             }
             (Cell::Exact(text) | Cell::Number(text), FieldKind::Text) => text.into(),
             (Cell::Quoted(text), FieldKind::Text) if !format.has_idle_quotes => self.unguarded(&text).into(),
-            (Cell::Written(text) | Cell::Quoted(text), FieldKind::Text) if is_shortened_text(&text) => {
-                return Err(lost_digits(&text));
-            }
-            (Cell::Written(text) | Cell::Quoted(text), FieldKind::Text) if !text.trim().is_empty() => {
-                self.unguarded(&text).into()
-            }
+            (Cell::Written(text) | Cell::Quoted(text), FieldKind::Text) => match self.restored(&text, format)? {
+                meant if meant.is_empty() || text.trim().is_empty() => return Ok(None),
+                meant => meant.into(),
+            },
             (Cell::Exact(text) | Cell::Quoted(text), FieldKind::Bytes) if text.is_empty() => {
                 return Ok((!format.has_idle_quotes).then(|| text.into()));
             }
@@ -146,15 +153,22 @@ impl Cells {
     }
 
     /// Returns a text of CSV without the apostrophe that an export puts before a formula.
-    pub(super) fn unguarded<'t>(&self, text: &'t str) -> &'t str {
-        if self.no_formula_guard { text } else { unescape_formula(text) }
+    pub(super) fn unguarded(&self, text: &str) -> String {
+        if self.no_formula_guard { text.to_owned() } else { unguarded(text).into_owned() }
+    }
+
+    /// The same for a text that a spreadsheet or pandas may have changed.
+    pub(super) fn restored(&self, text: &str, format: Format) -> Result<String, String> {
+        Ok(self.unguarded(if self.keep_texts { text } else { texts::restored(text, format.floats)? }))
     }
 
     fn parse(&self, kind: FieldKind, text: &str, format: Format) -> Result<Json, String> {
-        let is_among = |words: [&str; 5]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
+        let is_among =
+            |words: &str| words.split(' ').any(|word| word.chars().eq(text.chars().flat_map(char::to_lowercase)));
         Ok(match kind {
             FieldKind::Bool if is_among(YES) => true.into(),
             FieldKind::Bool if is_among(NO) => false.into(),
+            FieldKind::Bool => return Err(format!("'{text}' is neither true nor false")),
             FieldKind::Float => match number(&plain_number(text, format.mark)?) {
                 Some(number) => number.into(),
                 None => return Err(format!("'{text}' is not a number")),
@@ -210,30 +224,30 @@ fn strip_midnight(text: &str) -> &str {
     if is_midnight { &text[..10] } else { text }
 }
 
-/// Returns a cell of a CSV file. With `is_guarded`, a text that a spreadsheet would take for a formula gets an
-/// apostrophe in front.
-pub(super) fn cell(value: &Json, is_guarded: bool) -> String {
+/// Returns a cell of a CSV file. With `is_guarded`, a spreadsheet finds no formula in a text, a list or a map.
+pub(super) fn cell(value: &Json, kind: FieldKind, is_guarded: bool) -> String {
     let text = match value {
         Json::Null => return String::new(),
-        Json::String(text) if is_guarded && is_formula(text) => format!("'{text}"),
+        Json::String(text) if is_guarded && kind == FieldKind::Text => guarded(text).into_owned(),
         Json::String(text) => text.clone(),
-        other => other.to_string(),
+        other => match other.to_string() {
+            // An escape keeps the value for every reader of JSON, and an apostrophe would not.
+            json if is_guarded && kind.is_nested() && guarded(&json) != json => json.replace(';', "\\u003b"),
+            json => json,
+        },
     };
-    if needs_quotes(&text) { format!("\"{}\"", text.replace('"', "\"\"")) } else { text }
+    if needs_quotes(&text, kind) { quoted(&text) } else { text }
 }
 
-pub(super) fn needs_quotes(text: &str) -> bool {
-    text.is_empty() || text.contains(['"', ',', ';', '\n', '\r']) || text.trim() != text || is_shortened_text(text)
+/// Whether CSV needs quotes around a cell, or an import needs them to take it as it is.
+pub(super) fn needs_quotes(text: &str, kind: FieldKind) -> bool {
+    let is_doubted = kind == FieldKind::Text && texts::is_suspect(text) || kind == FieldKind::Decimal && is_round(text);
+    text.is_empty() || text.contains(['"', ',', ';', '\n', '\r']) || text.trim() != text || is_doubted
 }
 
-/// Returns whether a text begins with a formula, or with apostrophes and a formula.
-fn is_formula(text: &str) -> bool {
-    text.trim_start_matches('\'').starts_with(FORMULAS)
-}
-
-/// Returns a text without the apostrophe in front of a formula.
-fn unescape_formula(text: &str) -> &str {
-    text.strip_prefix('\'').filter(|_| is_formula(text)).unwrap_or(text)
+/// Returns the flag of a Parquet file that makes the empty cells of a column nulls. In CSV, the name has quotes instead.
+pub(super) fn nulls_flag(column: &str) -> String {
+    format!("holdfast.nulls.{column}")
 }
 
 #[cfg(test)]

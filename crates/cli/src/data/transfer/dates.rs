@@ -69,6 +69,16 @@ pub(super) fn proven(text: &str) -> Option<(Order, char)> {
     }
 }
 
+/// Splits a time from a zone that follows a space, such as `UTC`, `+0100` or `GMT+01:00`.
+fn split_zone(text: &str) -> (&str, &str) {
+    let Some((local, zone)) = text.rsplit_once(' ').filter(|(local, _)| local.contains(':')) else { return (text, "") };
+    match zone.strip_prefix("UTC").or_else(|| zone.strip_prefix("GMT")).unwrap_or(zone) {
+        "" | "Z" => (local, "Z"),
+        offset if offset.starts_with(['+', '-']) => (local, offset),
+        _ => (text, ""),
+    }
+}
+
 /// Rewrites such a date as `YYYY-MM-DD`, followed by `HH:MM:SS` if it has a time. Any other text is returned unchanged.
 /// `dotted` is the order of dates with dots, and `order` that of the others. Short years count from `years_from` on.
 pub(super) fn to_iso(
@@ -77,8 +87,7 @@ pub(super) fn to_iso(
     dotted: Order,
     years_from: Option<u16>,
 ) -> Result<String, String> {
-    let in_utc = text.strip_suffix(" UTC").or_else(|| text.strip_suffix(" GMT")).filter(|local| local.contains(':'));
-    let (local, zone) = in_utc.map_or((text, ""), |local| (local, "Z"));
+    let (local, zone) = split_zone(text);
     let (year, month, day, time) = if let Some((year, month, day, time)) = evident(local) {
         (year, month.to_string(), day, time)
     } else if let Some(([first, second, year], separator, time)) = parts(local) {

@@ -1,6 +1,7 @@
 //! `holdfast records export`: writes the records of a table to a file, or prints them.
 
-use super::convert::{KEY, OTHER_KEY, cell, is_total, read};
+use super::convert::{KEY, OTHER_KEY, cell, is_total, nulls_flag, read};
+use super::texts::is_suspect;
 use crate::connection::{Client, kind, query};
 use crate::data::name::TableName;
 use anyhow::{Context as _, Result, ensure};
@@ -12,7 +13,8 @@ use holdfast_client::{Kind, Method, Request};
 use model::limit::PAGE_RECORDS_MAX;
 use model::sensitive::MASKED;
 use model::{FieldKind, Value};
-use pipeline::sheet::is_normal;
+use pipeline::sheet::cell::quoted;
+use pipeline::sheet::{is_normal, repeats_header};
 use serde_json::{Map, Value as Json};
 use std::io::{BufWriter, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
@@ -72,7 +74,7 @@ pub(super) enum Format {
 }
 
 pub(super) enum Writer<W: Write + Send> {
-    Csv { out: W, is_guarded: bool },
+    Csv { out: W, names: Vec<String>, is_guarded: bool },
     Ndjson(W),
     Parquet(table::Writer<W>),
 }
@@ -166,22 +168,31 @@ impl<W: Write + Send> Writer<W> {
     pub(super) fn new(format: Format, mut out: W, fields: &[Field], is_guarded: bool) -> Result<Self> {
         Ok(match format {
             Format::Csv => {
-                let names: Vec<&str> = fields.iter().map(|field| field.name.as_str()).collect();
-                writeln!(out, "{},{}", key_column(fields), names.join(","))?;
-                Self::Csv { out, is_guarded }
+                let name = |field: &Field| if keeps_nulls(field) { quoted(&field.name) } else { field.name.clone() };
+                writeln!(out, "{},{}", key_column(fields), fields.iter().map(name).collect::<Vec<_>>().join(","))?;
+                let names = fields.iter().map(|field| field.name.clone());
+                Self::Csv {
+                    out,
+                    names: std::iter::once(key_column(fields).to_owned()).chain(names).collect(),
+                    is_guarded,
+                }
             }
             Format::Ndjson => Self::Ndjson(out),
             Format::Parquet => {
                 let columns = fields.iter().map(|field| (field.name.as_str(), field.kind));
                 let columns: Vec<_> = std::iter::once((key_column(fields), FieldKind::Text)).chain(columns).collect();
-                Self::Parquet(table::Writer::new(out, &columns)?)
+                let mut out = table::Writer::new(out, &columns)?;
+                fields.iter().filter(|field| keeps_nulls(field)).for_each(|field| out.flag(nulls_flag(&field.name)));
+                Self::Parquet(out)
             }
         })
     }
 
     pub(super) fn push(&mut self, fields: &[Field], key: String, mut values: Map<String, Json>) -> Result<()> {
         match self {
-            Self::Csv { out, is_guarded } => writeln!(out, "{}", csv_row(fields, key, &values, *is_guarded))?,
+            Self::Csv { out, names, is_guarded } => {
+                writeln!(out, "{}", csv_row(fields, names, key, &values, *is_guarded))?
+            }
             Self::Ndjson(out) => {
                 values.insert(key_column(fields).to_owned(), key.into());
                 writeln!(out, "{}", json_row(values))?;
@@ -214,17 +225,25 @@ fn key_column(fields: &[Field]) -> &'static str {
     if fields.iter().any(|field| field.name == KEY) { OTHER_KEY } else { KEY }
 }
 
-fn csv_row(fields: &[Field], key: String, values: &Map<String, Json>, is_guarded: bool) -> String {
-    let value = |field: &Field| {
-        cell(values.get(&field.name).unwrap_or(&Json::Null), is_guarded && field.kind == FieldKind::Text)
-    };
-    let cells: Vec<String> = fields.iter().map(value).collect();
+/// Whether an import must write the empty cells of a field as nulls, because it would get its default otherwise.
+fn keeps_nulls(field: &Field) -> bool {
+    field.default.is_some() && !field.required && field.merge != model::Merge::Counter
+}
+
+fn csv_row(fields: &[Field], names: &[String], key: String, values: &Map<String, Json>, is_guarded: bool) -> String {
+    let value = |field: &Field| cell(values.get(&field.name).unwrap_or(&Json::Null), field.kind, is_guarded);
+    let is_sum = is_total(&key);
+    let mut cells = vec![cell(&key.into(), FieldKind::Text, is_guarded)];
+    cells.extend(fields.iter().map(value));
     // Quotes around the key make an import take the row as it is.
-    let is_plain = is_normal(&key) && cells.iter().all(|cell| is_normal(cell.trim_start_matches('"')));
-    let is_delicate = is_total(&key) || !is_plain;
-    let key = cell(&key.into(), is_guarded);
-    let quote = if is_delicate && !key.starts_with('"') { "\"" } else { "" };
-    format!("{quote}{key}{quote},{}", cells.join(","))
+    let is_plain = |text: &str| is_normal(text) && !(text.contains(',') && is_suspect(text));
+    let is_delicate = is_sum
+        || !cells.iter().all(|cell| is_plain(cell.trim_matches('"')))
+        || repeats_header(names, &cells, 0).unwrap_or(true);
+    if is_delicate && !cells[0].starts_with('"') {
+        cells[0] = quoted(&cells[0]);
+    }
+    cells.join(",")
 }
 
 /// Returns an object on one line. If an import would join its accents with their letters, they are escaped.

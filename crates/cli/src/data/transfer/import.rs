@@ -25,7 +25,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use store::types::{FieldSpec as Field, TableView};
+use store::types::{FieldSpec as Field, LookupResult, TableView};
 
 /// The number of records, or of refused values, at which a batch is full.
 const BATCH_RECORDS: usize = 100;
@@ -51,6 +51,9 @@ pub struct Import {
     /// The column with the keys of the records.
     #[arg(long, default_value = KEY)]
     key: String,
+    /// Read a text file as a list of keys, one on each line.
+    #[arg(long)]
+    no_header: bool,
     /// Begin at this line, or at this row of a Parquet file.
     #[arg(long, default_value_t = 1)]
     from_line: u64,
@@ -103,6 +106,9 @@ impl Import {
         let mut report = Report::open(self.refused.as_deref(), &mut progress)?;
         let reader = self.reader(input, &fields).with_context(|| file.display().to_string())?;
         reader.survey.assumptions.iter().for_each(|assumption| eprintln!("warning: {}", plain(assumption)));
+        if self.encoding.is_none() && !reader.input.is_unicode() {
+            eprintln!("warning: the file is taken for Windows-1252 by its spelling; --encoding names the encoding");
+        }
         let (repeated, count) = scan(&reader, input, progress.next_line)?;
         if self.dry_run {
             println!("{}", preview::describe(&reader)?);
@@ -115,7 +121,8 @@ impl Import {
         let is_chained = fields.iter().any(|field| field.references.as_ref() == Some(&self.table.table));
         let concurrency = if is_chained { 1 } else { CONCURRENCY };
         // `buffered` yields the batches in order, so all rows before `progress.next_line` are done.
-        let mut written = stream::iter(batches).map(|batch| self.write(client, batch)).buffered(concurrency);
+        let mut written =
+            stream::iter(batches).map(|batch| self.write(client, batch, reader.survey.is_bare())).buffered(concurrency);
         while let Some(done) = written.next().await {
             // Refused rows are reported before the progress moves on. An error saves the progress, and ends the import.
             let done = match done.and_then(|batch| report.add(&batch, &mut progress).map(|()| batch)) {
@@ -144,7 +151,7 @@ impl Import {
         let input = Input::new(file, &self.key, self.encoding, self.sheet.as_deref());
         // The error may have names from the file.
         let input = input.map_err(|error| anyhow::Error::msg(plain(&format!("{error:#}"))))?;
-        let layout = Layout { key: &self.key, fields, skips_unknown: self.skip_unknown };
+        let layout = Layout { key: &self.key, fields, skips_unknown: self.skip_unknown, is_list: self.no_header };
         let reader = RowReader::new(input, layout, &self.cells, &bar);
         bar.finish_and_clear();
         reader
@@ -159,12 +166,19 @@ impl Import {
 
     /// Writes a batch. If the cluster refuses some rows, moves them to `refused` and retries with the others. If it
     /// finds the transaction too large, writes it in parts.
-    async fn write(&self, client: &Client, batch: Result<Batch>) -> Result<Batch> {
+    async fn write(&self, client: &Client, batch: Result<Batch>, is_bare: bool) -> Result<Batch> {
         let mut batch = batch?;
         let (mut done, mut count) = (0, batch.rows.len());
+        if is_bare && count > 0 && !self.dry_run {
+            // A bare key says nothing about fields, so a record that exists keeps its own, and counts as done.
+            let body = json!({"keys": batch.rows.iter().map(|row| &row.key).collect::<Vec<_>>()});
+            let found: LookupResult = client.post(&format!("{}/lookup", self.table.path()), &body).await?.read()?;
+            batch.rows.sort_by_cached_key(|row| found.missing.contains(&row.key));
+            done = found.records.len();
+        }
         while done < batch.rows.len() && !self.dry_run {
             let rows = &batch.rows[done..batch.rows.len().min(done + count)];
-            let Err(error) = self.transact(client, rows).await else {
+            let Err(error) = self.transact(client, rows, is_bare).await else {
                 done += rows.len();
                 continue;
             };
@@ -184,9 +198,9 @@ impl Import {
         Ok(batch)
     }
 
-    async fn transact(&self, client: &Client, rows: &[ValidRow]) -> Result<()> {
+    async fn transact(&self, client: &Client, rows: &[ValidRow], is_bare: bool) -> Result<()> {
         let TableName { tenant, table } = &self.table;
-        let operation = |row: &ValidRow| json!({"op": "put", "table": table, "key": row.key, "fields": row.fields, "overwrite": true});
+        let operation = |row: &ValidRow| json!({"op": "put", "table": table, "key": row.key, "fields": row.fields, "overwrite": !is_bare});
         let body = json!({"operations": rows.iter().map(operation).collect::<Vec<_>>()});
         client.post(&format!("/v1/tenants/{tenant}/transactions"), &body).await.map(drop)
     }
@@ -242,7 +256,7 @@ fn refused(problem: &Problem, rows: &[ValidRow]) -> Vec<Refused> {
         (Kind::Conflict | Kind::TooLarge, _) if rows.len() == 1 => {
             refusal(0, "all", &problem.detail).into_iter().collect()
         }
-        (Kind::Conflict, Some(index)) => {
+        (Kind::Conflict | Kind::PreconditionRequired, Some(index)) => {
             let prefix = format!("operations[{index}]: ");
             let reason = problem.detail.strip_prefix(&prefix).unwrap_or(&problem.detail);
             refusal(index, "all", reason).into_iter().collect()
@@ -319,7 +333,7 @@ impl Report {
     }
 
     fn add(&mut self, batch: &Batch, progress: &mut Progress) -> Result<()> {
-        let text = |text: &str| cell(&json!(text), true);
+        let text = |text: &str| cell(&json!(text), model::FieldKind::Text, true);
         let line = |one: &Refused| format!("{},{},{}\n", one.line, text(&one.column), text(&one.reason));
         if batch.refused.is_empty() {
             Ok(())

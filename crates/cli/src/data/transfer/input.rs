@@ -89,6 +89,10 @@ impl Input {
         })
     }
 
+    pub(super) fn is_unicode(&self) -> bool {
+        !matches!(self.form, Form::Text { encoding, .. } if !encoding.is_unicode())
+    }
+
     pub(super) fn describe(&self) -> String {
         match &self.form {
             Form::Text { is_packed: false, encoding } => format!("text in {}", encoding.name()),

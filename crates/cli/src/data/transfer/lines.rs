@@ -1,8 +1,9 @@
 //! Maps the columns of a file in any format to the key and the fields of a table. Start at [`Layout::open`].
 
-use super::convert::{Cell, KEY, OTHER_KEY, needs_quotes};
+use super::convert::{Cell, KEY, OTHER_KEY, needs_quotes, nulls_flag};
 use super::input::{Input, Opened};
 use super::progress::Refused;
+use super::texts::is_suspect;
 use super::widths::Outline;
 use crate::terminal::show::plain;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
@@ -64,6 +65,8 @@ pub(super) struct Layout<'a> {
     pub(super) fields: &'a [Field],
     /// Whether columns that the table lacks are left out.
     pub(super) skips_unknown: bool,
+    /// Whether the file is a list of keys without a header.
+    pub(super) is_list: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -81,9 +84,9 @@ impl Line {
     }
 
     /// Whether a cell has quotes that it does not need.
-    pub(super) fn has_idle_quotes(&self) -> bool {
-        let is_idle = |text: &str| !needs_quotes(text) && !text.contains(['\t', '|']);
-        self.cells.iter().any(|(_, cell)| matches!(cell, Cell::Quoted(text) if is_idle(text)))
+    pub(super) fn has_idle_quotes(&self, fields: &[Field]) -> bool {
+        let is_idle = |text: &str, at: usize| !needs_quotes(text, fields[at].kind) && !text.contains(['\t', '|']);
+        self.cells.iter().any(|(at, cell)| matches!(cell, Cell::Quoted(text) if is_idle(text, *at)))
     }
 
     fn set(&mut self, column: Column, cell: Cell) {
@@ -108,11 +111,16 @@ impl<'a> Layout<'a> {
     pub(super) fn open(self, input: &Input, bar: &ProgressBar) -> Result<Lines<'a>> {
         match input.open(bar)? {
             Opened::Text(text) => self.text(text),
+            _ if self.is_list => bail!("--no-header is for text files: name the column with --key"),
             Opened::Parquet(table) => self.parquet(table, bar.clone()),
             Opened::Workbook(mut rows) => {
                 let names = rows.next().context("the sheet is empty")??.names();
                 let (columns, left_out) = self.columns(&names)?;
-                let mut rows = rows.peekable();
+                let data = move |row: Result<workbook::Row>| {
+                    let row = row?;
+                    anyhow::Ok((!sheet::repeats_header(&names, &row.names(), row.line)?).then_some(row))
+                };
+                let mut rows = rows.map(data).filter_map(Result::transpose).peekable();
                 let rows = std::iter::from_fn(move || {
                     let row = rows.next()?;
                     Some(row.map(|row| Line { is_last: rows.peek().is_none(), ..self.workbook_line(row, &columns) }))
@@ -123,14 +131,17 @@ impl<'a> Layout<'a> {
     }
 
     fn text(self, text: Box<dyn std::io::Read + Send>) -> Result<Lines<'a>> {
-        match sheet::File::open(text, self.key) {
+        match if self.is_list { sheet::File::open_list(text, self.key) } else { sheet::File::open(text, self.key) } {
             Ok(sheet::File::Objects(objects)) => {
                 let rows = objects.map(move |object| anyhow::Ok(object.map(|(at, text)| self.json_line(at, &text))?));
                 Ok(Lines { style: Style::Typed, left_out: Vec::new(), rows: Box::new(rows) })
             }
             Ok(sheet::File::Sheet(sheet)) => {
                 let (style, (columns, left_out)) = (Style::Delimited(sheet.delimiter()), self.columns(sheet.names())?);
-                let rows = sheet.map(move |row| anyhow::Ok(self.csv_line(row?, &columns)));
+                let is_field = |name: &String| self.fields.iter().any(|field| field.name == *name);
+                let nulls: Vec<bool> =
+                    sheet.names().iter().enumerate().map(|(at, name)| sheet.is_quoted(at) && is_field(name)).collect();
+                let rows = sheet.map(move |row| anyhow::Ok(self.csv_line(row?, &columns, &nulls)));
                 Ok(Lines { style, left_out, rows: Box::new(rows) })
             }
             Err(OpenError::NoHeader(names)) => Err(self.no_key(&names)),
@@ -141,6 +152,7 @@ impl<'a> Layout<'a> {
     fn parquet(self, table: Table, bar: ProgressBar) -> Result<Lines<'a>> {
         let ((columns, left_out), kinds) = (self.columns(&table.names())?, table.kinds());
         bar.set_length(table.row_count());
+        let nulls: Vec<bool> = table.names().iter().map(|name| table.has_flag(&nulls_flag(name))).collect();
         let is_read = |at: &usize| matches!(columns[*at], Column::Key | Column::Field(_));
         let chosen: Vec<usize> = (0..columns.len()).filter(is_read).collect();
         let rows = table.rows(&chosen, |at| self.kind(columns[at]) != FieldKind::Bytes)?.map(move |row| {
@@ -150,6 +162,7 @@ impl<'a> Layout<'a> {
             for (place, (at, text)) in chosen.iter().zip(row.cells).enumerate() {
                 let (column, kind) = (columns[*at], self.kind(columns[*at]));
                 let cell = match (text, kinds[*at]) {
+                    (None, _) if nulls[*at] && column != Column::Key => Cell::Json(Json::Null),
                     (None, _) => Cell::Empty,
                     _ if row.garbled.contains(&place) => Cell::Broken("the bytes are not UTF-8".into()),
                     (Some(text), Kind::Number) => Cell::Number(text),
@@ -175,8 +188,9 @@ impl<'a> Layout<'a> {
         if names.iter().any(|name| name.contains(|letter: char| letter.is_control() && !letter.is_whitespace())) {
             return anyhow!("the file is not CSV, JSON, Parquet or an .xlsx workbook");
         }
+        let list = if names.len() == 1 { "; a list of keys without a header needs --no-header" } else { "" };
         let names = plain(&names.join(", "));
-        anyhow!("no column is named '{}'; --key names the one with the keys: {names}", self.key)
+        anyhow!("no column is named '{}'; --key names the one with the keys: {names}{list}", self.key)
     }
 
     /// Returns the name of the column with the keys, among those of a file.
@@ -215,7 +229,8 @@ impl<'a> Layout<'a> {
         Ok((columns, left_out))
     }
 
-    fn csv_line(self, row: sheet::Row, columns: &[Column]) -> Line {
+    /// `nulls` says of each column whether its empty cells are nulls.
+    fn csv_line(self, row: sheet::Row, columns: &[Column], nulls: &[bool]) -> Line {
         let mut line = Line { number: row.line, is_last: row.is_last, ..Line::default() };
         if row.is_open {
             let reason = format!(
@@ -229,10 +244,17 @@ impl<'a> Layout<'a> {
         let width = columns.iter().rposition(|column| *column != Column::Unnamed).map_or(0, |last| last + 1);
         line.outline = Outline::of(&row.cells, width, row.has_end);
         let surplus = row.cells.len().checked_sub(columns.len());
+        let is_verbatim =
+            columns.iter().zip(&row.quoted).any(|(column, is_quoted)| *column == Column::Key && *is_quoted);
         for (at, (text, is_quoted)) in row.cells.into_iter().zip(row.quoted).enumerate() {
             match columns.get(at) {
                 Some(Column::Unnamed) if self.skips_unknown => {}
                 None | Some(Column::Unnamed) => line.check_unnamed(at, &text),
+                Some(column) if nulls[at] && text.is_empty() && !is_quoted => line.set(*column, Cell::Json(Json::Null)),
+                // The comma of `4,4E+11` needs its quotes anyway, so only those of the key can say that it is meant.
+                Some(column) if text.contains(',') && is_suspect(&text) && (!is_verbatim || *column == Column::Key) => {
+                    line.set(*column, Cell::Written(text));
+                }
                 Some(column) => line.set(*column, if is_quoted { Cell::Quoted(text) } else { Cell::Written(text) }),
             }
         }

@@ -27,6 +27,8 @@ impl std::str::FromStr for Choice {
     }
 }
 
+/// The minus of typography and of Nordic locales, the dash that word processors put for it, and its full-width form.
+const MINUS_SIGNS: [char; 3] = ['−', '–', '－'];
 /// Characters that separate thousands and are never a decimal mark.
 const GROUP_SEPARATORS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
 
@@ -58,6 +60,11 @@ pub(super) fn unclear(text: &str) -> Option<Mark> {
     is_unclear.then(|| if text.contains(',') { Mark::Comma } else { Mark::Point })
 }
 
+/// Whether a number such as `15.000` can mean two things and ends with a zero, which thousands often have and floats never.
+pub(super) fn is_round(text: &str) -> bool {
+    text.ends_with('0') && unclear(text).is_some()
+}
+
 /// Whether a whole number looks like a long one that a program has rounded, such as `4.41135E+11`. Round amounts such
 /// as `1E+3` and `2.5E+6` do not.
 pub(super) fn is_shortened(text: &str) -> bool {
@@ -66,9 +73,10 @@ pub(super) fn is_shortened(text: &str) -> bool {
     })
 }
 
-/// The same for a text or a key. Only the notation of spreadsheets counts, since `1E5` may be a name.
+/// The same for a text or a key. Only the notation of spreadsheets and pandas counts, since `1E5` may be a name.
 pub(super) fn is_shortened_text(text: &str) -> bool {
-    text.contains("E+") && scientific(text).is_some_and(|(places, exponent)| places < exponent && exponent >= 6)
+    (text.contains("E+") || text.contains("e+"))
+        && scientific(text).is_some_and(|(places, exponent)| places <= exponent && exponent >= 6)
 }
 
 pub(super) fn lost_digits(text: &str) -> String {
@@ -84,6 +92,9 @@ fn scientific(text: &str) -> Option<(usize, usize)> {
 }
 
 fn read(text: &str, mark: Mark) -> Option<String> {
+    if let Some(unsigned) = text.strip_prefix(MINUS_SIGNS).filter(|rest| !rest.starts_with(MINUS_SIGNS)) {
+        return read(&format!("-{unsigned}"), mark);
+    }
     let unsigned = text.trim_start_matches(['-', '+']);
     let (decimal, grouping) = if mark == Mark::Comma { (',', '.') } else { ('.', ',') };
     let (whole, fraction) = unsigned.split_once(decimal).map_or((unsigned, None), |(whole, rest)| (whole, Some(rest)));

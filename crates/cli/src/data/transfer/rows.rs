@@ -3,11 +3,11 @@
 use super::convert::{Cell, Cells, is_total};
 use super::input::Input;
 use super::lines::{Layout, Line};
-use super::numbers::{is_shortened_text, lost_digits};
 use super::progress::Refused;
 use super::survey::Survey;
 use anyhow::Result;
 use indicatif::ProgressBar;
+use model::Merge;
 use model::limit::KEY_BYTES_MAX;
 use serde_json::{Map, Value};
 
@@ -47,7 +47,7 @@ impl<'a> RowReader<'a> {
         if line.surplus.is_some_and(|surplus| surplus > self.survey.surplus) {
             line.refuse("all", "the row has more cells than the others: put quotes around values with the delimiter");
         }
-        if let Some(reason) = self.survey.widths.fault(&line.outline) {
+        if let Some(reason) = self.survey.widths.fault(&line.outline, self.cells.short_rows) {
             line.refuse("all", reason);
         }
         if !line.refused.is_empty() {
@@ -65,6 +65,18 @@ impl<'a> RowReader<'a> {
         if fields.is_empty() && line.is_whole {
             fields.extend(names.into_iter().map(|name| (name.clone(), Value::Null)));
         }
+        if self.survey.is_bare() && !line.outline.is_short {
+            // A record needs a field. The node adds the other defaults.
+            let all = self.layout.fields;
+            let field = all
+                .iter()
+                .find(|field| field.default.is_some())
+                .or_else(|| all.iter().min_by_key(|field| field.merge != Merge::Lww));
+            let nothing = |merge| if merge == Merge::Counter { 0.into() } else { Value::Null };
+            fields.extend(
+                field.map(|field| (field.name.clone(), field.default.clone().unwrap_or_else(|| nothing(field.merge)))),
+            );
+        }
         match self.key(std::mem::take(&mut line.key), line.is_last) {
             Err(reason) => line.refuse(self.layout.key, reason),
             Ok(_) if !line.refused.is_empty() => {}
@@ -76,14 +88,11 @@ impl<'a> RowReader<'a> {
 
     fn key(&self, cell: Cell, is_last: bool) -> Result<String, String> {
         let key = match cell {
-            Cell::Quoted(text) if !self.survey.has_idle_quotes => self.cells.unguarded(&text).to_owned(),
-            Cell::Written(text) | Cell::Quoted(text) => match self.cells.unguarded(text.trim()) {
-                key if is_last && is_total(key) => {
-                    return Err(format!("'{key}' in the last row is taken for a sum, not for a key"));
-                }
-                _ if is_shortened_text(&text) => return Err(lost_digits(&text)),
-                key => key.to_owned(),
-            },
+            Cell::Quoted(text) if !self.survey.key.has_idle_quotes => self.cells.unguarded(&text),
+            Cell::Written(text) | Cell::Quoted(text) if is_last && is_total(text.trim()) => {
+                return Err(format!("'{}' in the last row is taken for a sum, not for a key", text.trim()));
+            }
+            Cell::Written(text) | Cell::Quoted(text) => self.cells.restored(text.trim(), self.survey.key)?,
             Cell::Exact(text) | Cell::Number(text) => text,
             Cell::Json(json) => crate::terminal::show::text(&json),
             Cell::Duration { .. } => return Err("a duration is no key".to_owned()),

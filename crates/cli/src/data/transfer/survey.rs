@@ -4,6 +4,7 @@ use super::convert::{Cell, Cells, Format};
 use super::dates::{self, Order};
 use super::lines::{Lines, Style};
 use super::numbers::{self, Mark};
+use super::texts::Floats;
 use super::times::Counts;
 use super::widths::Widths;
 use anyhow::{Result, ensure};
@@ -17,8 +18,8 @@ pub(super) struct Survey {
     pub(super) formats: Vec<Option<Format>>,
     /// The number of empty cells beyond the header that all rows have.
     pub(super) surplus: usize,
-    /// Whether the file has quotes that it does not need, so that quotes say nothing about a cell.
-    pub(super) has_idle_quotes: bool,
+    /// The format of the keys.
+    pub(super) key: Format,
     pub(super) widths: Widths,
     /// The decisions that the file does not prove, for the user to check.
     pub(super) assumptions: Vec<String>,
@@ -33,6 +34,10 @@ struct Seen {
     orders: Vec<Order>,
     dotted: Vec<Order>,
     counts: Counts,
+    floats: Floats,
+    /// Whether a number looks like thousands, such as `15.000`. An export puts such fractions in quotes.
+    has_round: bool,
+    has_quoted_round: bool,
 }
 
 impl Survey {
@@ -43,12 +48,14 @@ impl Survey {
         }
         let mut columns: Vec<Option<Seen>> = vec![None; fields.len()];
         let (mut surplus, mut has_idle_quotes, mut widths) = (usize::MAX, false, Widths::default());
+        let mut keys = Floats::default();
         for line in lines.rows {
             let line = line?;
             surplus = surplus.min(line.surplus.unwrap_or(usize::MAX));
-            has_idle_quotes = has_idle_quotes || line.has_idle_quotes();
+            has_idle_quotes = has_idle_quotes || line.has_idle_quotes(fields);
             if line.refused.is_empty() {
-                widths.add(&line.outline, line.number);
+                widths.add(&line.outline);
+                keys.add(line.key.text().unwrap_or_default());
             }
             for (field, cell) in &line.cells {
                 let seen = columns[*field].get_or_insert_default();
@@ -66,11 +73,12 @@ impl Survey {
         let has_commas = columns.iter().flatten().any(|seen| seen.unclear.contains(&Mark::Comma));
         let is_from_program = !has_commas && !matches!(style, Style::Delimited(';') | Style::Workbook);
         let usual = if marks.is_empty() { is_from_program.then_some(Mark::Point) } else { only(&marks) };
-        let mut assumptions: Vec<String> = widths.assumption().into_iter().collect();
+        let mut assumptions = Vec::new();
         let formats = columns.iter().zip(fields).map(|(seen, field)| {
             let seen = seen.as_ref()?;
             let known = options.mark(&field.name).or_else(|| only(&seen.marks));
-            let assumed = usual.filter(|mark| known.is_none() && seen.allows(field.kind, *mark));
+            let is_doubtful = marks.is_empty() && (seen.has_round || seen.has_quoted_round && has_idle_quotes);
+            let assumed = usual.filter(|mark| known.is_none() && !is_doubtful && seen.allows(field.kind, *mark));
             assumptions.extend(assumed.map(|mark| assumption(&field.name, mark)));
             Some(Format {
                 mark: known.or(assumed),
@@ -81,11 +89,18 @@ impl Survey {
                     _ => Order::DayFirst,
                 },
                 counts: seen.counts,
+                floats: seen.floats,
                 has_idle_quotes,
             })
         });
         let formats: Vec<Option<Format>> = formats.collect();
-        Ok(Self { style, left_out: lines.left_out, formats, surplus, has_idle_quotes, widths, assumptions })
+        let key = Format { floats: keys, has_idle_quotes, ..Format::default() };
+        Ok(Self { style, left_out: lines.left_out, formats, surplus, key, widths, assumptions })
+    }
+
+    /// Whether the file has nothing but keys.
+    pub(super) fn is_bare(&self) -> bool {
+        self.formats.iter().all(Option::is_none)
     }
 }
 
@@ -96,7 +111,10 @@ impl Seen {
             FieldKind::Int | FieldKind::Float | FieldKind::Decimal if !matches!(cell, Cell::Number(_)) => {
                 note(&mut self.marks, numbers::proven(text));
                 note(&mut self.unclear, numbers::unclear(text));
+                self.has_round |= matches!(cell, Cell::Written(_)) && numbers::is_round(text);
+                self.has_quoted_round |= matches!(cell, Cell::Quoted(_)) && numbers::is_round(text);
             }
+            FieldKind::Text => self.floats.add(text),
             FieldKind::Time | FieldKind::Date => {
                 self.counts.add(text);
                 if let Some((order, separator)) = dates::proven(text) {

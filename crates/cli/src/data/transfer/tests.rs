@@ -59,7 +59,7 @@ fn shown(file: &[u8], key: &str, cells: &Cells, sheet: Option<&str>) -> Result<V
         }),
         Err(refused) => format!("line {}, {}: {}", refused[0].line, refused[0].column, refused[0].reason),
     };
-    let rows = import(file, Layout { key, fields: &fields, skips_unknown: false }, cells, sheet)?;
+    let rows = import(file, Layout { key, fields: &fields, skips_unknown: false, is_list: false }, cells, sheet)?;
     Ok(rows.into_iter().map(show).collect())
 }
 
@@ -85,7 +85,7 @@ fn decimal(choices: &[&str]) -> Cells {
 fn assumptions(file: &str) -> String {
     let (saved, fields, cells) = (tempfile::NamedTempFile::new().unwrap(), fields(&FIELDS), Cells::default());
     std::fs::write(&saved, file).unwrap();
-    let layout = Layout { key: "key", fields: &fields, skips_unknown: false };
+    let layout = Layout { key: "key", fields: &fields, skips_unknown: false, is_list: false };
     let input = Input::new(saved.path(), "key", None, None).unwrap();
     let reader = RowReader::new(input, layout, &cells, &ProgressBar::hidden()).unwrap();
     reader.survey.assumptions.join("\n")
@@ -172,8 +172,9 @@ fn other_columns_make_no_thousands_and_an_assumed_mark_is_told() {
 fn a_short_row_is_read_only_if_its_last_cells_are_left_out() {
     let (none, start) = (Cells::default(), "key,name,city,first_name\n1,Ann,Bern,4411\n");
     let ann = r#"1 name="Ann" city="Bern" first_name="4411""#;
-    check(format!("{start}2,Bob\n"), &none, &[ann, r#"2 name="Bob""#]);
-    assert!(assumptions(&format!("{start}2,Bob\n")).contains("line 3"));
+    check(format!("{start}2,Bob,Lyon\n"), &none, &[ann, r#"2 name="Bob" city="Lyon""#]);
+    check(format!("{start}2,Lyon\n"), &none, &[ann, "line 3, all…--short-rows"]);
+    check(format!("{start}2,Bob\n"), &Cells { short_rows: true, ..Cells::default() }, &[ann, r#"2 name="Bob""#]);
     check(format!("{start}2,Bob,4412\n"), &none, &[ann, "line 3, all…later column"]);
     check(format!("{start}2,Bob,Be"), &none, &[ann, "line 3, all…cut off"]);
     check(format!("{start}2,Bob\n3,Cy,,\n"), &none, &[ann, "line 3, all…fewer cells", r#"3 name="Cy""#]);
@@ -187,6 +188,83 @@ fn numbers_that_a_spreadsheet_shortened_are_refused() {
     let records = [("4E+11".to_owned(), Map::from_iter([("name".to_owned(), json!("4.4E+11"))]))];
     let exported = export(Format::Csv, &fields(&[("name", Kind::Text)]), &records, true);
     check(exported, &Cells::default(), &[r#"4E+11 name="4.4E+11""#]);
+}
+
+#[test]
+fn a_repeated_header_is_skipped_and_another_one_ends_the_import() {
+    let none = Cells::default();
+    for header in ["key,name", "\u{feff}\"Key\",\"Name\""] {
+        check(format!("{header}\n1,Ann\n{header}\nkey,Bob\n"), &none, &[r#"1 name="Ann""#, r#"key name="Bob""#]);
+    }
+    for header in ["key,city,name", "key,name,note", "key,note,name,city"] {
+        let file = format!("key,name,city\n1,Ann,Bern\n{header}\n");
+        assert!(shown(file.as_bytes(), "key", &none, None).unwrap_err().to_string().contains("line 3 is a header"));
+    }
+    let records = [("key".to_owned(), Map::from_iter([("name".to_owned(), json!("name"))]))];
+    check(export(Format::Csv, &fields(&[("name", Kind::Text)]), &records, true), &none, &[r#"key name="name""#]);
+}
+
+#[test]
+fn texts_that_a_program_changed_are_restored_or_refused() {
+    let none = Cells::default();
+    let formulas = "key,name,calls\n=\"01\",\"=\"\"0113\"\"\",=\"7\"\n2,=\"\",1\n";
+    check(formulas, &none, &[r#"01 calls="7" name="0113""#, r#"2 calls="1""#]);
+    let floats = "key,name\n4411349.0,441134960001.0\n2.0,112.0\n";
+    check(floats, &none, &[r#"4411349 name="441134960001""#, r#"2 name="112""#]);
+    check("key,name\n250.0,1.0\n250.1,12.0\n", &none, &[r#"250.0 name="1.0""#, r#"250.1 name="12.0""#]);
+    for cell in ["\"4,41135E+11\"", "8.944100030123457e+19", "9944100030123456.0", "1067.0", "#NAME?", "nan"] {
+        let (file, text) = (format!("key,name\n1,{cell}\n{cell},a\n"), cell.trim_matches('"'));
+        check(&file, &none, &["line 2, name…--keep-texts", "line 3, key…--keep-texts"]);
+        let kept = Cells { keep_texts: true, ..Cells::default() };
+        check(&file, &kept, &[&format!("1 name=\"{text}\""), &format!("{text} name=\"a\"")]);
+    }
+}
+
+#[test]
+fn cells_of_other_locales_are_read() {
+    let file = "key;active;price;at\n1;WAHR;−3,20;2026-12-01 09:30:00 +0100\n2;FAŁSZ;–1;1.12.2026 09:30 GMT-05:00\n";
+    let first = r#"1 active=true price="-3.20" at="2026-12-01T08:30:00.000Z""#;
+    check(file, &Cells::default(), &[first, r#"2 active=false price="-1" at="2026-12-01T14:30:00.000Z""#]);
+}
+
+#[test]
+fn a_column_that_looks_like_thousands_needs_its_mark() {
+    let (none, file) = (Cells::default(), "key,price\n1,15.000\n2,1.125\n");
+    check(file, &none, &["line 2, price…--decimal", "line 3, price…--decimal"]);
+    check(file, &decimal(&["comma"]), &[r#"1 price="15000""#, r#"2 price="1125""#]);
+    let records = [("1".to_owned(), Map::from_iter([("price".to_owned(), json!("15.000"))]))];
+    for format in [Format::Csv, Format::Ndjson] {
+        check(export(format, &fields(&[("price", Kind::Decimal)]), &records, true), &none, &[r#"1 price="15.000""#]);
+    }
+}
+
+#[test]
+fn durations_in_lists_need_their_unit() {
+    let (file, unit) = (fixture("waits.parquet"), |durations| Cells { durations, ..Cells::default() });
+    check(&file, &unit(None), &["line 1, tags…--durations"]);
+    check(&file, &unit(Some(Length::Seconds)), &["line 1, tags…--durations milliseconds"]);
+    check(&file, &unit(Some(Length::Milliseconds)), &[r#"a tags=[{"wait":95000}]"#]);
+}
+
+#[test]
+fn an_exported_null_does_not_become_the_default() {
+    let mut fields = fields(&[("name", Kind::Text), ("city", Kind::Text)]);
+    fields[1].default = Some(json!("Bern"));
+    let values = Map::from_iter([("name".to_owned(), json!("Ann")), ("city".to_owned(), Json::Null)]);
+    let layout = Layout { key: "key", fields: &fields, skips_unknown: false, is_list: false };
+    let first = |file: &[u8]| import(file, layout, &Cells::default(), None).unwrap().remove(0).unwrap().fields;
+    for format in [Format::Csv, Format::Ndjson, Format::Parquet] {
+        assert_eq!(first(&export(format, &fields, &[("1".to_owned(), values.clone())], true)), values);
+    }
+    assert!(!first(b"key,name,city\n1,Ann,\n").contains_key("city"));
+}
+
+#[test]
+fn no_formula_follows_a_semicolon() {
+    let values = Map::from_iter([("name".to_owned(), json!("a;=1+1;b")), ("tags".to_owned(), json!([";=1"]))]);
+    let file =
+        export(Format::Csv, &fields(&[("name", Kind::Text), ("tags", Kind::List)]), &[("k".into(), values)], true);
+    assert_eq!(file, b"key,name,tags\nk,\"a;'=1+1;b\",\"[\"\"\\u003b=1\"\"]\"\n");
 }
 
 #[test]
@@ -304,7 +382,9 @@ fn value(kind: Kind) -> BoxedStrategy<Value> {
             let finite = any::<f64>().prop_filter("finite", |number| number.is_finite());
             prop_oneof![finite, Just(1.125)].prop_map(Value::Float).boxed()
         }
-        Kind::Text => TEXT.prop_map(Value::Text).boxed(),
+        Kind::Text => {
+            prop_oneof![3 => TEXT, 1 => "[1-9]{1,9}\\.0|4[.,]4E\\+11|#N/A|=\"0\""].prop_map(Value::Text).boxed()
+        }
         Kind::Bytes => prop::collection::vec(any::<u8>(), 0..4).prop_map(Value::Bytes).boxed(),
         Kind::Time => (-70_000_000_000_000_i64..300_000_000_000_000).prop_map(Value::Time).boxed(),
         Kind::Date => (-719_528_i32..2_932_896).prop_map(Value::Date).boxed(),
@@ -317,7 +397,8 @@ fn value(kind: Kind) -> BoxedStrategy<Value> {
 }
 
 fn record() -> impl Strategy<Value = (String, Vec<Option<Value>>)> {
-    let key = prop_oneof![TEXT, "total|Sum"].prop_map(|key: String| if key.is_empty() { "k".to_owned() } else { key });
+    let key = prop_oneof![TEXT, "total|Sum|key|[1-9]{1,9}\\.0"]
+        .prop_map(|key: String| if key.is_empty() { "k".to_owned() } else { key });
     let values: Vec<_> = ALL.iter().map(|(_, kind)| prop::option::of(value(*kind))).collect();
     (key, prop_oneof![4 => values, 1 => Just(vec![None::<Value>; ALL.len()])])
 }
@@ -332,7 +413,7 @@ proptest! {
             fields.iter().zip(values).map(|(field, value)| (field.name.clone(), json(value))).collect()
         };
         let records: Vec<_> = records.iter().map(|(key, values)| (key.clone(), named(values))).collect();
-        let layout = Layout { key: "key", fields: &fields, skips_unknown: false };
+        let layout = Layout { key: "key", fields: &fields, skips_unknown: false, is_list: false };
         let cells = Cells { no_formula_guard: !is_guarded, ..Cells::default() };
         for format in [Format::Csv, Format::Ndjson, Format::Parquet] {
             let rows = import(&export(format, &fields, &records, is_guarded), layout, &cells, None).unwrap();

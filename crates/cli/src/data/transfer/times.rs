@@ -111,8 +111,14 @@ pub(super) fn from_number(text: &str, unit: Option<Unit>, column: Counts) -> Res
 }
 
 /// Converts a duration, which counts 10 to the power of `-digits` seconds, to the unit of `--durations`.
-pub(super) fn duration(count: &str, digits: i32, unit: Option<Length>) -> Result<String, String> {
+pub(super) fn duration(count: &str, digits: Option<i32>, unit: Option<Length>) -> Result<String, String> {
     let unit = unit.ok_or("it is a duration: --durations names the unit to store, for example --durations seconds")?;
+    let digits = digits.ok_or("its durations have different units: store them as numbers in the file")?;
+    if count.starts_with(['[', '{']) {
+        let own = ["seconds", "milliseconds", "microseconds", "nanoseconds"][digits as usize / 3];
+        let reason = || format!("durations in lists and maps keep the unit of the file: give --durations {own}");
+        return (unit as i32 == digits).then(|| count.to_owned()).ok_or_else(reason);
+    }
     let number = format!("{count}e{}", unit as i32 - digits).parse::<Decimal>();
     let number = number.map_err(|_| "the duration is too long for the unit of --durations")?.to_string();
     Ok(if number.contains('.') { number.trim_end_matches('0').trim_end_matches('.').to_owned() } else { number })

@@ -10,7 +10,7 @@ const WORDS: u8 = 4;
 pub(super) struct Outline {
     /// The kind of each cell; 0 if it is empty.
     kinds: Vec<u8>,
-    is_short: bool,
+    pub(super) is_short: bool,
     has_end: bool,
 }
 
@@ -21,8 +21,6 @@ pub(super) struct Widths {
     kinds: Vec<u8>,
     /// Whether a complete row ends with an empty cell.
     writes_empty_cells: bool,
-    /// The first short row that has a line end.
-    first_short: Option<u64>,
 }
 
 impl Outline {
@@ -39,9 +37,8 @@ impl Outline {
 }
 
 impl Widths {
-    pub(super) fn add(&mut self, row: &Outline, line: u64) {
+    pub(super) fn add(&mut self, row: &Outline) {
         if row.is_short {
-            self.first_short = self.first_short.or(row.has_end.then_some(line));
             return;
         }
         self.writes_empty_cells |= row.kinds.last() == Some(&0);
@@ -49,31 +46,28 @@ impl Widths {
         self.kinds.iter_mut().zip(&row.kinds).for_each(|(column, kind)| *column |= *kind);
     }
 
-    /// Returns the reason why a short row is refused.
-    pub(super) fn fault(&self, row: &Outline) -> Option<&'static str> {
-        if !row.is_short {
+    /// Returns the reason why a short row is refused. `is_allowed` says that rows may leave out their last cells.
+    pub(super) fn fault(&self, row: &Outline, is_allowed: bool) -> Option<&'static str> {
+        if !row.is_short || is_allowed {
             None
         } else if !row.has_end {
             Some("the last row has fewer cells and no line end, as if the file is cut off: complete the row")
         } else if self.writes_empty_cells {
             Some("the row has fewer cells than the others: add a delimiter for each empty cell")
-        } else if self.is_shifted(row) {
-            Some("the row has fewer cells, and its last one looks like a later column: add the missing delimiter")
+        } else if self.may_be_shifted(row) {
+            Some(
+                "the row has fewer cells, and its last one may belong to a later column: add the missing delimiter, or \
+                  give --short-rows if only last cells are left out",
+            )
         } else {
             None
         }
     }
 
-    /// Returns the assumption with which short rows are read.
-    pub(super) fn assumption(&self) -> Option<String> {
-        let line = self.first_short.filter(|_| !self.writes_empty_cells)?;
-        Some(format!("rows with fewer cells than the header, first on line {line}, are taken to lack their last cells"))
-    }
-
-    /// Whether the last cell is of a kind that its own column never has, and a later one has.
-    fn is_shifted(&self, row: &Outline) -> bool {
+    /// Whether the last cell could be that of a later column, by the kinds that complete rows have there.
+    fn may_be_shifted(&self, row: &Outline) -> bool {
         let Some((&last, before)) = row.kinds.split_last() else { return false };
-        let Some([own, later @ ..]) = self.kinds.get(before.len()..) else { return false };
-        *own != 0 && (*own & last) == 0 && later.iter().any(|kinds| (*kinds & last) != 0)
+        let Some([own, later @ ..]) = self.kinds.get(before.len()..) else { return true };
+        (*own & last) == 0 || later.iter().any(|kinds| *kinds == 0 || (*kinds & last) != 0)
     }
 }

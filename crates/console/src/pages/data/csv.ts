@@ -12,16 +12,40 @@ export interface CsvRow {
   cells: Cell[];
 }
 
-/** The beginnings that make a spreadsheet take a cell for a formula, also behind apostrophes. */
-const FORMULA = /^'*[=+\-@\t\r]/;
+// The rules of `pipeline::sheet::cell`, whose `guarded.json` tests both.
+const FORMULA = /(?=['\-=+@＝＋－＠])(?<=(?:^|[;\t\r\n])[\p{White_Space}"]*)'*[-=+@＝＋－＠]/gu;
+const CONSTANT = /^\s*="((?:[^"]|"")*)"\s*$/;
 /** A long number as a spreadsheet shortens it. */
-export const SHORTENED = /^\s*-?\d([.,]\d+)?E\+\d+\s*$/;
+export const SHORTENED = /^\s*-?\d([.,]\d+)?E\+(0?[6-9]|[1-9]\d+)\s*$/i;
+/** A whole number as pandas writes it if another one is missing. */
+export const FLOAT = /^\s*-?(0|[1-9]\d*)\.0\s*$/;
+/** The errors of spreadsheets, and the missing values of pandas. */
+export const NO_VALUE =
+  /^\s*(#(N\/A|NV|NAME\?|(VALUE|REF|DIV\/0|NUM|NULL|ERROR|WERT|BEZUG|ZAHL)!)|nan|NaN|NaT|<NA>)\s*$/;
+/** A fraction that looks like thousands. */
+const ROUND = /^-?[1-9]\d{0,2}\.\d\d0$/;
 
-export const guarded = (text: string) => (FORMULA.test(text) ? `'${text}` : text);
+export const guarded = (text: string) => text.replace(FORMULA, "'$&").replace(/^'*[\t\r]/, "'$&");
 
-export const unguarded = (text: string) => (text.startsWith("'") && FORMULA.test(text) ? text.slice(1) : text);
+export const unguarded = (text: string) =>
+  CONSTANT.exec(text)?.[1]?.replaceAll('""', '"') ??
+  text.replace(/^'(?='*[\t\r])/, "").replace(FORMULA, (found) => found.replace("'", ""));
 
-export const needsQuotes = (text: string) => /^$|[",;\t\n\r]|^\s|\s$/.test(text) || SHORTENED.test(text);
+/** Whether CSV needs quotes around a cell, or an import needs them to take it as it is. */
+export const needsQuotes = (text: string, kind = "text") =>
+  /^$|[",;\t\n\r]|^\s|\s$/.test(text) ||
+  (kind === "text"
+    ? [SHORTENED, FLOAT, NO_VALUE].some((form) => form.test(text))
+    : kind === "decimal" && ROUND.test(text));
+
+/** Whether a row has the names of a header, as in files that were joined. One of three or more may be missing. */
+export function isHeader(names: string[], cells: string[]): boolean {
+  const found = new Set(cells.map(folded));
+  const [hasFirst = false, ...others] = names.filter(Boolean).map((name) => found.has(folded(name)));
+  return hasFirst && others.filter((has) => !has).length <= (others.length > 1 ? 1 : 0);
+}
+
+export const folded = (name: string) => name.replaceAll('"', "").trim().toLowerCase();
 
 export const quoted = (text: string) => `"${text.replaceAll('"', '""')}"`;
 

@@ -7,7 +7,7 @@ import { showDialog } from "../../ui/dialog";
 import { saveFile } from "../../ui/file";
 import { Input, Select } from "../../ui/form";
 import { toast } from "../../ui/toast";
-import { guarded, needsQuotes, quoted } from "./csv";
+import { guarded, isHeader, needsQuotes, quoted, SHORTENED } from "./csv";
 import { TABLE } from "./requests";
 import { fieldOf, isNested, keyColumn, mayBeRounded, type TableView } from "./values";
 
@@ -16,6 +16,20 @@ const SIZE_MAX = 100_000_000;
 /** Keys that `holdfast records import` takes for the sum below a table, unless they have quotes. */
 const TOTALS = /^(totals?|grand total|sum|summe|gesamt)$/i;
 
+interface Column {
+  name: string;
+  kind: string;
+  merge?: string;
+  required?: boolean;
+  default?: unknown;
+}
+
+/** Quotes make an import write the empty cells of a column as nulls, where the field would get its default. */
+const heading = (column: Column) =>
+  column.default != null && !column.required && column.merge !== "counter"
+    ? quoted(column.name)
+    : cell(column.name, "text");
+
 /** Collects rows as CSV or as JSON lines. */
 export class Sheet {
   private readonly lines: string[] = [];
@@ -23,10 +37,10 @@ export class Sheet {
 
   constructor(
     private readonly format: string | undefined,
-    private readonly columns: { name: string; kind: string }[],
+    private readonly columns: Column[],
   ) {
     const names = columns.map(({ name }) => name);
-    if (format === "csv") this.lines.push(`${names.map((name) => cell(name, "text")).join()}\n`);
+    if (format === "csv") this.lines.push(`${columns.map(heading).join()}\n`);
     else if (new Set(names).size < names.length) throw new Error("two columns have the same name: rename one with AS");
   }
 
@@ -43,7 +57,9 @@ export class Sheet {
   // Both forms keep `holdfast records import` from joining accents with their letters.
   private csv(values: unknown[]): string {
     const [first = "", ...rest] = this.columns.map(({ kind }, index) => cell(values[index], kind));
-    const isDelicate = TOTALS.test(first) || [first, ...rest].some((one) => one !== one.normalize());
+    const [names, cells] = [this.columns.map(({ name }) => name), [first, ...rest]];
+    const isChanged = (one: string) => one !== one.normalize() || SHORTENED.test(one.slice(1, -1));
+    const isDelicate = TOTALS.test(first) || isHeader(names, cells) || cells.some(isChanged);
     return [isDelicate && !first.startsWith('"') ? quoted(first) : first, ...rest].join();
   }
 
@@ -61,8 +77,10 @@ export class Sheet {
 function cell(value: unknown, kind: string): string {
   if (value == null) return "";
   // Base64 may begin with a plus too, but is not guarded by the command line, and cannot call a function.
-  const plain = kind === "text" ? guarded(text(value)) : text(value);
-  return needsQuotes(plain) ? quoted(plain) : plain;
+  let plain = kind === "text" ? guarded(text(value)) : text(value);
+  // An escape keeps the value for every reader of JSON, and an apostrophe would not.
+  if (isNested(kind) && guarded(plain) !== plain) plain = plain.replaceAll(";", "\\u003b");
+  return needsQuotes(plain, kind) ? quoted(plain) : plain;
 }
 
 export const ExportOptions = () => (

@@ -2,7 +2,7 @@
 
 import { text } from "../../lib/format";
 import { asError } from "../../lib/load";
-import { type Cell, needsQuotes, parseCsv, SHORTENED, unguarded } from "./csv";
+import { type Cell, FLOAT, folded, isHeader, NO_VALUE, needsQuotes, parseCsv, SHORTENED, unguarded } from "./csv";
 import { excerpt, type Field, isObject, type Notation, parseJson, parseValue, TYPED } from "./values";
 
 /** The size of a file that the page reads. The command line takes any. */
@@ -19,7 +19,7 @@ export interface Fault {
   reason: string;
 }
 
-type Value = Cell | { json: unknown };
+type Value = (Cell & { isMeant: boolean }) | { json: unknown };
 
 export interface Source {
   isJson: boolean;
@@ -77,11 +77,25 @@ function readCsv(content: string, delimiter: string): Source {
   const columns = head?.cells.map(({ text }) => text.trim()) ?? [];
   const source: Source = { isJson: false, columns, rows: [], faults: [], joined: [] };
   // In a file that quotes everything, `""` says no more than an empty cell.
-  const quotesAll = head?.cells.some(({ text, isQuoted }) => isQuoted && !needsQuotes(text));
+  const hasQuotes = head?.cells.map(({ text, isQuoted }) => isQuoted && !needsQuotes(text)) ?? [];
+  const quotesAll = hasQuotes.includes(true) && head?.cells.every(({ text, isQuoted }) => isQuoted || !text);
   for (const { line, lastLine, cells } of rows) {
+    const [texts, isVerbatim] = [cells.map(({ text }) => text), !quotesAll && !!cells[0]?.isQuoted];
+    if (!isVerbatim && isHeader(columns, texts)) {
+      if (texts.map(folded).join() === columns.map(folded).join()) continue;
+      throw new Error(`line ${line} is a header with other columns than the first: split the file there`);
+    }
     if (lastLine > line) source.joined.push(line);
     if (cells.length === columns.length) {
-      const values = cells.map((cell) => (cell.text || (cell.isQuoted && !quotesAll) ? cell : undefined));
+      const values = cells.map((cell, index) => {
+        // A comma needs its quotes anyway, so only those of the key can say that the cell is meant.
+        const isMeant = cell.isQuoted && !quotesAll && (!cell.text.includes(",") || (isVerbatim && index > 0));
+        if (cell.text || isMeant) return { ...cell, isMeant };
+        // An export puts quotes around the name of a column whose empty cells are nulls.
+        return !quotesAll && hasQuotes[index] && /^[a-z][\w-]*$/.test(columns[index] ?? "")
+          ? { json: null }
+          : undefined;
+      });
       source.rows.push({ line, values });
     } else {
       source.faults.push({ line, reason: `the row has ${cells.length} cells, and the first has ${columns.length}` });
@@ -126,6 +140,7 @@ export function convert(source: Source, fields: Field[], options: Options): { en
         else if (kind && value) entry.fields[target] = read(value, kind, options);
       }
       column = "";
+      if (options.targets.every((target) => target === KEY)) entry.fields = leastFields(fields);
       if (lines.has(entry.key)) throw new Error(`line ${lines.get(entry.key)} has the same key`);
       if (entry.key) lines.set(entry.key, line);
       entries.push(entry);
@@ -134,6 +149,13 @@ export function convert(source: Source, fields: Field[], options: Options): { en
     }
   }
   return { entries, faults: faults.sort((one, other) => one.line - other.line) };
+}
+
+/** Returns the fields for a bare key: a record needs one, and the node adds the other defaults. */
+function leastFields(fields: Field[]): Entry["fields"] {
+  const field =
+    fields.find((one) => one.default != null) ?? fields.find(({ merge = "lww" }) => merge === "lww") ?? fields[0];
+  return field ? { [field.name]: field.default ?? (field.merge === "counter" ? 0 : null) } : {};
 }
 
 function keyOf(value: Value | undefined, options: Options): string {
@@ -154,6 +176,11 @@ function read(value: Value, kind: Field["kind"], options: Options): unknown {
     return parseValue(kind, text(json), TYPED);
   }
   if (kind !== "text") return value.text ? parseValue(kind, value.text, options) : undefined;
-  if (!value.isQuoted && SHORTENED.test(value.text)) throw new Error(`a spreadsheet has shortened ${value.text}`);
+  if (!value.isMeant) {
+    if (SHORTENED.test(value.text)) throw new Error(`a spreadsheet has shortened ${value.text}`);
+    if (NO_VALUE.test(value.text)) throw new Error(`${value.text} stands for an error or a missing value`);
+    if (FLOAT.test(value.text) && /\d{3}/.test(value.text))
+      throw new Error(`${value.text} looks like a text that became a number`);
+  }
   return options.unguards ? unguarded(value.text) : value.text;
 }

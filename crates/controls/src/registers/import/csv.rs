@@ -5,7 +5,7 @@ use crate::registers::dates;
 use crate::registers::kinds::{Kind, fold};
 use crate::registers::values::{flag, quoted};
 use crate::types::{DateOrder, RegisterEvidenceInput};
-use pipeline::sheet::{self, File};
+use pipeline::sheet::{self, Encoding, File};
 use std::io::Cursor;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -31,6 +31,10 @@ enum Column {
 
 /// Returns at most one row more than [`ROWS_MAX`], or the reason why the header cannot be read.
 pub fn read(kind: &Kind, file: &[u8], order: Option<DateOrder>) -> Result<Vec<Line<Row>>, String> {
+    if Encoding::detect(file).is_err() {
+        let line = Encoding::foreign_line((1..).zip(file.split(|byte| *byte == b'\n'))).unwrap_or(1);
+        return Ok(vec![(line, Err("it is neither UTF-8 nor Western European text: save the file as UTF-8".into()))]);
+    }
     let Ok(File::Sheet(sheet)) = File::open(Cursor::new(file.to_vec()), "id") else {
         return Err("the file is not CSV with a header that has the column `id`".into());
     };
@@ -105,7 +109,8 @@ fn row(columns: &[Column], read: &sheet::Row, order: Option<DateOrder>) -> Resul
     }
     let (mut row, mut own) = (Row::default(), RegisterEvidenceInput::default());
     for (place, column) in columns.iter().enumerate() {
-        let cell = read.cells.get(place).map_or("", |cell| cell.trim());
+        let cell = sheet::cell::unguarded(read.cells.get(place).map_or("", String::as_str));
+        let cell = cell.trim();
         let given = Some(cell).filter(|cell| !cell.is_empty());
         match column {
             Column::Id => row.id = cell.to_owned(),
@@ -166,6 +171,13 @@ mod tests {
         let fields = [("user".to_owned(), "Ann".to_owned())].into();
         let expected = Row { id: "lt-1".into(), is_entry: true, fields, evidence, ..Row::default() };
         assert_eq!(devices(file).unwrap(), [(3, Ok(expected))]);
+    }
+
+    #[test]
+    fn a_foreign_encoding_is_refused_with_its_line() {
+        let rows = |file: &[u8]| read(kinds::find("device").unwrap(), file, None).unwrap();
+        assert_eq!(rows(b"id,user\n=\"01\",M\xfcller\nid,user\n"), devices("id,user\n01,Müller\n").unwrap());
+        assert!(matches!(&rows(b"id,user\na,Ann\nb,M\x9fller\n")[..], [(3, Err(reason))] if reason.contains("UTF-8")));
     }
 
     #[test]

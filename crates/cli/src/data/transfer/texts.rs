@@ -1,0 +1,64 @@
+//! Texts and keys that a spreadsheet or pandas has taken for something else. They are restored only if that is certain.
+
+use super::numbers::{is_shortened_text, lost_digits};
+
+/// The errors of spreadsheets in English and German, and the missing values of pandas.
+const NO_VALUES: [&str; 16] = [
+    "#N/A", "#NAME?", "#VALUE!", "#REF!", "#DIV/0!", "#NUM!", "#NULL!", "#ERROR!", "#NV", "#WERT!", "#BEZUG!",
+    "#ZAHL!", "nan", "NaN", "NaT", "<NA>",
+];
+/// The number of digits up to which `12.0` is taken for a version or a grade.
+const VERSION_DIGITS_MAX: usize = 2;
+/// The numbers of digits with which `4411349.0` can only have been a whole number, and a float keeps all of them.
+const WHOLE_DIGITS: std::ops::RangeInclusive<usize> = 7..=15;
+
+/// The evidence that a column of whole numbers became floats, as pandas makes them if one is missing.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Floats {
+    /// The most digits before `.0`.
+    digits_max: usize,
+    /// Whether a number has another fraction.
+    has_fractions: bool,
+}
+
+impl Floats {
+    pub(super) fn add(&mut self, text: &str) {
+        match parts(text) {
+            Some((whole, "0")) => self.digits_max = self.digits_max.max(whole.len()),
+            other => self.has_fractions |= other.is_some(),
+        }
+    }
+}
+
+/// Returns the text that was meant, or the reason why it is not known.
+pub(super) fn restored(text: &str, column: Floats) -> Result<&str, String> {
+    let cell = text.trim();
+    let reason = match parts(cell) {
+        _ if NO_VALUES.contains(&cell) => {
+            format!("'{cell}' stands for an error or a missing value: correct or empty the cell")
+        }
+        _ if is_shortened_text(cell) => lost_digits(cell),
+        Some((whole, "0")) if !column.has_fractions && column.digits_max > VERSION_DIGITS_MAX => {
+            if column.digits_max >= *WHOLE_DIGITS.start() && whole.len() <= *WHOLE_DIGITS.end() {
+                return Ok(&cell[..cell.len() - ".0".len()]);
+            }
+            format!(
+                "'{cell}' looks like a text that became a number, and may have lost digits: save the column as text"
+            )
+        }
+        _ => return Ok(text),
+    };
+    Err(format!("{reason}; --keep-texts stores it as it is"))
+}
+
+/// Whether [`restored`] changes or refuses a text in some column.
+pub(super) fn is_suspect(text: &str) -> bool {
+    restored(text, Floats { digits_max: usize::MAX, has_fractions: false }) != Ok(text)
+}
+
+/// Returns the digits before and after the point of a number.
+fn parts(text: &str) -> Option<(&str, &str)> {
+    let (whole, fraction) = text.strip_prefix('-').unwrap_or(text).split_once('.')?;
+    let is_number = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+    (is_number(whole) && is_number(fraction) && (whole == "0" || !whole.starts_with('0'))).then_some((whole, fraction))
+}
