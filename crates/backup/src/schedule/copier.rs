@@ -1,9 +1,8 @@
 //! Copies the blobs that backups name into the destination. It runs beside the backups, which never wait for it.
 //!
 //! One loop follows the increments. Another compares the chain with the store, hourly, under a new lease and after each
-//! full or requested backup,
-//! and tries the missing blobs again. So nothing but a [`BlobStatus`] is remembered, and a file that
-//! was lost or is for former recipients is written again. Two nodes that copy the same blob do no harm.
+//! full or requested backup, and tries the missing blobs again. So nothing but a [`BlobStatus`] is remembered, and a
+//! file that was lost or is for former recipients is written again. Two nodes that copy the same blob do no harm.
 
 use super::destination::Destination;
 use super::recipient;
@@ -43,9 +42,15 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The numbers of a full backup and of the last one that continues it; 0 before the first.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Span {
+pub(super) struct Span {
     full: u64,
     last: u64,
+}
+
+impl Span {
+    pub(super) const fn up_to(last: &Manifest) -> Self {
+        Self { full: last.full, last: last.number }
+    }
 }
 
 #[derive(Default)]
@@ -69,6 +74,11 @@ struct State {
 impl State {
     const fn is_compared(&self) -> bool {
         self.compared.full == self.chain.full && !self.has_forgotten
+    }
+
+    /// Later chains need not be compared yet: full backups may follow each other faster than that.
+    const fn has_tried_all_of(&self, backups: Span) -> bool {
+        self.followed >= backups.last && self.compared.full >= backups.full && !self.has_forgotten
     }
 
     fn is_settled(&self) -> bool {
@@ -106,7 +116,7 @@ impl<'a> Copier<'a> {
 
     /// Takes note of the last stored backup. Nothing wakes up in a region that never had recordings.
     pub(super) fn observe(&self, last: &Manifest) {
-        let (mut state, chain) = (self.state.lock(), Span { full: last.full, last: last.number });
+        let (mut state, chain) = (self.state.lock(), Span::up_to(last));
         let is_first = state.chain.last == 0;
         if state.chain == chain || is_first && state.through == 0 && last.recipients.is_none() {
             return;
@@ -141,9 +151,9 @@ impl<'a> Copier<'a> {
     }
 
     /// Returns how far the blobs of a tenant are copied, up to a backup.
-    pub(super) fn outcome(&self, backup: u64, tenant: TenantId) -> BackupState {
+    pub(super) fn outcome(&self, backups: Span, tenant: TenantId) -> BackupState {
         let state = self.state.lock();
-        if state.chain.last == 0 || state.followed >= backup && state.is_compared() {
+        if state.chain.last == 0 || state.has_tried_all_of(backups) {
             let missing_files = state.missing.keys().filter(|name| name.tenant == tenant).count() as u64;
             return BackupState::Done { missing_files };
         }
@@ -232,6 +242,9 @@ impl<'a> Copier<'a> {
         let (copied, known, mut lost) = {
             let mut state = self.state.lock();
             let copied = if state.whole == chain.full && !state.has_forgotten { state.followed } else { 0 };
+            if state.has_forgotten {
+                state.compared = Span::default();
+            }
             (state.has_forgotten, state.damage) = (false, None);
             let mut known = std::mem::take(&mut state.purged);
             known.extend(state.missing.keys());
@@ -345,5 +358,17 @@ impl Drop for Copier<'_> {
     fn drop(&mut self) {
         // The next holder of the lease reports them.
         self.node.metrics.backup_recordings.reset();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_waits_for_the_files_of_its_own_backup_only() {
+        let full = |number| Span { full: number, last: number };
+        let state = State { chain: full(9), followed: 9, compared: full(8), ..State::default() };
+        assert_eq!([7, 8, 9].map(|number| state.has_tried_all_of(full(number))), [true, true, false]);
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! The demand is in the memory of the node with the lease. The change keeps asking, so the next such node learns of it.
 
+use super::copier::Span;
 use model::TenantId;
 use parking_lot::Mutex;
 use replica::holdings::{BackUp, BackupState};
@@ -15,8 +16,8 @@ pub(super) struct Demand {
     /// The epoch of the topology that has asked last; 0 if none has.
     epoch: u64,
     tenant: TenantId,
-    /// The number of the first backup that began after that.
-    backup: Option<u64>,
+    /// The chain up to the first backup that began after that.
+    backup: Option<Span>,
     outcome: Option<BackupState>,
 }
 
@@ -46,18 +47,18 @@ impl<'a> Demands<'a> {
     }
 
     /// Notes a backup that began when [`Self::open`] returned `epoch`.
-    pub(super) fn note_backup(&self, epoch: Option<u64>, number: u64) {
+    pub(super) fn note_backup(&self, epoch: Option<u64>, chain: Span) {
         if let Some(demand) = self.0.lock().as_mut().filter(|demand| Some(demand.epoch) == epoch) {
-            demand.backup = Some(number);
+            demand.backup = Some(chain);
         }
     }
 
     /// Updates the outcome. Returns whether it waits only for the files of recordings.
-    pub(super) fn update(&self, failure: Option<&String>, files: impl FnOnce(u64, TenantId) -> BackupState) -> bool {
+    pub(super) fn update(&self, failure: Option<&String>, files: impl FnOnce(Span, TenantId) -> BackupState) -> bool {
         let mut slot = self.0.lock();
         let Some(demand) = slot.as_mut() else { return false };
         demand.outcome = match demand.backup {
-            Some(number) => Some(files(number, demand.tenant)),
+            Some(chain) => Some(files(chain, demand.tenant)),
             None => failure.cloned().map(BackupState::Failed),
         };
         matches!(demand.outcome, Some(BackupState::Running))

@@ -4,7 +4,7 @@
 //! believe they have the lease do no harm: only one manifest of each number is stored.
 
 use super::audit_log::{RECORD_ATTEMPTS, record};
-use super::copier::Copier;
+use super::copier::{Copier, Span};
 use super::demand::Demands;
 use super::destination::Destination;
 use super::holder::is_current;
@@ -257,6 +257,9 @@ impl BackupTask {
             inspector.report(last.full, damage).await?;
         }
         let (last, is_full) = (last.filter(|_| damage.is_none()), is_full || damage.is_some());
+        if last.is_none() {
+            copier.compare_again();
+        }
         let remote = Remote::all(node).await?;
         let now_ms = catch_up(node, &remote).await?;
         // A clock that went back must not change the order.
@@ -274,7 +277,7 @@ impl BackupTask {
         let manifest = self.back_up(node, writer).await?;
         (progress.covered_ms, progress.made_ms, progress.status) = (now_ms, now_ms, Status::after(&manifest));
         observe(node, &manifest, now_ms);
-        demands.note_backup(demand, manifest.number);
+        demands.note_backup(demand, Span::up_to(&manifest));
         progress.last = Some((manifest.number, Some(manifest)));
         Ok(())
     }
