@@ -95,11 +95,15 @@ impl Site {
 
     /// Kills the nodes of a region, after it has noted the present description.
     pub async fn stop_region(&mut self, region: &str, token: &str) -> Result<()> {
-        let running = self.running();
-        let node =
-            self.lab.nodes_of(region).into_iter().rfind(|name| running.contains(name)).context("no node runs")?;
-        let text = self.holdfast(&format!("cluster describe {}", self.session(&node, token)?)).await?;
-        self.lab.describe(&self.binary, &text)?;
+        let (running, mut text) = (self.running(), Err(anyhow::anyhow!("no node runs")));
+        // A node that was just removed may be ending.
+        for node in self.lab.nodes_of(region).iter().rev().filter(|name| running.contains(name)) {
+            text = self.holdfast(&format!("cluster describe {}", self.session(node, token)?)).await;
+            if text.is_ok() {
+                break;
+            }
+        }
+        self.lab.describe(&self.binary, &text?)?;
         self.lab.kill(&self.lab.nodes_of(region)).map(drop)
     }
 
