@@ -290,9 +290,13 @@ impl Leader {
             for gone in needs.extract_if(.., |need| self.is_deleted(need.name).unwrap_or(false)) {
                 self.state.lock().queue.remove(gone.name);
             }
-            let epoch = self.node.topology().epoch;
+            let (epoch, round) = (self.node.topology().epoch, self.state.lock().queue.round());
             self.mender.mend(&mut needs, true).await;
             self.mender.leak(&needs).await;
+            // A check that was asked for meanwhile may be about files that are back, so those stay due.
+            if self.state.lock().queue.round() != round {
+                needs.retain(|need| !need.found.is_absent);
+            }
             if self.node.topology().epoch == epoch {
                 self.relieve_stand_ins(&needs);
                 for need in needs {

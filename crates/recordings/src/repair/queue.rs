@@ -131,6 +131,10 @@ impl Queue {
         }
     }
 
+    pub(super) const fn round(&self) -> u64 {
+        self.rounds
+    }
+
     /// Makes all entries due.
     pub(super) fn hurry(&mut self) {
         let now = Instant::now();
