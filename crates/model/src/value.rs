@@ -41,7 +41,7 @@ pub enum ValueError {
     #[error("{found} is not a whole number")]
     NotWhole { found: String },
     /// The number may have been rounded, because many JSON parsers use floating-point numbers.
-    #[error("{found} may have been rounded: beyond 9007199254740991 write whole numbers in digits only, or as text")]
+    #[error("{found} may have been rounded: write it as text, or a whole number of up to 64 bits in digits only")]
     Rounded { found: String },
     /// The number does not fit into 64 bits.
     #[error("{found} is out of range: {} to {}", i64::MIN, i64::MAX)]
@@ -155,7 +155,9 @@ fn decimal(text: &str) -> Result<Decimal, ValueError> {
 fn exact_decimal(number: &serde_json::Number) -> Result<Decimal, ValueError> {
     let text = number.to_string();
     let digits = text.split(['e', 'E']).next().unwrap_or_default().bytes().filter(u8::is_ascii_digit).count();
-    if number.is_f64() && digits > EXACT_DIGITS {
+    // Whole numbers beyond 64 bits arrive as floats, which may look short.
+    if number.is_f64() && (digits > EXACT_DIGITS || number.as_f64().is_some_and(|float| float.abs() >= i64::MAX as f64))
+    {
         return Err(ValueError::Rounded { found: text });
     }
     decimal(&text)
@@ -343,6 +345,7 @@ mod tests {
 
     #[test]
     fn a_number_that_is_refused_says_why() {
+        assert!(read(Kind::Decimal, "30000000000000000001").is_err());
         let wrong = [
             ("1.5", "1.5 is not a whole number"),
             ("\"many\"", "'many' is not a whole number"),

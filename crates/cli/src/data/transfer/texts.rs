@@ -34,12 +34,16 @@ impl Floats {
 pub(super) fn restored(text: &str, column: Floats) -> Result<&str, String> {
     let cell = text.trim();
     let reason = match parts(cell) {
-        _ if NO_VALUES.contains(&cell) => {
+        _ if NO_VALUES.contains(&cell) || is_placeholder(cell) => {
             format!("'{cell}' stands for an error or a missing value: correct or empty the cell")
         }
         _ if is_shortened_text(cell) => lost_digits(cell),
-        Some((whole, "0")) if !column.has_fractions && column.digits_max > VERSION_DIGITS_MAX => {
-            if column.digits_max >= *WHOLE_DIGITS.start() && whole.len() <= *WHOLE_DIGITS.end() {
+        Some((whole, "0"))
+            if (!column.has_fractions || whole.len() >= *WHOLE_DIGITS.start())
+                && column.digits_max > VERSION_DIGITS_MAX =>
+        {
+            if !column.has_fractions && column.digits_max >= *WHOLE_DIGITS.start() && whole.len() <= *WHOLE_DIGITS.end()
+            {
                 return Ok(&cell[..cell.len() - ".0".len()]);
             }
             format!(
@@ -49,6 +53,12 @@ pub(super) fn restored(text: &str, column: Floats) -> Result<&str, String> {
         _ => return Ok(text),
     };
     Err(format!("{reason}; --keep-texts stores it as it is"))
+}
+
+/// Whether a cell shows that its column was too narrow, or an error of LibreOffice.
+fn is_placeholder(cell: &str) -> bool {
+    cell.len() > 4 && cell.bytes().all(|byte| byte == b'#')
+        || cell.strip_prefix("Err:").is_some_and(|code| matches!(code.parse(), Ok(500..600_u16)))
 }
 
 /// Whether [`restored`] changes or refuses a text in some column.
@@ -61,4 +71,18 @@ fn parts(text: &str) -> Option<(&str, &str)> {
     let (whole, fraction) = text.strip_prefix('-').unwrap_or(text).split_once('.')?;
     let is_number = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     (is_number(whole) && is_number(fraction) && (whole == "0" || !whole.starts_with('0'))).then_some((whole, fraction))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fraction_in_the_column_lets_no_damaged_cell_pass() {
+        let is_refused = |text| restored(text, Floats { digits_max: 12, has_fractions: true }).is_err();
+        assert_eq!(
+            ["441134960001.0", "########", "Err:502", "2.0", "##"].map(is_refused),
+            [true, true, true, false, false]
+        );
+    }
 }
