@@ -22,6 +22,8 @@ const FRAME_BYTES_MAX: usize = 64 << 20;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
     pub sql: String,
+    /// The values of `$1`, `$2` and so on, each in JSON.
+    pub parameters: Vec<String>,
     pub time_zone: String,
     pub time: Duration,
     /// Memory for sorting, grouping and joining.

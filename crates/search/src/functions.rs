@@ -4,9 +4,10 @@
 //! Sigma does: it ignores case, and any element of a list may match. `in_network(src_address, '10.0.0.0/8')` tests
 //! whether an address is in a network.
 
+use crate::sql::refusal::refusal;
 use datafusion::arrow::array::{Array as _, ArrayRef, AsArray as _, BooleanArray, StringArray};
 use datafusion::arrow::datatypes::DataType;
-use datafusion::common::{DataFusionError, Result, ScalarValue};
+use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{
     ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
@@ -59,9 +60,9 @@ fn constant(value: &ColumnarValue) -> Result<String> {
     match value {
         ColumnarValue::Scalar(scalar) => match scalar.try_as_str() {
             Some(Some(text)) => Ok(text.to_owned()),
-            _ => Err(DataFusionError::Plan("a name or pattern is missing".into())),
+            _ => Err(refusal("a name or pattern is missing")),
         },
-        ColumnarValue::Array(_) => Err(DataFusionError::Plan("names and patterns must be constants".into())),
+        ColumnarValue::Array(_) => Err(refusal("names and patterns must be constants")),
     }
 }
 
@@ -81,11 +82,11 @@ impl ScalarUDFImpl for Function {
     }
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let [subject, others @ ..] = args.args.as_slice() else {
-            return Err(DataFusionError::Plan("arguments are missing".into()));
+            return Err(refusal("arguments are missing"));
         };
         let is_scalar = matches!(subject, ColumnarValue::Scalar(_));
         let subject = subject.to_array(if is_scalar { 1 } else { args.number_rows })?;
-        let texts = subject.as_string_opt::<i32>().ok_or_else(|| DataFusionError::Plan("not a text".into()))?;
+        let texts = subject.as_string_opt::<i32>().ok_or_else(|| refusal("not a text"))?;
         let others = others.iter().map(constant).collect::<Result<Vec<String>>>()?;
         let result: ArrayRef = match (self.kind, others.as_slice()) {
             (Kind::Field, [name]) => {
@@ -99,11 +100,11 @@ impl ScalarUDFImpl for Function {
             }
             (Kind::InNetwork, [network]) => {
                 let network = Network::with_prefix(network)
-                    .ok_or_else(|| DataFusionError::Plan(format!("'{network}' is not a network like 10.0.0.0/8")))?;
+                    .ok_or_else(|| refusal(format!("'{network}' is not a network like 10.0.0.0/8")))?;
                 let evaluate = |text: Option<&str>| text?.parse().ok().map(|address| is_in(network, address));
                 Arc::new(texts.iter().map(evaluate).collect::<BooleanArray>())
             }
-            _ => return Err(DataFusionError::Plan("the wrong number of arguments".into())),
+            _ => return Err(refusal("the wrong number of arguments")),
         };
         if is_scalar && !result.is_empty() {
             return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));

@@ -25,6 +25,7 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::arrow::json::LineDelimitedWriter;
 use datafusion::error::DataFusionError;
+use datafusion::execution::SessionStateBuilder;
 use datafusion::functions_aggregate::count::count;
 use datafusion::logical_expr::{Expr, cast, lit};
 use datafusion::prelude::{DataFrame, SessionContext, col};
@@ -32,6 +33,7 @@ use futures::TryStreamExt as _;
 use scan::EventsTable;
 use serde_json::Value;
 use session::map_error;
+use sql::Environment;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -92,11 +94,32 @@ async fn run_sql(
     progress: &Arc<Progress>,
 ) -> Result<Answer, ArchiveError> {
     let table = EventsTable::new(snapshot, question.span, &question.audit, Arc::clone(progress));
-    let context = session::context(limits)?;
-    let frame = sql::plan(&context, table, text).await?;
-    let mut answer = Answer::default();
-    collect(frame, question.rows_max.min(ROWS_MAX), limits, &mut answer, progress).await?;
+    let (rows_max, mut answer) = (question.rows_max.min(ROWS_MAX), Answer::default());
+    let frame = plan_sql(text, &environment(table, rows_max + 1), session::builder(limits)?).await;
+    collect(frame.map_err(|error| map_error(error, limits))?, rows_max, limits, &mut answer, progress).await?;
     Ok(answer)
+}
+
+fn environment(table: EventsTable, rows_max: usize) -> Environment<'static> {
+    let tables = [("events".to_owned(), Arc::new(table) as _)].into();
+    let zone = "UTC".parse().expect("the zones are built in");
+    Environment { tables, parameters: &[], zone, rows_max, lower_case: &row::BLOOM }
+}
+
+async fn plan_sql(
+    text: &str,
+    events: &Environment<'_>,
+    session: SessionStateBuilder,
+) -> Result<DataFrame, DataFusionError> {
+    let (frame, mut names) = sql::plan(&*sql::parse(text)?, events, session).await?;
+    // A row is an object, whose members need distinct names.
+    for at in 0..names.len() {
+        while names[..at].contains(&names[at]) {
+            names[at].push('_');
+        }
+    }
+    let columns = frame.schema().columns().into_iter().zip(names);
+    frame.select(columns.map(|(column, name)| Expr::Column(column).alias(name)))
 }
 
 /// Plans the count of matching events in each interval, oldest first.
@@ -198,7 +221,6 @@ async fn collect(
     let plan = frame.create_physical_plan();
     let context = Arc::new(session::task(limits)?);
     let plan = plan.await.map_err(map_error)?;
-    sql::check_joins(plan.as_ref())?;
     let mut stream = datafusion::physical_plan::execute_stream(plan, context).map_err(map_error)?;
     while let Some(batch) = stream.try_next().await.map_err(map_error)? {
         progress.end()?;
@@ -223,15 +245,15 @@ fn json(batch: &RecordBatch) -> Result<Vec<u8>, ArchiveError> {
     Ok(writer.into_inner())
 }
 
-/// Checks a query without data: plans it over an empty table.
-pub async fn check(ask: &Ask) -> Result<(), ArchiveError> {
+/// Checks a query without data.
+pub fn check(ask: &Ask) -> Result<(), ArchiveError> {
     let limits = Limits::default();
     match ask {
         Ask::Text(text) | Ask::Histogram(text, _) => ask::parse(text).map(|_| ()),
         Ask::Sql(text) => {
             let table = EventsTable::new(Snapshot::default(), Span::ALL, &Tenants::All.into(), Arc::default());
-            let context: SessionContext = session::context(limits)?;
-            sql::plan(&context, table, text).await.map(|_| ())
+            let checked = sql::parse(text).and_then(|query| sql::check(&query, &environment(table, 0)));
+            checked.map_err(|error| map_error(error, limits))
         }
     }
 }

@@ -13,13 +13,14 @@ use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior,
 use search::tables::Node;
 use std::io::{self, StdinLock, Stdout};
 use std::process::ExitCode;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 /// Address space on top of the memory that the engine accounts for: the program itself, files being read, and answers.
 const OVERHEAD_BYTES: u64 = 2 << 30;
 /// The writable memory of a query over tables, on top of twice the memory that the engine accounts for.
 const DATA_OVERHEAD_BYTES: u64 = 256 << 20;
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn main() -> ExitCode {
     let is_for_tables = std::env::args_os().nth(1).is_some_and(|argument| argument == sql::ARGUMENT);
@@ -39,8 +40,7 @@ fn serve() -> io::Result<()> {
     let (ask, limits): (Ask, Limits) = read_line(&mut input)?.ok_or_else(ended)?;
     limit_memory(limits);
     let output = Arc::new(Mutex::new(io::stdout()));
-    let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-    if let Err(error) = runtime.block_on(search::check(&ask)) {
+    if let Err(error) = check(&ask) {
         return write_line(&mut *output.lock(), &Message::Failed(Counts::default(), error.into()));
     }
     write_line(&mut *output.lock(), &Message::Ready)?;
@@ -58,6 +58,20 @@ fn serve() -> io::Result<()> {
     let mut output = output.lock();
     write_line(&mut *output, &message)?;
     std::process::exit(0);
+}
+
+/// The node limits the time only once the search has begun.
+#[expect(clippy::disallowed_methods, reason = "a program of its own, whose one other thread this is")]
+fn check(ask: &Ask) -> Result<(), ArchiveError> {
+    let (_checking, ended) = mpsc::channel::<()>();
+    std::thread::spawn(move || {
+        if ended.recv_timeout(CHECK_TIMEOUT) == Err(mpsc::RecvTimeoutError::Timeout) {
+            let error = ArchiveError::Question("the query takes too long to plan: split it".into());
+            let _ = write_line(&mut io::stdout(), &Message::Failed(Counts::default(), error.into()));
+            std::process::exit(0);
+        }
+    });
+    search::check(ask)
 }
 
 fn run(work: &Work, input: StdinLock<'_>, progress: &Arc<Progress>) -> Result<archive::question::Answer, ArchiveError> {
@@ -124,5 +138,8 @@ fn report_progress(output: Arc<Mutex<Stdout>>, progress: Arc<Progress>) {
 fn limit_memory(limits: Limits) {
     let limit = Some(OVERHEAD_BYTES + 2 * limits.memory_bytes as u64);
     let _ = setrlimit(Resource::As, Rlimit { current: limit, maximum: limit });
-    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+    // Where a whole container is killed at once, this would make the node the first victim of its machine.
+    if !std::fs::read("/sys/fs/cgroup/memory.oom.group").is_ok_and(|setting| setting.starts_with(b"1")) {
+        let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+    }
 }

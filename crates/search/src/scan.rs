@@ -2,6 +2,7 @@
 
 use super::Progress;
 use crate::filter::Filter;
+use crate::sql::conjunction;
 use archive::Span;
 use archive::archive::FileEntry;
 use archive::audit::RECORDS;
@@ -15,7 +16,6 @@ use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{DataFusionError, Result, ScalarValue, ToDFSchema as _};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
-use datafusion::logical_expr::utils::conjunction;
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType, lit};
 use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
 use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
@@ -87,8 +87,8 @@ impl TableProvider for EventsTable {
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         debug_assert_eq!(schema().field(0).data_type(), &time_type());
-        let all = conjunction(self.restrictions.iter().chain(filters).cloned());
-        let expr = all.ok_or_else(|| DataFusionError::Internal("a conjunction of two is something".into()))?;
+        // A filter must not even fail on an event that the caller may not see.
+        let expr = conjunction(self.restrictions.iter().chain(filters).cloned());
         let expr = state.create_physical_expr(expr, &schema().to_dfschema()?)?;
         let columns = projection.cloned().unwrap_or_else(|| (0..schema().fields().len()).collect());
         let projected = Arc::new(schema().project(&columns)?);

@@ -96,6 +96,11 @@ fn sql_counts_groups_and_compares() {
     let inner =
         "SELECT count(*) AS n FROM events WHERE user_name IN (SELECT user_name FROM events WHERE severity_id = 4)";
     assert_eq!(sql(&archive, "acme", inner).unwrap().rows[0]["n"], 60);
+    let old = "SELECT count(*), count(*), min(time - time), max(DATE '2026-01-02'::timestamptz) AS day FROM events \
+        WHERE time - TIMESTAMP '2001-01-01' > INTERVAL '1 day' AND user_name = 'u3' AND 1 / severity_id >= 0";
+    let expected =
+        serde_json::json!({"count(*)": 30, "count(*)_": 30, "min(time - time)": "P0D", "day": "2026-01-02T00:00:00Z"});
+    assert_eq!(sql(&archive, "acme", old).unwrap().rows, [expected]);
     let field = "SELECT field(fields, 'unmapped.n') AS n FROM events WHERE matches(fields, 'user.name', 'U3') ORDER BY time LIMIT 1";
     assert_eq!(sql(&archive, "acme", field).unwrap().rows[0]["n"], "3");
     // Comparisons ignore case as terms do, whatever the answer's columns are called.
@@ -168,15 +173,9 @@ fn no_trick_of_sql_reaches_another_tenant() {
         "SELECT * FROM generate_series(1, 1000000000)".into(),
         "SELECT * FROM range(1, 10)".into(),
         "SELECT repeat('x', 1000000000) FROM events".into(),
-        "SELECT message || message FROM events".into(),
-        "SELECT concat(raw, raw) FROM events".into(),
         "SELECT lpad('x', 2000000000) FROM events".into(),
         "SELECT array_agg(raw) FROM events".into(),
-        "SELECT row_number() OVER () FROM events".into(),
-        "SELECT * FROM events AS a, events AS b".into(),
-        "SELECT * FROM events AS a JOIN events AS b ON a.class_uid = b.class_uid".into(),
         "WITH RECURSIVE r AS (SELECT 1 AS n UNION ALL SELECT n + 1 FROM r) SELECT * FROM r".into(),
-        "SELECT * FROM events, LATERAL (SELECT 1)".into(),
         "".into(),
         "nonsense".into(),
     ] {
@@ -347,10 +346,15 @@ fn an_address_that_never_was_is_answered_by_statistics_and_bloom_filters() {
     let folder = tempfile::tempdir().unwrap();
     let archive = filled(folder.path(), 3000);
     let progress = Arc::new(Progress::default());
-    let ask = Ask::Text("address:10.0.0.77".into());
-    let question = Question { tenants: Tenants::All, audit: Tenants::All.into(), span: Span::ALL, ask, rows_max: 100 };
-    assert!(run(&archive, &question, Limits::default(), &progress).unwrap().rows.is_empty());
-    assert_eq!(progress.rows_read.load(std::sync::atomic::Ordering::Relaxed), 0);
+    let conditions =
+        ["src_address IN ('10.0.0.77', '10.0.0.78')", "time < '2001-01-01' AND lower(host) = 'a'", "class_uid = 1"];
+    let queries = conditions.map(|condition| Ask::Sql(format!("SELECT * FROM events WHERE {condition}")));
+    for ask in queries.into_iter().chain([Ask::Text("address:10.0.0.77".into())]) {
+        let question =
+            Question { tenants: Tenants::All, audit: Tenants::All.into(), span: Span::ALL, ask, rows_max: 100 };
+        assert!(run(&archive, &question, Limits::default(), &progress).unwrap().rows.is_empty());
+        assert_eq!(progress.rows_read.load(std::sync::atomic::Ordering::Relaxed), 0, "{question:?}");
+    }
 }
 
 mod broken {

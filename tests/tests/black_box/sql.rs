@@ -73,7 +73,8 @@ async fn queries_answer_as_sqlite_does_with_what_the_caller_may_see_and_within_l
 
     let (ca, token) = (bed.path("ca.pem"), acme.agent.token.as_deref().unwrap());
     let remote = ["--api", acme.agent.base(), "--ca", &ca, "--token", token];
-    let counted = holdfast(&[&["sql", "acme", "SELECT count(*) * 7 FROM agents"][..], &remote].concat());
+    let counted =
+        holdfast(&[&["sql", "acme", "SELECT count(*) * $1 FROM agents", "--parameter", "7"][..], &remote].concat());
     assert!(counted.status.success() && said(&counted).contains("84"), "{}", said(&counted));
     let exported = holdfast(&[&["records", "export", "acme/calls", "--filter", "secs = 777"][..], &remote].concat());
     assert_eq!(said(&exported), "key,queue,agent,secs,at\nc99,,,777,\n");

@@ -111,6 +111,7 @@ class Blocking(unittest.TestCase):
         query = f"SELECT key FROM {table.name} WHERE {where}"  # noqa: S608
         self.assertEqual(cluster.sql("acme", query, [*values.values(), {key, "other"}]), [{"key": key}])
         self.assertRaises(TypeError, cluster.sql, "acme", query, "text")
+        self.assertEqual(cluster.sql("acme", "SELECT 90 / $1 AS x", [Decimal(60)]), [{"x": "1.5"}])
 
 
 class Tasks(unittest.IsolatedAsyncioTestCase):

@@ -4,7 +4,7 @@ const LOST = ["Function", "AsyncFunction", "Symbol", "Map", "Set", "Promise", "A
 const COMPARABLE = ["String", "Number", "BigInt", "Boolean", "Date", "Null", "Uint8Array"];
 /** The texts and the numbers in JSON. */
 const TOKENS = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
-/** The beginning of a text that stands for a number while JSON is read or written. It never leaves this module. */
+/** The beginning of a text that stands for a number while JSON is read or written. It is never sent. */
 const MARK = `number${Math.random().toString(36).slice(2)}${Math.random().toString(36).slice(2)}:`;
 const MARKED = new RegExp(`"${MARK}([^"]+)"`, "g");
 const isUnsafe = (value) => Number.isInteger(value) && !Number.isSafeInteger(value);
@@ -63,6 +63,8 @@ export function json(value) {
 export function parameter(value) {
     if (isUnsafe(value))
         throw new RangeError(`${value} may have been rounded: give a bigint or a text`);
+    if (typeof value === "bigint")
+        return BigInt.asIntN(64, value) === value ? MARK + value : { $decimal: value };
     if (value instanceof Uint8Array)
         return `\\x${Array.from(value, (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
     return Array.isArray(value) ? value.map(parameter) : value;

@@ -10,7 +10,7 @@ const LOST = ["Function", "AsyncFunction", "Symbol", "Map", "Set", "Promise", "A
 const COMPARABLE = ["String", "Number", "BigInt", "Boolean", "Date", "Null", "Uint8Array"];
 /** The texts and the numbers in JSON. */
 const TOKENS = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
-/** The beginning of a text that stands for a number while JSON is read or written. It never leaves this module. */
+/** The beginning of a text that stands for a number while JSON is read or written. It is never sent. */
 const MARK = `number${Math.random().toString(36).slice(2)}${Math.random().toString(36).slice(2)}:`;
 const MARKED = new RegExp(`"${MARK}([^"]+)"`, "g");
 
@@ -65,6 +65,7 @@ export function json(value: unknown): string {
 /** Returns a parameter of SQL as the API takes it. */
 export function parameter(value: unknown): unknown {
   if (isUnsafe(value)) throw new RangeError(`${value} may have been rounded: give a bigint or a text`);
+  if (typeof value === "bigint") return BigInt.asIntN(64, value) === value ? MARK + value : { $decimal: value };
   if (value instanceof Uint8Array)
     return `\\x${Array.from(value, (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
   return Array.isArray(value) ? value.map(parameter) : value;

@@ -91,4 +91,5 @@ test("SQL takes parameters as values", async () => {
   const run = (...parameters) => cluster.sql("acme", query, { parameters });
   for (const wrong of [NaN, undefined, 2 ** 53]) await assert.rejects(run(wrong), /cannot be sent|rounded/);
   assert.deepEqual(await run(...Object.values(values), [key, "other"]), [{ key }]);
+  assert.deepEqual(await cluster.sql("acme", "SELECT $1 < $2 AS x", { parameters: [9n, 10n] }), [{ x: true }]);
 });

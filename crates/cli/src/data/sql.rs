@@ -12,12 +12,16 @@ use store::types::{SqlQuery, SqlResult};
 #[derive(Args)]
 #[command(after_help = "Examples:\n  \
     holdfast sql acme 'SELECT city, count(*) FROM contacts GROUP BY city'\n  \
+    holdfast sql acme 'SELECT name FROM contacts WHERE city = $1' --parameter Basel\n  \
     holdfast sql acme --zone Europe/Berlin - < yesterday.sql")]
 pub struct Sql {
     /// The tenant.
     tenant: String,
     /// One SELECT. - is standard input.
     query: String,
+    /// The value of $1; given again, that of $2, and so on. It takes its type from its place. For ANY, a list in JSON.
+    #[arg(long = "parameter", value_name = "VALUE", allow_hyphen_values = true)]
+    parameters: Vec<String>,
     /// The time zone in which days begin and times are printed, such as Europe/Berlin. Default: UTC.
     #[arg(long, value_name = "ZONE")]
     zone: Option<String>,
@@ -28,10 +32,11 @@ pub struct Sql {
     remote: Remote,
 }
 
-pub async fn run(Sql { tenant, query, zone, recipient, remote }: Sql) -> Result<()> {
+pub async fn run(Sql { tenant, query, parameters, zone, recipient, remote }: Sql) -> Result<()> {
     let sql = if query == "-" { std::io::read_to_string(std::io::stdin()).context("standard input")? } else { query };
     let shown_zone = zone.as_deref().and_then(|name| TimeZone::get(name).ok());
-    let body = SqlQuery { sql, time_zone: zone, timeout_ms: None };
+    let parameters = parameters.into_iter().map(Into::into).collect();
+    let body = SqlQuery { sql, parameters, time_zone: zone, timeout_ms: None };
     let path = format!("/v1/tenants/{}/sql?values={}", encode(&tenant), if remote.json { "number" } else { "text" });
     let prepare = |request: Request| {
         recipient.iter().fold(request.json(&body), |request, id| request.header("holdfast-recipient", id))

@@ -1,24 +1,21 @@
 //! Runs a plan, and converts its rows to values of the types that fields have.
 
-use super::columns::data_type;
 use datafusion::arrow::array::ArrayRef;
-use datafusion::arrow::compute::{CastOptions, cast_with_options};
-use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use datafusion::arrow::compute::cast;
+use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue};
 use datafusion::prelude::DataFrame;
 use futures::TryStreamExt as _;
 use model::sql::{Answer, Query};
 use model::{FieldKind, Value};
 
-pub(super) async fn collect(frame: DataFrame, query: &Query) -> Result<Answer> {
-    // One more row than wanted shows whether there are more.
-    let mut stream = frame.limit(0, Some(query.rows_max + 1))?.execute_stream().await?;
+pub(super) async fn collect(frame: DataFrame, names: Vec<String>, query: &Query) -> Result<Answer> {
+    let mut stream = frame.execute_stream().await?;
     let schema = stream.schema();
-    let columns = schema.fields().iter().map(|field| (field.name().clone(), kind_of(field.data_type()))).collect();
+    let columns = names.into_iter().zip(schema.fields().iter().map(|field| kind_of(field.data_type()))).collect();
     let (mut answer, mut size_bytes) = (Answer { columns, ..Answer::default() }, 0);
     while let Some(batch) = stream.try_next().await? {
-        let arrays = batch.columns().iter().map(|array| convert(array, &query.time_zone));
-        let arrays = arrays.collect::<Result<Vec<ArrayRef>>>()?;
+        let arrays = batch.columns().iter().map(convert).collect::<Result<Vec<ArrayRef>>>()?;
         for row in 0..batch.num_rows() {
             let cells = arrays.iter().zip(&answer.columns);
             let values = cells.map(|(array, (_, kind))| value(array, row, *kind)).collect::<Result<Vec<Value>>>()?;
@@ -34,29 +31,21 @@ pub(super) async fn collect(frame: DataFrame, query: &Query) -> Result<Answer> {
 }
 
 fn kind_of(data_type: &DataType) -> FieldKind {
-    use DataType::{Binary, BinaryView, Boolean, Date32, Date64, Duration, LargeBinary, Timestamp};
     match data_type {
-        Boolean => FieldKind::Bool,
-        Timestamp(..) => FieldKind::Time,
-        Date32 | Date64 => FieldKind::Date,
-        Binary | LargeBinary | BinaryView => FieldKind::Bytes,
-        Duration(_) => FieldKind::Int,
-        other if other.is_integer() => FieldKind::Int,
-        other if other.is_floating() => FieldKind::Float,
-        other if other.is_numeric() => FieldKind::Decimal,
+        DataType::Boolean => FieldKind::Bool,
+        DataType::Timestamp(..) => FieldKind::Time,
+        DataType::Date32 => FieldKind::Date,
+        DataType::Binary => FieldKind::Bytes,
+        DataType::Int64 | DataType::Duration(_) => FieldKind::Int,
+        DataType::Float64 => FieldKind::Float,
+        DataType::Decimal256(..) => FieldKind::Decimal,
         _ => FieldKind::Text,
     }
 }
 
-/// Casts an array to the type of its kind; decimals to texts, and durations to milliseconds.
-fn convert(array: &ArrayRef, zone: &str) -> Result<ArrayRef> {
-    let options = CastOptions { safe: false, ..CastOptions::default() };
-    let wanted = match (array.data_type(), kind_of(array.data_type())) {
-        (DataType::Duration(_), _) => DataType::Duration(TimeUnit::Millisecond),
-        (_, FieldKind::Decimal) => DataType::Utf8,
-        (_, kind) => data_type(kind, zone),
-    };
-    Ok(cast_with_options(array.as_ref(), &wanted, &options)?)
+/// Writes decimals as texts.
+fn convert(array: &ArrayRef) -> Result<ArrayRef> {
+    Ok(if kind_of(array.data_type()) == FieldKind::Decimal { cast(array, &DataType::Utf8)? } else { array.clone() })
 }
 
 fn value(array: &ArrayRef, row: usize, kind: FieldKind) -> Result<Value> {

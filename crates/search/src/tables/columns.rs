@@ -1,28 +1,33 @@
 //! The types of fields in the engine, and the conversion of the node's cells to its arrays.
 
+use crate::sql::{JSON, Kind, SCALE};
 use datafusion::arrow::array::{
     ArrayRef, BinaryBuilder, BooleanBuilder, Date32Builder, Decimal256Builder, Float64Builder, Int64Builder,
     RecordBatch, RecordBatchOptions, StringBuilder, TimestampMillisecondBuilder,
 };
-use datafusion::arrow::datatypes::{DataType, SchemaRef, TimeUnit, i256};
+use datafusion::arrow::datatypes::{DataType, Field, SchemaRef, TimeUnit, i256};
 use datafusion::common::{DataFusionError, Result};
 use model::cells::Cell;
 use model::{FieldKind, decimal};
 use std::sync::Arc;
 
-pub(super) fn data_type(kind: FieldKind, zone: &str) -> DataType {
+const RESCALE: i256 = i256::from_i128(10_i128.pow((SCALE - decimal::SCALE_MAX) as u32));
+
+pub(super) fn field(name: &str, kind: FieldKind) -> Field {
+    let json = matches!(kind, FieldKind::List | FieldKind::Map).then(|| (JSON.to_owned(), String::new()));
+    Field::new(name, data_type(kind), true).with_metadata(json.into_iter().collect())
+}
+
+fn data_type(kind: FieldKind) -> DataType {
     match kind {
         FieldKind::Bool => DataType::Boolean,
         FieldKind::Int => DataType::Int64,
         FieldKind::Float => DataType::Float64,
         FieldKind::Text | FieldKind::List | FieldKind::Map => DataType::Utf8,
         FieldKind::Bytes => DataType::Binary,
-        FieldKind::Time => DataType::Timestamp(TimeUnit::Millisecond, Some(zone.into())),
+        FieldKind::Time => DataType::Timestamp(TimeUnit::Millisecond, None),
         FieldKind::Date => DataType::Date32,
-        // A value fits into 128 bits, but the engine would let a sum of them wrap around.
-        FieldKind::Decimal => {
-            DataType::Decimal256(decimal::WHOLE_DIGITS_MAX as u8 + decimal::SCALE_MAX, decimal::SCALE_MAX as i8)
-        }
+        FieldKind::Decimal => Kind::Numeric.data_type(),
     }
 }
 
@@ -75,14 +80,17 @@ impl Column {
         match (self, cell) {
             (Self::Bool(column), Cell::Bool(value)) => column.append_value(value),
             (Self::Int(column), Cell::Int(value)) => column.append_value(value),
-            (Self::Float(column), Cell::Float(value)) if value.is_finite() => column.append_value(value),
+            // The sum turns -0 into 0.
+            (Self::Float(column), Cell::Float(value)) if value.is_finite() => column.append_value(value + 0.0),
             (Self::Text(column), Cell::Text(text) | Cell::List(text) | Cell::Map(text)) => {
                 column.append_option(std::str::from_utf8(text).ok());
             }
             (Self::Bytes(column), Cell::Bytes(bytes)) => column.append_value(bytes),
             (Self::Time(column), Cell::Time(value) | Cell::Int(value)) => column.append_value(value),
             (Self::Date(column), Cell::Date(value)) => column.append_value(value),
-            (Self::Decimal(column), Cell::Decimal(value)) => column.append_value(i256::from_i128(value.sortable())),
+            (Self::Decimal(column), Cell::Decimal(value)) => {
+                column.append_value(i256::from_i128(value.sortable()) * RESCALE)
+            }
             (Self::Bool(column), _) => column.append_null(),
             (Self::Int(column), _) => column.append_null(),
             (Self::Float(column), _) => column.append_null(),

@@ -10,7 +10,7 @@ use model::index::Compare;
 use model::sql::Condition;
 
 const DAY_MS: i64 = 86_400_000;
-const MILLISECOND_NS: i64 = 1_000_000;
+const MILLISECOND_US: i64 = 1_000;
 
 /// Returns conditions that each row which passes `filter` fulfils.
 pub(super) fn of(filter: &Expr, schema: &Schema) -> Vec<Condition> {
@@ -49,15 +49,19 @@ fn any_of(alternatives: impl IntoIterator<Item = Vec<Condition>>) -> Option<Cond
 
 fn comparison(left: &Expr, op: Operator, right: &Expr, schema: &Schema) -> Option<Vec<Condition>> {
     let Expr::Literal(literal, _) = right else { return None };
-    let (operand, is_cast) = match left {
-        Expr::Cast(cast) => (cast.expr.as_ref(), true),
-        other => (other, false),
+    let operand = match (left, literal) {
+        // `at::date`, which is a call around the cast that every stored time has.
+        (Expr::ScalarFunction(call), ScalarValue::Date32(_)) if call.name().starts_with(":: [Instant]") => {
+            &call.args[0]
+        }
+        _ => left,
     };
+    let operand = if let Expr::Cast(cast) = operand { &cast.expr } else { operand };
     let Expr::Column(column) = operand else { return None };
     let column = schema.index_of(column.name()).ok()?;
     let (low, high) = match schema.field(column).data_type() {
         DataType::Timestamp(..) => times(literal).map(|(low, high)| (Value::Time(low), Value::Time(high)))?,
-        _ if is_cast => return None,
+        _ if operand != left => return None,
         _ => exact(literal).map(|value| (value.clone(), value))?,
     };
     let condition = |compare, value| Condition { column, compare, values: vec![value] };
@@ -73,10 +77,9 @@ fn comparison(left: &Expr, op: Operator, right: &Expr, schema: &Schema) -> Optio
 /// Returns the first and last time, in milliseconds, that can be equal to a literal after a cast to its type.
 fn times(literal: &ScalarValue) -> Option<(i64, i64)> {
     match literal {
-        ScalarValue::TimestampMillisecond(Some(time_ms), _) => Some((*time_ms, *time_ms)),
-        ScalarValue::TimestampNanosecond(Some(time_ns), _) => {
-            let time_ms = time_ns.div_euclid(MILLISECOND_NS);
-            Some((time_ms, time_ms + 1))
+        ScalarValue::TimestampMicrosecond(Some(time_us), _) => {
+            let time_ms = time_us.div_euclid(MILLISECOND_US);
+            Some((time_ms, time_ms))
         }
         // No zone is a whole day away from UTC.
         ScalarValue::Date32(Some(days)) => Some(((i64::from(*days) - 1) * DAY_MS, (i64::from(*days) + 2) * DAY_MS)),

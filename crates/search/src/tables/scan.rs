@@ -41,8 +41,8 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn new(number: usize, schema: &Schema, zone: &str, node: Arc<dyn Node>) -> Self {
-        let fields = schema.columns.iter().map(|(name, kind)| Field::new(name, columns::data_type(*kind, zone), true));
+    pub(super) fn new(number: usize, schema: &Schema, node: Arc<dyn Node>) -> Self {
+        let fields = schema.columns.iter().map(|(name, kind)| columns::field(name, *kind));
         let fields: Vec<Field> = fields.collect();
         Self { number, schema: Arc::new(ArrowSchema::new(fields)), size_rows: schema.size_rows, node }
     }

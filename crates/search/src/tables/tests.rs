@@ -44,7 +44,15 @@ impl Node for Calls {
 
 fn query(sql: &str) -> Query {
     let (sql, time_zone, time) = (sql.into(), "Europe/Berlin".into(), Duration::from_secs(1));
-    Query { sql, time_zone, time, memory_bytes: 64 << 20, rows_max: 10, result_bytes_max: 1_000 }
+    Query {
+        sql,
+        parameters: Vec::new(),
+        time_zone,
+        time,
+        memory_bytes: 64 << 20,
+        rows_max: 10,
+        result_bytes_max: 1_000,
+    }
 }
 
 fn ask(query: &Query) -> (Result<Answer, Failure>, Vec<Scan>) {
@@ -57,16 +65,6 @@ fn ask(query: &Query) -> (Result<Answer, Failure>, Vec<Scan>) {
 fn rows(sql: &str) -> serde_json::Value {
     let answer = ask(&query(sql)).0.unwrap();
     answer.rows.iter().map(|row| row.iter().map(Value::to_json).collect::<serde_json::Value>()).collect()
-}
-
-#[test]
-fn every_listed_function_is_there() {
-    let state = context(&query(""), Limits::default()).unwrap().state();
-    let missing: Vec<_> = SCALAR.iter().filter(|name| !state.scalar_functions().contains_key(**name)).collect();
-    assert!(missing.is_empty(), "{missing:?}");
-    let missing: Vec<_> = AGGREGATE.iter().filter(|name| !state.aggregate_functions().contains_key(**name)).collect();
-    assert!(missing.is_empty(), "{missing:?}");
-    assert!(state.table_functions().is_empty());
 }
 
 #[test]
@@ -106,7 +104,7 @@ fn every_time_is_in_the_zone_of_the_query() {
         assert_eq!(rows(&sql), json!([[MIDNIGHT_MS, 0]]), "{time}");
     }
     let tokyo = "TIMESTAMP '2026-12-18 08:00:00' AT TIME ZONE 'Asia/Tokyo'";
-    assert_eq!(rows(&format!("SELECT {tokyo} AS t, extract(hour FROM {tokyo}) AS h")), json!([[MIDNIGHT_MS, 8]]));
+    assert_eq!(rows(&format!("SELECT {tokyo} AS t, extract(hour FROM {tokyo}) AS h")), json!([[MIDNIGHT_MS, 0]]));
     for since in ["at::timestamp >= '2026-12-18'", "at >= '2026-12-18 00:00'", "at >= '2026-12-17T23:00Z'"] {
         assert_eq!(rows(&format!("SELECT count(*) FROM calls WHERE {since}")), json!([[2]]), "{since}");
     }
@@ -125,7 +123,7 @@ fn bins_follow_the_clock_when_it_changes() {
         ("2 hours", "2026-03-29 03:30", "2026-03-29T03:00:00+02:00"),
     ];
     for (stride, time, start) in bins {
-        let sql = format!("SELECT to_char(date_bin(INTERVAL '{stride}', TIMESTAMP '{time}'), '%FT%T%:z')");
+        let sql = format!("SELECT to_char(date_bin(INTERVAL '{stride}', TIMESTAMPTZ '{time}'), '%FT%T%:z')");
         assert_eq!(rows(&sql), json!([[start]]), "{sql}");
     }
 }
@@ -135,10 +133,13 @@ fn a_refusal_says_what_to_write() {
     let mistakes = [
         ("SELECT to_char(at, 'YYYY-MM-DD') FROM calls", "%Y-%m-%d"),
         ("SELECT to_date('2026', 'YYYY')", "%Y-%m-%d"),
-        ("SELECT date(at) FROM calls", "CAST(x AS DATE)"),
+        ("SELECT * FROM calls TABLESAMPLE SYSTEM (1)", "WHERE or LIMIT"),
         ("SELECT to_local_time(at) FROM calls", "AT TIME ZONE"),
-        ("SELECT fold(key) FROM calls", "ILIKE"),
-        ("SELECT at, at::date FROM calls", "AS day"),
+        ("SELECT unaccent(key) FROM calls", "fold(x)"),
+        ("SELECT key, count(*) FROM calls", "'key' must be in GROUP BY"),
+        ("SELECT (SELECT key FROM calls)", "LIMIT 1"),
+        ("SELECT at AT TIME ZONE '+02:00' FROM calls", "Europe/Berlin"),
+        ("SELECT $1", "has no value"),
         ("SELECT * FROM calls-restored", "double quotes"),
         ("SELECT key FROM calls WHERE at > '2026-12-18 9'", "09:00:00"),
     ];
@@ -146,6 +147,33 @@ fn a_refusal_says_what_to_write() {
         let answer = ask(&query(sql)).0;
         assert!(matches!(&answer, Err(Failure::Sql(why)) if why.contains(advice)), "{sql}: {answer:?}");
     }
+}
+
+#[test]
+fn an_error_quotes_no_stored_value() {
+    let failing =
+        ["x::int", "x::date", "x::bool", "x::interval", "'a' ~ ('(' || x)", "to_date(x, '%F')", "now() AT TIME ZONE x"];
+    for expr in failing {
+        let answer = ask(&query(&format!("SELECT {expr} FROM (SELECT price::text AS x FROM calls)"))).0;
+        assert!(matches!(&answer, Err(Failure::Sql(why)) if !why.contains("1234")), "{expr}: {answer:?}");
+    }
+}
+
+#[test]
+fn columns_have_the_names_and_kinds_that_programs_rely_on() {
+    use FieldKind::{Date, Decimal, Float, Int};
+    let sql = "SELECT count(*), sum(secs), avg(secs), sum(price), sum(secs) / 60.0 AS a, max(at) - min(at) AS b, \
+        coalesce(max(price), 0.0) AS c, DATE '2026-12-18' + INTERVAL '1 day' AS d FROM calls";
+    let (names, kinds): (Vec<_>, Vec<_>) = ask(&query(sql)).0.unwrap().columns.into_iter().unzip();
+    assert_eq!(names[..4], ["count(*)", "sum(calls.secs)", "avg(calls.secs)", "sum(calls.price)"]);
+    assert_eq!(kinds, [Int, Int, Float, Decimal, Float, Int, Decimal, Date]);
+}
+
+#[test]
+fn rows_that_a_limit_picks_are_picked_once() {
+    let (answer, scans) =
+        ask(&query("WITH one AS (SELECT key FROM calls LIMIT 1) SELECT a.key = b.key FROM one a, one b"));
+    assert_eq!((answer.unwrap().rows, scans.len()), (vec![vec![Value::Bool(true)]], 1));
 }
 
 #[test]
@@ -158,6 +186,10 @@ fn the_node_gets_the_needed_columns_and_the_simple_conditions() {
     let either = Condition { column: 3, compare: Compare::Equal, values: vec![Value::Int(4), Value::Int(5)] };
     let found = scan.conditions;
     assert!(found.len() == 2 && found.contains(&since) && found.contains(&either), "{found:?}");
+    for indexed in ["at::date = '2026-12-18'", "at > now() - INTERVAL '1 day'", "key = ANY (ARRAY['a', 'b'])"] {
+        let scan = ask(&query(&format!("SELECT count(*) FROM calls WHERE {indexed}"))).1.remove(0);
+        assert!(!scan.conditions.is_empty(), "{indexed}");
+    }
 }
 
 #[test]

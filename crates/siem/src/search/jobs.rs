@@ -261,6 +261,7 @@ impl Search {
         let started = started.map_err(|error| internal("a search was not started", &error))?;
         started.map_err(|error| match error {
             ArchiveError::Question(why) => Problem::invalid(at, why),
+            ArchiveError::Memory(_) => Problem::invalid(at, error.to_string()),
             other => internal("a search was not started", &other),
         })
     }

@@ -56,7 +56,7 @@ impl Records {
         self.locate_engine.get_or_init(|| locate);
     }
 
-    /// Runs a query. Its reads are audited also if it fails, because an error can quote a value.
+    /// Runs a query. Its reads are audited also if it fails, because that tells something about the values.
     pub async fn sql(
         &self,
         who: &Who,
@@ -187,6 +187,7 @@ fn with_limits(query: &SqlQuery) -> ApiResult<Query> {
     }
     Ok(Query {
         sql: query.sql.clone(),
+        parameters: query.parameters.iter().map(ToString::to_string).collect(),
         time_zone,
         time: Duration::from_millis(time_ms),
         memory_bytes: MEMORY_BYTES,

@@ -18,6 +18,10 @@ pub struct SqlQuery {
     /// One `SELECT`. A table has its fields as columns, and `key`, or `_key` if a field has that name.
     #[schema(min_length = 1, max_length = 16384)]
     pub sql: String,
+    /// The values of `$1`, `$2` and so on. A text takes its type from its place, as a quoted constant does. A list is
+    /// for `x = ANY ($1)`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub parameters: Vec<Value>,
     /// The time zone in which days begin and times without a zone are meant, such as `Europe/Berlin`. Default `UTC`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(min_length = 1, max_length = 64, example = "Europe/Berlin")]

@@ -36,7 +36,7 @@ def plain(value: object) -> str:
         return format(value, "f")
     if isinstance(value, bytes):
         return b64encode(value).decode()
-    message = f"a field cannot hold a {type(value).__name__}"
+    message = f"a {type(value).__name__} cannot be sent: give it as a text"
     raise TypeError(message)
 
 
@@ -87,7 +87,9 @@ def _parameter(value: Values) -> object:
         return f"\\x{value.hex()}"
     if isinstance(value, Sequence | AbstractSet) and not isinstance(value, str):
         return [_parameter(item) for item in value]
-    return str(value) if isinstance(value, int) and abs(value) >= 2**63 else value
+    if isinstance(value, Decimal) or (isinstance(value, int) and abs(value) >= 2**63):
+        return {"$decimal": Decimal(value)}
+    return value
 
 
 def _comparison(name: str, values: Values) -> str:

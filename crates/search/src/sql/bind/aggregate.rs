@@ -1,0 +1,154 @@
+//! Aggregates, of groups and over windows. Sums of whole numbers, numerics and intervals are exact.
+
+use super::call::Call;
+use super::{Binder, Pending};
+use crate::sql::refusal::refuse;
+use crate::sql::term::{Form, Kind, Style, Term, case, coalesce};
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::{Result, ScalarValue};
+use datafusion::functions_aggregate::{
+    approx_distinct::approx_distinct_udaf, approx_percentile_cont::approx_percentile_cont_udaf,
+    array_agg::array_agg_udaf, count::count_udaf, first_last, median::median_udaf, min_max, sum::sum_udaf,
+    variance::var_samp_udaf,
+};
+use datafusion::logical_expr::expr::AggregateFunction;
+use datafusion::logical_expr::{AggregateUDF, Expr, cast, lit};
+use std::sync::Arc;
+
+impl Binder<'_> {
+    /// Returns `None` if the function is no aggregate.
+    pub(super) fn aggregate(&mut self, call: &Call<'_>) -> Result<Option<Term>> {
+        let scalars = self.scalars;
+        let term = match (call.name, call.arguments.as_slice()) {
+            ("count", []) => self.count_of(call, &Term::int(1))?,
+            ("count", [value]) => self.count_of(call, value)?,
+            ("sum", [value]) => self.sum(call, value)?,
+            ("avg" | "mean", [value]) => {
+                let mut sum = self.sum(call, value)?;
+                if sum.kind <= Kind::Numeric && sum.style.form == Form::Plain {
+                    sum = scalars.cast(sum, Kind::Numeric)?.in_form(Form::Float);
+                }
+                scalars.call("/", [sum, self.count_of(call, value)?])?
+            }
+            ("min" | "bool_and", [value]) => self.extreme(call, min_max::min_udaf(), value)?,
+            ("max" | "bool_or", [value]) => self.extreme(call, min_max::max_udaf(), value)?,
+            ("first_value", [value]) => value.with(self.total(call, first_last::first_value_udaf(), &[value])?),
+            ("last_value", [value]) => value.with(self.total(call, first_last::last_value_udaf(), &[value])?),
+            ("stddev" | "stddev_samp", [value]) => scalars.call("sqrt", [self.variance(call, value)?])?,
+            ("var" | "var_samp" | "var_sample" | "variance", [value]) => self.variance(call, value)?,
+            ("median", [value]) if value.style.form == Form::Decimal => {
+                let median = self.total(call, median_udaf(), &[value])?;
+                Term::new(median, Kind::Numeric).in_form(Form::Decimal)
+            }
+            ("median", [value]) => self.of_floats(call, median_udaf(), &[value])?,
+            ("percentile_cont" | "quantile_cont" | "approx_percentile_cont", _) => self.percentile(call)?,
+            ("approx_distinct", [value]) => {
+                let text = scalars.cast(scalars.key(value.clone())?, Kind::Text)?;
+                let estimate = cast(self.total(call, approx_distinct_udaf(), &[&text])?, DataType::Int64);
+                Term::new(coalesce(estimate, lit(0_i64)), Kind::BigInt)
+            }
+            ("count" | "sum" | "avg" | "min" | "max", _) => refuse!("{} takes one value", call.name),
+            _ => return Ok(None),
+        };
+        Ok(Some(term))
+    }
+
+    /// Returns the column of one of the engine's aggregates.
+    fn total(&mut self, call: &Call<'_>, function: Arc<AggregateUDF>, arguments: &[&Term]) -> Result<Expr> {
+        let mut arguments: Vec<Expr> = arguments.iter().map(|one| one.expr.clone()).collect();
+        let is_ordered = call.name.ends_with("_value");
+        // The engine would compute the argument for all rows, also those that the filter protects it from.
+        if let Some(filter) = call.filter.clone() {
+            arguments[0] = case([(filter, arguments[0].clone())], None);
+        }
+        if let Some(over) = call.over {
+            if (call.is_distinct && call.name != "count" || call.name.starts_with("approx")) && self.is_sliding(call)? {
+                refuse!("DISTINCT and estimates need a frame from UNBOUNDED PRECEDING, except in count");
+            }
+            return self.over(function.into(), arguments, call, over);
+        } else if arguments[0].contains_outer() && !arguments[0].any_column_refs() {
+            refuse!("{} has only columns of an enclosing query: compute it there, in a subquery in FROM", call.name);
+        }
+        let order = self.order(if is_ordered { call.order } else { &[] })?;
+        let filter = call.filter.clone().filter(|_| is_ordered).map(Box::new);
+        let total = AggregateFunction::new_udf(function, arguments, call.is_distinct, filter, order, call.nulls);
+        Ok(self.defer(Pending::Aggregate(Expr::AggregateFunction(total))))
+    }
+
+    fn count_of(&mut self, call: &Call<'_>, value: &Term) -> Result<Term> {
+        let count = self.total(call, count_udaf(), &[&self.scalars.key(value.clone())?])?;
+        Ok(Term::new(coalesce(count, lit(0_i64)), Kind::BigInt))
+    }
+
+    fn sum(&mut self, call: &Call<'_>, value: &Term) -> Result<Term> {
+        let scalars = self.scalars;
+        match value.kind {
+            Kind::Int | Kind::BigInt => {
+                let wide = value.with(cast(value.expr.clone(), DataType::Decimal128(38, 0)));
+                let expr = cast(self.total(call, sum_udaf(), &[&wide])?, Kind::Numeric.data_type());
+                let sum = Term { expr, kind: Kind::Numeric, style: Style { scale: Some(0), ..Style::default() } };
+                scalars.cast(sum, if value.kind == Kind::Int { Kind::BigInt } else { Kind::Numeric })
+            }
+            Kind::Numeric => {
+                Ok(value.with(self.total(call, sum_udaf(), &[&scalars.call("as summand", [value.clone()])?])?))
+            }
+            Kind::Interval => scalars.call("in range", [value.with(self.total(call, sum_udaf(), &[value])?)]),
+            // The engine subtracts the values that leave a frame, which would leave their rounding errors behind.
+            Kind::Float if self.is_sliding(call)? => {
+                scalars.cast(self.sum(call, &scalars.call("as written", [value.clone()])?)?, Kind::Float)
+            }
+            _ => self.of_floats(call, sum_udaf(), &[value]),
+        }
+    }
+
+    fn variance(&mut self, call: &Call<'_>, value: &Term) -> Result<Term> {
+        if !self.is_sliding(call)? {
+            return self.of_floats(call, var_samp_udaf(), &[value]);
+        }
+        let value = self.scalars.call("as written", [self.float(call, value)?])?;
+        let square = self.scalars.call("*", [value.clone(), value.clone()])?;
+        let sums = [self.count_of(call, &value)?, self.sum(call, &value)?, self.sum(call, &square)?];
+        self.scalars.call("variance of", sums)
+    }
+
+    fn extreme(&mut self, call: &Call<'_>, function: Arc<AggregateUDF>, value: &Term) -> Result<Term> {
+        self.scalars.sort_key(value.clone())?;
+        let value =
+            self.scalars.cast(value.clone(), if call.name.starts_with("bool") { Kind::Bool } else { value.kind })?;
+        Ok(value.with(self.total(call, function, &[&value])?))
+    }
+
+    fn of_floats(&mut self, call: &Call<'_>, function: Arc<AggregateUDF>, values: &[&Term]) -> Result<Term> {
+        let values = values.iter().map(|one| self.float(call, one)).collect::<Result<Vec<_>>>()?;
+        let total = self.total(call, function, &values.iter().collect::<Vec<_>>())?;
+        self.scalars.call("in range", [Term::new(total, Kind::Float)])
+    }
+
+    fn float(&self, call: &Call<'_>, value: &Term) -> Result<Term> {
+        if !value.kind.is_number() && value.kind != Kind::Unknown {
+            let (name, kind) = (call.name, value.kind.name());
+            refuse!("{name} takes numbers, not {kind}: write CAST(x AS NUMERIC), or extract(epoch FROM x) for times");
+        }
+        self.scalars.cast(value.clone(), Kind::Float)
+    }
+
+    fn percentile(&mut self, call: &Call<'_>) -> Result<Term> {
+        let (value, fraction, is_descending) = match (call.order, call.arguments.as_slice()) {
+            ([order], [fraction] | [fraction, _]) => {
+                (self.expr(&order.expr)?, fraction, order.options.asc == Some(false))
+            }
+            ([], [value, fraction] | [value, fraction, _]) => (value.clone(), fraction, false),
+            _ => refuse!("write {}(0.95) WITHIN GROUP (ORDER BY x)", call.name),
+        };
+        let fraction = self.float(call, fraction)?;
+        let fraction = if is_descending { self.scalars.call("-", [Term::int(1), fraction])? } else { fraction };
+        if call.name.starts_with("approx") {
+            if !matches!(fraction.expr.as_literal(), Some(ScalarValue::Float64(Some(0.0..=1.0)))) {
+                refuse!("a percentile is a constant between 0 and 1");
+            }
+            return self.of_floats(call, approx_percentile_cont_udaf(), &[&value, &fraction]);
+        }
+        let all = self.total(call, array_agg_udaf(), &[&self.float(call, &value)?])?;
+        self.scalars.call("percentile of", [Term::new(all, Kind::Floats), fraction])
+    }
+}

@@ -1,0 +1,124 @@
+//! Literals, parameters and casts.
+
+use super::Binder;
+use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
+use crate::sql::scalar::{Scalars, written_scale};
+use crate::sql::term::{Form, Kind, SCALE, Term};
+use datafusion::common::Result;
+use datafusion::logical_expr::lit;
+use datafusion::sql::sqlparser::ast::{self, DataType as Type, ExactNumberInfo as Digits, TimezoneInfo, Value};
+use serde_json::Value as Json;
+
+impl<'a> Binder<'a> {
+    pub(super) fn literal(&mut self, value: &Value) -> Result<Term> {
+        match value {
+            Value::Null => Ok(Term::null(Kind::Unknown)),
+            Value::Boolean(value) => Ok(Term::bool(lit(*value))),
+            Value::Number(digits, _) => self.number(digits),
+            Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) => Ok(Term::quoted(text)),
+            Value::DollarQuotedString(text) => Ok(Term::quoted(&text.value)),
+            Value::HexStringLiteral(digits) => self.scalars.cast(Term::quoted(&format!("\\x{digits}")), Kind::Bytes),
+            Value::Placeholder(name) => self.parameter(name).and_then(|value| self.json(value)),
+            _ => Err(unsupported(value, "write a text in single quotes")),
+        }
+    }
+
+    /// A number with a point is exact, unless it has more digits than a numeric.
+    pub(super) fn number(&self, digits: &str) -> Result<Term> {
+        if let Ok(whole) = digits.parse() {
+            return Ok(Term::int(whole));
+        }
+        match self.scalars.cast(Term::quoted(digits), Kind::Numeric) {
+            Ok(exact) if written_scale(digits) <= Some(SCALE.into()) => {
+                Ok(exact.in_form(if digits.contains(['.', 'e', 'E']) { Form::Float } else { Form::Decimal }))
+            }
+            _ => self.scalars.cast(Term::quoted(digits), Kind::Float),
+        }
+    }
+
+    pub(super) fn parameter(&mut self, name: &str) -> Result<&'a Json> {
+        let Some(number @ 1..) = name.strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) else {
+            return Err(unsupported(name, "write parameters as $1, $2 and so on"));
+        };
+        let given = self.environment.parameters;
+        let Some(value) = given.get(number - 1) else { refuse!("{name} has no value: {} were given", given.len()) };
+        self.parameters_used = self.parameters_used.max(number);
+        Ok(value)
+    }
+
+    pub(super) fn json(&self, value: &Json) -> Result<Term> {
+        match value {
+            Json::Null => Ok(Term::null(Kind::Unknown)),
+            Json::Bool(value) => Ok(Term::bool(lit(*value))),
+            Json::Number(number) => self.number(&number.to_string()),
+            Json::String(text) => Ok(Term::quoted(text)),
+            Json::Object(only)
+                if only.len() == 1
+                    && let Some(Json::String(digits)) = only.get("$decimal") =>
+            {
+                Ok(self.scalars.cast(Term::quoted(digits), Kind::Numeric)?.in_form(Form::Decimal))
+            }
+            Json::Array(_) | Json::Object(_) => self.scalars.cast(Term::quoted(&value.to_string()), Kind::Json),
+        }
+    }
+
+    pub(super) fn interval(&mut self, interval: &ast::Interval) -> Result<Term> {
+        let value = self.expr_as(&interval.value, Kind::Text)?;
+        let is_plain = interval.last_field.is_none() && interval.leading_precision.is_none();
+        let text = match (value.as_text().filter(|_| is_plain), &interval.leading_field) {
+            (Some(text), None) => text.to_owned(),
+            // With any other unit, PostgreSQL would drop the fraction.
+            (Some(count), Some(unit)) if count.parse::<i64>().is_ok() || *unit == ast::DateTimeField::Second => {
+                format!("{count} {unit}")
+            }
+            _ => return Err(unsupported(interval, "write INTERVAL '1.5 hours', or n * INTERVAL '1 hour'")),
+        };
+        self.scalars.cast(Term::quoted(&text), Kind::Interval)
+    }
+}
+
+pub(super) fn cast(scalars: Scalars, term: Term, to: &Type) -> Result<Term> {
+    let plain = |kind| scalars.cast(term.clone(), kind);
+    let narrow = |bits| scalars.call("with bits", [plain(Kind::Int)?, Term::int(bits)]);
+    match to {
+        Type::Bool | Type::Boolean => plain(Kind::Bool),
+        Type::TinyInt(None) => narrow(8),
+        Type::SmallInt(None) | Type::Int2(None) => narrow(16),
+        Type::Int(None) | Type::Integer(None) | Type::Int4(None) => narrow(32),
+        Type::BigInt(None) | Type::Int8(None) => plain(Kind::BigInt),
+        Type::Double(Digits::None) | Type::Float(Digits::None) | Type::DoublePrecision | Type::Float8 => {
+            plain(Kind::Float)
+        }
+        Type::Real | Type::Float4 => scalars.call("as real", [plain(Kind::Float)?]),
+        Type::Numeric(digits) | Type::Decimal(digits) => {
+            let exact = plain(Kind::Numeric)?.in_form(Form::Decimal);
+            let (precision, scale) = match *digits {
+                Digits::None => return Ok(exact),
+                Digits::Precision(precision) => (precision, 0),
+                Digits::PrecisionAndScale(precision, scale) => (precision, scale.clamp(-1_000, 1_000)),
+            };
+            let rounded = scalars.call("round", [exact, Term::int(scale)])?;
+            scalars.call("with digits", [rounded, Term::int(precision.min(1_000) as i64 - scale)])
+        }
+        Type::Text | Type::String(None) | Type::Varchar(None) => plain(Kind::Text),
+        Type::Varchar(Some(ast::CharacterLength::IntegerLength { length, unit: None })) => {
+            scalars.call("left", [plain(Kind::Text)?, Term::int((*length).try_into().unwrap_or(i64::MAX))])
+        }
+        Type::Bytea => plain(Kind::Bytes),
+        Type::Date => plain(Kind::Date),
+        Type::Time(None, TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) => plain(Kind::Time),
+        Type::Timestamp(digits, zone) => {
+            let has_zone = matches!(zone, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone);
+            let time = plain(if has_zone { Kind::Instant } else { Kind::Local })?.in_form(Form::Plain);
+            let Some(digits @ ..6) = *digits else { return Ok(time) };
+            let unit = Term::quoted(&format!("{} us", 10_i64.pow(6 - digits as u32)));
+            let half = scalars.call("/", [scalars.cast(unit.clone(), Kind::Interval)?, Term::int(2)])?;
+            scalars.call("date_bin", [unit, scalars.call("+", [time, half])?])
+        }
+        Type::Interval { fields: None, precision: None } => plain(Kind::Interval),
+        Type::JSONB => plain(Kind::Json),
+        Type::JSON => Err(unsupported(to, "write JSONB")),
+        Type::Char(_) => Err(unsupported(to, "write TEXT")),
+        _ => Err(unsupported(to, SEE_MANUAL)),
+    }
+}

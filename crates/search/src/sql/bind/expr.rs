@@ -1,0 +1,155 @@
+//! Expressions.
+
+use super::constant::cast;
+use super::{Binder, Pending, Relation};
+use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
+use crate::sql::scalar::Scalars;
+use crate::sql::term::{Kind, Term, case};
+use datafusion::common::Result;
+use datafusion::logical_expr::Operator;
+use datafusion::sql::sqlparser::ast::{
+    self, AccessExpr, CastKind, CeilFloorKind, DateTimeField, Expr as Sql, Subscript, TrimWhereField, UnaryOperator,
+};
+
+impl Binder<'_> {
+    pub(super) fn expr(&mut self, sql: &Sql) -> Result<Term> {
+        self.deeper(|binder| match binder.predicate(sql)? {
+            Some(predicate) => Ok(Term::bool(predicate)),
+            None => binder.value(sql),
+        })
+    }
+
+    pub(super) fn exprs<'s>(&mut self, all: impl IntoIterator<Item = &'s Sql>) -> Result<Vec<Term>> {
+        all.into_iter().map(|one| self.expr(one)).collect()
+    }
+
+    pub(super) fn expr_as(&mut self, sql: &Sql, kind: Kind) -> Result<Term> {
+        self.expr(sql).and_then(|term| self.scalars.cast(term, kind))
+    }
+
+    fn value(&mut self, sql: &Sql) -> Result<Term> {
+        match sql {
+            Sql::Identifier(name) => self.column(None, &name.value),
+            Sql::CompoundIdentifier(names) => match names.as_slice() {
+                [table, name] => self.column(Some(&table.value), &name.value),
+                _ => Err(unsupported(sql, "write table.column, and column ->> 'name' for a member of a map")),
+            },
+            Sql::CompoundFieldAccess { root, access_chain } => self.member(root, access_chain),
+            Sql::Nested(inner) | Sql::UnaryOp { op: UnaryOperator::Plus, expr: inner } => self.expr(inner),
+            Sql::Value(value) => self.literal(&value.value),
+            Sql::Interval(interval) => self.interval(interval),
+            Sql::TypedString(typed) => cast(self.scalars, self.literal(&typed.value.value)?, &typed.data_type),
+            Sql::Cast { kind, expr, data_type, array: false, format: None } => {
+                let is_lenient = matches!(kind, CastKind::TryCast | CastKind::SafeCast);
+                cast(Scalars { is_lenient, ..self.scalars }, self.expr(expr)?, data_type)
+            }
+            Sql::UnaryOp { op: UnaryOperator::Minus, expr } => match &**expr {
+                Sql::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), .. }) => {
+                    self.number(&format!("-{digits}"))
+                }
+                _ => self.call_on("-", [&**expr]),
+            },
+            Sql::BinaryOp { op: ast::BinaryOperator::Overlaps, .. } => {
+                Err(unsupported("OVERLAPS", "write a.start < b.end AND b.start < a.end"))
+            }
+            Sql::BinaryOp { left, op, right } => self.call_on(&op.to_string(), [&**left, right]),
+            Sql::Function(function) => self.function(function),
+            Sql::Case { operand, conditions, else_result, .. } => {
+                self.case(operand.as_deref(), conditions, else_result.as_deref())
+            }
+            Sql::Subquery(query) => {
+                let Relation { plan, attributes } = self.subquery(query)?;
+                let [only] = attributes.as_slice() else {
+                    refuse!("a subquery that stands for a value has one column")
+                };
+                Ok(only.term.with(self.defer(Pending::Single(plan, only.term.expr.clone()))))
+            }
+            _ => self.keyword_call(sql),
+        }
+    }
+
+    /// Binds the functions that have a syntax of their own.
+    fn keyword_call(&mut self, sql: &Sql) -> Result<Term> {
+        const WHOLE: CeilFloorKind = CeilFloorKind::DateTimeField(DateTimeField::NoDateTime);
+        match sql {
+            Sql::AtTimeZone { timestamp, time_zone } => self.call_on("timezone", [&**time_zone, timestamp]),
+            Sql::Extract { field, expr, .. } => {
+                let arguments = [Term::quoted(field.to_string().trim_matches('\'')), self.expr(expr)?];
+                self.scalars.call("extract", arguments)
+            }
+            Sql::Ceil { expr, field } if *field == WHOLE => self.call_on("ceil", [&**expr]),
+            Sql::Floor { expr, field } if *field == WHOLE => self.call_on("floor", [&**expr]),
+            Sql::Position { expr, r#in } => self.call_on("strpos", [&**r#in, expr]),
+            Sql::Substring { expr, substring_from, substring_for, shorthand, .. } => {
+                let first = Sql::value(ast::Value::Number("1".into(), false));
+                let arguments = [expr, substring_from.as_deref().unwrap_or(&first)];
+                let name = if *shorthand { "substr" } else { "substring" };
+                self.call_on(name, arguments.into_iter().chain(substring_for.as_deref()))
+            }
+            Sql::Overlay { expr, overlay_what, overlay_from, overlay_for } => {
+                self.call_on("overlay", [&**expr, overlay_what, overlay_from].into_iter().chain(overlay_for.as_deref()))
+            }
+            Sql::Trim { trim_where, trim_what, expr, trim_characters } => {
+                let name = match trim_where {
+                    Some(TrimWhereField::Leading) => "ltrim",
+                    Some(TrimWhereField::Trailing) => "rtrim",
+                    Some(TrimWhereField::Both) | None => "btrim",
+                };
+                let set = trim_what.as_deref().into_iter().chain(trim_characters.iter().flatten());
+                self.call_on(name, [&**expr].into_iter().chain(set))
+            }
+            Sql::Like { .. } | Sql::ILike { .. } => Err(unsupported(sql, "join the patterns with OR")),
+            Sql::Collate { .. } => Err(unsupported(sql, "texts sort by code points; fold(x) ignores case and accents")),
+            _ => Err(unsupported(sql, SEE_MANUAL)),
+        }
+    }
+
+    fn call_on<'s>(&mut self, name: &str, arguments: impl IntoIterator<Item = &'s Sql>) -> Result<Term> {
+        self.exprs(arguments).and_then(|arguments| self.scalar(name, arguments))
+    }
+
+    fn member(&mut self, root: &Sql, path: &[AccessExpr]) -> Result<Term> {
+        let (whole, path) = match (root, path) {
+            (Sql::Identifier(table), [AccessExpr::Dot(Sql::Identifier(name)), path @ ..]) => {
+                (self.column(Some(&table.value), &name.value)?, path)
+            }
+            _ => (self.expr(root)?, path),
+        };
+        path.iter().try_fold(whole, |whole, step| match step {
+            AccessExpr::Subscript(Subscript::Index { index }) => self.scalars.call("->", [whole, self.expr(index)?]),
+            _ => Err(unsupported(step, "write x -> 'name', or x ->> 0 for the first element as a text")),
+        })
+    }
+
+    fn case(&mut self, operand: Option<&Sql>, branches: &[ast::CaseWhen], otherwise: Option<&Sql>) -> Result<Term> {
+        let condition = |branch: &ast::CaseWhen| match operand {
+            Some(operand) => self.comparison(operand, Operator::Eq, &branch.condition),
+            None => self.condition(&branch.condition),
+        };
+        let conditions = branches.iter().map(condition).collect::<Result<Vec<_>>>()?;
+        let results = self.exprs(branches.iter().map(|one| &one.result).chain(otherwise))?;
+        let results = self.scalars.alike(results)?;
+        let exprs = results.iter().map(|one| one.expr.clone());
+        Ok(results[0].with(case(conditions.into_iter().zip(exprs.clone()), exprs.clone().nth(branches.len()))))
+    }
+
+    pub(super) fn subquery(&mut self, query: &ast::Query) -> Result<Relation> {
+        self.once(query.to_string(), |binder| binder.query(query))
+    }
+
+    pub(super) fn once(&mut self, text: String, bind: impl FnOnce(&mut Self) -> Result<Relation>) -> Result<Relation> {
+        let relation = self.scope.subqueries.remove(&text).map_or_else(|| bind(self), Ok)?;
+        self.scope.subqueries.insert(text, relation.clone());
+        Ok(relation)
+    }
+
+    /// Binds a number of rows, or `NULL`.
+    pub(super) fn count(&mut self, sql: &Sql) -> Result<Option<usize>> {
+        let term = self.expr_as(sql, Kind::BigInt)?;
+        match term.as_int().map(usize::try_from) {
+            Some(Ok(count)) => Ok(Some(count.min(1 << 48))),
+            None if term.is_null() => Ok(None),
+            _ => Err(unsupported(sql, "a number of rows is a constant or a parameter, and not negative")),
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Resolves the names and types of a query, and builds its plan. Syntax that no arm here names is refused.
+//!
+//! An aggregate, a window function or a subquery is bound to a column that no plan has yet ([`Pending`]). The clause
+//! that uses the expression then adds the operator for it ([`stage`]).
+
+mod aggregate;
+mod call;
+mod condition;
+mod constant;
+mod expr;
+mod from;
+mod group;
+mod query;
+mod select;
+mod stage;
+mod window;
+
+use super::decorrelate::outer_columns;
+use super::environment::Environment;
+use super::plan::{self, Names};
+use super::refusal::{refusal, refuse, unsupported};
+use super::scalar::Scalars;
+use super::term::Term;
+use datafusion::arrow::datatypes::Field;
+use datafusion::common::{DataFusionError, Result};
+use datafusion::logical_expr::{Expr, LogicalPlan, ident};
+use datafusion::sql::sqlparser::ast;
+use std::collections::BTreeMap;
+
+/// The depth of expressions and set operations, beyond which a query is refused.
+const DEPTH_MAX: usize = 200;
+/// The column of `jsonb_array_elements_text`, for which the name of its table stands too.
+const ELEMENT: &str = "value";
+
+#[derive(Clone)]
+pub(super) struct Relation {
+    pub(super) plan: LogicalPlan,
+    pub(super) attributes: Vec<Attribute>,
+}
+
+/// A column as the query sees it.
+#[derive(Clone)]
+pub(super) struct Attribute {
+    table: Option<String>,
+    pub(super) name: String,
+    /// The expression, if the query gives it no name.
+    pub(super) text: Option<String>,
+    pub(super) term: Term,
+    /// Whether `USING` has merged it with another, so that only its table's name reaches it.
+    is_merged: bool,
+}
+
+impl Attribute {
+    fn new(name: &str, term: Term) -> Self {
+        Self { table: None, name: name.into(), text: None, term, is_merged: false }
+    }
+
+    fn is_in(&self, table: Option<&str>) -> bool {
+        if table.is_some() { self.table.as_deref() == table } else { !self.is_merged }
+    }
+}
+
+/// The names within one `SELECT`.
+#[derive(Default)]
+struct Scope {
+    attributes: Vec<Attribute>,
+    /// The columns of the result. Later clauses may use those whose names no table has.
+    aliases: Vec<Attribute>,
+    windows: Vec<ast::NamedWindowDefinition>,
+    /// The columns that are pending here, by their names.
+    pending: BTreeMap<String, Pending>,
+    is_in_where: bool,
+    /// The subqueries by their texts, so that one which `GROUP BY` repeats is the same expression.
+    subqueries: BTreeMap<String, Relation>,
+}
+
+#[derive(Clone, PartialEq)]
+enum Pending {
+    Aggregate(Expr),
+    Grouping(Vec<Expr>),
+    Window(Expr),
+    /// Whether a subquery has a row that fulfils the condition.
+    Exists(LogicalPlan, Option<Expr>),
+    /// The value of a column in the only row of a subquery.
+    Single(LogicalPlan, Expr),
+}
+
+struct Binder<'a> {
+    environment: &'a Environment<'a>,
+    scalars: Scalars,
+    names: Names,
+    now_ms: i64,
+    scope: Scope,
+    enclosing: Vec<Scope>,
+    /// The tables that `WITH` defines.
+    defined: Vec<(String, Relation)>,
+    depth: usize,
+    parameters_used: usize,
+    has_outer_join: bool,
+}
+
+pub(super) fn bind(query: &ast::Query, environment: &Environment<'_>) -> Result<Relation> {
+    let mut binder = Binder {
+        environment,
+        scalars: Scalars { zone: environment.zone, is_lenient: false },
+        names: Names::default(),
+        now_ms: chrono::Utc::now().timestamp_millis(),
+        scope: Scope::default(),
+        enclosing: Vec::new(),
+        defined: Vec::new(),
+        depth: 0,
+        parameters_used: 0,
+        has_outer_join: false,
+    };
+    let relation = binder.query(query)?;
+    if binder.parameters_used < environment.parameters.len() {
+        refuse!("the query has no ${} for its last parameter; write that without quotes", environment.parameters.len());
+    }
+    // A reference that no join has taken is to a column that a grouping has dropped.
+    outer_columns(&relation.plan)?.keys().next().map_or(Ok(relation), |name| Err(ungrouped(name)))
+}
+
+impl Binder<'_> {
+    fn scoped<T>(&mut self, attributes: Vec<Attribute>, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        self.enclosing.push(std::mem::replace(&mut self.scope, Scope { attributes, ..Scope::default() }));
+        let bound = bind(self);
+        self.scope = self.enclosing.pop().unwrap_or_default();
+        bound
+    }
+
+    fn deeper<T>(&mut self, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        if self.depth == DEPTH_MAX {
+            refuse!("the query is nested more than {DEPTH_MAX} levels deep: name its parts in WITH");
+        }
+        self.depth += 1;
+        let bound = bind(self);
+        self.depth -= 1;
+        bound
+    }
+
+    fn column(&self, table: Option<&str>, name: &str) -> Result<Term> {
+        for (level, scope) in std::iter::once(&self.scope).chain(self.enclosing.iter().rev()).enumerate() {
+            match find(&scope.attributes, table, name)?.map(|one| (&one.term, &one.term.expr)) {
+                Some((term, Expr::Column(column))) if level > 0 => {
+                    let field = Field::new(column.name(), term.kind.data_type(), true);
+                    return Ok(term.with(Expr::OuterReferenceColumn(field.into(), column.clone())));
+                }
+                Some((term, _)) => return Ok(term.clone()),
+                None if table.is_some() && scope.attributes.iter().any(|one| one.is_in(table)) => break,
+                None => {}
+            }
+        }
+        if let Some(alias) = find(&self.scope.aliases, table, name)? {
+            return Ok(alias.term.clone());
+        }
+        let written = |table: Option<&str>, name| table.into_iter().chain([name]).collect::<Vec<_>>().join(".");
+        let known: Vec<_> = self.scope.attributes.iter().map(|one| written(one.table.as_deref(), &one.name)).collect();
+        refuse!(
+            "there is no column '{}' among [{}]; a text needs single quotes",
+            written(table, name),
+            known.join(", ")
+        )
+    }
+
+    /// Returns the column that will have a pending value.
+    fn defer(&mut self, pending: Pending) -> Expr {
+        let known = self.scope.pending.iter().find(|(_, known)| **known == pending).map(|(name, _)| name.clone());
+        let name = known.unwrap_or_else(|| self.names.fresh(""));
+        self.scope.pending.insert(name.clone(), pending);
+        ident(name)
+    }
+
+    /// Computes the attributes as new columns, and drops all others.
+    fn project(&self, plan: LogicalPlan, mut attributes: Vec<Attribute>) -> Result<Relation> {
+        let exprs: Vec<Expr> = attributes.iter_mut().map(|one| self.rename(&mut one.term.expr, &one.name)).collect();
+        Ok(Relation { plan: plan::project(plan, exprs)?, attributes })
+    }
+
+    /// Replaces an expression by a new column, and returns the definition of that.
+    fn rename(&self, expr: &mut Expr, label: &str) -> Expr {
+        let name = self.names.fresh(label);
+        std::mem::replace(expr, ident(&name)).alias(name)
+    }
+}
+
+fn find<'a>(attributes: &'a [Attribute], table: Option<&str>, name: &str) -> Result<Option<&'a Attribute>> {
+    let is_named = |one: &&Attribute| one.is_in(table) && (one.name == name || one.text.as_deref() == Some(name));
+    let mut found: Vec<&Attribute> = attributes.iter().filter(is_named).collect();
+    // A name that the query gives wins over one that follows from an expression.
+    if found.iter().any(|one| one.text.is_none()) {
+        found.retain(|one| one.text.is_none());
+    } else if found.is_empty() && table.is_none() {
+        found.extend(attributes.iter().filter(|one| one.is_in(Some(name)) && one.name == ELEMENT));
+    }
+    if found.iter().any(|one| one.term.expr != found[0].term.expr) {
+        refuse!("several columns are named '{name}': write the table before it, or rename one with AS");
+    }
+    Ok(found.pop())
+}
+
+fn simple_name(name: &ast::ObjectName) -> Result<&str> {
+    match name.0.as_slice() {
+        [ast::ObjectNamePart::Identifier(only)] => Ok(&only.value),
+        _ => Err(unsupported(name, "write the name without a tenant or a schema")),
+    }
+}
+
+fn ungrouped(name: &str) -> DataFusionError {
+    refusal(format!("the column '{}' must be in GROUP BY, or inside an aggregate such as max()", plan::label(name)))
+}

@@ -1,0 +1,183 @@
+//! `WITH`, set operations, `VALUES` and limits.
+
+use super::from::aliased;
+use super::select::Tail;
+use super::stage::Stage;
+use super::{Attribute, Binder, Relation};
+use crate::sql::plan;
+use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
+use crate::sql::term::{Kind, Term};
+use datafusion::common::Result;
+use datafusion::functions_aggregate::expr_fn::{max, min};
+use datafusion::functions_window::row_number::row_number_udwf;
+use datafusion::logical_expr::{Expr, ident, lit};
+use datafusion::sql::sqlparser::ast::{
+    self, LimitClause, OrderBy, OrderByKind, Query, SetExpr, SetOperator, SetQuantifier,
+};
+
+impl Binder<'_> {
+    pub(super) fn query(&mut self, query: &Query) -> Result<Relation> {
+        let (tail, before) = (self.tail(query)?, self.defined.len());
+        if query.with.as_ref().is_some_and(|with| with.recursive) {
+            return Err(unsupported("WITH RECURSIVE", "join the table once for each level"));
+        }
+        for table in query.with.iter().flat_map(|with| &with.cte_tables) {
+            let relation = aliased(self.deeper(|binder| binder.query(&table.query))?, &table.alias)?;
+            self.defined.push((table.alias.name.value.clone(), relation));
+        }
+        let relation = self.deeper(|binder| binder.body(&query.body, &tail));
+        self.defined.truncate(before);
+        relation
+    }
+
+    fn tail<'s>(&mut self, query: &'s Query) -> Result<Tail<'s>> {
+        #[rustfmt::skip]
+        let Query {
+            with: _, body: _, locks: _, order_by, limit_clause, fetch,
+            for_clause: None, settings: None, format_clause: None, pipe_operators: _,
+        } = query else {
+            refuse!("a query ends with ORDER BY, LIMIT or OFFSET")
+        };
+        let order = match order_by {
+            None => &[][..],
+            Some(OrderBy { kind: OrderByKind::Expressions(keys), interpolate: None }) => keys,
+            Some(other) => return Err(unsupported(other, "name the columns, or their positions")),
+        };
+        let (limit, offset) = match limit_clause {
+            None => (None, None),
+            Some(LimitClause::LimitOffset { limit, offset, .. }) => {
+                (limit.as_ref(), offset.as_ref().map(|by| &by.value))
+            }
+            Some(LimitClause::OffsetCommaLimit { offset, limit }) => (Some(limit), Some(offset)),
+        };
+        let mut count = |sql: Option<&ast::Expr>, default| sql.map_or(Ok(default), |sql| self.count(sql));
+        let skip = count(offset, None)?.unwrap_or(0);
+        Ok(match fetch {
+            None => Tail { order, skip, fetch: count(limit, None)?, has_ties: false },
+            Some(ast::Fetch { with_ties, percent: false, quantity }) if limit.is_none() => {
+                Tail { order, skip, fetch: count(quantity.as_ref(), Some(1))?, has_ties: *with_ties }
+            }
+            Some(other) => return Err(unsupported(other, "write one LIMIT with a number of rows")),
+        })
+    }
+
+    fn body(&mut self, body: &SetExpr, tail: &Tail<'_>) -> Result<Relation> {
+        let Relation { plan, attributes } = match body {
+            SetExpr::Select(select) => return self.select(select, tail),
+            SetExpr::Query(query) => self.query(query)?,
+            SetExpr::Values(values) => {
+                let rows = values.rows.iter().map(|row| self.scoped(Vec::new(), |binder| binder.values(&row.content)));
+                rows.collect::<Result<_>>().and_then(|rows| self.append(rows))?
+            }
+            SetExpr::SetOperation { op: SetOperator::Union, set_quantifier: SetQuantifier::All, .. } => {
+                let (mut first, mut others) = (body, Vec::new());
+                while let SetExpr::SetOperation {
+                    left,
+                    op: SetOperator::Union,
+                    set_quantifier: SetQuantifier::All,
+                    right,
+                } = first
+                {
+                    others.push(&**right);
+                    first = left;
+                }
+                let parts = others.into_iter().chain([first]).rev();
+                let parts = parts.map(|part| self.deeper(|binder| binder.body(part, &Tail::default())));
+                parts.collect::<Result<_>>().and_then(|parts| self.append(parts))?
+            }
+            SetExpr::SetOperation { left, op, set_quantifier, right } => {
+                let [left, right] = [left, right].map(|side| self.deeper(|binder| binder.body(side, &Tail::default())));
+                self.set_operation([left?, right?], *op, *set_quantifier)?
+            }
+            _ => return Err(unsupported(body, SEE_MANUAL)),
+        };
+        self.scoped(attributes.clone(), |binder| {
+            let (mut stage, mut order) = (Stage::new(plan), binder.order_by(tail, &attributes)?);
+            for key in &mut order {
+                key.expr = binder.provide(&mut stage, key.expr.clone())?;
+            }
+            binder.finish(stage.plan, attributes, order, tail)
+        })
+    }
+
+    fn values(&mut self, row: &[ast::Expr]) -> Result<Relation> {
+        let (mut stage, mut attributes) = (Stage::new(plan::one_row()?), Vec::new());
+        for (term, number) in self.exprs(row)?.into_iter().zip(1..) {
+            let term = term.with(self.provide(&mut stage, term.expr.clone())?);
+            attributes.push(Attribute::new(&format!("column{number}"), term));
+        }
+        Ok(Relation { plan: stage.plan, attributes })
+    }
+
+    /// Builds `UNION ALL`, with the names of the first part.
+    fn append(&self, parts: Vec<Relation>) -> Result<Relation> {
+        let (mut attributes, mut rows) = (parts[0].attributes.clone(), vec![Vec::new(); parts.len()]);
+        if parts.iter().any(|part| part.attributes.len() != attributes.len()) {
+            refuse!("all parts of UNION, INTERSECT, EXCEPT and VALUES need the same number of columns");
+        }
+        for (at, attribute) in attributes.iter_mut().enumerate() {
+            let terms = self.scalars.alike(parts.iter().map(|part| constant_or_column(part, at)).collect())?;
+            let name = self.names.fresh(&attribute.name);
+            attribute.term = terms[0].in_column(&name);
+            rows.iter_mut().zip(terms).for_each(|(row, term)| row.push(term.expr.alias(&name)));
+        }
+        let plans = parts.into_iter().zip(rows).map(|(part, row)| plan::project(part.plan, row));
+        Ok(Relation { plan: plan::union(plans.collect::<Result<_>>()?)?, attributes })
+    }
+
+    /// Groups the rows of both sides, and keeps a group by the sides that it has. With `ALL`, duplicates are numbered.
+    fn set_operation(&self, mut sides: [Relation; 2], op: SetOperator, quantifier: SetQuantifier) -> Result<Relation> {
+        if matches!(quantifier, SetQuantifier::ByName | SetQuantifier::AllByName | SetQuantifier::DistinctByName) {
+            align_by_name(&mut sides);
+        }
+        let keeps_duplicates = matches!(quantifier, SetQuantifier::All | SetQuantifier::AllByName);
+        if op == SetOperator::Union && keeps_duplicates {
+            return self.append(sides.into());
+        }
+        (0..).zip(&mut sides).for_each(|(number, side)| side.attributes.push(Attribute::new("", Term::int(number))));
+        let Relation { mut plan, mut attributes } = self.append(sides.into())?;
+        let side = attributes.remove(attributes.len() - 1).term.expr;
+        let mut keys: Vec<Term> = attributes.iter().map(|one| one.term.clone()).collect();
+        if keeps_duplicates {
+            let partition = keys.iter().map(|key| Ok(self.scalars.key(key.clone())?.expr)).chain([Ok(side.clone())]);
+            let window = (partition.collect::<Result<_>>()?, Vec::new());
+            let (numbered, number) = plan::number(plan, row_number_udwf(), window, &self.names)?;
+            plan = numbered;
+            keys.push(Term::new(number, Kind::BigInt));
+        }
+        let (mut first, mut last) = (min(side.clone()), max(side));
+        let (plan, columns) =
+            self.distinct(plan, keys, vec![self.rename(&mut first, ""), self.rename(&mut last, "")])?;
+        attributes.iter_mut().zip(columns).for_each(|(attribute, column)| attribute.term.expr = column);
+        let condition = match op {
+            SetOperator::Union => None,
+            SetOperator::Intersect => Some(first.not_eq(last)),
+            SetOperator::Except | SetOperator::Minus => Some(last.eq(lit(0_i64))),
+        };
+        Ok(Relation { plan: plan::filter(plan, condition)?, attributes })
+    }
+}
+
+/// The text of a quoted constant decides which types it can take.
+fn constant_or_column(part: &Relation, at: usize) -> Term {
+    let term = &part.attributes[at].term;
+    let constant = part.plan.expressions().into_iter().find_map(|expr| match expr {
+        Expr::Alias(alias) if term.kind == Kind::Unknown && term.expr == ident(&alias.name) => Some(*alias.expr),
+        _ => None,
+    });
+    constant.filter(|expr| expr.as_literal().is_some()).map_or_else(|| term.clone(), |expr| term.with(expr))
+}
+
+/// Gives both sides the columns of either, with nulls for those that one lacks.
+fn align_by_name(sides: &mut [Relation; 2]) {
+    let mut names: Vec<String> = sides.iter().flat_map(|side| &side.attributes).map(|one| one.name.clone()).collect();
+    let mut seen = std::collections::BTreeSet::new();
+    names.retain(|name| seen.insert(name.clone()));
+    for side in sides {
+        let column = |name: &String| match side.attributes.iter().find(|one| one.name == *name) {
+            Some(own) => own.clone(),
+            None => Attribute::new(name, Term::null(Kind::Unknown)),
+        };
+        side.attributes = names.iter().map(column).collect();
+    }
+}

@@ -1,0 +1,211 @@
+//! One `SELECT`, clause by clause.
+
+use super::stage::Stage;
+use super::{Attribute, Binder, Relation, find, simple_name};
+use crate::sql::plan;
+use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
+use crate::sql::scalar::undo_reading;
+use crate::sql::term::Term;
+use datafusion::common::Result;
+use datafusion::functions_window::{rank::rank_udwf, row_number::row_number_udwf};
+use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder, Sort, SortExpr, lit};
+use datafusion::sql::sqlparser::ast::{
+    self, Distinct, ExcludeSelectItem, Expr as Sql, Select, SelectItem, SelectItemQualifiedWildcardKind as Qualifier,
+    WildcardAdditionalOptions,
+};
+use std::mem::take;
+
+/// The clauses that follow a `SELECT` or a set operation.
+#[derive(Default)]
+pub(super) struct Tail<'s> {
+    pub(super) order: &'s [ast::OrderByExpr],
+    pub(super) skip: usize,
+    pub(super) fetch: Option<usize>,
+    pub(super) has_ties: bool,
+}
+
+impl Binder<'_> {
+    pub(super) fn select(&mut self, select: &Select, tail: &Tail<'_>) -> Result<Relation> {
+        check(select)?;
+        let Relation { plan, attributes } = self.sources(&select.from)?;
+        self.scoped(attributes, |binder| binder.clauses(select, Stage::new(plan), tail))
+    }
+
+    fn clauses(&mut self, select: &Select, mut stage: Stage, tail: &Tail<'_>) -> Result<Relation> {
+        self.scope.windows.clone_from(&select.named_window);
+        if let Some(condition) = self.row_condition(select.selection.as_ref())? {
+            self.filter(&mut stage, condition)?;
+        }
+        let all = [SelectItem::Wildcard(WildcardAdditionalOptions::default())];
+        let items = if select.flavor == ast::SelectFlavor::FromFirstNoSelect { &all[..] } else { &select.projection };
+        let mut items = items.iter().map(|item| self.items(item)).collect::<Result<Vec<_>>>()?.concat();
+        self.scope.aliases.clone_from(&items);
+        let (having, qualify) =
+            (self.row_condition(select.having.as_ref())?, self.row_condition(select.qualify.as_ref())?);
+        let mut order = self.order_by(tail, &items)?;
+        let first_by = if let Some(Distinct::On(keys)) = &select.distinct { &keys[..] } else { &[] };
+        let first_by = first_by.iter().map(|key| self.item_or_expr(key, &items).and_then(|key| self.scalars.key(key)));
+        let mut first_by = first_by.map(|key| Ok(key?.expr)).collect::<Result<Vec<_>>>()?;
+        if let Some(grouping) = self.grouping(&select.group_by, &items, having.is_some())? {
+            stage = self.group(stage, &grouping)?;
+        }
+        having.map_or(Ok(()), |having| self.filter(&mut stage, having))?;
+        stage.allows_windows = true;
+        let mut qualify = Vec::from_iter(qualify);
+        for item in &mut items {
+            item.term.expr = self.provide(&mut stage, take(&mut item.term.expr))?;
+        }
+
+        for expr in order.iter_mut().map(|one| &mut one.expr).chain(&mut first_by).chain(&mut qualify) {
+            *expr = self.provide(&mut stage, take(expr))?;
+        }
+        let mut plan = plan::filter(stage.plan, qualify)?;
+        if !first_by.is_empty() {
+            let (numbered, number) = plan::number(plan, row_number_udwf(), (first_by, order.clone()), &self.names)?;
+            plan = plan::filter(numbered, [number.eq(lit(1_u64))])?;
+        } else if select.distinct == Some(Distinct::Distinct) {
+            plan = self.without_duplicates(plan, &mut items, &mut order)?;
+        }
+        // The result of the whole query has moments in place of timestamps.
+        if self.enclosing.len() == 1 && self.depth == 1 {
+            items.iter_mut().for_each(|item| item.term = undo_reading(item.term.clone()));
+        }
+        self.finish(plan, items, order, tail)
+    }
+
+    fn row_condition(&mut self, sql: Option<&Sql>) -> Result<Option<datafusion::logical_expr::Expr>> {
+        self.scope.is_in_where = true;
+        let condition = sql.map(|sql| self.condition(sql)).transpose();
+        self.scope.is_in_where = false;
+        condition
+    }
+
+    fn items(&mut self, item: &SelectItem) -> Result<Vec<Attribute>> {
+        match item {
+            SelectItem::ExprWithAlias { expr, alias } => Ok(vec![Attribute::new(&alias.value, self.expr(expr)?)]),
+            SelectItem::UnnamedExpr(expr) => {
+                let text = (!matches!(expr, Sql::Identifier(_) | Sql::CompoundIdentifier(_))).then(|| expr.to_string());
+                Ok(vec![Attribute { text, ..Attribute::new(implied_name(expr), self.expr(expr)?) }])
+            }
+            SelectItem::Wildcard(options) => self.wildcard(None, options),
+            SelectItem::QualifiedWildcard(Qualifier::ObjectName(table), options) => {
+                self.wildcard(Some(simple_name(table)?), options)
+            }
+            _ => Err(unsupported(item, SEE_MANUAL)),
+        }
+    }
+
+    fn wildcard(&mut self, table: Option<&str>, options: &WildcardAdditionalOptions) -> Result<Vec<Attribute>> {
+        let all = self.scope.attributes.iter().filter(|one| one.is_in(table));
+        let mut all: Vec<_> = all.map(|one| Attribute { table: None, is_merged: false, ..one.clone() }).collect();
+        if all.is_empty() {
+            refuse!("* needs its table in FROM");
+        }
+        let mut left_out = match &options.opt_exclude {
+            Some(ExcludeSelectItem::Single(name)) => vec![simple_name(name)?],
+            Some(ExcludeSelectItem::Multiple(names)) => names.iter().map(simple_name).collect::<Result<_>>()?,
+            None => Vec::new(),
+        };
+        if let Some(except) = &options.opt_except {
+            left_out.extend(except.additional_elements.iter().chain([&except.first_element]).map(|one| &*one.value));
+        }
+        left_out.iter().try_for_each(|name| self.column(table, name).map(drop))?;
+        all.retain(|one| !left_out.contains(&one.name.as_str()));
+        for new in options.opt_replace.iter().flat_map(|replace| &replace.items) {
+            let term = self.column(table, &new.column_name.value).and(self.expr(&new.expr))?;
+            all.iter_mut().filter(|one| one.name == new.column_name.value).for_each(|one| one.term = term.clone());
+        }
+        Ok(all)
+    }
+
+    /// Binds the position or the name of a column of the result, or else an expression.
+    pub(super) fn item_or_expr(&mut self, sql: &Sql, items: &[Attribute]) -> Result<Term> {
+        let item = match sql {
+            Sql::Nested(inner) => return self.item_or_expr(inner, items),
+            Sql::Identifier(name) => find(items, None, &name.value)?,
+            Sql::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), .. }) => {
+                let item = digits.parse::<usize>().ok().and_then(|position| items.get(position.checked_sub(1)?));
+                Some(item.ok_or_else(|| unsupported(digits, "the result has no column at this position"))?)
+            }
+            _ => None,
+        };
+        item.map_or_else(|| self.expr(sql), |item| Ok(item.term.clone()))
+    }
+
+    pub(super) fn order_by(&mut self, tail: &Tail<'_>, items: &[Attribute]) -> Result<Vec<SortExpr>> {
+        let keys = tail.order.iter();
+        keys.map(|key| self.item_or_expr(&key.expr, items).and_then(|term| self.sorted(term, key.options))).collect()
+    }
+
+    fn without_duplicates(
+        &self,
+        plan: LogicalPlan,
+        items: &mut [Attribute],
+        order: &mut [SortExpr],
+    ) -> Result<LogicalPlan> {
+        let (plan, columns) = self.distinct(plan, items.iter().map(|one| one.term.clone()).collect(), Vec::new())?;
+        let mut stage = Stage::new(plan);
+        for (item, column) in items.iter_mut().zip(columns) {
+            stage.computed.push((std::mem::replace(&mut item.term.expr, column.clone()), column));
+        }
+        for key in order {
+            let Ok(expr) = self.provide(&mut stage, take(&mut key.expr)) else {
+                refuse!("with SELECT DISTINCT, ORDER BY takes only what is selected")
+            };
+            key.expr = expr;
+        }
+        Ok(stage.plan)
+    }
+
+    /// Sorts and limits the rows, and computes the result.
+    pub(super) fn finish(
+        &self,
+        mut plan: LogicalPlan,
+        items: Vec<Attribute>,
+        order: Vec<SortExpr>,
+        tail: &Tail<'_>,
+    ) -> Result<Relation> {
+        let Tail { skip, mut fetch, has_ties, .. } = *tail;
+        if let Some(count) = fetch.take_if(|count| has_ties && *count > 0) {
+            let (ranked, rank) = plan::number(plan, rank_udwf(), (Vec::new(), order.clone()), &self.names)?;
+            plan = plan::filter(ranked, [rank.lt_eq(lit((skip + count) as u64))])?;
+        }
+        if fetch == Some(0) {
+            return self.project(plan::filter(plan, [lit(false)])?, items);
+        } else if !order.is_empty() {
+            plan = LogicalPlan::Sort(Sort { expr: order, input: plan.into(), fetch: None });
+        }
+        if skip > 0 || fetch.is_some() {
+            plan = LogicalPlanBuilder::new(plan).limit(skip, fetch)?.build()?;
+        }
+        self.project(plan, items)
+    }
+}
+
+/// Returns the name by which other clauses can refer to an expression without `AS`.
+fn implied_name(sql: &Sql) -> &str {
+    match sql {
+        Sql::Identifier(name) => &name.value,
+        Sql::CompoundIdentifier(names) => names.last().map_or("", |name| &name.value),
+        Sql::Cast { expr, .. } | Sql::Nested(expr) => implied_name(expr),
+        Sql::Function(function) => simple_name(&function.name).unwrap_or_default(),
+        _ => "?column?",
+    }
+}
+
+/// Names every field, so that a clause which the parser learns is not ignored.
+fn check(select: &Select) -> Result<()> {
+    #[rustfmt::skip]
+    let Select {
+        select_token: _, optimizer_hints: _, top_before_distinct: _, window_before_qualify: _, flavor: _, distinct: _,
+        projection: _, from: _, selection: _, group_by: _, having: _, named_window: _, qualify: _,
+        select_modifiers: None, top: None, exclude: None, into: None, prewhere: None, value_table_mode: None,
+        lateral_views, connect_by, cluster_by, distribute_by, sort_by,
+    } = select else {
+        refuse!("SELECT takes no TOP or INTO: write LIMIT at the end, and store the result in your program")
+    };
+    match lateral_views.len() + connect_by.len() + cluster_by.len() + distribute_by.len() + sort_by.len() {
+        0 => Ok(()),
+        _ => refuse!("SELECT has a clause that PostgreSQL lacks: write ORDER BY, or a join"),
+    }
+}

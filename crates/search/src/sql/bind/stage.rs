@@ -1,0 +1,128 @@
+//! Adds the operators that the expressions of a clause need: joins for subqueries, and windows.
+
+use super::{Binder, Pending, ungrouped};
+use crate::sql::decorrelate::decorrelate;
+use crate::sql::plan;
+use crate::sql::refusal::refuse;
+use crate::sql::term::{Kind, Term, case};
+use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
+use datafusion::common::{JoinType, Result};
+use datafusion::functions_aggregate::expr_fn::{count, min};
+use datafusion::logical_expr::utils::split_conjunction_owned;
+use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, ident, lit};
+use std::mem::take;
+
+/// The rows on which a clause works.
+#[derive(Clone)]
+pub(super) struct Stage {
+    pub(super) plan: LogicalPlan,
+    /// The plan without what was added here, from which subqueries take their domain.
+    base: LogicalPlan,
+    /// Expressions, and those that have their values in the plan.
+    pub(super) computed: Vec<(Expr, Expr)>,
+    pub(super) allows_windows: bool,
+}
+
+impl Stage {
+    pub(super) fn new(plan: LogicalPlan) -> Self {
+        Self { base: plan.clone(), plan, computed: Vec::new(), allows_windows: false }
+    }
+}
+
+impl Binder<'_> {
+    /// Returns an expression over the columns of the stage, to which it adds those that are missing.
+    pub(super) fn provide(&self, stage: &mut Stage, expr: Expr) -> Result<Expr> {
+        self.provide_beside(stage, expr, &LogicalPlan::default())
+    }
+
+    pub(super) fn provide_beside(&self, stage: &mut Stage, expr: Expr, other: &LogicalPlan) -> Result<Expr> {
+        let provided = expr.transform_down(|part| {
+            let known = stage.computed.iter().find(|(known, _)| *known == part);
+            let value = match (known, &part) {
+                (Some((_, value)), _) => value.clone(),
+                (_, Expr::Column(one)) if !plan::has(&stage.plan, &one.name) && !plan::has(other, &one.name) => {
+                    let value = self.add(stage, &one.name)?;
+                    stage.computed.push((part, value.clone()));
+                    value
+                }
+                _ => return Ok(Transformed::no(part)),
+            };
+            Ok(Transformed::new(value, true, TreeNodeRecursion::Jump))
+        });
+        Ok(provided?.data)
+    }
+
+    fn add(&self, stage: &mut Stage, name: &str) -> Result<Expr> {
+        match self.scope.pending.get(name).cloned().ok_or_else(|| ungrouped(name))? {
+            Pending::Aggregate(_) | Pending::Grouping(_) => {
+                refuse!("an aggregate cannot be in WHERE, ON, GROUP BY or another aggregate: use HAVING or a subquery")
+            }
+            Pending::Window(_) if !stage.allows_windows => {
+                refuse!(
+                    "a window function cannot be in WHERE, HAVING, an aggregate or a window: move it into a subquery"
+                )
+            }
+            Pending::Window(call) => self.add_windows(stage, &call)?,
+            Pending::Exists(subquery, condition) => {
+                let condition = condition.map(|one| self.provide_beside(stage, one, &subquery)).transpose()?;
+                let (subquery, keys) = decorrelate(subquery, &stage.base, &self.names)?;
+                let (kept, conditions) = (plan::columns(&stage.plan), keys.into_iter().chain(condition));
+                let joined = plan::join(take(&mut stage.plan), JoinType::LeftMark, subquery, conditions)?;
+                stage.plan = plan::project(joined, kept.into_iter().chain([ident("mark").alias(name)]))?;
+            }
+            Pending::Single(subquery, column) => {
+                let (subquery, keys) = decorrelate(subquery, &stage.base, &self.names)?;
+                let is_key = |one: &Expr| keys.iter().any(|key| key.exists(|part| Ok(part == one)).unwrap_or(false));
+                let (groups, rows) = (plan::columns(&subquery).into_iter().filter(is_key), self.names.fresh(""));
+                let totals = vec![min(column).alias(name), count(lit(1)).alias(&rows)];
+                let values = plan::aggregate(subquery, groups.collect(), totals)?;
+                stage.plan = plan::join(values, JoinType::Right, take(&mut stage.plan), keys)?;
+                // Several rows are an error only where the value is used.
+                let is_single = self.scalars.call("is single", [Term::new(ident(rows), Kind::BigInt)])?;
+                return Ok(case([(is_single.expr, ident(name))], None));
+            }
+        }
+        Ok(ident(name))
+    }
+
+    /// Adds all calls with the partition and order of this one together, so that they break ties alike.
+    fn add_windows(&self, stage: &mut Stage, first: &Expr) -> Result<()> {
+        let order = |call: &Expr| match call {
+            Expr::WindowFunction(call) => Some((call.params.partition_by.clone(), call.params.order_by.clone())),
+            _ => None,
+        };
+        stage.allows_windows = false;
+        let calls = self.scope.pending.iter().filter_map(|(name, pending)| match pending {
+            Pending::Window(call) if order(call) == order(first) => Some(self.provide(stage, call.clone().alias(name))),
+            _ => None,
+        });
+        let calls = calls.collect::<Result<_>>()?;
+        (stage.plan, stage.allows_windows) = (plan::window(take(&mut stage.plan), calls, &self.names)?, true);
+        Ok(())
+    }
+
+    /// Applies the conditions without subqueries first, which narrows the domain of the others.
+    pub(super) fn filter(&self, stage: &mut Stage, condition: Expr) -> Result<()> {
+        let conditions = split_conjunction_owned(null_as_false(condition));
+        let is_pending = |one: &Expr| one.column_refs().iter().any(|one| self.scope.pending.contains_key(&one.name));
+        let (late, early): (Vec<_>, Vec<_>) = conditions.into_iter().partition(is_pending);
+        let early = early.into_iter().map(|one| self.provide(stage, one)).collect::<Result<Vec<_>>>()?;
+        stage.plan = plan::filter(take(&mut stage.plan), early)?;
+        stage.base = stage.plan.clone();
+        let late = late.into_iter().map(|one| self.provide(stage, one)).collect::<Result<Vec<_>>>()?;
+        stage.plan = plan::filter(take(&mut stage.plan), late)?;
+        Ok(())
+    }
+}
+
+/// Drops `OR (x AND NULL)`, which lets no row pass. `IN (SELECT …)` needs further joins only for that part.
+fn null_as_false(condition: Expr) -> Expr {
+    let Expr::BinaryExpr(BinaryExpr { left, op: op @ (Operator::And | Operator::Or), right }) = condition else {
+        return condition;
+    };
+    let null = Term::null(Kind::Bool).expr;
+    match &*right {
+        Expr::BinaryExpr(both) if (op, both.op) == (Operator::Or, Operator::And) && *both.right == null => *left,
+        _ => datafusion::logical_expr::binary_expr(null_as_false(*left), op, null_as_false(*right)),
+    }
+}

@@ -1,0 +1,16 @@
+//! Everything that a query can refer to.
+
+use datafusion::arrow::array::timezone::Tz;
+use datafusion::catalog::TableProvider;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub(crate) struct Environment<'a> {
+    pub(crate) tables: BTreeMap<String, Arc<dyn TableProvider>>,
+    pub(crate) parameters: &'a [serde_json::Value],
+    pub(crate) zone: Tz,
+    /// The number of rows after which the caller stops reading.
+    pub(crate) rows_max: usize,
+    /// The columns that are stored in lower case. `WHERE` ignores the case of constants beside them.
+    pub(crate) lower_case: &'a [&'a str],
+}

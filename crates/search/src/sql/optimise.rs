@@ -1,0 +1,118 @@
+//! The rewrites that the engine may apply. Each other one needs the comparison with PostgreSQL before it is added.
+
+use super::guard::conjunction;
+use super::plan;
+use super::prune::prune;
+use datafusion::common::Result;
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{Transformed, TreeNode as _};
+use datafusion::execution::{SessionState, SessionStateBuilder};
+use datafusion::logical_expr::utils::split_conjunction_owned;
+use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder, Volatility, create_udf, ident};
+use datafusion::optimizer::eliminate_cross_join::EliminateCrossJoin;
+use datafusion::optimizer::extract_equijoin_predicate::ExtractEquijoinPredicate;
+use datafusion::optimizer::push_down_filter::PushDownFilter;
+use datafusion::optimizer::push_down_limit::PushDownLimit;
+use datafusion::optimizer::{Optimizer, OptimizerContext};
+use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_optimizer::combine_partial_final_agg::CombinePartialFinalAggregate;
+use datafusion::physical_optimizer::join_selection::JoinSelection;
+use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
+use datafusion::physical_plan::execution_plan::replace_children_if_necessary;
+use datafusion::physical_plan::limit::GlobalLimitExec;
+use datafusion::physical_plan::sorts::sort::SortExec;
+use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties as _};
+use std::sync::Arc;
+
+pub(super) fn session(mut session: SessionStateBuilder) -> SessionState {
+    // The engine's two planners disagree on which `CASE` can be null.
+    session.config().get_or_insert_default().options_mut().execution.skip_physical_aggregate_schema_check = true;
+    let session = session.with_physical_optimizer_rules(vec![
+        Arc::new(JoinSelection::new()),
+        Arc::new(CombinePartialFinalAggregate::new()),
+        Arc::new(Requirements),
+    ]);
+    session.with_analyzer_rules(Vec::new()).with_optimizer_rules(Vec::new()).build()
+}
+
+pub(super) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let optimiser = Optimizer::with_rules(vec![
+        Arc::new(ExtractEquijoinPredicate::new()),
+        Arc::new(EliminateCrossJoin::new()),
+        Arc::new(PushDownLimit::new()),
+        Arc::new(PushDownFilter::new()),
+    ]);
+    let plan = optimiser.optimize(plan.transform_up(fence)?.data, &OptimizerContext::new(), |_, _| {})?;
+    let all = plan.schema().columns().into_iter().collect();
+    let guarded = prune(plan, &all)?.transform_up(|node| match node {
+        LogicalPlan::Filter(_) => {
+            node.map_expressions(|all| Ok(Transformed::yes(conjunction(split_conjunction_owned(all)))))
+        }
+        LogicalPlan::Window(_) => node.map_children(opaque),
+        _ => Ok(Transformed::no(node)),
+    });
+    Ok(guarded?.data)
+}
+
+/// The engine would move a constant condition below an aggregate without groups, whose row then stays. It moves none
+/// below a limit.
+fn fence(node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    match &node {
+        LogicalPlan::Aggregate(total) if total.group_expr.is_empty() => {
+            LogicalPlanBuilder::new(node).limit(0, Some(1))?.build().map(Transformed::yes)
+        }
+        _ => Ok(Transformed::no(node)),
+    }
+}
+
+/// Hides which columns are constant or equal. The engine would drop them from a sort, and then miss them in a window.
+fn opaque(input: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    let schema = Arc::clone(input.schema());
+    let columns = schema.fields().iter().map(|field| {
+        let (name, kind) = (field.name(), field.data_type().clone());
+        let same =
+            create_udf("opaque", vec![kind.clone()], kind, Volatility::Volatile, Arc::new(|all| Ok(all[0].clone())));
+        same.call(vec![ident(name)]).alias(name)
+    });
+    plan::project(input, columns).map(Transformed::yes)
+}
+
+/// Gives each operator one stream in the order that it needs. The engine's own rule also moves and removes sorts.
+#[derive(Debug)]
+struct Requirements;
+
+impl PhysicalOptimizerRule for Requirements {
+    fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
+        let satisfied = plan.transform_up(|node| {
+            let wanted = node.downcast_ref::<GlobalLimitExec>().and_then(|limit| Some(limit.skip() + limit.fetch()?));
+            let children = node.children().into_iter().cloned().zip(node.required_input_ordering());
+            let children = children.map(|(child, order)| match order {
+                Some(order) => Ok(Arc::new(SortExec::new(order.into_single().into(), child)) as _),
+                None => stop_after(child, wanted),
+            });
+            let node = replace_children_if_necessary(Arc::clone(&node), children.collect::<Result<_>>()?)?;
+            let has_streams = node.output_partitioning().partition_count() > 1;
+            Ok(Transformed::yes(if has_streams { Arc::new(CoalescePartitionsExec::new(node)) } else { node }))
+        });
+        Ok(satisfied?.data)
+    }
+
+    fn name(&self) -> &str {
+        "requirements"
+    }
+
+    fn schema_check(&self) -> bool {
+        false
+    }
+}
+
+/// Passes a limit on to the filter below it, which would otherwise read on until it has a whole batch.
+fn stop_after(node: Arc<dyn ExecutionPlan>, rows: Option<usize>) -> Result<Arc<dyn ExecutionPlan>> {
+    match (rows, node.name()) {
+        (Some(_), "FilterExec") => Ok(node.with_fetch(rows).unwrap_or(node)),
+        (Some(_), "ProjectionExec") => {
+            Ok(node.map_children(|input| stop_after(input, rows).map(Transformed::yes))?.data)
+        }
+        _ => Ok(node),
+    }
+}

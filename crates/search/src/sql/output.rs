@@ -1,0 +1,69 @@
+//! The names and types of a result's columns. Programs rely on both, so they are not PostgreSQL's.
+
+use super::bind::Relation;
+use super::environment::Environment;
+use super::plan;
+use super::scalar::Scalars;
+use super::term::{Form, Kind, Term};
+use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use datafusion::common::{Result, TableReference};
+use datafusion::execution::{SessionStateBuilder, SessionStateDefaults};
+use datafusion::logical_expr::{Expr, LogicalPlan, cast};
+use datafusion::prelude::SessionContext;
+use datafusion::sql::sqlparser::ast::Query;
+use std::sync::Arc;
+
+/// An expression without `AS` has the name that the engine's planner gives it, or else its text.
+pub(super) async fn names(query: &Query, relation: &Relation, environment: &Environment<'_>) -> Vec<String> {
+    let own = relation.attributes.iter();
+    let is_needed = own.clone().any(|one| one.text.as_ref().is_some_and(|text| text != "count(*)"));
+    let theirs = if is_needed { planner_names(query, environment).await.ok() } else { None };
+    let theirs = theirs.filter(|names| names.len() == own.len()).unwrap_or_default();
+    let name = |(at, one): (usize, &super::bind::Attribute)| match &one.text {
+        Some(text) => theirs.get(at).unwrap_or(text).clone(),
+        None => one.name.clone(),
+    };
+    own.enumerate().map(name).collect()
+}
+
+async fn planner_names(query: &Query, environment: &Environment<'_>) -> Result<Vec<String>> {
+    let state = SessionStateBuilder::new()
+        .with_config(crate::session::config())
+        .with_expr_planners(SessionStateDefaults::default_expr_planners())
+        .with_scalar_functions([SessionStateDefaults::default_scalar_functions(), crate::functions::all()].concat())
+        .with_aggregate_functions(SessionStateDefaults::default_aggregate_functions())
+        .with_window_functions(SessionStateDefaults::default_window_functions());
+    let context = SessionContext::new_with_state(state.build());
+    for (name, table) in &environment.tables {
+        context.register_table(TableReference::bare(name.as_str()), Arc::clone(table))?;
+    }
+    let plan = context.state().statement_to_plan(super::parse::statement(query)).await?;
+    Ok(plan.schema().fields().iter().map(|field| field.name().clone()).collect())
+}
+
+pub(super) fn convert(relation: Relation, environment: &Environment<'_>) -> Result<LogicalPlan> {
+    let scalars = Scalars { zone: environment.zone, is_lenient: false };
+    let columns = relation.attributes.into_iter().enumerate();
+    let columns = columns.map(|(at, one)| Ok(column(one.term, scalars)?.alias(at.to_string())));
+    plan::project(relation.plan, columns.collect::<Result<Vec<_>>>()?)
+}
+
+fn column(term: Term, scalars: Scalars) -> Result<Expr> {
+    let as_kind = |kind| Ok(scalars.cast(term.clone(), kind)?.expr);
+    match (term.kind, term.style.form) {
+        (Kind::Numeric, Form::Decimal) => Ok(term.expr),
+        (Kind::Numeric, Form::Plain) if term.style.scale == Some(0) => as_kind(Kind::BigInt),
+        (Kind::Numeric, _) => as_kind(Kind::Float),
+        (Kind::Float, _) => Ok(scalars.call("in range", [term])?.expr),
+        (Kind::Time, _) => as_kind(Kind::Text),
+        (Kind::Interval, Form::Duration) => Ok(cast(as_kind(Kind::BigInt)?, DataType::Duration(TimeUnit::Millisecond))),
+        (Kind::Interval, _) => Ok(scalars.call("as words", [term])?.expr),
+        (Kind::Local, Form::Date) => as_kind(Kind::Date),
+        (Kind::Local | Kind::Instant, _) => {
+            let (instant, Scalars { zone, .. }) = scalars.moment(term)?;
+            let millis = scalars.cast(instant, Kind::BigInt)?.expr;
+            Ok(cast(millis, DataType::Timestamp(TimeUnit::Millisecond, Some(zone.to_string().into()))))
+        }
+        _ => Ok(term.expr),
+    }
+}

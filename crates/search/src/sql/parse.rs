@@ -1,0 +1,156 @@
+//! Parses one `SELECT`, with PostgreSQL's precedence of operators.
+
+use super::refusal::{refusal, refuse};
+use datafusion::common::Result;
+use datafusion::sql::parser;
+use datafusion::sql::resolve::resolve_table_references;
+use datafusion::sql::sqlparser::ast::{Expr, Query, Statement, TableFactor, UnaryOperator, Visit as _, Visitor};
+use datafusion::sql::sqlparser::dialect::{Dialect, GenericDialect, PostgreSqlDialect, Precedence};
+use datafusion::sql::sqlparser::keywords::Keyword::{DISTINCT, FROM, IN, IS, NOT};
+use datafusion::sql::sqlparser::parser::{Parser, ParserError};
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
+use std::any::TypeId;
+use std::ops::ControlFlow;
+
+const QUALIFIED: &str = "name a table without its tenant or a schema";
+
+pub(crate) fn parse(text: &str) -> Result<Box<Query>> {
+    let statements = statements(text).map_err(|error| match error {
+        ParserError::RecursionLimitExceeded => refusal("the query is nested too deeply: name its parts in WITH"),
+        ParserError::ParserError(why) if why.contains("found: -") => {
+            refusal(format!("syntax error: {why}; a name with a hyphen needs double quotes, as in \"calls-restored\""))
+        }
+        ParserError::ParserError(why) if why.contains("found: ?") || why.contains("found: %") => {
+            refusal(format!("syntax error: {why}; write parameters as $1, $2 and so on"))
+        }
+        ParserError::ParserError(why) | ParserError::TokenizerError(why) => refusal(format!("syntax error: {why}")),
+    })?;
+    match <[Statement; 1]>::try_from(statements) {
+        Ok([Statement::Query(query)]) => Ok(query),
+        Ok(_) => refuse!("only SELECT is supported"),
+        Err(_) => refuse!("exactly one statement, please"),
+    }
+}
+
+/// Returns the stored tables that a query names.
+pub(crate) fn table_names(query: &Query) -> Result<Vec<String>> {
+    let mut functions = Functions(Vec::new());
+    let _ = query.visit(&mut functions);
+    let Ok((all, _)) = resolve_table_references(&statement(query), false) else { refuse!("{QUALIFIED}") };
+    if all.iter().any(|one| one.schema().is_some()) {
+        refuse!("{QUALIFIED}");
+    }
+    Ok(all.iter().map(|one| one.table().to_owned()).filter(|name| !functions.0.contains(name)).collect())
+}
+
+pub(super) fn statement(query: &Query) -> parser::Statement {
+    parser::Statement::Statement(Box::new(Statement::Query(Box::new(query.clone()))))
+}
+
+/// Collects the functions in `FROM`.
+struct Functions(Vec<String>);
+
+impl Visitor for Functions {
+    type Break = ();
+
+    fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<()> {
+        if let TableFactor::Table { name, args: Some(_), .. } = factor {
+            self.0.push(name.to_string());
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+fn statements(text: &str) -> Result<Vec<Statement>, ParserError> {
+    let mut tokens: Vec<TokenWithSpan> = Vec::new();
+    for mut one in Tokenizer::new(&Grammar, text).tokenize_with_location()? {
+        match &mut one.token {
+            Token::Placeholder(mark) if mark == "?" => one.token = Token::Question,
+            // The library would take it for the name of a column.
+            Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull") => {
+                tokens.push(TokenWithSpan::new(Token::make_keyword("IS"), one.span));
+                one.token = Token::make_keyword("NULL");
+            }
+            Token::Word(word) if word.quote_style.is_none() => word.value.make_ascii_lowercase(),
+            _ => {}
+        }
+        tokens.push(one);
+    }
+    Parser::new(&Grammar).with_tokens_with_locations(tokens).parse_statements()
+}
+
+#[derive(Debug)]
+struct Grammar;
+
+macro_rules! enable {
+    ($($feature:ident)*) => { $(fn $feature(&self) -> bool { true })* };
+}
+
+impl Dialect for Grammar {
+    enable! {
+        allow_extract_custom allow_extract_single_quotes supports_array_typedef_with_brackets
+        supports_bitwise_shift_operators supports_comma_separated_trim supports_empty_projections
+        supports_extract_comma_syntax supports_filter_during_aggregation supports_from_first_select
+        supports_group_by_expr supports_limit_comma supports_nested_comments supports_notnull_operator
+        supports_parens_around_table_factor supports_projection_trailing_commas supports_select_wildcard_except
+        supports_select_wildcard_exclude supports_select_wildcard_replace supports_string_escape_constant
+        supports_unicode_string_literal supports_values_as_table_factor
+        supports_window_clause_named_window_reference supports_window_function_null_treatment_arg
+    }
+
+    fn dialect(&self) -> TypeId {
+        TypeId::of::<GenericDialect>()
+    }
+
+    fn is_identifier_start(&self, letter: char) -> bool {
+        PostgreSqlDialect {}.is_identifier_start(letter)
+    }
+
+    fn is_identifier_part(&self, letter: char) -> bool {
+        PostgreSqlDialect {}.is_identifier_part(letter)
+    }
+
+    fn prec_value(&self, precedence: Precedence) -> u8 {
+        PostgreSqlDialect {}.prec_value(precedence)
+    }
+
+    fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
+        match parser.peek_token_ref().token {
+            Token::Tilde | Token::TildeAsterisk | Token::ExclamationMarkTilde | Token::ExclamationMarkTildeAsterisk => {
+                Some(Ok(self.prec_value(Precedence::PgOther)))
+            }
+            _ => PostgreSqlDialect {}.get_next_precedence(parser),
+        }
+    }
+
+    /// The library would read `-a ^ 2` as `-(a ^ 2)`.
+    fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
+        let precedence = self.prec_value(Precedence::AtTz);
+        let operand = parser.consume_token(&Token::Minus).then(|| parser.parse_subexpr(precedence))?;
+        Some(operand.map(|operand| Expr::UnaryOp { op: UnaryOperator::Minus, expr: Box::new(operand) }))
+    }
+
+    /// The library would read `a IS DISTINCT FROM b AND c` as `a IS DISTINCT FROM (b AND c)`.
+    fn parse_infix(&self, parser: &mut Parser<'_>, left: &Expr, precedence: u8) -> Option<Result<Expr, ParserError>> {
+        let build = if parser.parse_keywords(&[IS, DISTINCT, FROM]) {
+            Expr::IsDistinctFrom
+        } else if parser.parse_keywords(&[IS, NOT, DISTINCT, FROM]) {
+            Expr::IsNotDistinctFrom
+        } else {
+            return parser.maybe_parse(|parser| list_of_subqueries(parser, left)).transpose();
+        };
+        Some(parser.parse_subexpr(precedence).map(|right| build(Box::new(left.clone()), Box::new(right))))
+    }
+}
+
+/// Parses `IN ((SELECT …), b)`, which the library would end after the subquery.
+fn list_of_subqueries(parser: &mut Parser<'_>, left: &Expr) -> Result<Expr, ParserError> {
+    let negated = parser.parse_keyword(NOT);
+    if parser.parse_keyword(IN) && parser.consume_token(&Token::LParen) && parser.peek_token() == Token::LParen {
+        let list = parser.parse_comma_separated(Parser::parse_expr)?;
+        if list.len() > 1 && parser.consume_token(&Token::RParen) {
+            return Ok(Expr::InList { expr: Box::new(left.clone()), list, negated });
+        }
+    }
+    Err(ParserError::ParserError(String::new()))
+}

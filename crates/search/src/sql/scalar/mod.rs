@@ -1,0 +1,268 @@
+//! Functions, operators and casts with PostgreSQL's meaning. Every conversion between types is decided here.
+
+mod interval;
+mod json;
+mod kernel;
+mod numeric;
+mod pattern;
+mod text;
+mod time;
+mod values;
+
+use super::refusal::{SEE_MANUAL, refusal, refuse};
+use super::term::{Form, Kind, SCALE, Style, Term};
+use datafusion::arrow::array::timezone::Tz;
+use datafusion::common::{Result, ScalarValue};
+use datafusion::logical_expr::{Expr, lit};
+
+pub(super) use interval::Span;
+pub(super) use kernel::{Kernel, Overload};
+
+pub(super) fn overloads() -> impl Iterator<Item = &'static Overload> {
+    [text::OVERLOADS, pattern::OVERLOADS, numeric::OVERLOADS, time::OVERLOADS, interval::OVERLOADS, json::OVERLOADS]
+        .into_iter()
+        .flatten()
+}
+
+/// Builds calls for a query's zone.
+#[derive(Clone, Copy)]
+pub(super) struct Scalars {
+    pub(super) zone: Tz,
+    /// Whether an error gives null.
+    pub(super) is_lenient: bool,
+}
+
+impl Scalars {
+    /// Calls the overload to whose parameters the arguments convert at the least cost.
+    pub(super) fn call(self, name: &str, arguments: impl Into<Vec<Term>>) -> Result<Term> {
+        let arguments = arguments.into();
+        let named = || overloads().filter(|one| one.names.contains(&name));
+        let kinds: Vec<Kind> = arguments.iter().map(|one| one.kind).collect();
+        let mut fitting: Vec<_> = named().filter_map(|one| Some((call_cost(&kinds, one)?, one))).collect();
+        fitting.sort_by_key(|(cost, _)| *cost);
+        let mut first_error = None;
+        // A quoted constant may fit only a later one, as in `at - '1 day'`.
+        for (_, overload) in fitting {
+            let converted = arguments.iter().zip(overload.parameters).map(|(one, kind)| self.cast(one.clone(), *kind));
+            match converted.collect() {
+                Ok(converted) => return Ok(self.apply(overload, converted, &kinds)),
+                Err(error) => first_error = first_error.or(Some(error)),
+            }
+        }
+        let list = |kinds: &[Kind]| kinds.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(", ");
+        let offered: Vec<String> = named().map(|one| format!("({})", list(one.parameters))).collect();
+        Err(first_error.unwrap_or_else(|| match offered.len() {
+            0 => refusal(format!("there is no function or operator '{name}': {}", instead_of(name))),
+            1..=4 => refusal(format!("{name} takes {}, not ({})", offered.join(" or "), list(&kinds))),
+            _ => refusal(format!("{name} does not take ({}): convert a value with CAST", list(&kinds))),
+        }))
+    }
+
+    fn apply(self, overload: &'static Overload, arguments: Vec<Term>, given: &[Kind]) -> Term {
+        let is_small = overload.result == Kind::BigInt && given.iter().all(|kind| *kind <= Kind::Int);
+        let (kind, style) = (if is_small { Kind::Int } else { overload.result }, style_of(overload, &arguments));
+        Term { expr: self.kernel(overload).call(arguments.into_iter().map(|one| one.expr).collect()), kind, style }
+    }
+
+    fn kernel(self, overload: &'static Overload) -> Kernel {
+        Kernel::new(overload, self.zone, self.is_lenient)
+    }
+
+    pub(super) fn cast(self, term: Term, kind: Kind) -> Result<Term> {
+        let from = if matches!(term.kind, Kind::Unknown | Kind::Json) { Kind::Text } else { widened(term.kind) };
+        if term.kind == kind || from == widened(kind) {
+            return Ok(if kind == Kind::Text { Term::new(term.expr, kind) } else { Term { kind, ..term } });
+        } else if term.is_null() {
+            return Ok(Term::null(kind));
+        } else if let (Kind::Float, Some(Ok(number))) = (kind, term.as_text().map(str::parse::<f64>))
+            && number.is_infinite()
+        {
+            return Ok(Term::new(lit(number), kind));
+        } else if let (Kind::Numeric, Kind::Text, Some(scale)) = (from, kind, term.style.scale) {
+            return self.call("as text", [term, Term::int(scale.into())]);
+        }
+        let is_wanted =
+            |one: &&Overload| one.names == ["::"] && one.parameters == [from] && one.result == widened(kind);
+        let Some(overload) = overloads().find(is_wanted) else {
+            return match (from, kind) {
+                (Kind::Bool | Kind::Instant | Kind::Interval, Kind::Numeric | Kind::Float) => {
+                    self.cast(self.cast(term, Kind::BigInt)?, kind)
+                }
+                (Kind::BigInt, Kind::Date) => self.call("+", [self.cast(Term::quoted("1970-01-01"), kind)?, term]),
+                (Kind::BigInt, Kind::Local | Kind::Instant) => self.cast(self.call("to_timestamp", [term])?, kind),
+                _ => refuse!("{} cannot be converted to {}: {SEE_MANUAL}", term.kind.name(), kind.name()),
+            };
+        };
+        if let (Kind::Unknown, Some(text)) = (term.kind, term.as_text())
+            && let Some(Err(why)) = self.kernel(overload).fold(std::slice::from_ref(&term.expr))
+        {
+            refuse!("'{text:.80}' as {}: {why}", kind.name());
+        }
+        Ok(Term { kind, ..self.apply(overload, vec![term], &[]) })
+    }
+
+    /// Converts values that are compared with each other. A text takes the type of the others.
+    pub(super) fn comparable(self, terms: Vec<Term>) -> Result<Vec<Term>> {
+        let kind = common(terms.iter().map(|one| one.kind).filter(|kind| *kind != Kind::Text))?;
+        let is_json = kind == Kind::Text && terms.iter().any(|one| one.style.form == Form::Json);
+        terms
+            .into_iter()
+            .map(|one| self.cast(one, kind).map(|one| if is_json { one.in_form(Form::Json) } else { one }))
+            .collect()
+    }
+
+    /// Converts values of which a result is one. If there is a text among them, all become texts.
+    pub(super) fn alike(self, terms: Vec<Term>) -> Result<Vec<Term>> {
+        let kinds = || terms.iter().map(|one| one.kind);
+        if terms.iter().all(|one| one.kind == Kind::Unknown) {
+            return Ok(terms);
+        }
+        let kind = if kinds().any(|kind| kind == Kind::Text) { Kind::Text } else { common(kinds())? };
+        let convert = |kind| terms.iter().map(|one| self.cast(one.clone(), kind)).collect::<Result<Vec<_>>>();
+        let kept = terms
+            .iter()
+            .find(|one| one.kind == kind && matches!(one.style.form, Form::Decimal | Form::Json))
+            .map(|one| one.style.form);
+        let terms = convert(kind).or_else(|error| if kind.is_number() { convert(Kind::Text) } else { Err(error) })?;
+        let mut style = Style::inherited(kind, &terms);
+        style.form = kept.unwrap_or(style.form);
+        Ok(terms.into_iter().map(|one| Term { style, ..one }).collect())
+    }
+
+    /// Returns the moment at which a timestamp's own clock had that reading, and the zone of that clock.
+    pub(super) fn moment(self, term: Term) -> Result<(Term, Self)> {
+        let there = Self { zone: term.style.zone.unwrap_or(self.zone), ..self };
+        Ok((there.cast(undo_reading(term), Kind::Instant)?, there))
+    }
+
+    /// Returns the expression by which the engine tells whether two values are equal.
+    pub(super) fn key(self, term: Term) -> Result<Term> {
+        match (term.kind, term.style.form) {
+            (Kind::Interval, _) => self.call("length of", [term]),
+            (Kind::Text, Form::Json) => self.call("as canonical", [term]),
+            _ => Ok(term),
+        }
+    }
+
+    /// Returns the expression by which the engine sorts values.
+    pub(super) fn sort_key(self, term: Term) -> Result<Term> {
+        if term.kind == Kind::Json {
+            refuse!("members of lists and maps have no order: take them with ->>, and CAST them to their type");
+        }
+        self.key(term)
+    }
+}
+
+/// Undoes a conversion to a timestamp, which would not tell the two passes of a repeated hour apart.
+pub(super) fn undo_reading(term: Term) -> Term {
+    match Kernel::called(&term.expr) {
+        Some((Overload { parameters: [.., Kind::Instant], result: Kind::Local, .. }, [zone @ .., moment]))
+            if zone.is_empty() || term.style.zone.is_some() =>
+        {
+            Term { kind: Kind::Instant, ..term.with(moment.clone()) }
+        }
+        _ => term,
+    }
+}
+
+fn widened(kind: Kind) -> Kind {
+    if kind == Kind::Int { Kind::BigInt } else { kind }
+}
+
+fn common(kinds: impl Iterator<Item = Kind>) -> Result<Kind> {
+    let mut known = kinds.filter(|kind| *kind != Kind::Unknown);
+    let first = known.next().unwrap_or(Kind::Text);
+    known.try_fold(first, |a, b| {
+        if a != b && !(a.is_number() && b.is_number()) && !(a.is_point_in_time() && b.is_point_in_time()) {
+            let instead = match (a.min(b).is_number(), a.max(b)) {
+                (true, Kind::Interval) => "write INTERVAL '60 seconds', or n * INTERVAL '1 second'",
+                (true, Kind::Date | Kind::Local | Kind::Instant) => "write to_timestamp(milliseconds / 1000.0)",
+                _ => "convert one with CAST",
+            };
+            refuse!("{} and {} do not go together: {instead}", a.name(), b.name());
+        }
+        Ok(a.max(b))
+    })
+}
+
+/// Costs up to 3 rank conversions as PostgreSQL does. Higher ones are conversions for which it demands a cast.
+fn call_cost(kinds: &[Kind], overload: &Overload) -> Option<u32> {
+    use Kind::{BigInt, Date, Float, Instant, Interval, Json, Local, Numeric, Text, Unknown};
+    let is_function = overload.names[0].starts_with(char::is_alphabetic);
+    let cost = |(from, to): (&Kind, &Kind)| match (widened(*from), *to) {
+        (from, to) if from == to => Some(0),
+        (Unknown, to) if !is_function && to != Json && kinds.iter().any(|kind| widened(*kind) == to) => Some(0),
+        (Unknown, Text) | (Text, Json) => Some(1),
+        (Unknown, Float | Instant | Interval) | (BigInt | Numeric, Float) | (Date | Local, Instant) => Some(2),
+        (Unknown, _) | (BigInt, Numeric) | (Date, Local) => Some(3),
+        (Float, Numeric) | (Numeric, BigInt) | (Text, Instant) if is_function => Some(10),
+        (Text, Interval | BigInt) if is_function => Some(20),
+        (from, Text) if from < Json && (is_function || overload.names == ["||"]) => Some(30),
+        _ => None,
+    };
+    (kinds.len() == overload.parameters.len()).then(|| kinds.iter().zip(overload.parameters).map(cost).sum())?
+}
+
+fn style_of(overload: &Overload, arguments: &[Term]) -> Style {
+    let style = Style::inherited(overload.result, arguments);
+    let scaled = |scale: Option<i64>| Style { scale: scale.map(|scale| scale.clamp(0, SCALE.into()) as u8), ..style };
+    let in_form = |form| Style { form, ..style };
+    match (overload.result, overload.names[0], arguments) {
+        (Kind::Numeric, "*", [a, b]) => scaled(a.style.scale.zip(b.style.scale).map(|(a, b)| i64::from(a + b))),
+        (Kind::Numeric, "/", _) => scaled(None),
+        (Kind::Numeric, "sqrt" | "power", _) => Style { form: Form::Float, ..scaled(None) },
+        (Kind::Numeric, "sign", _) => Style { form: Form::Float, ..scaled(Some(0)) },
+        (Kind::Numeric, "round" | "trunc", [_, digits]) => scaled(digits.as_int()),
+        (Kind::Numeric, "trunc" | "ceil" | "floor", _) if style.form == Form::Plain => {
+            Style { form: Form::Float, ..scaled(Some(0)) }
+        }
+        (Kind::Numeric, "round" | "trunc" | "ceil" | "floor", _) => scaled(Some(0)),
+        (Kind::Numeric, "extract", [part, of]) => match part.as_text().map(interval::unit).as_deref() {
+            Some("epoch") => Style { form: Form::Float, ..scaled(Some(if of.kind == Kind::Date { 0 } else { 6 })) },
+            Some("second") => scaled(Some(6)),
+            Some("millisecond") => scaled(Some(3)),
+            other => scaled(other.map(|_| 0)),
+        },
+        (Kind::Numeric, "::", [from]) => match from.kind {
+            Kind::Int | Kind::BigInt => scaled(Some(0)),
+            Kind::Float => in_form(Form::Float),
+            _ => scaled(from.as_text().and_then(written_scale)),
+        },
+        (Kind::Interval, "-", [a, _]) if a.kind.is_point_in_time() => in_form(Form::Duration),
+        (Kind::Local, "timezone", [name, _]) => {
+            Style { zone: name.as_text().and_then(|name| time::named_zone(name).ok()), ..style }
+        }
+        (Kind::Local, "+" | "-" | "::", _) if arguments.iter().all(is_whole_days) => in_form(Form::Date),
+        (Kind::Local, ..) => in_form(Form::Plain),
+        _ => style,
+    }
+}
+
+/// Returns the number of digits after the point with which a number is written.
+pub(super) fn written_scale(text: &str) -> Option<i64> {
+    Some(text.trim().parse::<bigdecimal::BigDecimal>().ok()?.fractional_digit_count())
+}
+
+fn is_whole_days(term: &Term) -> bool {
+    term.kind == Kind::Date || term.style.form == Form::Date || as_span(term).is_some_and(|span| span.micros == 0)
+}
+
+pub(super) fn as_span(term: &Term) -> Option<Span> {
+    let Expr::Literal(ScalarValue::Decimal256(packed, _, 0), _) = term.expr else { return None };
+    packed.map(Span::unpack)
+}
+
+fn instead_of(function: &str) -> &'static str {
+    match function {
+        "to_local_time" => "write x::timestamp, or x AT TIME ZONE 'UTC'",
+        "string_agg" | "array_agg" | "group_concat" => "select the rows, and join their values in your program",
+        "unaccent" => "write fold(x)",
+        "age" | "datediff" | "date_diff" | "timestampdiff" => "write a - b, or extract(epoch FROM a - b) for seconds",
+        "make_interval" | "dateadd" | "date_add" => "write x + n * INTERVAL '1 day'",
+        "generate_series" => "write (VALUES (1), (2)) AS t (n), or select from a table of days",
+        "row" => "write (a, b)",
+        "percentile_disc" => "take min(x) of the rows whose cume_dist() reaches the fraction",
+        "#>" | "#>>" => "write x -> 'a' ->> 'b'",
+        _ => SEE_MANUAL,
+    }
+}

@@ -1,0 +1,235 @@
+//! Arithmetic. Nothing wraps around, and only floats have binary fractions.
+
+use super::kernel::overloads;
+use super::values::{Codec, Numeric, OUT_OF_RANGE, Outcome};
+use crate::sql::term::SCALE;
+use bigdecimal::num_bigint::{BigInt, Sign};
+use bigdecimal::{BigDecimal, RoundingMode, Zero as _};
+use datafusion::arrow::array::{ArrayRef, AsArray as _};
+use datafusion::arrow::datatypes::{Decimal256Type, Float64Type, i256};
+use datafusion::common::ScalarValue;
+
+const BY_ZERO: &str = "division by zero: write x / nullif(y, 0)";
+const NO_NUMBER: &str = "a text is no number of that type: TRY_CAST gives NULL for such texts";
+const UNDEFINED: &str = "a root, power or logarithm is not defined for a number: leave it out with CASE";
+const ONE: i256 = i256::from_i128(10_i128.pow(SCALE as u32));
+/// The bound of a numeric, which has up to 39 whole digits, and that of a summand, of which billions must fit.
+const LIMIT: i256 = i256::from_parts(0, 1 << 123);
+const SUMMAND_LIMIT: i256 = i256::from_parts(0, 1 << 94);
+
+overloads! { _;
+    "+"(a: BigInt, b: BigInt) -> BigInt = a.checked_add(b).ok_or(OUT_OF_RANGE)?;
+    "-"(a: BigInt, b: BigInt) -> BigInt = a.checked_sub(b).ok_or(OUT_OF_RANGE)?;
+    "*"(a: BigInt, b: BigInt) -> BigInt = a.checked_mul(b).ok_or(OUT_OF_RANGE)?;
+    "/"(a: BigInt, b: BigInt) -> BigInt = a.checked_div(divisor(b)?).ok_or(OUT_OF_RANGE)?;
+    "%" | "mod"(a: BigInt, b: BigInt) -> BigInt = a.wrapping_rem(divisor(b)?);
+    "-"(a: BigInt) -> BigInt = a.checked_neg().ok_or(OUT_OF_RANGE)?;
+    "abs"(a: BigInt) -> BigInt = a.checked_abs().ok_or(OUT_OF_RANGE)?;
+    "&"(a: BigInt, b: BigInt) -> BigInt = a & b;
+    "|"(a: BigInt, b: BigInt) -> BigInt = a | b;
+    "<<"(a: BigInt, b: BigInt) -> BigInt = fitting(i128::from(a) << shift(b)?)?;
+    ">>"(a: BigInt, b: BigInt) -> BigInt = a >> shift(b)?;
+
+    "+"(a: Numeric, b: Numeric) -> Numeric = Exact(a.0.checked_add(b.0).ok_or(OUT_OF_RANGE)?);
+    "-"(a: Numeric, b: Numeric) -> Numeric = Exact(a.0.checked_sub(b.0).ok_or(OUT_OF_RANGE)?);
+    "*"(a: Numeric, b: Numeric) -> Numeric = Exact::of(&(a.big() * b.big()))?;
+    "/"(a: Numeric, b: Numeric) -> Numeric = a.divide(divisor(b)?)?;
+    "%" | "mod"(a: Numeric, b: Numeric) -> Numeric = Exact(a.0 % divisor(b)?.0);
+    "-"(a: Numeric) -> Numeric = Exact(-a.0);
+    "abs"(a: Numeric) -> Numeric = Exact(a.0.wrapping_abs());
+    "sign" | "signum"(a: Numeric) -> Numeric = Exact(a.0.signum() * ONE);
+    "ceil" | "ceiling"(a: Numeric) -> Numeric = a.round(0, RoundingMode::Ceiling)?;
+    "floor"(a: Numeric) -> Numeric = a.round(0, RoundingMode::Floor)?;
+    "round"(a: Numeric) -> Numeric = a.round(0, RoundingMode::HalfUp)?;
+    "trunc"(a: Numeric) -> Numeric = a.round(0, RoundingMode::Down)?;
+    "round"(a: Numeric, digits: BigInt) -> Numeric = a.round(digits, RoundingMode::HalfUp)?;
+    "trunc"(a: Numeric, digits: BigInt) -> Numeric = a.round(digits, RoundingMode::Down)?;
+    "power" | "pow" | "^"(a: Numeric, b: Numeric) -> Numeric = a.power(b)?;
+    "sqrt"(a: Numeric) -> Numeric = Exact::of(&a.big().sqrt().ok_or(UNDEFINED)?)?;
+    "as summand"(a: Numeric) -> Numeric = (a.0.wrapping_abs() < SUMMAND_LIMIT).then_some(a).ok_or(OUT_OF_RANGE)?;
+    "with digits"(a: Numeric, whole: BigInt) -> Numeric = a.with_whole_digits(whole)?;
+    "with bits"(a: BigInt, bits: BigInt) -> BigInt =
+        matches!(a >> (bits - 1), 0 | -1).then_some(a).ok_or(OUT_OF_RANGE)?;
+
+    "+"(a: Float, b: Float) -> Float = a + b;
+    "-"(a: Float, b: Float) -> Float = a - b;
+    "*"(a: Float, b: Float) -> Float = a * b;
+    "/"(a: Float, b: Float) -> Float = a / divisor(b)?;
+    "%"(a: Float, b: Float) -> Float = a % divisor(b)?;
+    "-"(a: Float) -> Float = -a;
+    "abs"(a: Float) -> Float = a.abs();
+    "sign" | "signum"(a: Float) -> Float = if a == 0.0 { a } else { a.signum() };
+    "ceil" | "ceiling"(a: Float) -> Float = a.ceil();
+    "floor"(a: Float) -> Float = a.floor();
+    "round"(a: Float) -> Float = a.round_ties_even();
+    "trunc"(a: Float) -> Float = a.trunc();
+    "power" | "pow" | "^"(a: Float, b: Float) -> Float = defined(a.powf(b))?;
+    "sqrt"(a: Float) -> Float = defined(a.sqrt())?;
+    "exp"(a: Float) -> Float = a.exp();
+    "ln"(a: Float) -> Float = (a > 0.0).then(|| a.ln()).ok_or(UNDEFINED)?;
+    "log10" | "log"(a: Float) -> Float = (a > 0.0).then(|| a.log10()).ok_or(UNDEFINED)?;
+    "in range"(a: Float) -> Float = a;
+    "as written"(a: Float) -> Numeric = Exact::parse(&format!("{a:e}"))?;
+    "variance of"(count: BigInt, sum: Numeric, squares: Numeric) -> Float = variance(count, sum, squares);
+    "as real"(a: Float) -> Float = f64::from(a as f32);
+    "percentile of"(all: Floats, fraction: Float) -> Float = percentile(&all, fraction)?;
+    "is single"(rows: BigInt) -> Bool =
+        (rows < 2).then_some(true).ok_or("a subquery for one value has several rows: add LIMIT 1, or use IN")?;
+
+    "::"(a: BigInt) -> Numeric = Exact::scaled(a, 0);
+    "::"(a: BigInt) -> Float = a as f64;
+    "::"(a: BigInt) -> Bool = a != 0;
+    "::"(a: BigInt) -> Text = a.to_string();
+    "::"(a: Bool) -> BigInt = i64::from(a);
+    "::"(a: Numeric) -> BigInt = fitting((a.round(0, RoundingMode::HalfUp)?.0 / ONE).to_i128().ok_or(OUT_OF_RANGE)?)?;
+    "::"(a: Numeric) -> Float = a.float();
+    "::"(a: Numeric) -> Text = a.big().normalized().to_plain_string();
+    "as text"(a: Numeric, scale: BigInt) -> Text = a.big().with_scale(scale).to_plain_string();
+    "::"(a: Float) -> BigInt = fitting(a.round_ties_even() as i128)?;
+    "::"(a: Float) -> Numeric = Exact::parse(&format!("{a:.14e}"))?;
+    "::"(a: Float) -> Text = float_text(a);
+    "::"(a: Text) -> BigInt = a.trim().parse::<i64>().map_err(|_| NO_NUMBER)?;
+    "::"(a: Text) -> Numeric = Exact::parse(a)?;
+    "::"(a: Text) -> Float = a.trim().parse::<f64>().map_err(|_| NO_NUMBER)?;
+}
+
+/// A numeric, in units of 10^-[`SCALE`].
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) struct Exact(i256);
+
+impl Codec for Numeric {
+    type Argument<'a> = Exact;
+    type Result = Exact;
+    fn read(array: &ArrayRef, row: usize) -> Exact {
+        Exact(array.as_primitive::<Decimal256Type>().value(row))
+    }
+    fn write(value: Option<Exact>) -> Outcome<ScalarValue> {
+        Ok(ScalarValue::Decimal256(value.map(Exact::checked).transpose()?, 76, SCALE as i8))
+    }
+}
+
+impl Exact {
+    pub(super) fn scaled(units: impl Into<i128>, scale: u8) -> Self {
+        Self(i256::from_i128(units.into()) * i256::from_i128(10_i128.pow(u32::from(SCALE - scale))))
+    }
+
+    fn checked(self) -> Outcome<i256> {
+        (-LIMIT < self.0 && self.0 < LIMIT).then_some(self.0).ok_or(OUT_OF_RANGE)
+    }
+
+    fn parse(text: &str) -> Outcome<Self> {
+        // The library also takes underscores, and an exponent that costs minutes.
+        text.trim().parse::<f64>().map_err(|_| NO_NUMBER)?;
+        let number: BigDecimal = text.trim().parse().map_err(|_| NO_NUMBER)?;
+        if number.fractional_digit_count().unsigned_abs() > 1_000 { Err(OUT_OF_RANGE) } else { Self::of(&number) }
+    }
+
+    fn of(number: &BigDecimal) -> Outcome<Self> {
+        let (units, _) = rounded(number, SCALE.into(), RoundingMode::HalfUp).into_bigint_and_exponent();
+        let (short, mut bytes) = (units.to_signed_bytes_le(), [if units.sign() == Sign::Minus { 0xff } else { 0 }; 32]);
+        bytes.get_mut(..short.len()).ok_or(OUT_OF_RANGE)?.copy_from_slice(&short);
+        Ok(Self(i256::from_le_bytes(bytes)))
+    }
+
+    fn big(self) -> BigDecimal {
+        BigDecimal::new(BigInt::from_signed_bytes_le(&self.0.to_le_bytes()), SCALE.into())
+    }
+
+    fn float(self) -> f64 {
+        format!("{}e-{SCALE}", self.0).parse().expect("digits with an exponent are a float")
+    }
+
+    fn round(self, digits: i64, mode: RoundingMode) -> Outcome<Self> {
+        Self::of(&rounded(&self.big(), digits.clamp(-50, SCALE.into()), mode))
+    }
+
+    fn with_whole_digits(self, digits: i64) -> Outcome<Self> {
+        let fits = self.big().abs() < BigDecimal::new(1.into(), -digits);
+        fits.then_some(self).ok_or("a number has more digits than its NUMERIC(…) allows: raise the precision")
+    }
+
+    /// Rounds where PostgreSQL does: after at least 16 significant digits, which it counts in groups of four.
+    fn divide(self, by: Self) -> Outcome<Self> {
+        let describe = |number: Self| {
+            let digits = number.0.wrapping_abs().to_string();
+            let first_group: u16 = digits[..=(digits.len() - 1) % 4].parse().unwrap_or_default();
+            let zeros = digits.len() - digits.trim_end_matches('0').len();
+            ((digits.len() as i64 - 1) / 4, first_group, i64::from(SCALE) - zeros as i64)
+        };
+        let ((groups, first, scale), (by_groups, by_first, by_scale)) = (describe(self), describe(by));
+        let weight = groups - by_groups - i64::from(first <= by_first);
+        let scale = (16 - 4 * weight).max(scale).max(by_scale).clamp(0, SCALE.into());
+        let (dividend, _) = self.big().with_scale(i64::from(SCALE) + scale + 1).into_bigint_and_exponent();
+        let quotient = BigDecimal::new(dividend / by.big().into_bigint_and_exponent().0, scale + 1);
+        Self::of(&rounded(&quotient, scale, RoundingMode::HalfUp))
+    }
+
+    fn power(self, exponent: Self) -> Outcome<Self> {
+        let (times, (units, scale)) = (exponent.float(), self.big().into_bigint_and_exponent());
+        if times.fract() == 0.0 && (0.0..=1_000.0).contains(&times) {
+            return Self::of(&BigDecimal::new(units.pow(times as u32), scale * times as i64));
+        }
+        Self::parse(&format!("{:.14e}", defined(self.float().powf(times))?)).map_err(|_| OUT_OF_RANGE)
+    }
+}
+
+/// Rounds by a division, where the library would go through the decimal digits.
+fn rounded(number: &BigDecimal, scale: i64, mode: RoundingMode) -> BigDecimal {
+    let (cut, step) = (number.with_scale(scale), BigDecimal::new(1.into(), scale));
+    let rest = number - &cut;
+    let goes_away = match mode {
+        _ if rest.is_zero() => false,
+        RoundingMode::HalfUp => rest.abs().double() >= step,
+        RoundingMode::Ceiling => rest.sign() == Sign::Plus,
+        RoundingMode::Floor => rest.sign() == Sign::Minus,
+        _ => false,
+    };
+    match rest.sign() {
+        Sign::Plus if goes_away => (cut + step).with_scale(scale),
+        Sign::Minus if goes_away => (cut - step).with_scale(scale),
+        _ => cut,
+    }
+}
+
+pub(super) fn divisor<T: Default + PartialEq>(number: T) -> Outcome<T> {
+    if number == T::default() { Err(BY_ZERO) } else { Ok(number) }
+}
+
+fn fitting(number: i128) -> Outcome<i64> {
+    number.try_into().map_err(|_| OUT_OF_RANGE)
+}
+
+fn shift(bits: i64) -> Outcome<i64> {
+    (0..64).contains(&bits).then_some(bits).ok_or("a shift is by 0 to 63 bits")
+}
+
+fn defined(result: f64) -> Outcome<f64> {
+    if result.is_nan() { Err(UNDEFINED) } else { Ok(result) }
+}
+
+fn float_text(number: f64) -> String {
+    let scientific = format!("{number:e}");
+    match scientific.split_once('e').map(|(digits, exponent)| (digits, exponent.parse::<i32>())) {
+        Some((digits, Ok(exponent @ (..-4 | 15..)))) => format!("{digits}e{exponent:+03}"),
+        _ => number.to_string(),
+    }
+}
+
+fn variance(count: i64, sum: Exact, squares: Exact) -> Option<f64> {
+    let spread: f64 = (squares.big() * count - sum.big().square()).to_string().parse().ok()?;
+    (count > 1).then(|| spread.max(0.0) / (count as f64 * (count - 1) as f64))
+}
+
+/// The engine's own percentile interpolates with six digits only.
+fn percentile(all: &ArrayRef, fraction: f64) -> Outcome<Option<f64>> {
+    if !(0.0..=1.0).contains(&fraction) {
+        return Err("a percentile is between 0 and 1");
+    }
+    let mut all: Vec<f64> = all.as_primitive::<Float64Type>().iter().flatten().collect();
+    all.sort_unstable_by(f64::total_cmp);
+    Ok(all.len().checked_sub(1).map(|last| {
+        let place = fraction * last as f64;
+        let (low, high) = (all[place.floor() as usize], all[place.ceil() as usize]);
+        low + (high - low) * place.fract()
+    }))
+}

@@ -1,0 +1,96 @@
+//! Texts. Positions count characters from 1.
+
+use super::kernel::overloads;
+use super::values::Outcome;
+
+/// The longest padded text, in characters.
+const PADDED_MAX: i64 = 1 << 20;
+
+overloads! { _;
+    "||"(a: Text, b: Text) -> Text = [a, b].concat();
+    "||"(a: Bytes, b: Bytes) -> Bytes = [a, b].concat();
+    "lower"(a: Text) -> Text = a.chars().map(lower).collect::<String>();
+    "upper"(a: Text) -> Text = a.chars().map(upper).collect::<String>();
+    "initcap"(a: Text) -> Text = initcap(a);
+    "fold"(a: Text) -> Text = model::fold::fold(a);
+    "length" | "char_length" | "character_length"(a: Text) -> Int = length(a);
+    "octet_length"(a: Text) -> Int = a.len() as i64;
+    "octet_length" | "length"(a: Bytes) -> Int = a.len() as i64;
+    "ascii"(a: Text) -> Int = a.chars().next().map_or(0, |first| first as i64);
+    "reverse"(a: Text) -> Text = a.chars().rev().collect::<String>();
+    "btrim"(a: Text, set: Text) -> Text = a.trim_matches(|c| set.contains(c)).to_owned();
+    "ltrim"(a: Text, set: Text) -> Text = a.trim_start_matches(|c| set.contains(c)).to_owned();
+    "rtrim"(a: Text, set: Text) -> Text = a.trim_end_matches(|c| set.contains(c)).to_owned();
+    "lpad"(a: Text, width: BigInt, fill: Text) -> Text = padding(a, width, fill)? + &slice(a, 0, width);
+    "rpad"(a: Text, width: BigInt, fill: Text) -> Text = slice(a, 0, width) + &padding(a, width, fill)?;
+    "left"(a: Text, count: BigInt) -> Text = slice(a, 0, if count < 0 { length(a) + count } else { count });
+    "right"(a: Text, count: BigInt) -> Text =
+        slice(a, if count < 0 { count.saturating_neg() } else { length(a) - count }, i64::MAX);
+    "substr" | "substring"(a: Text, from: BigInt) -> Text = slice(a, from.saturating_sub(1), i64::MAX);
+    "substr" | "substring"(a: Text, from: BigInt, count: BigInt) -> Text = substring(a, from.saturating_sub(1), count)?;
+    "overlay"(a: Text, b: Text, from: BigInt, count: BigInt) -> Text =
+        substring(a, 0, from.saturating_sub(1))? + b + &slice(a, (from - 1).saturating_add(count), i64::MAX);
+    "split_part"(a: Text, separator: Text, number: BigInt) -> Text = split_part(a, separator, number)?.to_owned();
+    "strpos" | "instr" | "position"(a: Text, b: Text) -> Int = a.find(b).map_or(0, |at| length(&a[..at]) + 1);
+    "starts_with" | "^@"(a: Text, b: Text) -> Bool = a.starts_with(b);
+    "ends_with"(a: Text, b: Text) -> Bool = a.ends_with(b);
+    "contains"(a: Text, b: Text) -> Bool = a.contains(b);
+    "replace"(a: Text, old: Text, new: Text) -> Text = if old.is_empty() { a.to_owned() } else { a.replace(old, new) };
+
+    "::"(a: Bool) -> Text = a.to_string();
+    "::"(a: Text) -> Bool = boolean(a)?;
+    "::"(a: Bytes) -> Text = format!("\\x{}", hex::encode(a));
+    "::"(a: Text) -> Bytes = match a.strip_prefix("\\x") {
+        Some(digits) => hex::decode(digits).ok(),
+        None => (!a.contains('\\')).then(|| a.into()),
+    }.ok_or("a text is no bytes: write them as '\\x00ff'")?;
+}
+
+fn length(text: &str) -> i64 {
+    text.chars().count() as i64
+}
+
+fn lower(letter: char) -> char {
+    letter.to_lowercase().next().unwrap_or(letter)
+}
+
+/// Keeps a letter that would become two, such as `ß`.
+fn upper(letter: char) -> char {
+    let mut upper = letter.to_uppercase();
+    upper.next().filter(|_| upper.next().is_none()).unwrap_or(letter)
+}
+
+fn initcap(text: &str) -> String {
+    let pairs = std::iter::once(' ').chain(text.chars()).zip(text.chars());
+    pairs.map(|(before, letter)| if before.is_alphanumeric() { lower(letter) } else { upper(letter) }).collect()
+}
+
+fn slice(text: &str, start: i64, end: i64) -> String {
+    text.chars().take(end.max(0) as usize).skip(start.max(0) as usize).collect()
+}
+
+fn substring(text: &str, start: i64, count: i64) -> Outcome<String> {
+    (count >= 0).then(|| slice(text, start, start.saturating_add(count))).ok_or("a substring has a negative length")
+}
+
+fn padding(text: &str, width: i64, fill: &str) -> Outcome<String> {
+    let missing = (width.max(0) - length(text)).max(0) as usize;
+    (width <= PADDED_MAX).then(|| fill.chars().cycle().take(missing).collect()).ok_or("a padded text is too long")
+}
+
+fn split_part<'a>(text: &'a str, separator: &str, number: i64) -> Outcome<&'a str> {
+    let mut parts: Vec<&str> = if separator.is_empty() { vec![text] } else { text.split(separator).collect() };
+    if number < 0 {
+        parts.reverse();
+    }
+    let index = number.unsigned_abs().checked_sub(1).ok_or("split_part counts from 1")?;
+    Ok(parts.get(index as usize).unwrap_or(&""))
+}
+
+fn boolean(text: &str) -> Outcome<bool> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "t" | "true" | "y" | "yes" | "on" | "1" => Ok(true),
+        "f" | "false" | "n" | "no" | "off" | "0" => Ok(false),
+        _ => Err("a text is neither true nor false: TRY_CAST gives NULL for such texts"),
+    }
+}

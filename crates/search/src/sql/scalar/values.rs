@@ -1,0 +1,58 @@
+//! Reads the arguments of each type from arrays, and checks the range of results.
+
+use datafusion::arrow::array::{ArrayRef, AsArray as _};
+use datafusion::arrow::datatypes::{DataType, Date32Type, Float64Type, Int64Type, TimestampMicrosecondType};
+use datafusion::common::ScalarValue;
+
+/// An error is a constant, so it cannot quote a value.
+pub(super) type Outcome<T> = Result<T, &'static str>;
+
+pub(super) const OUT_OF_RANGE: &str = "a number is out of range: cast whole numbers to NUMERIC before you calculate";
+
+/// The modules of these two have their codecs.
+pub(super) struct Numeric;
+pub(super) struct Interval;
+
+pub(super) trait Codec {
+    type Argument<'a>;
+    type Result;
+    fn read(array: &ArrayRef, row: usize) -> Self::Argument<'_>;
+    fn write(value: Option<Self::Result>) -> Outcome<ScalarValue>;
+}
+
+macro_rules! codecs {
+    ($array:ident, $row:ident, $value:ident;
+     $($kind:ident: $argument:ty = $read:expr, $result:ty = $write:expr;)*) => {$(
+        pub(super) struct $kind;
+        impl Codec for $kind {
+            type Argument<'a> = $argument;
+            type Result = $result;
+            fn read($array: &ArrayRef, $row: usize) -> Self::Argument<'_> {
+                $read
+            }
+            fn write($value: Option<$result>) -> Outcome<ScalarValue> {
+                Ok($write)
+            }
+        }
+    )*};
+}
+
+codecs! { array, row, value;
+    Bool: bool = array.as_boolean().value(row), bool = value.into();
+    Int: i64 = array.as_primitive::<Int64Type>().value(row), i64 = value.into();
+    Float: f64 = array.as_primitive::<Float64Type>().value(row), f64 = value.map(finite).transpose()?.into();
+    Date: i32 = array.as_primitive::<Date32Type>().value(row), i32 = ScalarValue::Date32(value);
+    Instant: i64 = array.as_primitive::<TimestampMicrosecondType>().value(row),
+        i64 = ScalarValue::TimestampMicrosecond(value, None);
+    Text: &'a str = array.as_string::<i32>().value(row), String = ScalarValue::Utf8(value);
+    Bytes: &'a [u8] = array.as_binary::<i32>().value(row), Vec<u8> = ScalarValue::Binary(value);
+    Texts: ArrayRef = array.as_list::<i32>().value(row), Vec<ScalarValue> =
+        ScalarValue::List(ScalarValue::new_list_nullable(&value.unwrap_or_default(), &DataType::Utf8));
+}
+
+pub(super) use {Instant as Local, Int as BigInt, Int as Time, Text as Json, Texts as Floats};
+
+fn finite(value: f64) -> Outcome<f64> {
+    // The sum turns -0 into 0, which the engine would tell apart.
+    value.is_finite().then_some(value + 0.0).ok_or(OUT_OF_RANGE)
+}

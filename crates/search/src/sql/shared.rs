@@ -1,0 +1,49 @@
+//! Runs a part of a plan beforehand if it is used several times and picks rows by their order. Each copy could
+//! otherwise pick another of several rows that tie.
+
+use super::{optimise, plan};
+use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
+use datafusion::common::{Result, TableReference};
+use datafusion::datasource::{MemTable, provider_as_source};
+use datafusion::execution::SessionState;
+use datafusion::execution::memory_pool::MemoryConsumer;
+use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
+use datafusion::prelude::DataFrame;
+use futures::TryStreamExt as _;
+use std::sync::Arc;
+
+pub(super) async fn run(mut whole: LogicalPlan, session: &SessionState) -> Result<LogicalPlan> {
+    let memory = MemoryConsumer::new("shared").register(&session.runtime_env().memory_pool);
+    while let Some(part) = innermost(&whole)? {
+        let mut rows = DataFrame::new(session.clone(), optimise::rewrite(part.clone())?).execute_stream().await?;
+        let mut batches = Vec::new();
+        while let Some(batch) = rows.try_next().await? {
+            memory.try_grow(batch.get_array_memory_size())?;
+            batches.push(batch);
+        }
+        let table = provider_as_source(Arc::new(MemTable::try_new(rows.schema(), vec![batches])?));
+        let scan = LogicalPlanBuilder::scan(TableReference::bare("shared"), table, None)?.build()?;
+        let columns = scan.schema().columns().into_iter().map(|one| Expr::Column(one.clone()).alias(one.name));
+        let stored = plan::project(scan, columns)?;
+        let replace = |node| Ok(if node == part { Transformed::yes(stored.clone()) } else { Transformed::no(node) });
+        whole = whole.transform_down(replace)?.data;
+    }
+    Ok(whole)
+}
+
+fn innermost(whole: &LogicalPlan) -> Result<Option<LogicalPlan>> {
+    let mut parts = Vec::new();
+    whole.apply(|node| {
+        parts.extend(Some(node).filter(|node| matches!(node, LogicalPlan::Projection(of) if picks(&of.input))));
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    Ok((0..parts.len()).rfind(|at| parts[..*at].contains(&parts[*at])).map(|at| parts[at].clone()))
+}
+
+fn picks(node: &LogicalPlan) -> bool {
+    match node {
+        LogicalPlan::Limit(_) | LogicalPlan::Window(_) => true,
+        LogicalPlan::Projection(_) => false,
+        _ => node.inputs().into_iter().any(picks),
+    }
+}

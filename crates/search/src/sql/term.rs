@@ -1,0 +1,193 @@
+//! PostgreSQL's types, and expressions that have one.
+
+use datafusion::arrow::array::timezone::Tz;
+use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use datafusion::common::ScalarValue;
+use datafusion::logical_expr::{Case, Expr, ident, lit};
+
+/// The number of digits that a numeric has after the point: those of a product of two fields.
+pub(crate) const SCALE: u8 = 36;
+/// The key in the metadata of a column of lists or maps.
+pub(crate) const JSON: &str = "json";
+
+/// A type. Among numbers and among points in time, an earlier one converts to a later one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    /// `NULL` or a quoted constant, which takes the type that its place needs.
+    Unknown,
+    Bool,
+    /// Has 64 bits too. It differs from `BigInt` in that its sum is no numeric, and so truncates in a division.
+    Int,
+    BigInt,
+    Numeric,
+    Float,
+    Date,
+    /// The reading of a clock, in microseconds as if it were in UTC.
+    Local,
+    Instant,
+    Time,
+    Interval,
+    Text,
+    Bytes,
+    Json,
+    /// Lists on their way into or out of the engine's operators.
+    Texts,
+    Floats,
+}
+
+impl Kind {
+    pub(crate) fn data_type(self) -> DataType {
+        match self {
+            Self::Unknown | Self::Text | Self::Json => DataType::Utf8,
+            Self::Bool => DataType::Boolean,
+            Self::Int | Self::BigInt | Self::Time => DataType::Int64,
+            Self::Numeric => DataType::Decimal256(76, SCALE as i8),
+            Self::Float => DataType::Float64,
+            Self::Date => DataType::Date32,
+            Self::Local | Self::Instant => DataType::Timestamp(TimeUnit::Microsecond, None),
+            Self::Interval => DataType::Decimal256(76, 0),
+            Self::Bytes => DataType::Binary,
+            Self::Texts => DataType::new_list(DataType::Utf8, true),
+            Self::Floats => DataType::new_list(DataType::Float64, true),
+        }
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Unknown | Self::Text => "text",
+            Self::Bool => "boolean",
+            Self::Int => "integer",
+            Self::BigInt => "bigint",
+            Self::Numeric => "numeric",
+            Self::Float => "double precision",
+            Self::Date => "date",
+            Self::Local => "timestamp",
+            Self::Instant => "timestamptz",
+            Self::Time => "time",
+            Self::Interval => "interval",
+            Self::Bytes => "bytea",
+            Self::Json => "jsonb",
+            Self::Texts | Self::Floats => "array",
+        }
+    }
+
+    pub(super) fn is_number(self) -> bool {
+        (Self::Int..=Self::Float).contains(&self)
+    }
+
+    pub(super) fn is_point_in_time(self) -> bool {
+        (Self::Date..=Self::Instant).contains(&self)
+    }
+}
+
+/// The form of a value in a result, where its type has several. Programs rely on these forms. Of the forms of an
+/// expression's operands, the last one in this list wins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Form {
+    /// A timestamp that is whole days after a date.
+    Date,
+    #[default]
+    Plain,
+    Decimal,
+    Float,
+    /// An interval in milliseconds.
+    Duration,
+    /// The text of a list or map. Spaces and the order of members do not count in its comparisons.
+    Json,
+}
+
+/// The way in which a value is written.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Style {
+    pub(super) form: Form,
+    /// The digits of a numeric after the point, if all its values have the same number.
+    pub(super) scale: Option<u8>,
+    /// The zone of whose clock a timestamp is the reading, unless it is that of the query.
+    pub(super) zone: Option<Tz>,
+}
+
+impl Style {
+    /// Returns the style that a result inherits from the operands of its type.
+    pub(super) fn inherited(kind: Kind, operands: &[Term]) -> Self {
+        let styles = operands.iter().filter(|one| one.kind == kind && !one.is_null()).map(|one| one.style);
+        let both = |a: Self, b: Self| Self {
+            form: a.form.max(b.form),
+            scale: a.scale.zip(b.scale).map(|(a, b)| a.max(b)),
+            zone: a.zone.or(b.zone),
+        };
+        styles.reduce(both).unwrap_or_default()
+    }
+}
+
+/// An expression with its type.
+#[derive(Clone, Debug)]
+pub(super) struct Term {
+    pub(super) expr: Expr,
+    pub(super) kind: Kind,
+    pub(super) style: Style,
+}
+
+impl Term {
+    pub(super) fn new(expr: Expr, kind: Kind) -> Self {
+        Self { expr, kind, style: Style::default() }
+    }
+
+    pub(super) fn null(kind: Kind) -> Self {
+        Self::new(lit(ScalarValue::try_new_null(&kind.data_type()).expect("each of these types has a null")), kind)
+    }
+
+    pub(super) fn quoted(text: &str) -> Self {
+        Self::new(lit(text), Kind::Unknown)
+    }
+
+    pub(super) fn int(value: i64) -> Self {
+        Self::new(lit(value), if i32::try_from(value).is_ok() { Kind::Int } else { Kind::BigInt })
+    }
+
+    pub(super) fn bool(expr: Expr) -> Self {
+        Self::new(expr, Kind::Bool)
+    }
+
+    /// Returns another expression of the same type and style.
+    pub(super) fn with(&self, expr: Expr) -> Self {
+        Self { expr, kind: self.kind, style: self.style }
+    }
+
+    pub(super) fn in_column(&self, name: &str) -> Self {
+        self.with(ident(name))
+    }
+
+    pub(super) fn in_form(mut self, form: Form) -> Self {
+        self.style.form = form;
+        self
+    }
+
+    pub(super) fn is_null(&self) -> bool {
+        self.expr.as_literal().is_some_and(ScalarValue::is_null)
+    }
+
+    pub(super) fn as_text(&self) -> Option<&str> {
+        self.expr.as_literal()?.try_as_str()?
+    }
+
+    pub(super) fn as_int(&self) -> Option<i64> {
+        if let ScalarValue::Int64(value) = self.expr.as_literal()? { *value } else { None }
+    }
+}
+
+/// Builds a `CASE`, which evaluates a branch only for the rows that take it.
+pub(super) fn case(branches: impl IntoIterator<Item = (Expr, Expr)>, otherwise: Option<Expr>) -> Expr {
+    let branches = branches.into_iter().map(|(when, then)| (Box::new(when), Box::new(then)));
+    Expr::Case(Case::new(None, branches.collect(), otherwise.map(Box::new)))
+}
+
+pub(super) fn coalesce(first: Expr, second: Expr) -> Expr {
+    case([(first.clone().is_not_null(), first)], Some(second))
+}
+
+/// Builds `IS NOT DISTINCT FROM` of plain equalities, which a join can hash together with others.
+pub(super) fn same(left: Expr, right: Expr, data_type: &DataType) -> Expr {
+    let filler = lit(ScalarValue::new_default(data_type).expect("each of these types has a default"));
+    let nulls = left.clone().is_null().eq(right.clone().is_null());
+    nulls.and(coalesce(left, filler.clone()).eq(coalesce(right, filler)))
+}

@@ -1,0 +1,210 @@
+//! Compares drawn queries with a real PostgreSQL; `tests/generator` draws them, 100 for each seed.
+
+use super::scalar::{Kernel, overloads};
+use crate::tables::{self, Node};
+use archive::question::Limits;
+use bigdecimal::BigDecimal;
+use datafusion::common::tree_node::{TreeNode as _, TreeNodeRecursion};
+use datafusion::logical_expr::Expr;
+use model::cells::Rows;
+use model::index::Compare;
+use model::sql::{Answer, Batch, Condition, Failure, Query, Scan, Schema};
+use model::{FieldId, FieldKind, FieldState, Record, Stamp, Value};
+use parking_lot::Mutex;
+use regex::Regex;
+use serde::Deserialize;
+use serde_json::Value as Json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufRead as _, BufReader};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The refusals that a query may get although PostgreSQL answers it. The manual names each.
+const REFUSALS: [&str; 3] =
+    ["frame ends where the clock changes", "out of range", "only columns of an enclosing query"];
+
+#[derive(Deserialize)]
+struct Seed {
+    seed: u64,
+    tables: BTreeMap<String, Table>,
+    cases: Vec<Case>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Table {
+    columns: Vec<(String, FieldKind)>,
+    rows: Vec<Vec<Json>>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Case {
+    sql: String,
+    parameters: Vec<Json>,
+    zone: String,
+    is_ordered: bool,
+    /// `None` if PostgreSQL has no answer.
+    rows: Option<Vec<Vec<Option<String>>>>,
+}
+
+/// A node that sends small batches, and has an index on every column.
+#[derive(Debug)]
+struct Tables(BTreeMap<String, Table>, Mutex<Vec<String>>);
+
+impl Node for Tables {
+    fn tables(&self, names: Vec<String>) -> io::Result<Vec<Schema>> {
+        self.1.lock().clone_from(&names);
+        let schema = |table: &Table| Schema { columns: table.columns.clone(), size_rows: table.rows.len() };
+        names.iter().map(|name| self.0.get(name).map(schema).ok_or(io::ErrorKind::NotFound.into())).collect()
+    }
+
+    fn rows(&self, scan: &Scan) -> io::Result<(Batch, Vec<u8>)> {
+        let (table, batch) = (&self.0[&self.1.lock()[scan.table]], scan.after.as_ref().map_or(0, |after| after[0]));
+        let mut rows = Rows::new(scan.columns.iter().map(|at| Some(FieldId::new(*at as u16))).collect(), None);
+        let some = table.rows.chunks(9).nth(batch.into());
+        for row in some.unwrap_or_default() {
+            let values = row.iter().zip(&table.columns).map(|(json, (_, kind))| Value::from_json(*kind, json).unwrap());
+            let values: Vec<Value> = values.collect();
+            if scan.conditions.iter().all(|condition| fulfils(&values[condition.column], condition)) {
+                let states = values.into_iter().map(|value| FieldState::Register { value, stamp: Stamp::default() });
+                rows.push("", &Record { fields: (0..).map(FieldId::new).zip(states).collect(), tombstone: None });
+            }
+        }
+        Ok((Batch { rows: rows.count, more: some.map(|_| vec![batch + 1]) }, rows.cells))
+    }
+}
+
+fn fulfils(value: &Value, condition: &Condition) -> bool {
+    condition.values.iter().any(|bound| {
+        let order = match (value, bound) {
+            (Value::Int(a), Value::Int(b)) | (Value::Time(a), Value::Time(b)) => a.cmp(b),
+            (Value::Text(a), Value::Text(b)) => a.cmp(b),
+            (Value::Date(a), Value::Date(b)) => a.cmp(b),
+            (Value::Bool(a), Value::Bool(b)) => a.cmp(b),
+            _ => return false,
+        };
+        order.is_eq() || condition.compare == if order.is_lt() { Compare::LessOrEqual } else { Compare::GreaterOrEqual }
+    })
+}
+
+fn is_same(value: &Value, kind: FieldKind, expected: Option<&str>) -> bool {
+    let Some(expected) = expected else { return *value == Value::Null };
+    let is_near = |a: f64| expected.parse().is_ok_and(|b: f64| (a - b).abs() <= 1e-12 * b.abs().max(1.0));
+    // Quotients have at least 16 digits, and the last ones depend on the trailing zeros of their operands.
+    let is_exact = |text: &str| match (text.parse::<BigDecimal>(), expected.parse::<BigDecimal>()) {
+        (Ok(a), Ok(b)) => a == b || b.fractional_digit_count() > 10 && text.parse().is_ok_and(is_near),
+        _ => false,
+    };
+    match value {
+        Value::Float(number) => is_near(*number),
+        Value::Int(number) => is_exact(&number.to_string()),
+        Value::Text(text) if kind == FieldKind::Decimal => is_exact(text),
+        Value::Time(time_ms) => {
+            chrono::DateTime::parse_from_rfc3339(expected).is_ok_and(|at| at.timestamp_millis() == *time_ms)
+        }
+        Value::Bool(value) => value.to_string() == expected,
+        other => other.to_json() == expected,
+    }
+}
+
+fn agrees(answer: &Answer, case: &Case) -> bool {
+    let mut expected: Vec<_> = case.rows.iter().flatten().collect();
+    let has_all = answer.rows.iter().all(|row| {
+        let fits = |other: &&Vec<Option<String>>| {
+            let mut cells = row.iter().zip(&answer.columns).zip(*other);
+            row.len() == other.len() && cells.all(|((value, (_, kind)), other)| is_same(value, *kind, other.as_deref()))
+        };
+        expected.iter().position(fits).filter(|at| *at == 0 || !case.is_ordered).map(|at| expected.remove(at)).is_some()
+    });
+    has_all && expected.is_empty()
+}
+
+/// Runs the queries of some seeds, and passes on those that agree.
+fn compare(first: u64, seeds: u64, mut agreed: impl FnMut(&Query, &Arc<dyn Node>)) {
+    let mut generator = Command::new("python3");
+    generator.args(["-B", "tests/generator/main.py", &first.to_string(), &seeds.to_string()]);
+    let mut generator = generator.stdout(Stdio::piped()).spawn().expect("python3 is installed");
+    let mut counts = BTreeMap::<&str, u64>::new();
+    for line in BufReader::new(generator.stdout.take().unwrap()).lines() {
+        let Seed { seed, tables, cases } = serde_json::from_str(&line.unwrap()).unwrap();
+        let node: Arc<dyn Node> = Arc::new(Tables(tables, Mutex::default()));
+        for case in cases {
+            let query = Query {
+                sql: case.sql.clone(),
+                parameters: case.parameters.iter().map(Json::to_string).collect(),
+                time_zone: case.zone.clone(),
+                time: Duration::MAX,
+                memory_bytes: 256 << 20,
+                rows_max: 1 << 20,
+                result_bytes_max: usize::MAX,
+            };
+            let answer = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| tables::run(&query, &node)));
+            let verdict = match (&answer, &case.rows) {
+                (Ok(Ok(answer)), Some(_)) if agrees(answer, &case) => "agree",
+                (Ok(Err(Failure::Sql(why))), None) if !why.starts_with("engine") => "refused by both",
+                (Ok(Ok(_)), None) if !case.sql.contains("overflows") => "refused by PostgreSQL only",
+                (Ok(Err(Failure::Sql(why))), _) => {
+                    REFUSALS.into_iter().find(|one| why.contains(one)).unwrap_or("wrong")
+                }
+                _ => "wrong",
+            };
+            *counts.entry(verdict).or_default() += 1;
+            match verdict {
+                "agree" => agreed(&query, &node),
+                "wrong" => println!("seed {seed}: {case:?}\n  got {answer:?}"),
+                _ => {}
+            }
+        }
+    }
+    println!("{seeds} seeds from {first}: {counts:?}");
+    assert!(generator.wait().unwrap().success());
+    assert!(!counts.contains_key("wrong") && counts["agree"] > seeds * 95);
+}
+
+/// Returns the syntax and the functions that the binder's source names.
+fn offered_syntax() -> BTreeSet<String> {
+    let types = "Sql|Op|Type|Value|UnaryOperator|CastKind|Trim\\w+|Join(?:Operator|Constraint)|TableFactor|Set\\w+|\
+        \\w*SelectItem|Distinct|GroupByExpr|LimitClause|Window(?:Type|Frame\\w+)|NamedWindowExpr|\
+        FunctionArgumentClause";
+    let offered = Regex::new(&format!(r#"\b(?:{types})::([A-Z]\w*)|^ +\("(\w+)".*=>"#)).unwrap();
+    let sources = std::fs::read_dir("src/sql/bind").unwrap().map(|file| std::fs::read_to_string(file.unwrap().path()));
+    let source: String = sources.map(Result::unwrap).collect();
+    let lines = source.lines().filter(|line| !line.contains("=> Err(unsupported"));
+    lines.flat_map(|line| offered.captures_iter(line)).map(|found| found.extract::<1>().1[0].to_owned()).collect()
+}
+
+#[test]
+fn all_that_is_offered_agrees_with_postgresql() {
+    let (mut syntax, mut calls): (_, Vec<_>) = (offered_syntax(), overloads().collect());
+    assert!(["SimilarTo", "FullOuter", "Intersect", "median"].iter().all(|one| syntax.contains(*one)));
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    compare(1, 30, |query, node| {
+        for word in format!("{:?}", super::parse(&query.sql)).split(|c: char| !c.is_alphanumeric() && c != '_') {
+            syntax.remove(word);
+        }
+        let planned = tables::plan(
+            query,
+            query.time_zone.parse().unwrap(),
+            node,
+            crate::session::builder(Limits::default()).unwrap(),
+        );
+        let mut note = |expr: &Expr| {
+            Kernel::called(expr).inspect(|(called, _)| calls.retain(|one| !std::ptr::eq(*one, *called)));
+            Ok(TreeNodeRecursion::Continue)
+        };
+        let (frame, _) = runtime.block_on(planned).unwrap();
+        frame.logical_plan().apply(|node| node.apply_expressions(|expr| expr.apply(&mut note))).unwrap();
+    });
+    assert!(syntax.is_empty() && calls.is_empty(), "offered, but never generated: {syntax:?} {calls:?}");
+}
+
+mod slow {
+    /// `HOLDFAST_SQL_SEEDS=FIRST,COUNT` runs others.
+    #[test]
+    #[ignore = "slow"]
+    fn a_hundred_thousand_queries_agree_with_postgresql() {
+        let seeds = std::env::var_os("HOLDFAST_SQL_SEEDS").unwrap_or("1000,1000".into());
+        let (first, count) = seeds.to_str().unwrap().split_once(',').unwrap();
+        super::compare(first.parse().unwrap(), count.parse().unwrap(), |_, _| {});
+    }
+}

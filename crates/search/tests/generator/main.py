@@ -1,0 +1,104 @@
+"""Prints tables and queries with the answers of a PostgreSQL that it starts: main.py FIRST_SEED SEEDS.
+
+Each line is the JSON of one seed.
+"""
+
+# ruff: noqa: ANN001, ANN201, D103, INP001, PLR2004, S311, S603, S608, T201
+import json
+import os
+import random
+import shutil
+import subprocess
+import sys
+import tempfile
+from datetime import datetime, timedelta
+from pathlib import Path
+
+from queries import TABLES, Query, side
+
+QUERIES_OF_SEED = 100
+ROWS = {"calls": 14, "notes": 7, "empty": 0}
+ZONES = ["UTC", "Europe/Berlin", "Europe/Berlin", "America/New_York", "Africa/Cairo", "Australia/Lord_Howe"]
+# Changes of the clock in these zones.
+CHANGES = ["2026-10-25T01:00Z", "2026-10-25T01:00Z", "2026-03-29T01:00Z", "2026-11-01T06:00Z", "2026-04-23T22:00Z"]
+MINUTES = [0, -30, 30, -180, -60, -1470, -1410, 10110, 617.0205, -44640]
+INSTANTS = [datetime.fromisoformat(one) + timedelta(minutes=minutes) for one in CHANGES for minutes in MINUTES]
+# The type of the field, that in PostgreSQL, and the values.
+KINDS = {
+    "text": (
+        "text",
+        "text",
+        ["a1", "a2", "sales", "help"] * 4 + ["", "Änne's", " a b ", "50%", "Straße é", "12", "a\nb"],
+    ),
+    "int": ("int", "bigint", [0, 1, 1, 2, 3, 7, 60, 60, 125, -5, 3600]),
+    "num": ("decimal", "numeric", ["0", "0.1", "0.2", "0.35", "1", "2.5", "-2.5", "12345.67", "0.005", "60"]),
+    "float": ("float", "float8", [0.0, 0.5, 1.0, 2.5, -1.25, 60.0, 3.5]),
+    "instant": ("time", "timestamptz", [one.isoformat(timespec="milliseconds") for one in INSTANTS]),
+    "date": ("date", "date", ["2026-10-25", "2026-10-24", "2026-03-29", "2026-04-24", "2026-01-31", "2027-01-01"]),
+    "bool": ("bool", "bool", [True, False]),
+    "tags": ("list", "jsonb", [[], ["vip"], ["sales", "vip", "vip"], [1, 2.5, None], [["vip"], {"b": 1, "aa": 2}]]),
+    "map": (
+        "map",
+        "jsonb",
+        [{}, {"lang": "de", "n": 3}, {"lang": "fr", "vip": None}, {"deep": {"a": [1, 2]}, "n": -1}],
+    ),
+    "bytes": ("bytes", "bytea", ["", "YQ==", "AP8="]),
+}
+
+
+def literal(kind, value):
+    if value is None:
+        return "NULL"
+    text = "$x$" + (value if isinstance(value, str) else json.dumps(value)) + "$x$"
+    return f"decode({text}, 'base64')" if kind == "bytes" else text
+
+
+def run_seed(seed, psql):
+    draw, tables, script, cases = random.Random(seed), {}, [], []
+    for name, columns in TABLES.items():
+        kinds = list(columns.values())
+        rows = [
+            [f"a{number}"] + [None if draw.random() < 0.15 else draw.choice(KINDS[kind][2]) for kind in kinds[1:]]
+            for number in range(ROWS[name])
+        ]
+        tables[name] = {"columns": [[column, KINDS[kind][0]] for column, kind in columns.items()], "rows": rows}
+        script.append(f"CREATE TEMP TABLE {name} ({', '.join(f'{c} {KINDS[k][1]}' for c, k in columns.items())})")
+        script += [f"INSERT INTO {name} VALUES ({', '.join(map(literal, kinds, row))})" for row in rows]
+    for _ in range(QUERIES_OF_SEED):
+        query, zone = Query(draw), draw.choice(ZONES)
+        text, is_ordered = query.statement()
+        while query.parameters and f"«${len(query.parameters)}¦" not in text:
+            query.parameters.pop()
+        cases.append({"sql": side(text, 0), "parameters": query.parameters, "zone": zone, "is_ordered": is_ordered})
+        script.append(f"SELECT answer($q${side(text, 1)}$q$, '{zone}')")
+    answers = map(json.loads, psql(";\n".join(script)).splitlines())
+    return {"seed": seed, "tables": tables, "cases": [a | b for a, b in zip(cases, answers, strict=True)]}
+
+
+def main(first, count, folder):
+    programs = max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None) or shutil.which("initdb")
+    programs = Path(programs or sys.exit("there is no initdb: install PostgreSQL")).parent
+    # PostgreSQL refuses to run as root.
+    user = "nobody" if os.getuid() == 0 else None
+    if user:
+        shutil.chown(folder, user)
+
+    def run(program, options, text=None):  # noqa: ANN202
+        command = [programs / program, *options]
+        return subprocess.check_output(command, input=text, encoding="utf-8", user=user, cwd=folder)
+
+    def psql(text):  # noqa: ANN202
+        return run("psql", ["-XqAt", "-v", "ON_ERROR_STOP=1", "-h", folder, "postgres"], text)
+
+    run("initdb", ["--no-sync", "--auth=trust", "--locale=C.UTF-8", "data"])
+    run("pg_ctl", ["start", "-D", "data", "-l", "log", "-o", f"-F -h '' -k {folder} -c jit=off"])
+    try:
+        psql(Path(__file__).with_name("reference.sql").read_text())
+        for seed in range(first, first + count):
+            print(json.dumps(run_seed(seed, psql)), flush=True)
+    finally:
+        run("pg_ctl", ["stop", "-D", "data", "-m", "immediate"])
+
+
+with tempfile.TemporaryDirectory() as temporary:
+    main(int(sys.argv[1]), int(sys.argv[2]), temporary)
