@@ -135,4 +135,6 @@ pub struct Presence {
     pub is_in_doubt: bool,
     /// The number of times that it was discarded. A node that is behind may hide it at any later time.
     pub discards: u64,
+    /// The time at which its last restore was acknowledged.
+    pub restored: Option<Duration>,
 }

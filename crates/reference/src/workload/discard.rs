@@ -120,7 +120,7 @@ impl Client {
         };
         let (node, sent) = (self.node(), self.run.now());
         let discards = presence(&mut self.model(), subject).discards + 1;
-        *presence(&mut self.model(), subject) = Presence { is_in_doubt: true, discards };
+        *presence(&mut self.model(), subject) = Presence { is_in_doubt: true, discards, restored: None };
         match self.run.send(node, &discard).await {
             Outcome::Done(_) if subject.is_none() && self.model().is_held(sent, self.run.now()) => {
                 return self.run.violation(Check::Control, &format!("{tenant} was deleted under a legal hold"));
@@ -143,6 +143,7 @@ impl Client {
             match self.run.send(node, &restore).await {
                 Outcome::Done(_) => {
                     self.run.cluster.note(&format!("{} is restored", discard.request.path));
+                    presence(&mut self.model(), subject).restored = Some(self.run.now());
                     return presence(&mut self.model(), subject).is_in_doubt = false;
                 }
                 // The data is gone for good: a violation within its retention, or for a tenant under a legal hold.
@@ -171,7 +172,7 @@ impl Client {
         let call = self.as_admin(Route::CreateTable.call(&[self.tenant().name])).json(description);
         if let Outcome::Done(response) = self.run.send(node, &call).await {
             // Nodes that have not heard of it do not show it.
-            let presence = Presence { is_in_doubt: false, discards: 1 };
+            let presence = Presence { is_in_doubt: false, discards: 1, restored: None };
             self.model().tables.push(Table { name, view: response.body, presence, is_late: true, ..Table::default() });
         }
     }

@@ -94,7 +94,16 @@ impl Operator {
         let run = std::sync::Arc::clone(&self.run);
         let (node, admin) = (run.archive_node(), run.archive.lock().admin.clone());
         self.note(&format!("{} loses all its disks; it is restored: {restores}", run.region_name(node.region)));
-        let on_loss = || run.tenants.iter().for_each(|tenant| tenant.model.lock().lose(node.region));
+        let on_loss = || {
+            for tenant in &run.tenants {
+                let model = &mut *tenant.model.lock();
+                model.lose(node.region);
+                // The region may have been the control group's majority, whose last changes no other node has yet.
+                for presence in model.tables.iter_mut().map(|table| &mut table.presence).chain([&mut model.presence]) {
+                    presence.is_in_doubt |= presence.restored.is_some_and(|at| (run.now() - at).as_millis() < 500);
+                }
+            }
+        };
         self.machines.lose(node.region, restores, &run.admin, &on_loss).await.map_err(|why| (Check::Progress, why))?;
         self.spread().await?;
         // A region that copies a tenant again is ready before that ends, and cannot serve it alone until then.
