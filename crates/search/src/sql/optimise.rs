@@ -48,7 +48,7 @@ pub(super) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
         LogicalPlan::Filter(_) => {
             node.map_expressions(|all| Ok(Transformed::yes(conjunction(split_conjunction_owned(all)))))
         }
-        LogicalPlan::Window(_) => node.map_children(opaque),
+        LogicalPlan::Window(_) | LogicalPlan::Sort(_) | LogicalPlan::Aggregate(_) => node.map_children(opaque),
         _ => Ok(Transformed::no(node)),
     });
     Ok(guarded?.data)
@@ -65,7 +65,7 @@ fn fence(node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     }
 }
 
-/// Hides which columns are constant or equal. The engine would drop them from a sort, and then miss them in a window.
+/// Hides which columns the engine takes for constant, equal or sorted. It errs in that, and then skips a sort.
 fn opaque(input: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let schema = Arc::clone(input.schema());
     let columns = schema.fields().iter().map(|field| {

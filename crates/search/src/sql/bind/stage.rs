@@ -52,8 +52,10 @@ impl Binder<'_> {
         Ok(provided?.data)
     }
 
-    fn add(&self, stage: &mut Stage, name: &str) -> Result<Expr> {
-        match self.scope.pending.get(name).cloned().ok_or_else(|| ungrouped(name))? {
+    fn add(&self, stage: &mut Stage, pending: &str) -> Result<Expr> {
+        // Both sides of a join may compute the same subquery.
+        let name = &self.names.fresh("");
+        match self.scope.pending.get(pending).cloned().ok_or_else(|| ungrouped(pending))? {
             Pending::Aggregate(_) | Pending::Grouping(_) => {
                 refuse!("an aggregate cannot be in WHERE, ON, GROUP BY or another aggregate: use HAVING or a subquery")
             }
@@ -62,7 +64,7 @@ impl Binder<'_> {
                     "a window function cannot be in WHERE, HAVING, an aggregate or a window: move it into a subquery"
                 )
             }
-            Pending::Window(call) => self.add_windows(stage, &call)?,
+            Pending::Window(call) => return self.add_windows(stage, &call).map(|()| ident(pending)),
             Pending::Exists(subquery, condition) => {
                 let condition = condition.map(|one| self.provide_beside(stage, one, &subquery)).transpose()?;
                 let (subquery, keys) = decorrelate(subquery, &stage.base, &self.names)?;
