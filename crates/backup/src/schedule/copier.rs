@@ -4,6 +4,7 @@
 //! full or requested backup, and tries the missing blobs again. So nothing but a [`BlobStatus`] is remembered, and a
 //! file that was lost or is for former recipients is written again. Two nodes that copy the same blob do no harm.
 
+use super::demand::Span;
 use super::destination::Destination;
 use super::recipient;
 use super::status::BlobStatus;
@@ -39,19 +40,6 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The bounds of the pause between two attempts, which doubles.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-
-/// The numbers of a full backup and of the last one that continues it; 0 before the first.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Span {
-    full: u64,
-    last: u64,
-}
-
-impl Span {
-    pub(super) const fn up_to(last: &Manifest) -> Self {
-        Self { full: last.full, last: last.number }
-    }
-}
 
 #[derive(Default)]
 struct State {

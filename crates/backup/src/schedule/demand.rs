@@ -2,11 +2,24 @@
 //!
 //! The demand is in the memory of the node with the lease. The change keeps asking, so the next such node learns of it.
 
-use super::copier::Span;
+use crate::manifest::Manifest;
 use model::TenantId;
 use parking_lot::Mutex;
 use replica::holdings::{BackUp, BackupState};
 use tokio::sync::Notify;
+
+/// The numbers of a full backup and of the last one that continues it; 0 before the first.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Span {
+    pub(super) full: u64,
+    pub(super) last: u64,
+}
+
+impl Span {
+    pub(super) const fn up_to(last: &Manifest) -> Self {
+        Self { full: last.full, last: last.number }
+    }
+}
 
 /// `None` while this node does not have the lease.
 pub(super) type Slot = Mutex<Option<Demand>>;

@@ -4,8 +4,8 @@
 //! believe they have the lease do no harm: only one manifest of each number is stored.
 
 use super::audit_log::{RECORD_ATTEMPTS, record};
-use super::copier::{Copier, Span};
-use super::demand::Demands;
+use super::copier::Copier;
+use super::demand::{Demands, Span};
 use super::destination::Destination;
 use super::holder::is_current;
 use super::inspection::{Inspector, check_successors};
