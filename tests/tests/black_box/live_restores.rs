@@ -70,6 +70,8 @@ async fn a_tenant_goes_back_with_its_references_and_its_dropped_tables() {
         owner.put(&format!("{tables}/orders/records/{key}"), json!({"fields": {"by": by}})).await
     };
     order("1", "anna").await.is(201);
+    // The first scheduled backup may not have been made yet.
+    back_up(&site.bed, &site.admin);
     let at = now().await;
     site.write("eu-1", "ben").await;
     owner.delete(&format!("{tables}/orders")).await.is(204);
@@ -106,6 +108,8 @@ async fn a_lost_tenant_comes_back_with_later_locks_and_restrictions() {
     for line in ["subjects open r --right restriction --owner tina", "subjects find r anna", "subjects restrict r"] {
         as_owner(&site, line);
     }
+    // The first scheduled backup may not have been made yet.
+    back_up(&site.bed, &site.admin);
     let at = now().await;
     site.owner.put(&format!("{BUCKET}/recording/lock?name=call"), json!({"hold": true})).await.is(204);
     back_up(&site.bed, &site.admin);
@@ -133,6 +137,8 @@ async fn later_locks_and_revocations_outlast_a_restore_and_constraints_wait_for_
         let created = owner.post("/v1/programs", json!({"name": name, "tenant": "acme", "grants": grants})).await;
         secrets.push(site.bed.client("eu-1").with(created.is(201).json()["secret"].as_str().unwrap()));
     }
+    // The first scheduled backup may not have been made yet.
+    back_up(&site.bed, &site.admin);
     let at = now().await;
     owner.patch("/v1/programs/disabled", json!({"disabled": true})).await.is(200);
     owner
