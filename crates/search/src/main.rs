@@ -138,7 +138,7 @@ fn report_progress(output: Arc<Mutex<Stdout>>, progress: Arc<Progress>) {
 fn limit_memory(limits: Limits) {
     let limit = Some(OVERHEAD_BYTES + 2 * limits.memory_bytes as u64);
     let _ = setrlimit(Resource::As, Rlimit { current: limit, maximum: limit });
-    // Where a whole container is killed at once, this would make the node the first victim of its machine.
+    // If a whole container is killed at once, this would make the node the first victim of its machine.
     if !std::fs::read("/sys/fs/cgroup/memory.oom.group").is_ok_and(|setting| setting.starts_with(b"1")) {
         let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     }

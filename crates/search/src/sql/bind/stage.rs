@@ -105,7 +105,9 @@ impl Binder<'_> {
 
     /// Applies the conditions without subqueries first, which narrows the domain of the others.
     pub(super) fn filter(&self, stage: &mut Stage, condition: Expr) -> Result<()> {
-        let conditions = split_conjunction_owned(null_as_false(condition));
+        // After a grouping, a part of the condition may be a key, and must stay as it is.
+        let conditions =
+            if stage.computed.is_empty() { split_conjunction_owned(null_as_false(condition)) } else { vec![condition] };
         let is_pending = |one: &Expr| one.column_refs().iter().any(|one| self.scope.pending.contains_key(&one.name));
         let (late, early): (Vec<_>, Vec<_>) = conditions.into_iter().partition(is_pending);
         let early = early.into_iter().map(|one| self.provide(stage, one)).collect::<Result<Vec<_>>>()?;
