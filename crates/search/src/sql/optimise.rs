@@ -3,9 +3,10 @@
 use super::guard::conjunction;
 use super::plan;
 use super::prune::prune;
-use datafusion::common::Result;
+use datafusion::arrow::datatypes::DataType;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode as _};
+use datafusion::common::{Result, ScalarValue};
 use datafusion::execution::{SessionState, SessionStateBuilder};
 use datafusion::logical_expr::utils::split_conjunction_owned;
 use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder, Volatility, create_udf, ident};
@@ -65,14 +66,23 @@ fn fence(node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     }
 }
 
-/// Hides which columns the engine takes for constant, equal or sorted. It errs in that, and then skips a sort.
+/// Hides which columns the engine takes for constant, equal or sorted. It errs after outer joins and windows, and
+/// then skips a sort.
 fn opaque(input: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    // Any call whose arguments are all constants counts as one, unless it has no arguments.
+    let varying =
+        create_udf("varying", vec![], DataType::Null, Volatility::Volatile, Arc::new(|_| Ok(ScalarValue::Null.into())));
     let schema = Arc::clone(input.schema());
     let columns = schema.fields().iter().map(|field| {
         let (name, kind) = (field.name(), field.data_type().clone());
-        let same =
-            create_udf("opaque", vec![kind.clone()], kind, Volatility::Volatile, Arc::new(|all| Ok(all[0].clone())));
-        same.call(vec![ident(name)]).alias(name)
+        let same = create_udf(
+            "opaque",
+            vec![kind.clone(), DataType::Null],
+            kind,
+            Volatility::Volatile,
+            Arc::new(|all| Ok(all[0].clone())),
+        );
+        same.call(vec![ident(name), varying.call(vec![])]).alias(name)
     });
     plan::project(input, columns).map(Transformed::yes)
 }

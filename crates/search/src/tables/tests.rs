@@ -170,6 +170,13 @@ fn columns_have_the_names_and_kinds_that_programs_rely_on() {
 }
 
 #[test]
+fn a_constant_is_none_after_an_outer_join() {
+    let joined = "calls LEFT JOIN (SELECT key, 3 AS x FROM calls WHERE key = 'b') some USING (key)";
+    assert_eq!(rows(&format!("SELECT x FROM {joined} ORDER BY x DESC")), json!([[null], [null], [3]]));
+    assert_eq!(rows(&format!("SELECT x, count(*) FROM {joined} GROUP BY x ORDER BY x")), json!([[3, 1], [null, 2]]));
+}
+
+#[test]
 fn rows_that_a_limit_picks_are_picked_once() {
     let (answer, scans) =
         ask(&query("WITH one AS (SELECT key FROM calls LIMIT 1) SELECT a.key = b.key FROM one a, one b"));
