@@ -43,6 +43,9 @@ pub enum ValueError {
     /// The number may have been rounded, because many JSON parsers use floating-point numbers.
     #[error("{found} may have been rounded: write it as text, or a whole number of up to 64 bits in digits only")]
     Rounded { found: String },
+    /// No floating-point number has the digits of this integer.
+    #[error("{found} would be rounded: write it as text into a field of kind int, decimal or text")]
+    Inexact { found: String },
     /// The number does not fit into 64 bits.
     #[error("{found} is out of range: {} to {}", i64::MIN, i64::MAX)]
     OutOfRange { found: String },
@@ -155,12 +158,37 @@ fn decimal(text: &str) -> Result<Decimal, ValueError> {
 fn exact_decimal(number: &serde_json::Number) -> Result<Decimal, ValueError> {
     let text = number.to_string();
     let digits = text.split(['e', 'E']).next().unwrap_or_default().bytes().filter(u8::is_ascii_digit).count();
-    // Whole numbers beyond 64 bits arrive as floats, which may look short.
-    if number.is_f64() && (digits > EXACT_DIGITS || number.as_f64().is_some_and(|float| float.abs() >= i64::MAX as f64))
-    {
+    if number.is_f64() && digits > EXACT_DIGITS {
         return Err(ValueError::Rounded { found: text });
     }
     decimal(&text)
+}
+
+/// Refuses an integer that a float would round. Many languages print large floats as integers, with zeros for the last
+/// digits, so only the digits before these count.
+pub fn check_float(number: &str) -> Result<(), ValueError> {
+    let whole = number.trim_start_matches(['-', '+', '0']);
+    let digits = whole.trim_end_matches('0');
+    if digits.len() <= EXACT_DIGITS || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Ok(());
+    }
+    let is_printed = |float: f64| {
+        let nearest = || format!("{float:.*e}", digits.len() - 1).replace('.', "");
+        float.is_finite() && (float.to_string() == whole || nearest().starts_with(digits))
+    };
+    if whole.parse().is_ok_and(is_printed) { Ok(()) } else { Err(ValueError::Inexact { found: truncated(number) }) }
+}
+
+/// Refuses JSON with an integer beyond 64 bits that the parser rounds. Once parsed, `30000000000000000001` is `3e19`.
+pub fn check_integers(json: &[u8]) -> Result<(), ValueError> {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    let numbers = json.split(|byte| {
+        is_quoted ^= *byte == b'"' && !is_escaped;
+        is_escaped = *byte == b'\\' && !is_escaped;
+        is_quoted || !matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E')
+    });
+    let long = numbers.filter(|number| number.len() > EXACT_DIGITS).flat_map(std::str::from_utf8);
+    long.filter(|number| number.parse::<i64>().is_err() && number.parse::<u64>().is_err()).try_for_each(check_float)
 }
 
 /// Checks that no number inside a JSON value may have been rounded.
@@ -236,6 +264,14 @@ impl Value {
             },
             other => other.to_json(),
         }
+    }
+
+    /// Like [`Value::from_json`], for a value of a record. Only the bounds of filters and rules may be rounded.
+    pub fn written(kind: crate::FieldKind, json: &Json) -> Result<Self, ValueError> {
+        if kind == crate::FieldKind::Float && (json.is_i64() || json.is_u64()) {
+            check_float(&json.to_string())?;
+        }
+        Self::from_json(kind, json)
     }
 
     /// Converts a JSON value to a value of a field of this kind.
@@ -345,7 +381,6 @@ mod tests {
 
     #[test]
     fn a_number_that_is_refused_says_why() {
-        assert!(read(Kind::Decimal, "30000000000000000001").is_err());
         let wrong = [
             ("1.5", "1.5 is not a whole number"),
             ("\"many\"", "'many' is not a whole number"),
@@ -434,6 +469,12 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_float_that_prints_as_an_integer_is_accepted(float in 1e15..1e17_f64, scale in 0..200) {
+            let float = float.trunc() * 2_f64.powi(scale);
+            prop_assert_eq!(check_float(&float.to_string()).and(check_float(&format!("{float:.0}"))), Ok(()));
+        }
+
         #[test]
         fn floats_keep_their_bits_also_in_lists_and_maps(any in -EXACT_MAX..EXACT_MAX, small in -1.0..1.0_f64, bits: u64) {
             for number in [any, small, -0.0, f64::from_bits(bits)].into_iter().filter(|number| number.is_finite()) {

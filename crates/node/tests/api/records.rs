@@ -251,3 +251,35 @@ async fn a_transaction_that_another_region_replays_has_each_result_at_the_index_
     assert_eq!(again.header("idempotency-replayed"), "true");
     assert_eq!(again.json()["results"], first["results"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_integer_is_refused_only_if_it_would_be_rounded() {
+    let (alice, table) = (Client::start("alice").await, "/v1/tenants/acme/tables/numbers");
+    let fields = ["float", "decimal", "int", "list"].map(|kind| json!({"name": kind, "kind": kind}));
+    assert_eq!(alice.post("/v1/tenants/acme/tables", json!({"name": "numbers", "fields": fields})).await.status, 201);
+    for (field, number, is_refused) in [
+        ("decimal", "1e19", false),
+        ("decimal", "-3e19", false),
+        ("decimal", "30000000000000000000", false),
+        ("decimal", "30000000000000000001", true),
+        ("float", "9007199254740993", true),
+        ("float", "-18446744073709551617", true),
+        ("float", "1152921504606846976", false),
+        ("float", "1152921504606847000", false),
+        ("float", "0.30000000000000000001", false),
+        ("int", "9007199254740993", false),
+        ("list", r#"["\\", "\" 30000000000000000001"]"#, false),
+    ] {
+        let fields = format!(r#""fields": {{"{field}": {number}}}"#);
+        let key = number.replace(['"', '\\'], "") + field;
+        let operations =
+            format!(r#"{{"operations": [{{"op": "put", "table": "numbers", "key": "{key}", {fields}}}]}}"#);
+        for (path, body) in [("tables/numbers/records", format!("{{{fields}}}")), ("transactions", operations)] {
+            let (path, headers) = (format!("/v1/tenants/acme/{path}"), [("content-type", "application/json")]);
+            let answer = alice.send("POST", &path, &headers, body).await;
+            assert_eq!([answer.status == 422, answer.text().contains("rounded")], [is_refused; 2], "{}", answer.text());
+        }
+    }
+    let found = alice.get(&format!("{table}/export?filter=float%3C9223372036854775807")).await;
+    assert_eq!(found.status, 200, "a bound may be rounded");
+}

@@ -261,7 +261,7 @@ impl Parser<'_> {
                 self.reject(member, name, format!("no such field; the table has {}", known.join(", ")));
                 continue;
             };
-            let value = Value::from_json(field.kind, json).map_err(|error| error.to_string());
+            let value = Value::written(field.kind, json).map_err(|error| error.to_string());
             match value.and_then(|value| self.check_rules(field, value, member)) {
                 Ok(value) => sets.push((field.id, field.merge, value)),
                 Err(message) => self.reject(member, name, message),

@@ -5,6 +5,7 @@ use super::numbers::{Choice, Mark, is_round, is_shortened, lost_digits, plain as
 use super::texts::{self, Floats};
 use super::times::{self, Counts, Length, Repeated, Unit};
 use jiff::tz::TimeZone;
+use model::value::check_float;
 use model::{FieldKind, Value};
 use pipeline::sheet::cell::{constant, guarded, quoted, unguarded};
 use serde_json::Value as Json;
@@ -138,7 +139,9 @@ impl Cells {
             (Cell::Number(text), _) => self.parse(kind, &text, Format { mark: Some(Mark::Point), ..format })?,
             (cell, _) => match cell.text() {
                 None | Some("") => return Ok(None),
-                Some(text) if kind == FieldKind::Int && is_shortened(text) => return Err(lost_digits(text)),
+                Some(text) if matches!(kind, FieldKind::Int | FieldKind::Decimal) && is_shortened(text) => {
+                    return Err(lost_digits(text));
+                }
                 Some(text) => self.parse(kind, text, format)?,
             },
         };
@@ -169,10 +172,11 @@ impl Cells {
             FieldKind::Bool if is_among(YES) => true.into(),
             FieldKind::Bool if is_among(NO) => false.into(),
             FieldKind::Bool => return Err(format!("'{text}' is neither true nor false")),
-            FieldKind::Float => match number(&plain_number(text, format.mark)?) {
-                Some(number) => number.into(),
-                None => return Err(format!("'{text}' is not a number")),
-            },
+            FieldKind::Float => {
+                let plain = plain_number(text, format.mark)?;
+                check_float(&plain).map_err(|error| error.to_string())?;
+                number(&plain).ok_or_else(|| format!("'{text}' is not a number"))?.into()
+            }
             FieldKind::Int | FieldKind::Decimal => plain_number(text, format.mark)?.into(),
             FieldKind::Date => strip_midnight(&self.timestamp(text, format)?).into(),
             FieldKind::Time => {
@@ -204,6 +208,9 @@ pub(super) fn checked(kind: FieldKind, json: Json) -> Result<Json, String> {
 
 /// Parses a value on the command line. Unlike a cell, it must have the API's syntax.
 pub fn literal(kind: FieldKind, text: String) -> Result<Json, String> {
+    if kind == FieldKind::Float {
+        check_float(&text).map_err(|error| error.to_string())?;
+    }
     let is_json = matches!(kind, FieldKind::Bool | FieldKind::Float | FieldKind::List | FieldKind::Map);
     checked(kind, serde_json::from_str(&text).ok().filter(|_| is_json).unwrap_or_else(|| text.into()))
 }

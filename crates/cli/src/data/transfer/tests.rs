@@ -181,6 +181,14 @@ fn a_short_row_is_read_only_if_its_last_cells_are_left_out() {
 }
 
 #[test]
+fn decimals_and_floats_lose_no_digits() {
+    let file = "key;price;ratio\n1;4,41135E+11;1\n2;1;9007199254740993\n3;2,5E+6;4,41135E+11\n";
+    let rows = ["line 2, price…lost digits", "line 3, ratio…rounded", r#"3 price="2500000" ratio=441135000000.0"#];
+    check(file, &Cells::default(), &rows);
+    check(r#"{"key": "1", "ratio": 9007199254740993}"#, &Cells::default(), &["line 1, ratio…rounded"]);
+}
+
+#[test]
 fn numbers_that_a_spreadsheet_shortened_are_refused() {
     let file = "key,calls,name\n1,4.41135E+11,a\n2,1,4.41135E+11\n8.9441E+19,1,a\n4,1E+3,1E5\n";
     let lost = ["line 2, calls…lost digits", "line 3, name…lost digits", "line 4, key…lost digits"];

@@ -240,6 +240,7 @@ async fn write(
     head: WriteHead,
     body: &[u8],
 ) -> ApiResult<Response> {
+    check_integers(body)?;
     let options = head.headers.options(method, &[&at.tenant, &at.table, &at.key], &head.precondition, body);
     let deleted = change == Change::Delete;
     let written = topic.write_record(who, at, change, head.precondition, &options).await?;
@@ -292,4 +293,9 @@ pub(crate) fn add_write_headers(
         headers.insert(REPLAYED, HeaderValue::from_static("true"));
     }
     Ok(())
+}
+
+/// Refuses a write with an integer that was rounded when its body was parsed.
+pub(super) fn check_integers(body: &[u8]) -> ApiResult<()> {
+    model::value::check_integers(body).map_err(|error| Problem::invalid("body", error.to_string()))
 }

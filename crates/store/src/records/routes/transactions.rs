@@ -1,6 +1,6 @@
 //! Routes for transactions on several records, for concurrent overwrites and for the durability of writes.
 
-use super::records::{add_write_headers, check_patch};
+use super::records::{add_write_headers, check_integers, check_patch};
 use crate::records::Records;
 use crate::types::{Change, ConflictList, DurabilityView, Durable, Operation, OperationResult, Patch, ValueForm};
 use api::ApiResult;
@@ -225,6 +225,7 @@ async fn transact(
     }
     let operations = body.value.operations.into_iter().enumerate().map(|(index, operation)| operation.read(index));
     let operations = operations.collect::<Result<Vec<_>, _>>()?;
+    check_integers(&body.bytes)?;
     let options = headers.options("POST", &[&tenant, "transactions"], &Precondition::Unstated, &body.bytes);
     let done = topic.transact(&who, &tenant, operations, &options).await?;
     let status = match done.durable {
