@@ -4163,6 +4163,8 @@ export interface components {
             changes: components["schemas"]["ChangeView"][];
             /** @description Whether the node has later changes already, which may be of this table: retry at once. */
             more: boolean;
+            /** @description With `filter` and without `live`: true if a copy of the records may be wrong from here on, so list them again. */
+            stale?: boolean;
         };
         /** @description A change of one's own password. */
         ChangePassword: {
@@ -7728,6 +7730,8 @@ export interface components {
              * @description The number of new entries.
              */
             created: number;
+            /** @description True if the file is not Unicode, and was taken for Windows-1252: check the accents of its entries. */
+            encoding_guessed?: boolean;
             /**
              * Format: int32
              * @description The number of pieces of evidence in the file.
@@ -17994,8 +17998,9 @@ export interface operations {
                 /** @description Whether each change has `old` and `new`: the record just before and after it. Needs the table's `history_days`. */
                 images?: boolean;
                 /**
-                 * @description Whether the consumer keeps a copy of the records; true by default with `filter`. It then gets `410` once records
-                 *     look different without a change, as after a restriction, and `425` from a region that is behind its position.
+                 * @description Whether the consumer keeps a copy of the records. It then gets `410` once records look different without a
+                 *     change, as after a restriction, and `425` from a region that is behind its position. If this is absent, a feed
+                 *     with `filter` goes on, and says `stale` instead.
                  */
                 live?: boolean;
             };

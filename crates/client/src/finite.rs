@@ -19,9 +19,10 @@ pub(crate) fn to_value(value: &impl Serialize) -> Result<Value, String> {
 /// Converts the value of a field. `Into` hides the number, so the type has to tell whether a `null` can be meant.
 pub(crate) fn convert<T: Into<Value>>(field: &str, value: T) -> Result<Value, String> {
     macro_rules! is_refused_as {
+        (lists of $item:ty) => { is_refused_as!($item, Vec<$item>, Option<Vec<$item>>, Vec<Vec<$item>>) };
         ($($known:ty),*) => { $(cast!(&value, &$known).is_ok_and(|known| check(known).is_err()))||* };
     }
-    let is_refused = is_refused_as!(Option<f32>, Option<f64>, Vec<Option<f32>>, Vec<Option<f64>>);
+    let is_refused = is_refused_as!(lists of Option<f32>) || is_refused_as!(lists of Option<f64>);
     let value = value.into();
     if is_refused || has_null_for_number(std::any::type_name::<T>(), &value) {
         return Err(format!("{field}: {NOT_FINITE}"));
@@ -121,10 +122,12 @@ mod tests {
                 convert("a", number),
                 convert("a", Some(f64::from(number))),
                 convert("a", vec![None, Some(number)]),
+                convert("a", Some(vec![Some(number)])),
+                convert("a", vec![vec![Some(number)]]),
                 convert("a", Some(vec![[number]])),
                 convert("a", &[f64::from(number)][..]),
             ];
-            assert_eq!(converted.map(|value| value.is_ok()), [number.is_finite(); 5]);
+            assert_eq!(converted.map(|value| value.is_ok()), [number.is_finite(); 7]);
         }
         for none in [convert("a", None::<f64>), convert("a", None::<Vec<f64>>), convert("a", Value::Null)] {
             assert_eq!(none, Ok(Value::Null));

@@ -36,9 +36,19 @@ impl Update {
         Self::default()
     }
 
-    /// Sets a field. The change fails if the value is NaN or infinite.
-    pub fn set(mut self, field: &str, value: impl Into<Value>) -> Self {
-        match finite::convert(field, value) {
+    /// Sets a field. The change fails if the value is NaN or infinite, unless its conversion hides that: `json!`
+    /// makes `null` of it, and so may a list of options or a type of yours. [`Update::set_checked`] is safe.
+    pub fn set(self, field: &str, value: impl Into<Value>) -> Self {
+        self.with(field, finite::convert(field, value))
+    }
+
+    /// Sets a field to a list, map or any other type. The change fails if it has NaN or an infinity at any depth.
+    pub fn set_checked(self, field: &str, value: impl Serialize) -> Self {
+        self.with(field, finite::to_value(&value).map_err(|fault| format!("{field}: {fault}")))
+    }
+
+    fn with(mut self, field: &str, value: Result<Value, String>) -> Self {
+        match value {
             Ok(value) => drop(self.set.insert(field.to_owned(), value)),
             Err(fault) => self.fault = Some(fault),
         }

@@ -90,6 +90,21 @@ impl Cluster {
         parameters: impl Serialize,
         time_zone: Option<&str>,
     ) -> Result<Rows, Error> {
+        self.sql_for(tenant, sql, parameters, time_zone, None).await
+    }
+
+    /// Like [`Cluster::sql_with`]. With a registered recipient, the server checks, inspects and logs the transfer.
+    ///
+    /// # Errors
+    /// As [`Cluster::send`].
+    pub async fn sql_for(
+        &self,
+        tenant: &str,
+        sql: &str,
+        parameters: impl Serialize,
+        time_zone: Option<&str>,
+        recipient: Option<&str>,
+    ) -> Result<Rows, Error> {
         let mut body = json!({"sql": sql, "time_zone": time_zone});
         match finite::to_value(&parameters).map_err(Error::Settings)? {
             // Earlier releases refuse this member.
@@ -98,6 +113,7 @@ impl Cluster {
             _ => return Err(Error::Settings("the parameters are no list: put a single one in brackets".into())),
         }
         let request = Request::new(Method::POST, path(tenant, "sql")).json(&body);
+        let request = recipient.into_iter().fold(request, |request, id| request.header("holdfast-recipient", id));
         self.send(request.within(SCAN_WITHIN)).await?.json()
     }
 }

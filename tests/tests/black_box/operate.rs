@@ -2,8 +2,9 @@
 //! node that is about to stop.
 
 use crate::bed::{Bed, holdfast, said, until};
-use crate::client::Client;
+use crate::client::{Answer, Client};
 use crate::people::{self, Tenant, record};
+use reqwest::Method;
 use serde_json::json;
 use std::net::TcpListener;
 use std::path::Path;
@@ -29,8 +30,14 @@ async fn a_region_that_lost_its_disk_comes_back_and_its_state_is_told_truthfully
         .await;
     }
     until("eu has it", async || (eu.get(&record("acme", "of us")).await.status == 200).then_some(())).await;
+    let listed = us.get("/v1/tenants/acme/tables/contacts/records").await;
+    let follow = async |client: &Client, list: &Answer, is_live: bool| {
+        let path = format!("/v1/tenants/acme/tables/contacts/changes?wait=0&live={is_live}");
+        client.ask(Method::GET, &path).header("holdfast-session", list.header("holdfast-session")).send().await
+    };
 
     bed.kill("us-1");
+    follow(&eu, &listed, true).await.is(200);
     let told = cluster(&bed, &admin, &["status"]);
     assert!(
         !told.status.success() && said(&told).contains("STUCK region us: none of its nodes responds"),
@@ -53,6 +60,12 @@ async fn a_region_that_lost_its_disk_comes_back_and_its_state_is_told_truthfully
     let told = cluster(&bed, &admin, &["compare"]);
     assert!(told.status.success() && said(&told).contains("Equal: 2 regions"), "{}", said(&told));
     eu.get(&record("acme", "afterwards")).await.is(200);
+    // A live view may hold changes that were lost with the disk.
+    for client in [&eu, &us] {
+        follow(client, &listed, true).await.problem(410, "changes-gone");
+        follow(client, &listed, false).await.is(200);
+        follow(client, &us.get("/v1/tenants/acme/tables/contacts/records").await, true).await.is(200);
+    }
     until("nothing is stuck", async || cluster(&bed, &admin, &["status"]).status.success().then_some(())).await;
     bed.stop("us-1").await;
     // The node has its data now, and starts like any other.

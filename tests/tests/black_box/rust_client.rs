@@ -96,6 +96,7 @@ async fn tasks_share_a_client_and_lose_no_value() {
 
     for refused in [
         book.update("k'1", Update::new().set("visits", f64::NAN)).await.map(drop),
+        book.update("k'1", Update::new().set_checked("visits", [None, Some(f64::NAN)])).await.map(drop),
         book.replace("k'1", BTreeMap::from([("visits", Some(f32::INFINITY))]), None).await.map(drop),
         book.insert(BTreeMap::from([("visits", u128::MAX)])).await.map(drop),
         book.count(Find::all().field("city", f64::NAN)).await.map(drop),
@@ -105,4 +106,21 @@ async fn tasks_share_a_client_and_lose_no_value() {
     }
     let query = "SELECT key FROM contacts WHERE name = ANY($1) AND visits = $2";
     assert_eq!(cluster.sql_with("acme", query, (["k'1", "name"], 1), None).await.unwrap().rows, [["k'1"]]);
+    let refused = cluster.sql_for("acme", "SELECT key FROM contacts", json!([]), None, Some("nobody")).await;
+    assert!(matches!(&refused, Err(error) if error.to_string().contains("recipient")), "{refused:?}");
+}
+
+#[tokio::test]
+async fn a_filtered_feed_goes_on_and_says_that_it_is_stale_unless_it_is_live() {
+    let (bed, table) = (Bed::start("eu", "1").await, "/v1/tenants/acme/tables/contacts");
+    let acme = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await;
+    acme.admin.patch(table, json!({"history_days": 1})).await.is(200);
+    let cluster = Cluster::new(&address(&bed, "eu-1"), Some(Path::new(&bed.path("ca.pem")))).unwrap();
+    let book = cluster.with_token(acme.agent.token.as_deref().unwrap()).table("acme", "contacts");
+    let position = book.position().await.unwrap();
+    acme.admin.patch(table, json!({"rename_fields": {"city": "town"}})).await.is(200);
+    book.create("a", json!({"name": "Ann"})).await.unwrap();
+    let [mut changes, live] = [&position; 2].map(|position| book.follow(position).filter("name = Ann"));
+    assert!(changes.next().await.unwrap().key == "a" && changes.is_stale());
+    assert_eq!(live.live(true).next().await.unwrap_err().kind(), Some(Kind::ChangesGone));
 }

@@ -67,7 +67,7 @@ class Live:
                 position = table.position()
                 known: dict[str, Row] = {call.key: {**call.fields, "key": call.key} for call in table.find(CURRENT)}
                 self.calls = list(known.values())
-                for change in table.follow(position, CURRENT):
+                for change in table.follow(position, CURRENT, live=True):
                     if change.matches and change.record:
                         known[change.key] = {**change.record.fields, "key": change.key}
                     else:

@@ -34,6 +34,17 @@ class Values(unittest.TestCase):
         self.assertRaisesRegex(ValueError, "is empty", self.calls.upsert, "c", only_if="")
         self.send.assert_not_called()
 
+    def test_a_query_names_its_recipient(self) -> None:
+        self.send.return_value = Answer(200, {}, {"columns": [], "rows": [], "truncated": False})
+        self.cluster.sql("acme", "SELECT 1", recipient="billing")
+        self.assertEqual(self.send.call_args.args[1].headers["holdfast-recipient"], "billing")
+
+    def test_a_stale_feed_warns_and_goes_on(self) -> None:
+        change = {"id": "1", "key": "c", "region": "eu", "changed_ms": 1, "changed": ["a"], "record": None}
+        self.send.return_value = Answer(200, {"holdfast-session": "Ag"}, {"changes": [change], "stale": True})
+        with self.assertLogs("holdfast", "WARNING"):
+            self.assertEqual(next(self.calls.follow("Ag", "a = 1")).key, "c")
+
     def test_a_condition_is_sent(self) -> None:
         self.calls.update("c", only_if={"state": "ringing"})
         self.assertEqual(json.loads(self.send.call_args.args[1].body)["if"], 'state = "ringing"')

@@ -98,8 +98,8 @@ export declare class Table<F extends object = Fields> {
     position(options?: Abortable): Promise<string>;
     /**
      * Yields the changes after a position, or from now on, as they happen. It goes on in another region.
-     * With `live`, the default if there is a filter, it is refused with the kind `changes-gone` or `behind` where a copy
-     * of the records would become wrong.
+     * With `live`, it is refused with the kind `changes-gone` or `behind` where a copy of the records would become wrong.
+     * If that is left out, a feed with a filter warns on the console, and goes on.
      */
     follow(position?: string, options?: Listing & {
         filter?: Filter;

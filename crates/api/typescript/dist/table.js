@@ -122,8 +122,8 @@ export class Table {
     }
     /**
      * Yields the changes after a position, or from now on, as they happen. It goes on in another region.
-     * With `live`, the default if there is a filter, it is refused with the kind `changes-gone` or `behind` where a copy
-     * of the records would become wrong.
+     * With `live`, it is refused with the kind `changes-gone` or `behind` where a copy of the records would become wrong.
+     * If that is left out, a feed with a filter warns on the console, and goes on.
      */
     async *follow(position, options = {}) {
         if (typeof (position ?? "") !== "string")
@@ -131,10 +131,14 @@ export class Table {
         const { filter, signal, ...rest } = only(options, ...LISTING, "filter", "images", "live", "limit");
         const query = { ...rest, filter: filterText(filter), wait: WAIT_SECONDS };
         const known = new Set();
+        let wasStale = false;
         for (let at = position ?? (await this.position({ signal }));;) {
             const sent = { ...FOLLOW, query, signal, headers: { "holdfast-session": at } };
             const answer = await this.#cluster.send("GET", `${this.path}/changes`, sent);
-            const { changes } = answer.body;
+            const { changes, stale = false } = answer.body;
+            if (stale && !wasStale)
+                console.warn(`a copy of ${this.path} may be wrong from here on: list its records again`);
+            wasStale = stale;
             for (const change of changes) {
                 if (known.has(change.id))
                     continue;

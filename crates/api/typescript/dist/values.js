@@ -7,6 +7,8 @@ const TOKENS = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 /** The beginning of a text that stands for a number while JSON is read or written. It is never sent. */
 const MARK = `number${Math.random().toString(36).slice(2)}${Math.random().toString(36).slice(2)}:`;
 const MARKED = new RegExp(`"${MARK}([^"]+)"`, "g");
+/** The large integers that were read in each list or object. Writing it back must not turn them into texts. */
+const numbersRead = new WeakMap();
 const isUnsafe = (value) => Number.isInteger(value) && !Number.isSafeInteger(value);
 const typeOf = (value) => Object.prototype.toString.call(value).slice("[object ".length, -1);
 /** Returns the options of a call. Throws `TypeError` for any that would be ignored. */
@@ -27,12 +29,16 @@ export function parse(text) {
     if (!/[:,[]\s*-?\d{16}/.test(text))
         return JSON.parse(text);
     const mark = (token) => (/^-?\d+$/.test(token) && isUnsafe(Number(token)) ? `"${MARK}${token}"` : token);
-    return JSON.parse(text.replace(TOKENS, mark), (_, value) => typeof value === "string" && value.startsWith(MARK) ? BigInt(value.slice(MARK.length)) : value);
+    return JSON.parse(text.replace(TOKENS, mark), function (_, value) {
+        if (typeof value !== "string" || !value.startsWith(MARK))
+            return value;
+        const number = BigInt(value.slice(MARK.length));
+        numbersRead.set(this, (numbersRead.get(this) ?? new Set()).add(number));
+        return number;
+    });
 }
 /** Returns a value as JSON. Throws `TypeError` instead of writing something else in its place. */
 export function json(value) {
-    // The depth of each object in a record: 1 for its fields, more for their lists and maps.
-    const depths = new Map();
     const text = JSON.stringify(value, function (name, converted) {
         // `toJSON` has already made `null` of an invalid date, and an object of Node's `Buffer`.
         const given = this[name];
@@ -49,13 +55,9 @@ export function json(value) {
         // It may be rounded already. With an exponent, a node takes it as a floating-point number only.
         if (isUnsafe(converted))
             return MARK + converted.toExponential();
-        const depth = depths.get(this) ?? 0;
-        if (typeof converted === "object" && (depth || name === "fields" || name === "set"))
-            depths.set(converted, depth + 1);
         if (typeof converted !== "bigint")
             return converted;
-        // A field converts a text to its type, but a list or map would keep it as a text.
-        return (depth > 1 && converted >= -(2n ** 63n) && converted < 2n ** 64n ? MARK : "") + converted;
+        return (numbersRead.get(this)?.has(converted) ? MARK : "") + converted;
     });
     return text.replace(MARKED, "$1");
 }

@@ -209,8 +209,8 @@ export class Table<F extends object = Fields> {
 
   /**
    * Yields the changes after a position, or from now on, as they happen. It goes on in another region.
-   * With `live`, the default if there is a filter, it is refused with the kind `changes-gone` or `behind` where a copy
-   * of the records would become wrong.
+   * With `live`, it is refused with the kind `changes-gone` or `behind` where a copy of the records would become wrong.
+   * If that is left out, a feed with a filter warns on the console, and goes on.
    */
   async *follow(
     position?: string,
@@ -219,11 +219,15 @@ export class Table<F extends object = Fields> {
     if (typeof (position ?? "") !== "string") throw new TypeError("`position` must be a text: give options after it");
     const { filter, signal, ...rest } = only(options, ...LISTING, "filter", "images", "live", "limit");
     const query = { ...rest, filter: filterText(filter), wait: WAIT_SECONDS };
+    type Page = { changes: Change<F>[]; stale?: boolean };
     const known = new Set<string>();
+    let wasStale = false;
     for (let at = position ?? (await this.position({ signal })); ; ) {
       const sent = { ...FOLLOW, query, signal, headers: { "holdfast-session": at } };
-      const answer = await this.#cluster.send<{ changes: Change<F>[] }>("GET", `${this.path}/changes`, sent);
-      const { changes } = answer.body;
+      const answer = await this.#cluster.send<Page>("GET", `${this.path}/changes`, sent);
+      const { changes, stale = false } = answer.body;
+      if (stale && !wasStale) console.warn(`a copy of ${this.path} may be wrong from here on: list its records again`);
+      wasStale = stale;
       for (const change of changes) {
         if (known.has(change.id)) continue;
         known.add(change.id);

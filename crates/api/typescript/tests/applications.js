@@ -51,6 +51,9 @@ test("an integer stands for a key, and a record for its etag", async () => {
 test("no integer is rounded", async () => {
   const values = { a_text: `\\":${LARGE}`, a_int: LARGE, a_float: 2 ** 60, a_list: [-LARGE, 1], a_map: { set: LARGE } };
   const key = await table.insert(values);
+  const body = new TextEncoder().encode(`{"set": {"a_list": [${-LARGE}, 1], "a_map": {"set": ${LARGE}}}}`).buffer;
+  const headers = { "content-type": "application/json", "if-match": "*" };
+  await cluster.send("PATCH", `${table.path}/records/${key}`, { body, headers });
   await table.replace(key, (await table.get(key)).fields);
   assert.deepEqual((await table.lookup([key])).get(key).fields, values);
   assert.deepEqual(await cluster.sql("acme", `SELECT max(a_int) AS most FROM ${name}`), [{ most: LARGE }]);

@@ -9,8 +9,9 @@ import { Cluster } from "../dist/index.js";
 function client(body = {}) {
   const sent = [];
   const fetch = async (url, request) => {
-    sent.push({ query: new URL(url).searchParams, body: request.body && JSON.parse(request.body) });
-    return new Response(JSON.stringify(body), { headers: { "content-type": "application/json" } });
+    const headers = new Headers(request.headers);
+    sent.push({ query: new URL(url).searchParams, headers, body: request.body && JSON.parse(request.body) });
+    return Response.json(body, { headers: { "holdfast-session": "Ag" } });
   };
   const cluster = new Cluster({ regions: [["https://e1"]], fetch });
   return { cluster, calls: cluster.table("acme", "calls"), sent };
@@ -88,4 +89,25 @@ test("a list of a lower epoch adds its nodes, and drops none", async () => {
 test("columns of the same name throw", async () => {
   const { cluster } = client({ columns: [{ name: "key" }, { name: "key" }], rows: [["a", "b"]], truncated: false });
   await assert.rejects(cluster.sql("acme", "SELECT a.key, b.key FROM a, b"), /"key".* AS/);
+});
+
+test("a bigint in a list or map is sent as a text", async () => {
+  const { calls, sent } = client();
+  await calls.insert({ list: [1n, 2n ** 53n + 1n], map: { id: 2n } });
+  assert.deepEqual(sent[0].body.fields, { list: ["1", "9007199254740993"], map: { id: "2" } });
+});
+
+test("a query names its recipient", async () => {
+  const { cluster, sent } = client({ columns: [], rows: [] });
+  for (const recipient of ["billing", undefined]) {
+    await cluster.sql("acme", "SELECT 1", { recipient });
+    assert.equal(sent.pop().headers.get("holdfast-recipient"), recipient ?? null);
+  }
+});
+
+test("a stale feed warns, and goes on", async ({ mock }) => {
+  const warn = mock.method(console, "warn", () => {});
+  const { calls } = client({ changes: [{ id: "1", key: "c" }], stale: true });
+  assert.equal((await calls.follow("Ag", { filter: "a = 1" }).next()).value.key, "c");
+  assert.match(warn.mock.calls[0].arguments[0], /calls may be wrong/);
 });

@@ -209,7 +209,10 @@ async fn import(remote: &Remote, client: &Client, import: Import) -> Result<()> 
     let path = query(&register(&import.kind), [("server", import.server), ("dates", dates), ("sample", sample)]);
     let sent = client.send(Method::POST, &path, |request| request.body("application/octet-stream", bytes)).await;
     remote.print(&sent.with_context(|| format!("importing {name}"))?, |done: RegisterImported| {
-        let RegisterImported { created, changed, unchanged, closed, evidence } = done;
+        let RegisterImported { created, changed, unchanged, closed, evidence, encoding_guessed } = done;
+        if encoding_guessed {
+            eprintln!("warning: the file is taken for Windows-1252; if accents are wrong, import it again as UTF-8");
+        }
         format!("{created} created, {changed} changed, {unchanged} unchanged, {closed} closed; evidence: {evidence}")
     })
 }

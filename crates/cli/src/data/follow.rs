@@ -21,7 +21,7 @@ pub struct Follow {
     /// Print the record as it was just before and after each change. The table must keep earlier versions.
     #[arg(long)]
     images: bool,
-    /// End with an error once a copy of the records would be wrong, as after a restriction [default: true with a filter]
+    /// Fail once a copy of the records would be wrong, as after a restriction. Default: a filtered feed warns.
     #[arg(long, value_name = "BOOL")]
     live: Option<bool>,
 }
@@ -36,11 +36,17 @@ impl Follow {
             ("live", self.live.map(|live| live.to_string())),
         ];
         let (path, mut position) = (query(&format!("{}/changes", self.table.path()), parameters), None::<String>);
+        let mut was_stale = false;
         loop {
             let request =
                 position.iter().fold(Request::get(&path), |request, at| request.header("holdfast-session", at));
             let answer = client.exchange(&path, request).await?;
-            for change in answer.json::<Value>()?["changes"].as_array().context("the response has no changes")? {
+            let page = answer.json::<Value>()?;
+            if page["stale"] == true && !was_stale {
+                eprintln!("warning: a copy of these records may be wrong from here on: list them again");
+            }
+            was_stale = page["stale"] == true;
+            for change in page["changes"].as_array().context("the response has no changes")? {
                 match writeln!(std::io::stdout(), "{change}") {
                     Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => return Ok(()),
                     written => written?,

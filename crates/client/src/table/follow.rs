@@ -47,6 +47,8 @@ pub struct Change {
 #[derive(Deserialize)]
 struct Page {
     changes: VecDeque<Change>,
+    #[serde(default)]
+    stale: bool,
 }
 
 /// The changes after a position. It goes on in another region if this one is lost.
@@ -61,6 +63,7 @@ pub struct Changes {
     known: HashSet<String>,
     /// The known ids, the oldest first.
     ids: VecDeque<String>,
+    is_stale: bool,
 }
 
 impl Changes {
@@ -68,7 +71,7 @@ impl Changes {
         let mut request = Request::get(format!("{table}/changes")).query("wait", WAIT.as_secs()).within(GIVE_UP_AFTER);
         request.attempt = Some(ANSWER_WITHIN);
         let (page, known, ids) = (VecDeque::new(), HashSet::new(), VecDeque::new());
-        Self { cluster, request, page, at: position.clone(), next: position, known, ids }
+        Self { cluster, request, page, at: position.clone(), next: position, known, ids, is_stale: false }
     }
 
     /// Keeps to the changes of records that match a filter before or after them. The table needs `history_days`.
@@ -83,7 +86,7 @@ impl Changes {
         Self { request: self.request.query("images", true), ..self }
     }
 
-    /// Says whether the caller keeps a copy of the records, as is assumed with a filter. [`Changes::next`] then fails with
+    /// Says whether the caller keeps a copy of the records. [`Changes::next`] then fails with
     /// [`crate::Kind::ChangesGone`] or [`crate::Kind::Behind`] where that copy would become wrong.
     #[must_use]
     pub fn live(self, is_live: bool) -> Self {
@@ -104,8 +107,17 @@ impl Changes {
             }
             self.at.clone_from(&self.next);
             let answer = self.cluster.send(self.request.clone().header("holdfast-session", &self.at)).await?;
-            (self.next, self.page) = (position(&answer)?, answer.json::<Page>()?.changes);
+            let Page { changes, stale } = answer.json()?;
+            (self.next, self.page) = (position(&answer)?, changes);
+            if stale && !std::mem::replace(&mut self.is_stale, true) {
+                tracing::warn!("a copy of the followed records may be wrong from here on: list them again");
+            }
         }
+    }
+
+    /// Returns whether a feed with a filter and no [`Changes::live`], has gone on where a live one would have failed.
+    pub const fn is_stale(&self) -> bool {
+        self.is_stale
     }
 
     /// Returns the position from which a later [`super::Table::follow`] has all changes that this one has not returned.

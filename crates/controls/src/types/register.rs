@@ -194,6 +194,9 @@ pub struct RegisterImported {
     pub closed: u32,
     /// The number of pieces of evidence in the file.
     pub evidence: u32,
+    /// True if the file is not Unicode, and was taken for Windows-1252: check the accents of its entries.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encoding_guessed: bool,
 }
 
 /// The part that comes first in dates such as 01/02/2027.

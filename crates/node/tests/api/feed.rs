@@ -99,14 +99,23 @@ async fn listed(client: &Client) -> String {
     client.get(&format!("{LIVE}/records")).await.header("holdfast-session").to_owned()
 }
 
-/// Checks that live views have to list again, and that other consumers go on.
+fn is_stale(answer: &Answer) -> bool {
+    accepted(answer);
+    answer.json()["stale"] == true
+}
+
+/// Checks that live views have to list again, and that other consumers go on: those with a filter are told.
 async fn assert_outdated(client: &Client, position: &str) {
-    for (query, status) in
-        [(NOT_ENDED, 410), ("live=true", 410), ("limit=9", 200), ("filter=state%3Da&live=false", 200)]
-    {
-        assert_eq!(ask(client, position, query).await.status, status, "{query}");
+    assert_eq!(ask(client, position, "live=true").await.status, 410);
+    for (query, stale) in [(NOT_ENDED, true), ("limit=9", false), ("filter=state%3Da&live=false", false)] {
+        let answer = ask(client, position, query).await;
+        assert_eq!(is_stale(&answer), stale, "{query}");
+        assert!(!is_stale(&ask(client, answer.header("holdfast-session"), query).await), "{query}");
     }
-    accepted(&ask(client, &listed(client).await, NOT_ENDED).await);
+    let headers = [("holdfast-session", position), ("accept", "text/event-stream")];
+    let events = client.send("GET", &format!("{LIVE}/changes?wait=1&{NOT_ENDED}"), &headers, "").await;
+    assert!(events.text().contains(r#"data: {"more":false,"stale":true}"#), "{}", events.text());
+    accepted(&ask(client, &listed(client).await, "live=true").await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -118,7 +127,7 @@ async fn a_live_view_is_told_of_a_restriction_and_of_its_end() {
     take(json!({"step": "add", "records": {"live": ["a"]}})).await;
     let first = alice.get(&format!("{LIVE}/export")).await.header("holdfast-session").to_owned();
     for step in ["restrict", "lift"] {
-        let (path, position) = (format!("{LIVE}/changes?{NOT_ENDED}"), listed(&alice).await);
+        let (path, position) = (format!("{LIVE}/changes?live=true&{NOT_ENDED}"), listed(&alice).await);
         let headers = [("holdfast-session", position.as_str())];
         let (waiting, _) = tokio::join!(biased; alice.send("GET", &path, &headers, ""), take(json!({"step": step})));
         assert_eq!(waiting.status, 410, "{step}");
@@ -138,7 +147,7 @@ async fn a_live_view_is_told_of_other_grants_and_fields_but_not_of_a_new_field()
         assert_outdated(&alice.of("mia"), &position).await;
     }
     accepted(&alice.json("PATCH", LIVE, &[], json!({"add_fields": [{"name": "queue", "kind": "text"}]})).await);
-    accepted(&ask(&alice, &position, NOT_ENDED).await);
+    accepted(&ask(&alice, &position, "live=true").await);
     accepted(&alice.json("PATCH", LIVE, &[], json!({"rename_fields": {"note": "remark"}})).await);
     assert_outdated(&alice, &position).await;
 }
@@ -151,12 +160,17 @@ async fn a_region_that_is_behind_serves_neither_a_live_view_nor_the_tokens_of_tw
         client.put(&format!("{RECORDS}/{key}"), &[]).await.header("holdfast-session").to_owned()
     };
     let read = async |path: &str, token: &str| us.send("GET", path, &[("holdfast-session", token)], "").await.status;
-    until(async || (us.get(RECORDS).await.status == 200).then_some(())).await;
+    let filtered = format!("{changes}&filter=a%3D1");
+    accepted(&eu.json("PATCH", &RECORDS.replace("/records", ""), &[], json!({"history_days": 1})).await);
+    until(async || (us.get(&filtered).await.status == 200).then_some(())).await;
     network.partition(&[eu.node.local.id], &[us.node.local.id]);
     let (there, here) = (write(&eu, "a").await, write(&us, "b").await);
     let (live, both) = (format!("{changes}&live=true"), format!("{here}~{there}"));
     assert_eq!([read(&changes, &there).await, read(&live, &there).await], [200, 425]);
     assert_eq!([read(RECORDS, &here).await, read(RECORDS, &both).await], [200, 425]);
+    for (token, stale) in [(&here, false), (&there, true)] {
+        assert_eq!(is_stale(&us.send("GET", &filtered, &[("holdfast-session", token)], "").await), stale);
+    }
     network.heal_all();
     until(async || (read(&live, &there).await == 200 && read(RECORDS, &both).await == 200).then_some(())).await;
 }

@@ -112,6 +112,15 @@ async fn a_file_is_imported_whole_or_not_at_all() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_import_says_that_it_has_guessed_the_encoding() {
+    let alice = Client::start("alice").await;
+    for (file, is_guessed) in [(&b"id,title\na,B\xfcro\n"[..], true), ("id,title\na,Büro\n".as_bytes(), false)] {
+        let answer = alice.send("POST", "/v1/registers/device", &[("content-type", "text/csv")], file).await;
+        assert_eq!(accepted(&answer)["encoding_guessed"] == true, is_guessed);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_import_extends_the_deadline_of_a_vulnerability() {
     let carol = Client::start("carol").await;
     let soc = carol.add_user("sol", "platform", Grant::whole(Role::Soc)).await;

@@ -81,7 +81,7 @@ impl Records {
             }
         };
         at.visibility.get_or_insert(visibility);
-        if follow.is_live {
+        if follow.live == Some(true) {
             self.renew_visibility(&mut at, &reading, follow)?;
             // Records of a region that lacks changes of the position would undo these in the view.
             Box::pin(self.catch_up(tenant, options.token.as_deref())).await?;
@@ -96,9 +96,11 @@ impl Records {
         }
         let (at_start, until) = (data.machine.vector(partition), began + follow.wait);
         let (mut applied, mut schema) = (data.machine.changes(), self.node.control.machine.changes());
+        let mut looks_different = false;
         loop {
             applied.mark_unchanged();
             schema.mark_unchanged();
+            let is_behind = !data.machine.vector(partition).covers(&at.seen);
             let step = self.audited_step(&reading, &at, follow, options).await;
             // The table or the session's permissions have changed: the step is discarded, and taken with the new ones.
             if !data.machine.has(defects::FEED_OUTDATED) && !reading.is_current().await? {
@@ -108,13 +110,14 @@ impl Records {
                 continue;
             }
             let Step { changes, at: mut next, rest, .. } = step?;
-            self.renew_visibility(&mut next, &reading, follow)?;
+            looks_different |= self.renew_visibility(&mut next, &reading, follow)?;
             // An empty response needs the wait to be over, and the log to be scanned up to where it was at the start
             // (or for `SCAN_WAIT`). A change with an unknown field is waited for instead, and ends in an error.
             let is_scanned = rest == Rest::Nothing || next.seen.covers(&at_start) || began.elapsed() >= SCAN_WAIT;
             let is_over = Instant::now() >= until && is_scanned && rest != Rest::UnknownField;
             if !changes.is_empty() || is_over || self.node.stopping.load(Ordering::Relaxed) {
-                let value = ChangeList { changes, more: rest != Rest::Nothing };
+                let stale = (looks_different || is_behind) && follow.live.is_none() && follow.filter.is_some();
+                let value = ChangeList { changes, more: rest != Rest::Nothing, stale };
                 return Ok(Read { value, token: self.sign_position(&reading.target, next)? });
             }
             at = next;
@@ -131,13 +134,11 @@ impl Records {
         }
     }
 
-    /// Gives a position the present visibility. Fails if a live view has become wrong without a change of its records.
-    fn renew_visibility(&self, at: &mut Position, reading: &Reading<'_>, follow: &Follow) -> ApiResult<()> {
+    /// Gives a position the present visibility, and returns whether records look different. That ends a live view.
+    fn renew_visibility(&self, at: &mut Position, reading: &Reading<'_>, follow: &Follow) -> ApiResult<bool> {
         let now = Visibility::of(&self.node, &reading.who, &reading.target);
-        match at.visibility.replace(now) {
-            Some(before) if follow.is_live && !before.holds(now, &reading.target) => Err(Problem::ChangesGone),
-            _ => Ok(()),
-        }
+        let differs = at.visibility.replace(now).is_some_and(|before| !before.holds(now, &reading.target));
+        if differs && follow.live == Some(true) { Err(Problem::ChangesGone) } else { Ok(differs) }
     }
 
     /// Returns the fields that a consumer gets, and its filter.

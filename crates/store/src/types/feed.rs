@@ -16,8 +16,9 @@ pub struct Follow {
     pub filter: Option<String>,
     /// Whether each change comes with the record before and after it.
     pub images: bool,
-    /// Whether the consumer keeps a copy of the records, and is refused if that would become wrong.
-    pub is_live: bool,
+    /// Whether the consumer keeps a copy of the records, and is refused if that would become wrong. If it does
+    /// not say, and has a filter, it is told with [`ChangeList::stale`].
+    pub live: Option<bool>,
 }
 
 /// Changes of a table, in the order in which they happened.
@@ -27,4 +28,7 @@ pub struct ChangeList {
     pub changes: Vec<ChangeView>,
     /// Whether the node has later changes already, which may be of this table: retry at once.
     pub more: bool,
+    /// With `filter` and without `live`: true if a copy of the records may be wrong from here on, so list them again.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stale: bool,
 }

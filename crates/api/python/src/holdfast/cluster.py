@@ -105,17 +105,25 @@ class AsyncCluster:
         return cast("list[OperationResult]", answer.body["results"])
 
     async def sql(
-        self, tenant: str, sql: str, parameters: Sequence[Values] = (), *, time_zone: str | None = None
+        self,
+        tenant: str,
+        sql: str,
+        parameters: Sequence[Values] = (),
+        *,
+        time_zone: str | None = None,
+        recipient: str | None = None,
     ) -> list[dict[str, Any]]:
         """Run a `SELECT` over a tenant's tables, and return its rows by column name.
 
         `parameters` are the values of `$1`, `$2` and so on; a list among them is for `= ANY($1)`.
+        With a registered `recipient`, the server checks, inspects and logs the transfer.
         Raise `OverflowError` if the rows are too many, and `ValueError` if two columns have the same name.
         """
         body: dict[str, object] = {"sql": sql, "time_zone": time_zone}
         if values := sql_parameters(parameters):
             body["parameters"] = values
-        result = (await self.request("POST", f"{_path(tenant)}/sql", body=body, seconds=SCAN_SECONDS)).body
+        path, headers = f"{_path(tenant)}/sql", None if recipient is None else {"holdfast-recipient": recipient}
+        result = (await self.request("POST", path, body=body, headers=headers, seconds=SCAN_SECONDS)).body
         if result["truncated"]:
             message = f"the result is cut after {len(result['rows'])} rows: narrow the query, or add LIMIT"
             raise OverflowError(message)

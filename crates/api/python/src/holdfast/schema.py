@@ -708,6 +708,8 @@ class ChangeList(TypedDict):
     """The changes. If there are none, nothing has changed in the time waited, or only what the session may not see."""
     more: bool
     """Whether the node has later changes already, which may be of this table: retry at once."""
+    stale: NotRequired[bool]
+    """With `filter` and without `live`: true if a copy of the records may be wrong from here on, so list them again."""
 
 
 class ChangePassword(TypedDict):
@@ -3616,6 +3618,8 @@ class RegisterImported(TypedDict):
     """The number of entries that were closed."""
     created: int
     """The number of new entries."""
+    encoding_guessed: NotRequired[bool]
+    """True if the file is not Unicode, and was taken for Windows-1252: check the accents of its entries."""
     evidence: int
     """The number of pieces of evidence in the file."""
     unchanged: int

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -30,6 +31,7 @@ SCAN_SECONDS = 60
 KNOWN_MAX = 10_000
 """The number of changes that are recognised if they come again."""
 PAGE_RECORDS = 500
+LOG = logging.getLogger("holdfast")
 
 
 @dataclass(frozen=True)
@@ -196,11 +198,11 @@ class AsyncTable:
         """Return the changes after a position, or from now on, as they happen; it never ends.
 
         It goes on in another region if this one is lost. With `conditions`, it has the changes of records that match
-        before or after them. With `live`, the default if there are conditions, it is refused with the kind
-        `changes-gone` or `behind` where a copy of the records would become wrong.
+        before or after them. With `live`, it is refused with the kind `changes-gone` or `behind` where a copy of the
+        records would become wrong. If that is left out, a feed with conditions logs a warning, and goes on.
         """
         known: dict[str, None] = {}
-        at = position or await self.position()
+        at, was_stale = position or await self.position(), False
         while True:
             answer = await self.cluster.request(
                 "GET",
@@ -211,6 +213,9 @@ class AsyncTable:
                 attempt_seconds=ANSWER_SECONDS,
             )
             changes, after = answer.body["changes"], answer.headers["holdfast-session"]
+            if answer.body.get("stale") and not was_stale:
+                LOG.warning("a copy of %s may be wrong from here on: list its records again", self.path)
+            was_stale = answer.body.get("stale", False)
             for item in changes:
                 if item["id"] not in known:
                     known[item["id"]] = None

@@ -15,6 +15,7 @@ use crate::types::{DateOrder, RegisterEntryInput, RegisterEvidenceInput, Registe
 use api::limit::VIOLATIONS_MAX;
 use api::problem::Violation;
 use model::register::{Content, Entry, RegisterChange};
+use pipeline::sheet::Encoding;
 use row::{Line, ROWS_MAX, Row};
 use std::collections::BTreeMap;
 
@@ -56,6 +57,7 @@ pub fn plan(
         faults.push(wrong("file", format!("{more} more rows are faulty")));
     }
     plan.counts.evidence += u32::from(scan.is_some());
+    plan.counts.encoding_guessed = !Encoding::detect(file).is_ok_and(Encoding::is_unicode);
     plan.changes.extend(scan);
     if faults.is_empty() { Ok((plan.changes, plan.counts)) } else { Err(faults) }
 }

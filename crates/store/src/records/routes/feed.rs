@@ -58,8 +58,9 @@ pub(crate) struct FollowQuery {
     filter: Option<String>,
     /// Whether each change has `old` and `new`: the record just before and after it. Needs the table's `history_days`.
     images: Option<bool>,
-    /// Whether the consumer keeps a copy of the records; true by default with `filter`. It then gets `410` once records
-    /// look different without a change, as after a restriction, and `425` from a region that is behind its position.
+    /// Whether the consumer keeps a copy of the records. It then gets `410` once records look different without a
+    /// change, as after a restriction, and `425` from a region that is behind its position. If this is absent, a feed
+    /// with `filter` goes on, and says `stale` instead.
     live: Option<bool>,
 }
 
@@ -84,12 +85,11 @@ async fn follow(
     if wait > WAIT_S_MAX {
         return Err(Problem::invalid("wait", format!("0 to {WAIT_S_MAX} seconds")));
     }
-    let filter = query.filter.filter(|filter| !filter.trim().is_empty());
     let follow = Follow {
         wait: Duration::from_secs(wait),
         limit: page_limit(query.limit)?,
-        is_live: query.live.unwrap_or(filter.is_some()),
-        filter,
+        live: query.live,
+        filter: query.filter.filter(|filter| !filter.trim().is_empty()),
         images: query.images.unwrap_or(false),
     };
     let options = read_options(None, query.fields.as_deref(), query.values, consumer_token(&headers)?)?;
@@ -111,7 +111,8 @@ fn events(list: &ChangeList, token: &str) -> Result<Bytes, Problem> {
         // JSON has no line breaks, which would divide the data.
         text.extend([b"event: change\ndata: ", &*serialised(change)?, b"\n\n"].concat());
     }
+    let stale = if list.stale { r#","stale":true"# } else { "" };
     // Some clients drop the id of a block without data. The event name hides it from handlers of `change` events.
-    text.extend(format!("event: position\nid: {token}\ndata: {{\"more\":{}}}\n\n", list.more).into_bytes());
+    text.extend(format!("event: position\nid: {token}\ndata: {{\"more\":{}{stale}}}\n\n", list.more).into_bytes());
     Ok(text.into())
 }
