@@ -3,6 +3,7 @@
 //! The subquery runs once for all distinct values of those columns, the domain, and carries them through each operator
 //! as keys. See Neumann and Kemper, "Unnesting Arbitrary Queries" (2015).
 
+use super::guard::may_fail;
 use super::plan::{self, Names};
 use super::term::{coalesce, same};
 use datafusion::arrow::datatypes::DataType;
@@ -37,13 +38,30 @@ pub(super) fn decorrelate(
     outer: &LogicalPlan,
     names: &Names,
 ) -> Result<(LogicalPlan, Vec<Expr>)> {
-    let columns: Vec<_> = outer_columns(&subquery)?.into_iter().filter(|(name, _)| plan::has(outer, name)).collect();
-    if columns.is_empty() {
+    let domain = Domain::of(&subquery, outer, names)?;
+    if domain.columns.is_empty() {
         return Ok((subquery, Vec::new()));
     }
-    let domain = Domain { outer, columns, names };
     let (plan, keys) = domain.push(&subquery)?;
     Ok((plan, domain.matching(&domain.originals(), &keys)))
+}
+
+/// Does the same for `EXISTS`. If only its `WHERE` refers to `outer`, that is the condition, and needs no domain.
+pub(super) fn decorrelate_exists(
+    subquery: LogicalPlan,
+    outer: &LogicalPlan,
+    names: &Names,
+) -> Result<(LogicalPlan, Vec<Expr>)> {
+    match subquery {
+        LogicalPlan::Projection(unused) => decorrelate_exists((*unused.input).clone(), outer, names),
+        LogicalPlan::Filter(ref filter) if outer_columns(&filter.input)?.is_empty() && !may_fail(&filter.predicate) => {
+            let domain = Domain::of(&subquery, outer, names)?;
+            let conditions = split_conjunction(&filter.predicate).into_iter().cloned();
+            let (joining, own): (Vec<_>, Vec<_>) = conditions.partition(Expr::contains_outer);
+            Ok((plan::filter((*filter.input).clone(), own)?, domain.bind_all(&joining, &domain.originals())?))
+        }
+        _ => decorrelate(subquery, outer, names),
+    }
 }
 
 struct Domain<'a> {
@@ -52,7 +70,12 @@ struct Domain<'a> {
     names: &'a Names,
 }
 
-impl Domain<'_> {
+impl<'a> Domain<'a> {
+    fn of(subquery: &LogicalPlan, outer: &'a LogicalPlan, names: &'a Names) -> Result<Self> {
+        let columns = outer_columns(subquery)?.into_iter().filter(|(name, _)| plan::has(outer, name)).collect();
+        Ok(Self { outer, columns, names })
+    }
+
     fn push(&self, node: &LogicalPlan) -> Result<Keyed> {
         if !self.is_used_by(node)? {
             let (values, keys) = self.values()?;

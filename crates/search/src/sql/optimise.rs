@@ -8,8 +8,9 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode as _};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::execution::{SessionState, SessionStateBuilder};
+use datafusion::functions_aggregate::expr_fn::{count, max, min, sum};
 use datafusion::logical_expr::utils::split_conjunction_owned;
-use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder, Volatility, create_udf, ident};
+use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, LogicalPlanBuilder, Volatility, create_udf, ident};
 use datafusion::optimizer::eliminate_cross_join::EliminateCrossJoin;
 use datafusion::optimizer::extract_equijoin_predicate::ExtractEquijoinPredicate;
 use datafusion::optimizer::push_down_filter::PushDownFilter;
@@ -43,7 +44,8 @@ pub(super) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
         Arc::new(PushDownLimit::new()),
         Arc::new(PushDownFilter::new()),
     ]);
-    let plan = optimiser.optimize(plan.transform_up(fence)?.data, &OptimizerContext::new(), |_, _| {})?;
+    let plan = plan.transform_up(|node| group_twice(node)?.transform_data(fence))?.data;
+    let plan = optimiser.optimize(plan, &OptimizerContext::new(), |_, _| {})?;
     let all = plan.schema().columns().into_iter().collect();
     let guarded = prune(plan, &all)?.transform_up(|node| match node {
         LogicalPlan::Filter(_) => {
@@ -63,6 +65,43 @@ fn fence(node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
             LogicalPlanBuilder::new(node).limit(0, Some(1))?.build().map(Transformed::yes)
         }
         _ => Ok(Transformed::no(node)),
+    }
+}
+
+/// For `count(DISTINCT x)`, the engine takes kilobytes for each group. Grouping by `x` first takes bytes.
+fn group_twice(node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    const VALUE: &str = "distinct";
+    let LogicalPlan::Aggregate(Aggregate { input, group_expr: keys, aggr_expr: totals, .. }) = &node else {
+        return Ok(Transformed::no(node));
+    };
+    let Some(value) = totals.iter().find_map(counted_once).filter(|_| !keys.is_empty()) else {
+        return Ok(Transformed::no(node));
+    };
+    let merged = totals.iter().map(|total| {
+        let name = total.schema_name().to_string();
+        let merged =
+            if counted_once(total) == Some(value) { count(ident(VALUE)) } else { merger(total)?(ident(&name)) };
+        Some(merged.alias(name))
+    });
+    let Some(merged) = merged.collect() else { return Ok(Transformed::no(node)) };
+    let rows = plan::extend((**input).clone(), [value.clone().alias(VALUE)])?;
+    let others = totals.iter().filter(|total| counted_once(total).is_none()).cloned().collect();
+    let parts = plan::aggregate(rows, [keys.clone(), vec![ident(VALUE)]].concat(), others)?;
+    plan::aggregate(parts, keys.clone(), merged).map(Transformed::yes)
+}
+
+/// Returns the argument of `count(DISTINCT …)`.
+fn counted_once(total: &Expr) -> Option<&Expr> {
+    plan::aggregate_call(total).filter(|call| call.params.distinct && call.func.name() == "count")?.params.args.first()
+}
+
+/// Returns the aggregate that combines the totals of the parts of a group.
+fn merger(total: &Expr) -> Option<fn(Expr) -> Expr> {
+    match plan::aggregate_call(total).filter(|call| !call.params.distinct)?.func.name() {
+        "count" | "sum" => Some(sum),
+        "min" => Some(min),
+        "max" => Some(max),
+        _ => None,
     }
 }
 

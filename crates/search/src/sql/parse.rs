@@ -23,6 +23,9 @@ pub(crate) fn parse(text: &str) -> Result<Box<Query>> {
         ParserError::ParserError(why) if why.contains("found: ?") || why.contains("found: %") => {
             refusal(format!("syntax error: {why}; write parameters as $1, $2 and so on"))
         }
+        ParserError::ParserError(why) if why.contains("found: ilike") => {
+            refusal(format!("syntax error: {why}; in place of * ILIKE, name the columns"))
+        }
         ParserError::ParserError(why) | ParserError::TokenizerError(why) => refusal(format!("syntax error: {why}")),
     })?;
     match <[Statement; 1]>::try_from(statements) {

@@ -1,7 +1,7 @@
 //! Builds the engine's operators. Every column has a name of its own, so the engine resolves none.
 
 use datafusion::common::{JoinConstraint, JoinType, NullEquality, Result, UnnestOptions};
-use datafusion::logical_expr::expr::WindowFunction;
+use datafusion::logical_expr::expr::{AggregateFunction, WindowFunction};
 use datafusion::logical_expr::{
     Aggregate, Expr, Filter, Join, LogicalPlan, LogicalPlanBuilder, Projection, SortExpr, Union, Unnest, Window,
     WindowFrame, WindowUDF, ident, lit,
@@ -65,6 +65,21 @@ pub(super) fn aggregate(plan: LogicalPlan, keys: Vec<Expr>, totals: Vec<Expr>) -
         return one_row();
     }
     Aggregate::try_new(plan.into(), keys, totals).map(LogicalPlan::Aggregate)
+}
+
+pub(super) fn aggregate_call(definition: &Expr) -> Option<&AggregateFunction> {
+    let Expr::Alias(alias) = definition else { return None };
+    if let Expr::AggregateFunction(call) = &*alias.expr { Some(call) } else { None }
+}
+
+/// Returns whether all totals of a group are values of the same row, as for `DISTINCT ON`.
+pub(super) fn picks_one_row(groups: &Aggregate) -> bool {
+    let mut orders = groups.aggr_expr.iter().map(|total| {
+        let AggregateFunction { func, params } = aggregate_call(total)?;
+        (func.name() == "first_value" && params.filter.is_none() && params.null_treatment.is_none())
+            .then_some(&params.order_by)
+    });
+    orders.next().flatten().is_some_and(|first| orders.all(|order| order == Some(first)))
 }
 
 /// Appends plans whose columns have the same names.

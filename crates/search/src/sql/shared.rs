@@ -43,6 +43,7 @@ fn innermost(whole: &LogicalPlan) -> Result<Option<LogicalPlan>> {
 fn picks(node: &LogicalPlan) -> bool {
     match node {
         LogicalPlan::Limit(_) | LogicalPlan::Window(_) => true,
+        LogicalPlan::Aggregate(groups) if plan::picks_one_row(groups) => true,
         LogicalPlan::Projection(_) => false,
         _ => node.inputs().into_iter().any(picks),
     }

@@ -139,6 +139,11 @@ fn a_refusal_says_what_to_write() {
         ("SELECT key, count(*) FROM calls", "'key' must be in GROUP BY"),
         ("SELECT (SELECT key FROM calls)", "LIMIT 1"),
         ("SELECT at AT TIME ZONE '+02:00' FROM calls", "Europe/Berlin"),
+        ("SELECT secs::char FROM calls", "TEXT"),
+        ("SELECT * ILIKE 'k%' FROM calls", "name the columns"),
+        ("SELECT count(*) OVER (ORDER BY at::date RANGE 1 PRECEDING) FROM calls", "INTERVAL"),
+        ("SELECT to_char(now() - at, '%H:%M') FROM calls", "x::text"),
+        ("SELECT \"calls.secs + Int64(1)\" FROM (SELECT secs + 1 FROM calls)", "with AS"),
         ("SELECT $1", "has no value"),
         ("SELECT * FROM calls-restored", "double quotes"),
         ("SELECT key FROM calls WHERE at > '2026-12-18 9'", "09:00:00"),
@@ -225,4 +230,26 @@ fn results_and_memory_are_limited() {
     assert_eq!(size(Query { rows_max: 8, ..query(pairs) }), Ok((8, true)));
     assert_eq!(size(Query { result_bytes_max: 9, ..query(pairs) }), Ok((2, true)));
     assert_eq!(size(Query { memory_bytes: 1, ..query(pairs) }), Err(Failure::Memory));
+}
+
+#[test]
+fn memory_grows_with_the_groups_and_not_with_the_rows() {
+    let many = "WITH ten AS (SELECT unnest AS x FROM unnest('[0,1,2,3,4,5,6,7,8,9]')), \
+        few AS (SELECT a.x || b.x || c.x AS x FROM ten a, ten b, ten c), \
+        many AS (SELECT a.x, rpad(few.x, 400) AS y FROM few, ten a, ten b)";
+    let reports = [
+        "SELECT count(DISTINCT x), count(*) FROM few GROUP BY x",
+        "SELECT DISTINCT ON (x) y FROM many ORDER BY x, y",
+        "SELECT max(y) FROM many WHERE EXISTS (SELECT FROM few)",
+    ];
+    for report in reports {
+        let answer = ask(&Query { memory_bytes: 4 << 20, ..query(&format!("{many} {report}")) }).0;
+        assert!(answer.is_ok(), "{report}: {answer:?}");
+    }
+}
+
+#[test]
+fn a_brace_without_a_count_stands_for_itself() {
+    let sql = r"SELECT '{a}' SIMILAR TO '{%', 'x{a}' ~ 'x{a}', 'aa' ~ '^a{2}$', 'A' ~ '\p{Lu}', 'a' ~ 'a{,2}'";
+    assert_eq!(rows(sql), json!([[true, true, true, true, false]]));
 }

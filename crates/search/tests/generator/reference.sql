@@ -5,6 +5,7 @@ CREATE FUNCTION fold(a text) RETURNS text RETURN replace(translate(lower(a), 'ä
 CREATE FUNCTION to_unixtime(a timestamptz) RETURNS bigint RETURN trunc(extract(epoch FROM a));
 CREATE FUNCTION to_timestamp_millis(a bigint) RETURNS timestamptz RETURN to_timestamp(0) + a * INTERVAL '1 ms';
 CREATE FUNCTION texts(a jsonb) RETURNS text[] STRICT RETURN ARRAY(SELECT jsonb_array_elements_text(a));
+CREATE FUNCTION sum_distinct(a bigint[]) RETURNS numeric RETURN (SELECT sum(DISTINCT x) FROM unnest(a) x);
 CREATE FUNCTION try_bigint(a text) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
   RETURN a::bigint;

@@ -15,11 +15,16 @@ use datafusion::logical_expr::expr::AggregateFunction;
 use datafusion::logical_expr::{AggregateUDF, Expr, cast, lit};
 use std::sync::Arc;
 
+pub(super) fn is_aggregate(name: &str) -> bool {
+    let all = "approx_distinct approx_percentile_cont avg bool_and bool_or count first_value last_value max mean \
+        median min percentile_cont quantile_cont stddev stddev_samp sum var var_samp var_sample variance";
+    all.split(' ').any(|one| one == name)
+}
+
 impl Binder<'_> {
-    /// Returns `None` if the function is no aggregate.
-    pub(super) fn aggregate(&mut self, call: &Call<'_>) -> Result<Option<Term>> {
+    pub(super) fn aggregate(&mut self, call: &Call<'_>) -> Result<Term> {
         let scalars = self.scalars;
-        let term = match (call.name, call.arguments.as_slice()) {
+        Ok(match (call.name, call.arguments.as_slice()) {
             ("count", []) => self.count_of(call, &Term::int(1))?,
             ("count", [value]) => self.count_of(call, value)?,
             ("sum", [value]) => self.sum(call, value)?,
@@ -47,14 +52,13 @@ impl Binder<'_> {
                 let estimate = cast(self.total(call, approx_distinct_udaf(), &[&text])?, DataType::Int64);
                 Term::new(coalesce(estimate, lit(0_i64)), Kind::BigInt)
             }
-            ("count" | "sum" | "avg" | "min" | "max", _) => refuse!("{} takes one value", call.name),
-            _ => return Ok(None),
-        };
-        Ok(Some(term))
+            _ => refuse!("{} takes one value", call.name),
+        })
     }
 
     /// Returns the column of one of the engine's aggregates.
     fn total(&mut self, call: &Call<'_>, function: Arc<AggregateUDF>, arguments: &[&Term]) -> Result<Expr> {
+        let is_whole = matches!(arguments[0].kind, Kind::Int | Kind::BigInt);
         let mut arguments: Vec<Expr> = arguments.iter().map(|one| one.expr.clone()).collect();
         let is_ordered = call.name.ends_with("_value");
         // The engine would compute the argument for all rows, also those that the filter protects it from.
@@ -62,14 +66,18 @@ impl Binder<'_> {
             arguments[0] = case([(filter, arguments[0].clone())], None);
         }
         if let Some(over) = call.over {
-            if (call.is_distinct && call.name != "count" || call.name.starts_with("approx")) && self.is_sliding(call)? {
-                refuse!("DISTINCT and estimates need a frame from UNBOUNDED PRECEDING, except in count");
+            let can_slide = call.name == "count" || call.name == "sum" && is_whole;
+            if (call.is_distinct && !can_slide || call.name.starts_with("approx")) && self.is_sliding(call)? {
+                refuse!("DISTINCT and estimates need a frame from UNBOUNDED PRECEDING here");
             }
             return self.over(function.into(), arguments, call, over);
         } else if arguments[0].contains_outer() && !arguments[0].any_column_refs() {
             refuse!("{} has only columns of an enclosing query: compute it there, in a subquery in FROM", call.name);
         }
-        let order = self.order(if is_ordered { call.order } else { &[] })?;
+        let mut order = self.order(if is_ordered { call.order } else { &[] })?;
+        // The engine panics at a repeated key.
+        let mut seen = std::collections::HashSet::new();
+        order.retain(|key| seen.insert(key.expr.clone()));
         let filter = call.filter.clone().filter(|_| is_ordered).map(Box::new);
         let total = AggregateFunction::new_udf(function, arguments, call.is_distinct, filter, order, call.nulls);
         Ok(self.defer(Pending::Aggregate(Expr::AggregateFunction(total))))
@@ -84,8 +92,13 @@ impl Binder<'_> {
         let scalars = self.scalars;
         match value.kind {
             Kind::Int | Kind::BigInt => {
-                let wide = value.with(cast(value.expr.clone(), DataType::Decimal128(38, 0)));
-                let expr = cast(self.total(call, sum_udaf(), &[&wide])?, Kind::Numeric.data_type());
+                let summand = if call.is_distinct && self.is_sliding(call)? {
+                    // The engine has only 64 bits for this sum. Too few values of 40 bits fit into memory to fill them.
+                    scalars.call("with bits", [value.clone(), Term::int(40)])?
+                } else {
+                    value.with(cast(value.expr.clone(), DataType::Decimal128(38, 0)))
+                };
+                let expr = cast(self.total(call, sum_udaf(), &[&summand])?, Kind::Numeric.data_type());
                 let sum = Term { expr, kind: Kind::Numeric, style: Style { scale: Some(0), ..Style::default() } };
                 scalars.cast(sum, if value.kind == Kind::Int { Kind::BigInt } else { Kind::Numeric })
             }

@@ -1,5 +1,6 @@
 //! Calls of functions, and those functions that look at nulls or take any number of arguments.
 
+use super::aggregate::is_aggregate;
 use super::{Binder, Pending, simple_name};
 use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
 use crate::sql::scalar::Scalars;
@@ -27,6 +28,14 @@ pub(super) struct Call<'s> {
 
 impl Binder<'_> {
     pub(super) fn function(&mut self, function: &ast::Function) -> Result<Term> {
+        let takes_rows = function.over.is_none() && is_aggregate(simple_name(&function.name)?);
+        let aliases = if takes_rows { std::mem::take(&mut self.scope.shadowing) } else { Vec::new() };
+        let term = self.call(function);
+        self.scope.shadowing.extend(aliases);
+        term
+    }
+
+    fn call(&mut self, function: &ast::Function) -> Result<Term> {
         let ast::Function { name, uses_odbc_syntax: _, parameters, args, filter, null_treatment, over, within_group } =
             function;
         let mut call = Call { name: simple_name(name)?, order: within_group, over: over.as_ref(), ..Call::default() };
@@ -39,8 +48,8 @@ impl Binder<'_> {
         }
         if let Some(term) = self.window_function(&call)? {
             return Ok(term);
-        } else if let Some(term) = self.aggregate(&call)? {
-            return Ok(term);
+        } else if is_aggregate(call.name) {
+            return self.aggregate(&call);
         }
         let term = self.scalar(call.name, call.arguments)?;
         if call.is_distinct || filter.is_some() || over.is_some() || call.nulls.is_some() || !call.order.is_empty() {
@@ -139,6 +148,9 @@ impl Binder<'_> {
                 return scalars
                     .moment(time.clone())
                     .and_then(|(time, there)| there.call(name, [time, pattern.clone()]));
+            }
+            ("to_char" | "date_format", [span, _]) if span.kind == Kind::Interval => {
+                refuse!("{name} takes no interval: write x::text, or to_char(TIME '00:00' + x, '%H:%M') within a day")
             }
             ("from_unixtime", [seconds, zone]) => {
                 return scalars.call("timezone", [zone.clone(), scalars.call(name, [seconds.clone()])?]);

@@ -118,7 +118,7 @@ pub(super) fn cast(scalars: Scalars, term: Term, to: &Type) -> Result<Term> {
         Type::Interval { fields: None, precision: None } => plain(Kind::Interval),
         Type::JSONB => plain(Kind::Json),
         Type::JSON => Err(unsupported(to, "write JSONB")),
-        Type::Char(_) => Err(unsupported(to, "write TEXT")),
+        Type::Char(_) | Type::Character(_) => Err(unsupported(to, "write TEXT, or rpad(x, n) for a fixed width")),
         _ => Err(unsupported(to, SEE_MANUAL)),
     }
 }

@@ -124,7 +124,7 @@ impl Binder<'_> {
     fn case(&mut self, operand: Option<&Sql>, branches: &[ast::CaseWhen], otherwise: Option<&Sql>) -> Result<Term> {
         let condition = |branch: &ast::CaseWhen| match operand {
             Some(operand) => self.comparison(operand, Operator::Eq, &branch.condition),
-            None => self.condition(&branch.condition),
+            None => Ok(self.expr_as(&branch.condition, Kind::Bool)?.expr),
         };
         let conditions = branches.iter().map(condition).collect::<Result<Vec<_>>>()?;
         let results = self.exprs(branches.iter().map(|one| &one.result).chain(otherwise))?;

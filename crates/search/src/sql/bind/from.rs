@@ -194,7 +194,7 @@ pub(super) fn aliased(mut relation: Relation, alias: &TableAlias) -> Result<Rela
     for (attribute, column) in relation.attributes.iter_mut().zip(&alias.columns) {
         (attribute.name, attribute.text) = (column.name.value.clone(), None);
     }
-    relation.attributes.iter_mut().for_each(|one| one.table = Some(alias.name.value.clone()));
+    relation.attributes.iter_mut().for_each(|one| (one.table, one.origin) = (Some(alias.name.value.clone()), None));
     Ok(relation)
 }
 

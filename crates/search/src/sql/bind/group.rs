@@ -20,7 +20,7 @@ pub(super) struct Grouping {
 }
 
 impl Binder<'_> {
-    /// Returns `None` if the rows are not grouped. All other clauses are bound by now.
+    /// Returns `None` if the rows are not grouped, as far as the clauses that are bound by now tell.
     pub(super) fn grouping(
         &mut self,
         by: &GroupByExpr,
@@ -52,6 +52,13 @@ impl Binder<'_> {
             refuse!("ROLLUP, CUBE and GROUPING SETS take no constants: select them in a subquery");
         }
         Ok((has_having || !parts.is_empty() || self.scope.pending.values().any(is_total)).then_some(grouping))
+    }
+
+    /// Returns whether a table has such a column, and only aggregates can use it.
+    pub(super) fn drops(&self, grouping: &Grouping, name: &str) -> bool {
+        let Ok(Some(column)) = find(&self.scope.attributes, None, name) else { return false };
+        let mut used = grouping.keys.iter().flat_map(|key| key.expr.column_refs());
+        !used.any(|one| column.term.expr.try_as_col() == Some(one) || self.scope.pending.contains_key(&one.name))
     }
 
     fn sets(&mut self, part: &Sql, items: &[Attribute], grouping: &mut Grouping) -> Result<Vec<Vec<usize>>> {

@@ -42,6 +42,8 @@ pub(super) struct Relation {
 #[derive(Clone)]
 pub(super) struct Attribute {
     table: Option<String>,
+    /// The table from which a subquery without a name has taken it.
+    origin: Option<String>,
     pub(super) name: String,
     /// The expression, if the query gives it no name.
     pub(super) text: Option<String>,
@@ -52,7 +54,12 @@ pub(super) struct Attribute {
 
 impl Attribute {
     fn new(name: &str, term: Term) -> Self {
-        Self { table: None, name: name.into(), text: None, term, is_merged: false }
+        Self { table: None, origin: None, name: name.into(), text: None, term, is_merged: false }
+    }
+
+    /// Returns it as a column of a result.
+    fn selected(&self) -> Self {
+        Self { table: None, origin: self.table.clone().or(self.origin.clone()), is_merged: false, ..self.clone() }
     }
 
     fn is_in(&self, table: Option<&str>) -> bool {
@@ -66,6 +73,8 @@ struct Scope {
     attributes: Vec<Attribute>,
     /// The columns of the result. Later clauses may use those whose names no table has.
     aliases: Vec<Attribute>,
+    /// The aliases that win over the tables' columns at this place of `ORDER BY`.
+    shadowing: Vec<Attribute>,
     windows: Vec<ast::NamedWindowDefinition>,
     /// The columns that are pending here, by their names.
     pending: BTreeMap<String, Pending>,
@@ -139,6 +148,9 @@ impl Binder<'_> {
     }
 
     fn column(&self, table: Option<&str>, name: &str) -> Result<Term> {
+        if let Some(alias) = find(&self.scope.shadowing, table, name)? {
+            return Ok(alias.term.clone());
+        }
         for (level, scope) in std::iter::once(&self.scope).chain(self.enclosing.iter().rev()).enumerate() {
             match find(&scope.attributes, table, name)?.map(|one| (&one.term, &one.term.expr)) {
                 Some((term, Expr::Column(column))) if level > 0 => {
@@ -150,8 +162,13 @@ impl Binder<'_> {
                 None => {}
             }
         }
-        if let Some(alias) = find(&self.scope.aliases, table, name)? {
-            return Ok(alias.term.clone());
+        // PostgreSQL knows none of these names, so they come last.
+        let by_origin = self.scope.attributes.iter().map(|one| Attribute { table: one.origin.clone(), ..one.clone() });
+        let others: Vec<_> = by_origin.chain(self.scope.aliases.iter().cloned()).collect();
+        if let Some(other) = find(&others, table, name)?.or(find(&others, table, &without_tables(name))?) {
+            return Ok(other.term.clone());
+        } else if name.contains('(') {
+            refuse!("there is no column '{name}': name the expression with AS");
         }
         let written = |table: Option<&str>, name| table.into_iter().chain([name]).collect::<Vec<_>>().join(".");
         let known: Vec<_> = self.scope.attributes.iter().map(|one| written(one.table.as_deref(), &one.name)).collect();
@@ -196,6 +213,12 @@ fn find<'a>(attributes: &'a [Attribute], table: Option<&str>, name: &str) -> Res
         refuse!("several columns are named '{name}': write the table before it, or rename one with AS");
     }
     Ok(found.pop())
+}
+
+/// Turns the generated name of a call, such as `sum(calls.secs)`, into its text.
+fn without_tables(name: &str) -> String {
+    let is_table = |part: &str| name.contains('(') && part.starts_with(char::is_alphabetic) && part.ends_with('.');
+    name.split_inclusive(['(', ' ', '.']).filter(|part| !is_table(part)).collect()
 }
 
 fn simple_name(name: &ast::ObjectName) -> Result<&str> {

@@ -7,8 +7,9 @@ use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
 use crate::sql::scalar::undo_reading;
 use crate::sql::term::Term;
 use datafusion::common::Result;
-use datafusion::functions_window::{rank::rank_udwf, row_number::row_number_udwf};
-use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder, Sort, SortExpr, lit};
+use datafusion::functions_aggregate::expr_fn::first_value;
+use datafusion::functions_window::rank::rank_udwf;
+use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Sort, SortExpr, ident, lit};
 use datafusion::sql::sqlparser::ast::{
     self, Distinct, ExcludeSelectItem, Expr as Sql, Select, SelectItem, SelectItemQualifiedWildcardKind as Qualifier,
     WildcardAdditionalOptions,
@@ -42,7 +43,11 @@ impl Binder<'_> {
         self.scope.aliases.clone_from(&items);
         let (having, qualify) =
             (self.row_condition(select.having.as_ref())?, self.row_condition(select.qualify.as_ref())?);
+        if let Some(grouping) = self.grouping(&select.group_by, &items, having.is_some())? {
+            self.scope.shadowing = items.iter().filter(|one| self.drops(&grouping, &one.name)).cloned().collect();
+        }
         let mut order = self.order_by(tail, &items)?;
+        self.scope.shadowing.clear();
         let first_by = if let Some(Distinct::On(keys)) = &select.distinct { &keys[..] } else { &[] };
         let first_by = first_by.iter().map(|key| self.item_or_expr(key, &items).and_then(|key| self.scalars.key(key)));
         let mut first_by = first_by.map(|key| Ok(key?.expr)).collect::<Result<Vec<_>>>()?;
@@ -61,8 +66,7 @@ impl Binder<'_> {
         }
         let mut plan = plan::filter(stage.plan, qualify)?;
         if !first_by.is_empty() {
-            let (numbered, number) = plan::number(plan, row_number_udwf(), (first_by, order.clone()), &self.names)?;
-            plan = plan::filter(numbered, [number.eq(lit(1_u64))])?;
+            plan = self.first_rows(plan, first_by, &order)?;
         } else if select.distinct == Some(Distinct::Distinct) {
             plan = self.without_duplicates(plan, &mut items, &mut order)?;
         }
@@ -73,7 +77,7 @@ impl Binder<'_> {
         self.finish(plan, items, order, tail)
     }
 
-    fn row_condition(&mut self, sql: Option<&Sql>) -> Result<Option<datafusion::logical_expr::Expr>> {
+    fn row_condition(&mut self, sql: Option<&Sql>) -> Result<Option<Expr>> {
         self.scope.is_in_where = true;
         let condition = sql.map(|sql| self.condition(sql)).transpose();
         self.scope.is_in_where = false;
@@ -85,7 +89,10 @@ impl Binder<'_> {
             SelectItem::ExprWithAlias { expr, alias } => Ok(vec![Attribute::new(&alias.value, self.expr(expr)?)]),
             SelectItem::UnnamedExpr(expr) => {
                 let text = (!matches!(expr, Sql::Identifier(_) | Sql::CompoundIdentifier(_))).then(|| expr.to_string());
-                Ok(vec![Attribute { text, ..Attribute::new(implied_name(expr), self.expr(expr)?) }])
+                let term = self.expr(expr)?;
+                let source = self.scope.attributes.iter().rfind(|one| one.term.expr == term.expr);
+                let origin = source.and_then(|one| one.selected().origin);
+                Ok(vec![Attribute { text, origin, ..Attribute::new(implied_name(expr), term) }])
             }
             SelectItem::Wildcard(options) => self.wildcard(None, options),
             SelectItem::QualifiedWildcard(Qualifier::ObjectName(table), options) => {
@@ -97,7 +104,7 @@ impl Binder<'_> {
 
     fn wildcard(&mut self, table: Option<&str>, options: &WildcardAdditionalOptions) -> Result<Vec<Attribute>> {
         let all = self.scope.attributes.iter().filter(|one| one.is_in(table));
-        let mut all: Vec<_> = all.map(|one| Attribute { table: None, is_merged: false, ..one.clone() }).collect();
+        let mut all: Vec<_> = all.map(Attribute::selected).collect();
         if all.is_empty() {
             refuse!("* needs its table in FROM");
         }
@@ -135,6 +142,16 @@ impl Binder<'_> {
     pub(super) fn order_by(&mut self, tail: &Tail<'_>, items: &[Attribute]) -> Result<Vec<SortExpr>> {
         let keys = tail.order.iter();
         keys.map(|key| self.item_or_expr(&key.expr, items).and_then(|term| self.sorted(term, key.options))).collect()
+    }
+
+    /// Keeps a row of each group in memory, where a sort would keep all. Of rows that tie, each column takes the first.
+    fn first_rows(&self, plan: LogicalPlan, mut keys: Vec<Expr>, order: &[SortExpr]) -> Result<LogicalPlan> {
+        let mut order: Vec<SortExpr> = order.iter().filter(|one| !keys.contains(&one.expr)).cloned().collect();
+        let computed = keys.iter_mut().chain(order.iter_mut().map(|one| &mut one.expr));
+        let definitions: Vec<Expr> = computed.map(|one| self.rename(one, "")).collect();
+        let names = plan.schema().field_names();
+        let firsts = names.iter().map(|name| first_value(ident(name), order.clone()).alias(name));
+        plan::aggregate(plan::extend(plan, definitions)?, keys, firsts.collect())
     }
 
     fn without_duplicates(

@@ -1,7 +1,7 @@
 //! Adds the operators that the expressions of a clause need: joins for subqueries, and windows.
 
 use super::{Binder, Pending, ungrouped};
-use crate::sql::decorrelate::decorrelate;
+use crate::sql::decorrelate::{decorrelate, decorrelate_exists};
 use crate::sql::plan;
 use crate::sql::refusal::refuse;
 use crate::sql::term::{Kind, Term, case};
@@ -9,7 +9,7 @@ use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursio
 use datafusion::common::{JoinType, Result};
 use datafusion::functions_aggregate::expr_fn::{count, min};
 use datafusion::logical_expr::utils::split_conjunction_owned;
-use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, ident, lit};
+use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, LogicalPlanBuilder, Operator, ident, lit};
 use std::mem::take;
 
 /// The rows on which a clause works.
@@ -67,9 +67,10 @@ impl Binder<'_> {
             Pending::Window(call) => return self.add_windows(stage, &call).map(|()| ident(pending)),
             Pending::Exists(subquery, condition) => {
                 let condition = condition.map(|one| self.provide_beside(stage, one, &subquery)).transpose()?;
-                let (subquery, keys) = decorrelate(subquery, &stage.base, &self.names)?;
-                let (kept, conditions) = (plan::columns(&stage.plan), keys.into_iter().chain(condition));
-                let joined = plan::join(take(&mut stage.plan), JoinType::LeftMark, subquery, conditions)?;
+                let unnest = if condition.is_none() { decorrelate_exists } else { decorrelate };
+                let (subquery, keys) = unnest(subquery, &stage.base, &self.names)?;
+                let kept = plan::columns(&stage.plan);
+                let joined = mark(take(&mut stage.plan), subquery, keys.into_iter().chain(condition).collect())?;
                 stage.plan = plan::project(joined, kept.into_iter().chain([ident("mark").alias(name)]))?;
             }
             Pending::Single(subquery, column) => {
@@ -117,6 +118,17 @@ impl Binder<'_> {
         stage.plan = plan::filter(take(&mut stage.plan), late)?;
         Ok(())
     }
+}
+
+/// Adds the column `mark`, which says whether a row has a partner.
+fn mark(rows: LogicalPlan, partners: LogicalPlan, conditions: Vec<Expr>) -> Result<LogicalPlan> {
+    if !conditions.is_empty() {
+        return plan::join(rows, JoinType::LeftMark, partners, conditions);
+    }
+    // The engine would keep all rows in memory, and look at all pairs.
+    let any = LogicalPlanBuilder::new(partners).limit(0, Some(1))?.build()?;
+    let joined = plan::join(plan::project(any, [lit(true).alias("any")])?, JoinType::Right, rows, None)?;
+    plan::extend(joined, [ident("any").is_not_null().alias("mark")])
 }
 
 /// Drops `OR (x AND NULL)`, which lets no row pass. `IN (SELECT …)` needs further joins only for that part.

@@ -41,7 +41,10 @@ impl Binder<'_> {
             ("percent_rank" | "cume_dist", []) => Term::new(column(vec![])?, Kind::Float),
             ("ntile", [count]) => Term::new(cast(column(vec![constant(count, 1)?])?, DataType::Int64), Kind::Int),
             ("first_value" | "last_value" | "lag" | "lead", [value]) => value.with(column(vec![value.expr.clone()])?),
-            ("nth_value", [value, rows]) => value.with(column(vec![value.expr.clone(), constant(rows, 1)?])?),
+            ("nth_value", [value, rows]) => {
+                let least = if rows.as_int().is_some_and(i64::is_negative) { i32::MIN } else { 1 };
+                value.with(column(vec![value.expr.clone(), constant(rows, least)?])?)
+            }
             ("lag" | "lead", [value, rows]) => value.with(column(vec![value.expr.clone(), constant(rows, i32::MIN)?])?),
             ("lag" | "lead", [value, rows, default]) => {
                 let (both, rows) = (scalars.alike(vec![value.clone(), default.clone()])?, constant(rows, i32::MIN)?);

@@ -88,6 +88,8 @@ impl Scalars {
                 (Kind::Bool | Kind::Instant | Kind::Interval, Kind::Numeric | Kind::Float) => {
                     self.cast(self.cast(term, Kind::BigInt)?, kind)
                 }
+                (Kind::Numeric, Kind::Bool) => self.cast(self.cast(term, Kind::Float)?, kind),
+                (_, Kind::Bool) => refuse!("{} is no condition: compare it with a value", term.kind.name()),
                 (Kind::BigInt, Kind::Date) => self.call("+", [self.cast(Term::quoted("1970-01-01"), kind)?, term]),
                 (Kind::BigInt, Kind::Local | Kind::Instant) => self.cast(self.call("to_timestamp", [term])?, kind),
                 _ => refuse!("{} cannot be converted to {}: {SEE_MANUAL}", term.kind.name(), kind.name()),
@@ -260,9 +262,18 @@ fn instead_of(function: &str) -> &'static str {
         "age" | "datediff" | "date_diff" | "timestampdiff" => "write a - b, or extract(epoch FROM a - b) for seconds",
         "make_interval" | "dateadd" | "date_add" => "write x + n * INTERVAL '1 day'",
         "generate_series" => "write (VALUES (1), (2)) AS t (n), or select from a table of days",
+        "if" | "iif" => "write CASE WHEN … THEN … ELSE … END",
+        "year" | "month" | "day" | "hour" => "write extract(year FROM x), or another unit",
+        "strftime" => "write to_char(x, '%Y-%m-%d')",
+        "format" => "write concat(a, b), or a || b",
+        "to_number" => "write x::numeric",
+        "regexp_match" | "regexp_substr" => "write substring(x FROM 'pattern')",
+        "array_length" => "write jsonb_array_length(x)",
+        "every" => "write bool_and(x)",
+        "mode" => "write GROUP BY x ORDER BY count(*) DESC LIMIT 1",
         "row" => "write (a, b)",
         "percentile_disc" => "take min(x) of the rows whose cume_dist() reaches the fraction",
-        "#>" | "#>>" => "write x -> 'a' ->> 'b'",
+        "#>" | "#>>" | "json_extract" | "jsonb_extract_path_text" => "write x -> 'a' ->> 'b'",
         _ => SEE_MANUAL,
     }
 }

@@ -4,14 +4,17 @@ use super::kernel::overloads;
 use super::values::{Codec, Numeric, OUT_OF_RANGE, Outcome};
 use crate::sql::term::SCALE;
 use bigdecimal::num_bigint::{BigInt, Sign};
-use bigdecimal::{BigDecimal, RoundingMode, Zero as _};
+use bigdecimal::{BigDecimal, RoundingMode};
 use datafusion::arrow::array::{ArrayRef, AsArray as _};
 use datafusion::arrow::datatypes::{Decimal256Type, Float64Type, i256};
 use datafusion::common::ScalarValue;
+use std::sync::LazyLock;
 
 const BY_ZERO: &str = "division by zero: write x / nullif(y, 0)";
 const NO_NUMBER: &str = "a text is no number of that type: TRY_CAST gives NULL for such texts";
 const UNDEFINED: &str = "a root, power or logarithm is not defined for a number: leave it out with CASE";
+/// All powers of ten that fit.
+static TENS: LazyLock<[i256; 77]> = LazyLock::new(|| std::array::from_fn(|n| i256::from(10).wrapping_pow(n as u32)));
 const ONE: i256 = i256::from_i128(10_i128.pow(SCALE as u32));
 /// The bound of a numeric, which has up to 39 whole digits, and that of a summand, of which billions must fit.
 const LIMIT: i256 = i256::from_parts(0, 1 << 123);
@@ -32,7 +35,7 @@ overloads! { _;
 
     "+"(a: Numeric, b: Numeric) -> Numeric = Exact(a.0.checked_add(b.0).ok_or(OUT_OF_RANGE)?);
     "-"(a: Numeric, b: Numeric) -> Numeric = Exact(a.0.checked_sub(b.0).ok_or(OUT_OF_RANGE)?);
-    "*"(a: Numeric, b: Numeric) -> Numeric = Exact::of(&(a.big() * b.big()))?;
+    "*"(a: Numeric, b: Numeric) -> Numeric = a.multiply(b)?;
     "/"(a: Numeric, b: Numeric) -> Numeric = a.divide(divisor(b)?)?;
     "%" | "mod"(a: Numeric, b: Numeric) -> Numeric = Exact(a.0 % divisor(b)?.0);
     "-"(a: Numeric) -> Numeric = Exact(-a.0);
@@ -87,6 +90,7 @@ overloads! { _;
     "as text"(a: Numeric, scale: BigInt) -> Text = a.big().with_scale(scale).to_plain_string();
     "::"(a: Float) -> BigInt = fitting(a.round_ties_even() as i128)?;
     "::"(a: Float) -> Numeric = Exact::parse(&format!("{a:.14e}"))?;
+    "::"(a: Float) -> Bool = a != 0.0;
     "::"(a: Float) -> Text = float_text(a);
     "::"(a: Text) -> BigInt = a.trim().parse::<i64>().map_err(|_| NO_NUMBER)?;
     "::"(a: Text) -> Numeric = Exact::parse(a)?;
@@ -94,7 +98,7 @@ overloads! { _;
 }
 
 /// A numeric, in units of 10^-[`SCALE`].
-#[derive(Clone, Copy, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Exact(i256);
 
 impl Codec for Numeric {
@@ -110,7 +114,7 @@ impl Codec for Numeric {
 
 impl Exact {
     pub(super) fn scaled(units: impl Into<i128>, scale: u8) -> Self {
-        Self(i256::from_i128(units.into()) * i256::from_i128(10_i128.pow(u32::from(SCALE - scale))))
+        Self(i256::from_i128(units.into()) * step(scale.into()))
     }
 
     fn checked(self) -> Outcome<i256> {
@@ -125,22 +129,48 @@ impl Exact {
     }
 
     fn of(number: &BigDecimal) -> Outcome<Self> {
-        let (units, _) = rounded(number, SCALE.into(), RoundingMode::HalfUp).into_bigint_and_exponent();
+        // The library would round by way of the decimal digits, which is slow.
+        let (tenths, _) = number.with_scale(i64::from(SCALE) + 1).into_bigint_and_exponent();
+        let units: BigInt = (&tenths + if tenths.sign() == Sign::Minus { -5 } else { 5 }) / 10;
         let (short, mut bytes) = (units.to_signed_bytes_le(), [if units.sign() == Sign::Minus { 0xff } else { 0 }; 32]);
         bytes.get_mut(..short.len()).ok_or(OUT_OF_RANGE)?.copy_from_slice(&short);
         Ok(Self(i256::from_le_bytes(bytes)))
     }
 
     fn big(self) -> BigDecimal {
-        BigDecimal::new(BigInt::from_signed_bytes_le(&self.0.to_le_bytes()), SCALE.into())
+        BigDecimal::new(wide(self.0), SCALE.into())
+    }
+
+    /// Returns the number in units of 10^-`scale`, unless it has more digits. Most have few, and need no `big`.
+    fn units(self, scale: i64) -> Option<i256> {
+        Some(self.0 / step(scale)).filter(|units| units.wrapping_mul(step(scale)) == self.0)
     }
 
     fn float(self) -> f64 {
-        format!("{}e-{SCALE}", self.0).parse().expect("digits with an exponent are a float")
+        match self.units(6).and_then(i256::to_i128) {
+            // Both floats are exact, so their quotient is the nearest one.
+            Some(units) if units.unsigned_abs() < 1 << f64::MANTISSA_DIGITS => units as f64 / 1e6,
+            _ => format!("{}e-{SCALE}", self.0).parse().expect("digits with an exponent are a float"),
+        }
     }
 
     fn round(self, digits: i64, mode: RoundingMode) -> Outcome<Self> {
-        Self::of(&rounded(&self.big(), digits.clamp(-50, SCALE.into()), mode))
+        let step = step(digits);
+        let rest = self.0 % step;
+        let goes_away = match mode {
+            RoundingMode::HalfUp => rest.wrapping_abs() >= step - rest.wrapping_abs(),
+            RoundingMode::Ceiling => rest.is_positive(),
+            RoundingMode::Floor => rest.is_negative(),
+            _ => false,
+        };
+        let away = if goes_away { step.wrapping_mul(rest.signum()) } else { i256::ZERO };
+        (self.0 - rest).checked_add(away).map(Self).ok_or(OUT_OF_RANGE)
+    }
+
+    fn multiply(self, by: Self) -> Outcome<Self> {
+        let exact = |scale| self.units(scale)?.checked_mul(by.units(i64::from(SCALE) - scale)?).map(Self);
+        // Either factor may be a quotient, which has more digits than a field.
+        [28, 8].into_iter().find_map(exact).map_or_else(|| Self::of(&(self.big() * by.big())), Ok)
     }
 
     fn with_whole_digits(self, digits: i64) -> Outcome<Self> {
@@ -151,17 +181,23 @@ impl Exact {
     /// Rounds where PostgreSQL does: after at least 16 significant digits, which it counts in groups of four.
     fn divide(self, by: Self) -> Outcome<Self> {
         let describe = |number: Self| {
-            let digits = number.0.wrapping_abs().to_string();
-            let first_group: u16 = digits[..=(digits.len() - 1) % 4].parse().unwrap_or_default();
-            let zeros = digits.len() - digits.trim_end_matches('0').len();
-            ((digits.len() as i64 - 1) / 4, first_group, i64::from(SCALE) - zeros as i64)
+            let size = number.0.wrapping_abs();
+            let groups = TENS[1..].partition_point(|power| *power <= size) / 4;
+            (groups as i64, size / TENS[4 * groups])
         };
-        let ((groups, first, scale), (by_groups, by_first, by_scale)) = (describe(self), describe(by));
+        let ((groups, first), (by_groups, by_first)) = (describe(self), describe(by));
         let weight = groups - by_groups - i64::from(first <= by_first);
-        let scale = (16 - 4 * weight).max(scale).max(by_scale).clamp(0, SCALE.into());
-        let (dividend, _) = self.big().with_scale(i64::from(SCALE) + scale + 1).into_bigint_and_exponent();
-        let quotient = BigDecimal::new(dividend / by.big().into_bigint_and_exponent().0, scale + 1);
-        Self::of(&rounded(&quotient, scale, RoundingMode::HalfUp))
+        let mut scales = (16 - 4 * weight).max(0)..SCALE.into();
+        let (scale, a, b) = scales.find_map(|scale| Some((scale, self.units(scale)?, by.units(scale)?))).unwrap_or((
+            SCALE.into(),
+            self.0,
+            by.0,
+        ));
+        let half = (b.wrapping_abs() >> 1_u8).wrapping_mul(a.signum());
+        if let Some(dividend) = a.checked_mul(TENS[scale as usize]).and_then(|a| a.checked_add(half)) {
+            return (dividend / b).checked_mul(step(scale)).map(Self).ok_or(OUT_OF_RANGE);
+        }
+        Self::of(&BigDecimal::new((wide(a) * wide(TENS[scale as usize]) + wide(half)) / wide(b), scale))
     }
 
     fn power(self, exponent: Self) -> Outcome<Self> {
@@ -173,22 +209,13 @@ impl Exact {
     }
 }
 
-/// Rounds by a division, where the library would go through the decimal digits.
-fn rounded(number: &BigDecimal, scale: i64, mode: RoundingMode) -> BigDecimal {
-    let (cut, step) = (number.with_scale(scale), BigDecimal::new(1.into(), scale));
-    let rest = number - &cut;
-    let goes_away = match mode {
-        _ if rest.is_zero() => false,
-        RoundingMode::HalfUp => rest.abs().double() >= step,
-        RoundingMode::Ceiling => rest.sign() == Sign::Plus,
-        RoundingMode::Floor => rest.sign() == Sign::Minus,
-        _ => false,
-    };
-    match rest.sign() {
-        Sign::Plus if goes_away => (cut + step).with_scale(scale),
-        Sign::Minus if goes_away => (cut - step).with_scale(scale),
-        _ => cut,
-    }
+/// Returns the value of the last digit of a numeric with this scale.
+fn step(scale: i64) -> i256 {
+    TENS[i64::from(SCALE).saturating_sub(scale).clamp(0, 76) as usize]
+}
+
+fn wide(number: i256) -> BigInt {
+    BigInt::from_signed_bytes_le(&number.to_le_bytes())
 }
 
 pub(super) fn divisor<T: Default + PartialEq>(number: T) -> Outcome<T> {
@@ -232,4 +259,33 @@ fn percentile(all: &ArrayRef, fraction: f64) -> Outcome<Option<f64>> {
         let (low, high) = (all[place.floor() as usize], all[place.ceil() as usize]);
         low + (high - low) * place.fract()
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn numbers() -> impl Strategy<Value = Exact> {
+        let parts = (any::<i128>(), 0..128, 0..=SCALE);
+        parts.prop_map(|(units, shift, scale)| Exact::scaled(units >> shift, scale))
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(5_000))]
+
+        /// The generated queries have few digits.
+        #[test]
+        fn numbers_of_any_length_agree_with_the_library(a in numbers(), b in numbers(), digits in -45..40_i64) {
+            let nearest = |number: BigDecimal, scale| number.with_scale_round(scale, RoundingMode::HalfUp);
+            prop_assert_eq!(a.multiply(b), Exact::of(&nearest(a.big() * b.big(), SCALE.into())));
+            prop_assert_eq!(a.round(digits, RoundingMode::HalfUp), Exact::of(&nearest(a.big(), digits)));
+            prop_assert_eq!(Ok(a.float()), a.big().to_string().parse());
+            if divisor(b).is_ok() {
+                let exact = a.big() / b.big();
+                let mut scales = (15 - exact.order_of_magnitude()).clamp(0, SCALE.into())..=SCALE.into();
+                prop_assert!(scales.any(|scale| a.divide(b) == Exact::of(&nearest(exact.clone(), scale))));
+            }
+        }
+    }
 }

@@ -63,6 +63,7 @@ fn compile(pattern: &str, flags: &str) -> Outcome<Regex> {
     let (mut translated, mut letters) = (String::new(), pattern.chars());
     while let Some(letter) = letters.next() {
         match (letter == '\\').then(|| letters.next()).flatten() {
+            None if letter == '{' && is_plain_brace(&translated, letters.as_str()) => translated.push_str(r"\{"),
             None => translated.push(letter),
             Some('y') => translated.push_str(r"\b"),
             Some('Y') => translated.push_str(r"\B"),
@@ -93,6 +94,12 @@ fn compile(pattern: &str, flags: &str) -> Outcome<Regex> {
     let longest =
         has_choice.then(|| PikeVM::builder().syntax(builder).configure(all).build(&translated).map_err(|_| NO_REGEX));
     Ok(Regex { first, longest: longest.transpose()? })
+}
+
+/// A brace stands for itself, unless it begins a count or belongs to an escape such as `\p{Lu}`.
+fn is_plain_brace(before: &str, after: &str) -> bool {
+    !after.starts_with(|next: char| next.is_ascii_digit())
+        && ![r"\p", r"\P", r"\x", r"\u", r"\U", r"\b"].iter().any(|escape| before.ends_with(escape))
 }
 
 /// Unlike the library's iterator, this also finds an empty match right after another match.
