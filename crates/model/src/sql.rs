@@ -86,6 +86,8 @@ pub struct Answer {
     pub columns: Vec<(String, FieldKind)>,
     pub rows: Vec<Vec<Value>>,
     pub is_truncated: bool,
+    /// The number of one table's records whose values a row can have.
+    pub records_per_row: usize,
 }
 
 /// The reason why a query has no result.

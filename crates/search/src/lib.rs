@@ -111,7 +111,7 @@ async fn plan_sql(
     events: &Environment<'_>,
     session: SessionStateBuilder,
 ) -> Result<DataFrame, DataFusionError> {
-    let (frame, mut names) = sql::plan(&*sql::parse(text)?, events, session).await?;
+    let sql::Planned { frame, mut names, .. } = sql::plan(&*sql::parse(text)?, events, session).await?;
     // A row is an object, whose members need distinct names.
     for at in 0..names.len() {
         while names[..at].contains(&names[at]) {

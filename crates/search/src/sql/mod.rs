@@ -10,6 +10,7 @@ mod environment;
 mod guard;
 mod optimise;
 mod output;
+mod packing;
 mod parse;
 mod plan;
 mod prune;
@@ -36,16 +37,25 @@ pub(crate) fn check(query: &Query, environment: &Environment<'_>) -> Result<()> 
     bind::bind(query, environment).map(drop)
 }
 
-/// Plans a query. Returns the names of its columns too, which need not be distinct.
+/// A query that is ready to run.
+pub(crate) struct Planned {
+    pub(crate) frame: DataFrame,
+    /// The names of its columns, which need not be distinct.
+    pub(crate) names: Vec<String>,
+    pub(crate) records_per_row: usize,
+}
+
 pub(crate) async fn plan(
     query: &Query,
     environment: &Environment<'_>,
     session: SessionStateBuilder,
-) -> Result<(DataFrame, Vec<String>)> {
+) -> Result<Planned> {
     let relation = bind::bind(query, environment)?;
     let names = output::names(query, &relation, environment).await;
     let session = optimise::session(session);
-    let plan = shared::run(output::convert(relation, environment)?, &session).await?;
+    let plan = output::convert(relation, environment)?;
+    let records_per_row = packing::records_per_row(&plan);
+    let plan = shared::run(plan, &session).await?;
     let plan = LogicalPlanBuilder::new(plan).limit(0, Some(environment.rows_max))?.build()?;
-    Ok((DataFrame::new(session, optimise::rewrite(plan)?), names))
+    Ok(Planned { frame: DataFrame::new(session, optimise::rewrite(plan)?), names, records_per_row })
 }

@@ -192,7 +192,7 @@ fn all_that_is_offered_agrees_with_postgresql() {
             Kernel::called(expr).inspect(|(called, _)| calls.retain(|one| !std::ptr::eq(*one, *called)));
             Ok(TreeNodeRecursion::Continue)
         };
-        let (frame, _) = runtime.block_on(planned).unwrap();
+        let frame = runtime.block_on(planned).unwrap().frame;
         frame.logical_plan().apply(|node| node.apply_expressions(|expr| expr.apply(&mut note))).unwrap();
     });
     assert!(syntax.is_empty() && calls.is_empty(), "offered, but never generated: {syntax:?} {calls:?}");

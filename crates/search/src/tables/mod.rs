@@ -16,7 +16,6 @@ use archive::question::Limits;
 use datafusion::arrow::array::timezone::Tz;
 use datafusion::common::Result;
 use datafusion::execution::SessionStateBuilder;
-use datafusion::prelude::DataFrame;
 use model::sql::{Answer, Failure, Query};
 use std::sync::Arc;
 
@@ -29,8 +28,8 @@ pub fn run(query: &Query, node: &Arc<dyn Node>) -> Result<Answer, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().build().map_err(|_| Failure::Memory)?;
     let session = session::builder(limits).map_err(|_| Failure::Memory)?;
     let answer = runtime.block_on(async {
-        let (frame, names) = plan(query, zone, node, session).await?;
-        answer::collect(frame, names, query).await
+        let sql::Planned { frame, names, records_per_row } = plan(query, zone, node, session).await?;
+        Ok(Answer { records_per_row, ..answer::collect(frame, names, query).await? })
     });
     answer.map_err(|error| match session::map_error(error, limits) {
         ArchiveError::Memory(_) => Failure::Memory,
@@ -44,7 +43,7 @@ pub(crate) async fn plan(
     zone: Tz,
     node: &Arc<dyn Node>,
     session: SessionStateBuilder,
-) -> Result<(DataFrame, Vec<String>)> {
+) -> Result<sql::Planned> {
     let parsed = sql::parse(&query.sql)?;
     let names = sql::table_names(&parsed)?;
     let schemas = node.tables(names.clone())?;

@@ -68,6 +68,25 @@ fn rows(sql: &str) -> serde_json::Value {
 }
 
 #[test]
+fn an_answer_says_how_many_records_fit_into_a_row() {
+    let pivot = "max(key) FILTER (WHERE key = 'a') || max(key) FILTER (WHERE key = 'b')";
+    for (sql, expected) in [
+        ("SELECT * FROM calls ORDER BY at LIMIT 2", 1),
+        ("SELECT key FROM calls UNION ALL SELECT key FROM calls", 1),
+        ("SELECT secs, count(*) FROM calls GROUP BY secs", 1),
+        ("SELECT DISTINCT ON (secs) * FROM calls ORDER BY secs, at", 1),
+        (&format!("SELECT {pivot} FROM calls"), 2),
+        (&format!("SELECT {pivot} FROM (SELECT {pivot} AS key FROM calls GROUP BY secs) AS pairs"), 4),
+        ("SELECT key || lead(key) OVER (ORDER BY at) || lead(key, 2) OVER (ORDER BY at) FROM calls", 3),
+        ("SELECT a.key || b.key FROM calls a JOIN calls b ON a.at < b.at", 2),
+        // An upper bound: each subquery has a second total, which checks that it has one row.
+        ("SELECT (SELECT min(key) FROM calls) || (SELECT max(key) FROM calls)", 4),
+    ] {
+        assert_eq!(ask(&query(sql)).0.unwrap().records_per_row, expected, "{sql}");
+    }
+}
+
+#[test]
 fn decimals_are_exact_and_absent_values_are_null() {
     let sums = rows("SELECT sum(price), count(secs), count(*), max(at) - min(at) FROM calls");
     assert_eq!(sums, json!([["200000000000000001234.54", 1, 3, 2]]));

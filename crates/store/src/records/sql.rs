@@ -165,12 +165,18 @@ impl Records {
 
 /// Returns the number of records that a result or an error counts as.
 fn returned(answer: &ApiResult<Answer>) -> u64 {
-    let (rows, size_bytes): (usize, usize) = match answer {
-        Ok(answer) => (answer.rows.len(), answer.rows.iter().flatten().map(model::Value::size_bytes).sum()),
-        Err(Problem::Invalid { violations }) => (0, violations.iter().map(|one| one.message.len()).sum()),
-        Err(_) => (0, 0),
+    let count = match answer {
+        Ok(Answer { rows, records_per_row, .. }) => {
+            let size_bytes: usize = rows.iter().flatten().map(model::Value::size_bytes).sum();
+            // A result cannot show more records than it has bits.
+            let packed = rows.len().saturating_mul(*records_per_row).min(8 * size_bytes);
+            rows.len().max(packed).max(size_bytes.div_ceil(RECORD_BYTES))
+        }
+        // An error can quote a value that is made of one character of each record.
+        Err(Problem::Invalid { violations }) => violations.iter().map(|one| one.message.len()).sum(),
+        Err(_) => 0,
     };
-    rows.max(size_bytes.div_ceil(RECORD_BYTES)) as u64
+    count as u64
 }
 
 fn with_limits(query: &SqlQuery) -> ApiResult<Query> {
@@ -201,12 +207,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_result_counts_by_its_rows_or_by_its_size() {
+    fn a_result_counts_by_the_records_in_its_rows_or_by_its_size() {
         let texts = |count: usize, size_bytes: usize| {
             let rows = vec![vec![model::Value::Text("x".repeat(size_bytes))]; count];
             returned(&Ok(Answer { rows, ..Answer::default() }))
         };
         assert_eq!([texts(0, 0), texts(20, 8), texts(1, 6_400)], [0, 20, 100]);
-        assert_eq!(returned(&Err(Problem::invalid("sql", "x".repeat(640)))), 10);
+        assert_eq!(returned(&Err(Problem::invalid("sql", "x".repeat(640)))), 640);
+        let rows = vec![vec![model::Value::Text("x".repeat(50))]; 2];
+        assert_eq!(returned(&Ok(Answer { rows, records_per_row: 50, ..Answer::default() })), 100);
     }
 }
