@@ -3,6 +3,7 @@
 pub mod bia;
 pub mod deliveries;
 mod probes;
+mod readers;
 pub mod registers;
 pub mod releases;
 mod reports;

@@ -80,6 +80,8 @@ pub mod since {
 
     /// The control plane knows which data a region lacks, and a dropped table is restored by its time.
     pub const GAPS: Edition = Fourth;
+    /// A restriction keeps its table, and the times of a tenant's restrictions always rise.
+    pub const KEPT_RESTRICTIONS: Edition = Fourth;
     /// A region notes the highest field id that the records of a table have had.
     pub const LAST_FIELDS: Edition = Fourth;
     /// Positions in the change feed name the restrictions and fields with which the records were read.

@@ -26,6 +26,7 @@ mod proposal;
 pub mod register;
 #[cfg(test)]
 mod register_tests;
+pub mod restriction;
 pub mod retention;
 mod revocations;
 pub mod rotation;
@@ -252,10 +253,8 @@ impl ControlMachine {
             ControlCommand::Audit(draft) => (ControlOutcome::Noted, draft),
             ControlCommand::Register { tenant, changes, draft } => {
                 let topology = Arc::clone(&control.topology);
-                (
-                    register::change(control, view, &topology.cluster, (tenant, changes), (signatures, hlc.wall_ms())),
-                    draft,
-                )
+                let now_ms = restriction::time_of(control, tenant, &changes, hlc.wall_ms());
+                (register::change(control, view, &topology.cluster, (tenant, changes), (signatures, now_ms)), draft)
             }
             ControlCommand::CreateDrillTenant { draft } => (Self::create_drill_tenant(control, view), draft),
             ControlCommand::CreateProbeTenant { draft } => (Self::create_probe_tenant(control, view), draft),

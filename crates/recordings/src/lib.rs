@@ -11,9 +11,11 @@
 
 pub mod copies;
 pub mod defects;
+mod encrypted;
 mod error;
 pub mod keys;
 pub mod lifecycle;
+mod lineage;
 pub mod objects;
 pub mod repair;
 pub mod routes;
@@ -49,12 +51,14 @@ impl Recordings {
         rows::register(calls, &self.node);
         lifecycle::home::register(calls, &self.node);
         routes::register(calls, &self.node);
+        encrypted::register(calls, &self.copies);
         self.copies.register(calls);
         self.repair.register(calls);
     }
 
     /// Runs the background tasks until the node stops. The node starts them once it has a bucket or a file.
     pub async fn run(self: Arc<Self>) {
+        encrypted::report_missing_root_key(&self.copies);
         futures::join!(lifecycle::collect::run(&self.node, &self.replaced), Arc::clone(&self.repair).run());
     }
 }

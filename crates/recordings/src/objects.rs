@@ -13,6 +13,7 @@ mod lock;
 mod multipart;
 mod put;
 mod restore;
+mod restriction;
 
 pub use buckets::Bucket;
 pub use delete::Deleted;

@@ -36,6 +36,7 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
         "reads and erases records by the handlers that the workload uses; the model has no restrictions",
         &["GET /v1/subject-requests", "POST /v1/subject-requests", "POST /v1/subject-requests/{id}"],
     ),
+    ("sums up entries of the audit log", &["GET /v1/subject-requests/{id}/readers"]),
     ("limits the rate of requests", &["PATCH /v1/tenants/{tenant}"]),
     (
         "is about the business impact analysis and its drills",

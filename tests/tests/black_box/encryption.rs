@@ -60,6 +60,10 @@ async fn filled(is_encrypted: bool) -> Bed {
     let anyone = bed.client("eu-1");
     let admin = people::first(&bed, &anyone).await;
     let tenant = Tenant::create(&admin, MARK).await;
+    if !is_encrypted {
+        let refused = tenant.admin.post(&format!("/v1/tenants/{MARK}/buckets"), json!({"name": "calls"})).await;
+        assert!(refused.is(409).text.contains("node eu-1 has no root key"));
+    }
     for value in ["zq7731 before", "zq7731 after"] {
         let path = record(MARK, "zq7731-key");
         tenant.agent.put(&path, json!({"fields": {"name": value}})).await;

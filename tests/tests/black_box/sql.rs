@@ -78,6 +78,10 @@ async fn queries_answer_as_sqlite_does_with_what_the_caller_may_see_and_within_l
     assert!(counted.status.success() && said(&counted).contains("84"), "{}", said(&counted));
     let exported = holdfast(&[&["records", "export", "acme/calls", "--filter", "secs = 777"][..], &remote].concat());
     assert_eq!(said(&exported), "key,queue,agent,secs,at\nc99,,,777,\n");
+    let remote = ["--api", acme.admin.base(), "--ca", &ca, "--token", acme.admin.token.as_deref().unwrap()];
+    let readers = holdfast(&[&["subjects", "readers", "t-1"][..], &remote].concat());
+    let is_rita = |line: &str| line.contains("rita") && line.contains("perhaps: the log has no keys for SQL");
+    assert!(readers.status.success() && said(&readers).lines().any(is_rita), "{}", said(&readers));
     bed.assert_no_panic();
 }
 
@@ -108,6 +112,16 @@ async fn hidden_data_stays_hidden(admin: &Client, acme: &Tenant, globex: &Tenant
     ask(&globex.agent, "SELECT * FROM calls").await.problem(404, "not-found");
     let theirs = globex.agent.post("/v1/tenants/globex/sql", json!({"sql": "SELECT * FROM calls"})).await;
     assert_eq!(refusal(theirs), "there is no table 'calls'");
+    a_restricted_record_is_left_out(acme, &rita).await;
+}
+
+async fn a_restricted_record_is_left_out(acme: &Tenant, rita: &Client) {
+    let step = async |step: Value| acme.admin.post("/v1/subject-requests/t-1", step).await.is(200);
+    acme.admin.post("/v1/subject-requests", json!({"id": "t-1", "right": "restriction"})).await.is(201);
+    step(json!({"step": "add", "records": {"calls": ["c99"]}})).await;
+    step(json!({"step": "restrict"})).await;
+    assert_eq!(rows(rita, "SELECT count(*) FROM calls").await, json!([[299]]));
+    step(json!({"step": "lift"})).await;
 }
 
 async fn limits_refuse_clearly(agent: &Client) {

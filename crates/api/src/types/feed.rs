@@ -37,4 +37,7 @@ pub struct ChangeView {
     /// and `new` are absent, the change is delivered whatever the filter, and `matches` is about `record`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub images_missing: Option<bool>,
+    /// With `restrictions=true`: present if this is no write, but the beginning (`true`) or the end of a restriction.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restricted: Option<bool>,
 }

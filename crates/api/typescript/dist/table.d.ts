@@ -30,6 +30,8 @@ export interface Change<F = Fields> {
     new?: TableRecord<F> | null;
     /** Whether the region cannot show the record as it was: there are no images, and `matches` is about `record`. */
     images_missing?: boolean;
+    /** With `restrictions`: whether a restriction has begun or ended; absent for a write. */
+    restricted?: boolean;
     /** A later `follow` from here has all changes after this one. It may repeat some. */
     position: string;
 }
@@ -104,6 +106,7 @@ export declare class Table<F extends object = Fields> {
     follow(position?: string, options?: Listing & {
         filter?: Filter;
         images?: boolean;
+        restrictions?: boolean;
         live?: boolean;
     }): AsyncGenerator<Change<F>, never>;
     describe(): Promise<Schema<"TableView">>;

@@ -128,7 +128,7 @@ export class Table {
     async *follow(position, options = {}) {
         if (typeof (position ?? "") !== "string")
             throw new TypeError("`position` must be a text: give options after it");
-        const { filter, signal, ...rest } = only(options, ...LISTING, "filter", "images", "live", "limit");
+        const { filter, signal, ...rest } = only(options, ...LISTING, "filter", "images", "restrictions", "live", "limit");
         const query = { ...rest, filter: filterText(filter), wait: WAIT_SECONDS };
         const known = new Set();
         let wasStale = false;

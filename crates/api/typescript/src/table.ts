@@ -43,6 +43,8 @@ export interface Change<F = Fields> {
   new?: TableRecord<F> | null;
   /** Whether the region cannot show the record as it was: there are no images, and `matches` is about `record`. */
   images_missing?: boolean;
+  /** With `restrictions`: whether a restriction has begun or ended; absent for a write. */
+  restricted?: boolean;
   /** A later `follow` from here has all changes after this one. It may repeat some. */
   position: string;
 }
@@ -214,10 +216,10 @@ export class Table<F extends object = Fields> {
    */
   async *follow(
     position?: string,
-    options: Listing & { filter?: Filter; images?: boolean; live?: boolean } = {},
+    options: Listing & { filter?: Filter; images?: boolean; restrictions?: boolean; live?: boolean } = {},
   ): AsyncGenerator<Change<F>, never> {
     if (typeof (position ?? "") !== "string") throw new TypeError("`position` must be a text: give options after it");
-    const { filter, signal, ...rest } = only(options, ...LISTING, "filter", "images", "live", "limit");
+    const { filter, signal, ...rest } = only(options, ...LISTING, "filter", "images", "restrictions", "live", "limit");
     const query = { ...rest, filter: filterText(filter), wait: WAIT_SECONDS };
     type Page = { changes: Change<F>[]; stale?: boolean };
     const known = new Set<string>();

@@ -70,6 +70,11 @@ pub enum Command {
         /// The reference.
         id: String,
     },
+    /// List the accounts that have read the person's records and recordings, in all regions.
+    Readers {
+        /// The reference.
+        id: String,
+    },
     /// End a restriction.
     Lift {
         /// The reference.
@@ -125,6 +130,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         }
         Command::Export { id } => (id, plain(SubjectStep::Export)),
         Command::Restrict { id } => (id, plain(SubjectStep::Restrict)),
+        Command::Readers { id } => return super::readers::run(remote, client, &id).await,
         Command::Lift { id } => (id, plain(SubjectStep::Lift)),
         Command::Erase { id, confirmation } => {
             confirmation.ask(&format!("Erase the records of the request {id} in all regions"))?;

@@ -21,6 +21,9 @@ pub struct Follow {
     /// Print the record as it was just before and after each change. The table must keep earlier versions.
     #[arg(long)]
     images: bool,
+    /// Print the beginning and the end of a data subject's restriction too.
+    #[arg(long)]
+    restrictions: bool,
     /// Fail once a copy of the records would be wrong, as after a restriction. Default: a filtered feed warns.
     #[arg(long, value_name = "BOOL")]
     live: Option<bool>,
@@ -33,6 +36,7 @@ impl Follow {
             ("wait", Some(WAIT_S.to_string())),
             ("filter", self.filter),
             ("images", self.images.then(|| "true".into())),
+            ("restrictions", self.restrictions.then(|| "true".into())),
             ("live", self.live.map(|live| live.to_string())),
         ];
         let (path, mut position) = (query(&format!("{}/changes", self.table.path()), parameters), None::<String>);

@@ -42,6 +42,8 @@ pub struct Change {
     /// Whether the region cannot show the record as it was: there are no images, and `matches` is about `record`.
     #[serde(default)]
     pub images_missing: bool,
+    /// With [`Changes::restrictions`]: whether a restriction has begun or ended; `None` for a write.
+    pub restricted: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -84,6 +86,12 @@ impl Changes {
     #[must_use]
     pub fn images(self) -> Self {
         Self { request: self.request.query("images", true), ..self }
+    }
+
+    /// Adds the beginning of a data subject's restriction, which looks like a deletion, and its end, with the record.
+    #[must_use]
+    pub fn restrictions(self) -> Self {
+        Self { request: self.request.query("restrictions", true), ..self }
     }
 
     /// Says whether the caller keeps a copy of the records. [`Changes::next`] then fails with

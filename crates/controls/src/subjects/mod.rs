@@ -5,6 +5,7 @@
 
 pub(crate) mod conditions;
 mod entry;
+pub mod readers;
 mod requests;
 pub mod routes;
 

@@ -14,7 +14,9 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 pub fn router() -> OpenApiRouter<Arc<Subjects>> {
-    OpenApiRouter::new().routes(routes!(subject_requests, open_subject_request)).routes(routes!(act_on_subject_request))
+    super::readers::router()
+        .routes(routes!(subject_requests, open_subject_request))
+        .routes(routes!(act_on_subject_request))
 }
 
 /// List the requests of one's own tenant's data subjects

@@ -53,6 +53,10 @@ impl Control {
             Discarded::Tenant(tenant) => Some(self.erasures.get(self.deleted.get(&tenant)?)?.begins_ms),
             Discarded::Table(tenant, table) => {
                 let (_, at_ms) = self.table_details.get(&(tenant, table))?.dropped.as_ref()?;
+                // A request can restrict records in a table that is already dropped.
+                if self.keeping_requests(tenant, table).is_some() {
+                    return Some(u64::MAX);
+                }
                 Some(at_ms.saturating_add(self.retention.time_ms(Kept::DroppedTables)))
             }
         }

@@ -97,6 +97,9 @@ pub(super) fn drop(
     if let Some(other) = owner.tables.iter().find(refers) {
         return ControlOutcome::Invalid(format!("table '{}' refers to it: change or drop that first", other.name));
     }
+    if let Some(requests) = control.keeping_requests(tenant, table) {
+        return ControlOutcome::Invalid(format!("it has restricted records: lift the restriction of {requests} first"));
+    }
     let dropped = owner.tables.remove(at);
     put_tenant(control, view, owner);
     let details = control.details(tenant, table).map(|details| TableDetails::clone(&details)).unwrap_or_default();

@@ -162,7 +162,7 @@ async fn abort_old_uploads(rows: &Rows<'_>, is_home: bool) -> Result<()> {
     while let Some(stored) = scan.next().await? {
         let Row::Upload(upload) = &stored.row else { continue };
         let is_own = upload.region == rows.node.region.id || is_home && !rows.tenant.allows(upload.region);
-        if is_own && upload.created_ms + UPLOAD_MS_MAX < now_ms {
+        if is_own && upload.created_ms + UPLOAD_MS_MAX < now_ms && !rows.restricts_upload(upload.id) {
             let resource = Some(rows.resource(&stored.row.key()));
             purge::abort(rows, &stored, AuditDraft { resource, ..draft(rows, audit::Action::RecordingUpload) }).await?;
         }

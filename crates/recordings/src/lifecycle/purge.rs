@@ -58,7 +58,7 @@ pub(super) async fn version(rows: &Rows<'_>, stored: &Stored, grounds: Grounds, 
     if let Some(reason) = obstacle(version.lock, renewed(rows, grounds)) {
         return Err(Error::Locked(reason));
     }
-    if rows.node.control().is_restricted(rows.tenant.id, rows.table, &stored.row.key()) {
+    if rows.restricts(version) {
         return Err(Error::Locked("a data subject has had the version restricted".into()));
     }
     let is_bypassed = obstacle(version.lock, Grounds { bypasses: false, ..grounds }).is_some();
@@ -80,7 +80,7 @@ pub(super) async fn version(rows: &Rows<'_>, stored: &Stored, grounds: Grounds, 
     Ok(is_done)
 }
 
-/// Aborts an upload. Returns `false` if it was completed or aborted since it was read.
+/// Aborts an upload. Returns `false` if it has changed since it was read.
 pub(crate) async fn abort(rows: &Rows<'_>, stored: &Stored, draft: AuditDraft) -> Result<bool> {
     let Row::Upload(upload) = &stored.row else { return Ok(false) };
     let ops = vec![Row::Discarded(upload.id).write(rows.table, Some(&stored.row))];
@@ -126,6 +126,10 @@ pub(super) async fn outdated(rows: &Rows<'_>, versions: &[Stored], grounds: Grou
         let hides_another = one.content().is_none() && is_any_left || one.is_null && is_null_left;
         let reason = reason.filter(|reason| *reason == REPLACED || !hides_another);
         let is_purged = match reason {
+            Some(REPLACED) if was_overrun(rows, one, &versions[..at]) => {
+                preserve(rows, &versions[at], one, about(&draft, rows, one, REPLACED)).await?;
+                false
+            }
             Some(reason) => match version(rows, &versions[at], grounds, about(&draft, rows, one, reason)).await {
                 Err(Error::Locked(_)) => false,
                 done => done?,
@@ -139,6 +143,23 @@ pub(super) async fn outdated(rows: &Rows<'_>, versions: &[Stored], grounds: Grou
 }
 
 const REPLACED: &str = "replaced";
+
+/// Returns whether a version was replaced while it was restricted, by a node that had not heard of that yet.
+fn was_overrun(rows: &Rows<'_>, version: &Version, later: &[Stored]) -> bool {
+    let replaced_ms = later.iter().rev().find_map(|stored| match &stored.row {
+        Row::Version(next) if next.is_null => Some(next.created_ms),
+        _ => None,
+    });
+    let (control, Some(at_ms)) = (rows.node.control(), replaced_ms) else { return false };
+    version.lineage(rows.table).any(|(bucket, id)| control.restrictions(rows.tenant.id, bucket).had(&id, at_ms))
+}
+
+/// Gives a version `null` an id of its own, so that it stays as an earlier version also after its restriction.
+async fn preserve(rows: &Rows<'_>, stored: &Stored, version: &Version, draft: AuditDraft) -> Result<()> {
+    let ops = vec![Row::Version(Version { is_null: false, ..version.clone() }).write(rows.table, Some(&stored.row))];
+    let drafts = vec![AuditDraft { refused: Some("restricted".into()), ..draft }];
+    rows.write(Write { guards: vec![stored.guard()], ops, drafts, is_strong: true }).await.map(drop)
+}
 
 /// Returns for each version of a name, newest first, the reason to purge it, if there is one.
 pub(super) fn reasons(versions: &[Stored], expired_ms: u64) -> Vec<Option<&'static str>> {

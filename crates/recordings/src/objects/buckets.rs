@@ -1,6 +1,7 @@
 //! Access to a bucket, and its creation, settings and deletion, which change the control plane.
 
 use crate::Recordings;
+use crate::encrypted::require_root_keys;
 use crate::error::{Error, Result};
 use crate::row::{Body, Kind, Row};
 use crate::rows::Rows;
@@ -106,6 +107,7 @@ impl Recordings {
             return Err(Error::Invalid(format!("a tenant has at most {BUCKETS_MAX} buckets")));
         }
         check_copies(&tenant, &settings)?;
+        require_root_keys(&self.node, &tenant).await?;
         let draft = described(
             self.node.draft(who, audit::Action::TableCreate),
             resource,

@@ -5,7 +5,7 @@ use crate::Recordings;
 use crate::copies::Writer;
 use crate::error::{Error, Result};
 use crate::keys::TenantKey;
-use crate::row::Blob;
+use crate::row::{Blob, Metadata, Version};
 use crate::rows::{ATTEMPTS_MAX, Rows, Write, contended};
 use blobs::format::{Sealer, sealed_size};
 use blobs::{BlobName, Id};
@@ -13,8 +13,8 @@ use identity::Action;
 use keyring::Secret;
 use machine::command::Guard;
 use md5::{Digest as _, Md5};
-use model::VersionVector;
 use model::duration::MINUTE_MS;
+use model::{TableId, VersionVector};
 
 /// The size limit of an upload in one request, or of a part, as in S3.
 pub const BLOB_BYTES_MAX: u64 = 5 << 30;
@@ -29,7 +29,11 @@ pub struct Incoming {
     writer: Writer,
     md5: Md5,
     size: u64,
+    source: Option<Source>,
 }
+
+/// The version that bytes are copied from, with its bucket.
+type Source = Box<(TableId, Version)>;
 
 /// A blob of which a majority of copies is durable, and that has no row yet.
 pub(super) struct Durable {
@@ -38,9 +42,26 @@ pub(super) struct Durable {
     pub(super) size: u64,
     secret: Secret,
     hash: [u8; 32],
+    source: Option<Source>,
+}
+
+impl Durable {
+    /// Returns metadata with all that it inherits through these bytes.
+    pub(super) fn bequeath(&self, metadata: &Metadata) -> Metadata {
+        let mut metadata = metadata.clone();
+        if let Some((bucket, version)) = self.source.as_deref() {
+            metadata.inherit(*bucket, version);
+        }
+        metadata
+    }
 }
 
 impl Incoming {
+    /// Marks the bytes as a copy, so that the object or the upload that gets them inherits from their source.
+    pub fn copy_of(self, bucket: &Bucket, version: &Version) -> Self {
+        Self { source: Some(Box::new((bucket.id, version.clone()))), ..self }
+    }
+
     pub async fn write(&mut self, mut plaintext: &[u8]) -> Result<()> {
         self.size += plaintext.len() as u64;
         if self.size > BLOB_BYTES_MAX {
@@ -68,7 +89,7 @@ impl Incoming {
         let (md5, (last, hash)) = (self.md5(), self.sealer.finish());
         self.writer.write(last).await?;
         self.writer.finish().await?;
-        Ok(Durable { name: self.name, md5, size: self.size, secret: self.secret, hash })
+        Ok(Durable { name: self.name, md5, size: self.size, secret: self.secret, hash, source: self.source })
     }
 }
 
@@ -81,7 +102,7 @@ impl Recordings {
         let entropy = &*self.node.world.entropy;
         let name = self.rows(bucket, Action::RecordWrite)?.blob_name(Id::generate(entropy));
         let (secret, writer) = (Secret::generate(entropy), self.copies.create(name, size.map(sealed_size)).await?);
-        Ok(Incoming { name, sealer: Sealer::new(&secret), secret, writer, md5: Md5::new(), size: 0 })
+        Ok(Incoming { name, sealer: Sealer::new(&secret), secret, writer, md5: Md5::new(), size: 0, source: None })
     }
 }
 

@@ -3,7 +3,7 @@
 use super::buckets::Bucket;
 use crate::Recordings;
 use crate::error::{Error, Result};
-use crate::row::{Body, Kind, Row, Upload, Version};
+use crate::row::{Body, Kind, Metadata, Row, Upload, Version};
 use crate::rows::Rows;
 use api::types::Who;
 use identity::Action;
@@ -160,7 +160,14 @@ async fn walk<T>(
         (rows.scan(kind.with_prefix(&listing.prefix)), start(rows, kind, listing).await?);
     scan.seek(from);
     let (mut name, mut place, mut last, mut count) = (String::new(), Place::default(), None, 0);
-    while let Some(stored) = scan.next().await?.filter(|_| limit > 0) {
+    while let Some(mut stored) = scan.next().await?.filter(|_| limit > 0) {
+        // Programs that synchronise folders need the name, and the preview of an erasure needs the subjects.
+        if let Row::Version(version) = &mut stored.row
+            && rows.restricts(version)
+            && let Body::Content(content) = &mut version.body
+        {
+            content.metadata.user.retain(|name, _| name == Metadata::SUBJECT);
+        }
         let (own, is_null) = match &stored.row {
             Row::Version(version) => (&version.name, version.is_null),
             Row::Upload(upload) => (&upload.name, false),

@@ -7,7 +7,6 @@ use crate::error::{Error, Result};
 use crate::row::{Blob, Body, Kind, Layout, NULL, Part, Row, Version};
 use crate::rows::{Rows, Stored};
 use crate::{Recordings, defects, keys};
-use api::Problem;
 use api::types::Who;
 use blobs::{BlobName, Id};
 use bytes::Bytes;
@@ -72,15 +71,7 @@ impl Recordings {
         let rows = self.rows(bucket, Action::RecordRead)?;
         let found = with_content(resolve(&rows, name, version).await?, version.is_some());
         match &found {
-            Ok(version) if self.node.control().is_restricted(bucket.tenant.id, bucket.id, &version.id.to_string()) => {
-                let problem =
-                    Problem::NotInstructed { detail: "a data subject has had this recording restricted".into() };
-                return Err(self
-                    .node
-                    .deny(who, rows.resource(&version.id.to_string()), "restricted", problem)
-                    .await
-                    .into());
-            }
+            Ok(version) if rows.restricts(version) => return Err(rows.refusal(who, version.id).await),
             Ok(_) => {}
             Err(_) => {
                 let draft = self.draft(who, audit::Action::RecordingView, &rows, "*");
@@ -130,6 +121,7 @@ impl Recordings {
     }
 
     /// Pins the files and reads the rows of all parts first, so that the download survives a purge of its version.
+    /// It ends as soon as this node knows of a restriction or an erasure.
     async fn download(
         self: &Arc<Self>,
         who: &Who,
@@ -150,19 +142,27 @@ impl Recordings {
                 }
             }
         }
-        let reader = Arc::new((Arc::clone(self), who.clone(), bucket.clone(), pin));
+        let reader = Arc::new((Arc::clone(self), who.clone(), bucket.clone(), version.clone(), pin));
         let (opener, clock) = (Arc::clone(&reader), Arc::clone(&self.node.world.clock));
         let open = move |piece: Piece| {
             let opener = Arc::clone(&opener);
             async move { opener.0.open(&opener.2, piece).await }
         };
-        let mut confirmed = clock.monotonic();
+        let (mut confirmed, mut known) = (clock.monotonic(), None);
         let confirm = move |bytes: Bytes| {
             let is_due = clock.monotonic() >= confirmed + CONFIRM_INTERVAL;
-            let reader = is_due.then(|| Arc::clone(&reader)).inspect(|_| confirmed = clock.monotonic());
+            if is_due {
+                confirmed = clock.monotonic();
+            }
+            let (reader, now) = (Arc::clone(&reader), reader.0.node.control().version);
+            let has_changed = known.replace(now) != Some(now);
             async move {
-                if let Some(reader) = reader {
-                    Box::pin(reader.0.confirm(&reader.1, &reader.2)).await?;
+                let (topic, who, bucket, version, _) = &*reader;
+                if is_due {
+                    Box::pin(topic.confirm(who, bucket)).await?;
+                }
+                if has_changed {
+                    topic.rows(bucket, Action::RecordRead)?.confirm_version(who, version).await?;
                 }
                 Ok(bytes)
             }

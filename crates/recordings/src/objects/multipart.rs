@@ -2,7 +2,7 @@
 
 use super::buckets::Bucket;
 use super::incoming::{Commit, Durable, Incoming};
-use super::put::{Addition, NewObject, Precondition};
+use super::put::{Addition, NewObject, Precondition, check_metadata};
 use crate::Recordings;
 use crate::error::{Error, Result};
 use crate::lifecycle::purge;
@@ -85,7 +85,12 @@ impl Recordings {
         let span = Kind::Part.named(&Part::name(upload.id, number));
         loop {
             let (blob, mut write) = commit.begin(&rows).await?;
-            let (_, stored) = open_upload(&rows, &upload.name, &upload.id.to_string()).await?;
+            let (open, stored) = open_upload(&rows, &upload.name, &upload.id.to_string()).await?;
+            let metadata = durable.bequeath(&open.metadata);
+            if metadata != open.metadata {
+                check_metadata(&metadata)?;
+                write.ops.push(Row::Upload(Upload { metadata, ..open }).write(rows.table, Some(&stored.row)));
+            }
             let earlier = rows.first(&span).await?;
             let order = if let Some(Stored { row: Row::Part(earlier), .. }) = &earlier { earlier.order + 1 } else { 0 };
             let (id, md5, created_ms) = (durable.name.id, durable.md5, self.node.world.clock.wall_ms());
@@ -175,16 +180,27 @@ impl Recordings {
                 self.acknowledge(bucket, &version, changes).await?;
                 return Ok(version);
             }
-            open_upload(&rows, &upload.name, &upload.id.to_string()).await?;
+            // A part that was copied meanwhile has changed the metadata.
+            if open_upload(&rows, &upload.name, &upload.id.to_string()).await?.0 != *upload {
+                break;
+            }
         }
         Err(contended())
     }
 
     pub async fn abort(&self, who: &Who, bucket: &Bucket, name: &str, id: &str) -> Result<()> {
         let rows = self.rows(bucket, Action::RecordWrite)?;
-        let (upload, stored) = open_upload(&rows, name, id).await?;
-        let draft = self.upload_draft(who, &rows, upload.id, json!({"aborted": true}));
-        if purge::abort(&rows, &stored, draft).await? { Ok(()) } else { Err(Error::NoSuchUpload) }
+        for _ in 0..ATTEMPTS_MAX {
+            let (upload, stored) = open_upload(&rows, name, id).await?;
+            if rows.restricts_upload(upload.id) {
+                return Err(rows.refusal(who, upload.id).await);
+            }
+            let draft = self.upload_draft(who, &rows, upload.id, json!({"aborted": true}));
+            if purge::abort(&rows, &stored, draft).await? {
+                return Ok(());
+            }
+        }
+        Err(contended())
     }
 
     fn upload_draft(&self, who: &Who, rows: &Rows<'_>, id: Id, values: serde_json::Value) -> AuditDraft {

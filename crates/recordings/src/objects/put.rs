@@ -3,10 +3,10 @@
 
 use super::buckets::Bucket;
 use super::incoming::{Commit, Durable, Incoming};
-use crate::Recordings;
 use crate::error::{Error, Result};
 use crate::row::{Body, Checksum, Content, Kind, Layout, Lock, Metadata, Retention, Row, Version};
 use crate::rows::{Rows, Write, is_first};
+use crate::{Recordings, lineage};
 use api::types::Who;
 use blobs::Id;
 use identity::Action;
@@ -70,6 +70,19 @@ pub(super) fn check_name(name: &str) -> Result<()> {
     Ok(())
 }
 
+pub(super) fn check_metadata(metadata: &Metadata) -> Result<()> {
+    let given = metadata.headers.iter().filter(|(name, _)| *name != lineage::SOURCES).chain(&metadata.user);
+    if given.map(|(name, value)| name.len() + value.len()).sum::<usize>() > METADATA_BYTES_MAX {
+        return Err(Error::MetadataTooLarge);
+    }
+    let is_bad = |subject: &str| subject.len() > SUBJECT_BYTES_MAX || subject.contains('\0');
+    if metadata.subjects().count() > SUBJECTS_MAX || metadata.subjects().any(is_bad) {
+        let limits = format!("at most {SUBJECTS_MAX} people, each in at most {SUBJECT_BYTES_MAX} bytes");
+        return Err(Error::Invalid(format!("the metadata `subject` names {limits}; those of a copy's sources count")));
+    }
+    Ok(())
+}
+
 /// Checks the end of a retention that is being set.
 pub(super) fn check_retention(retention: Retention, now_ms: u64) -> Result<()> {
     if (now_ms..=UNTIL_MS_MAX).contains(&retention.until_ms) {
@@ -91,16 +104,7 @@ impl Recordings {
     /// Checks an object before its bytes are received, so that a refusal costs no upload.
     pub fn check_object(&self, bucket: &Bucket, new: &NewObject) -> Result<()> {
         check_name(&new.name)?;
-        let Metadata { headers, user } = &new.metadata;
-        if headers.iter().chain(user).map(|(name, value)| name.len() + value.len()).sum::<usize>() > METADATA_BYTES_MAX
-        {
-            return Err(Error::MetadataTooLarge);
-        }
-        let is_bad = |subject: &str| subject.len() > SUBJECT_BYTES_MAX || subject.contains('\0');
-        if new.metadata.subjects().count() > SUBJECTS_MAX || new.metadata.subjects().any(is_bad) {
-            let limits = format!("at most {SUBJECTS_MAX} people, each in at most {SUBJECT_BYTES_MAX} bytes");
-            return Err(Error::Invalid(format!("the metadata `subject` names {limits}")));
-        }
+        check_metadata(&new.metadata)?;
         if new.lock != Lock::default() && !bucket.settings.has_lock {
             return Err(Error::NoLock);
         }
@@ -146,10 +150,11 @@ impl Recordings {
         commit: &mut Commit<'_>,
     ) -> Result<(Bucket, Version, VersionVector)> {
         let bucket = self.confirm(who, bucket).await?;
-        let rows = self.rows(&bucket, Action::RecordWrite)?;
+        let (rows, metadata) = (self.rows(&bucket, Action::RecordWrite)?, durable.bequeath(&new.metadata));
+        check_metadata(&metadata)?;
         loop {
             let (blob, mut write) = commit.begin(&rows).await?;
-            let (etag, checksum, metadata) = (hex::encode(durable.md5), new.checksum.clone(), new.metadata.clone());
+            let (etag, checksum, metadata) = (hex::encode(durable.md5), new.checksum.clone(), metadata.clone());
             let body =
                 Body::Content(Content { size: durable.size, etag, checksum, metadata, layout: Layout::Whole(blob) });
             let addition = Addition { id: durable.name.id, name: &new.name, body, lock: new.lock, precondition };
@@ -184,13 +189,28 @@ impl Recordings {
         let order = newest.map_or(0, |newest| newest.order + 1).max(created_ms << 16);
         let (is_null, region) = (bucket.settings.versioning != Versioning::Enabled, self.node.region.id);
         let version = Version { id, name: name.into(), order, created_ms, region, is_null, body, lock };
-        let (action, values) = match version.content() {
+        if let Some(restricted) = Box::pin(rows.displaced_by(&version)).await? {
+            return Err(rows.refusal(who, restricted).await);
+        }
+        // A copy whose source was restricted while it ran, or a restricted upload.
+        if rows.restricts(&version) {
+            return Err(rows.refusal(who, id).await);
+        }
+        let (action, mut values) = match version.content() {
             Some(content) => (
                 audit::Action::RecordingPut,
                 json!({"name": name, "bytes": content.size, "etag": content.etag, "lock": lock}),
             ),
             None => (audit::Action::RecordingDelete, json!({"name": name})),
         };
+        // A search for the person finds the id here once the version is purged, so that no restore brings it back.
+        if let Some(Content { metadata, .. }) = version.content() {
+            let links = [
+                ("subject", metadata.user.get(Metadata::SUBJECT)),
+                ("sources", metadata.headers.get(lineage::SOURCES)),
+            ];
+            links.into_iter().filter(|(_, text)| text.is_some()).for_each(|(name, text)| values[name] = json!(text));
+        }
         let mut draft = self.draft(who, action, rows, &id.to_string());
         draft.values = Some((None, Some(json!({"recording": values}).to_string())));
         write.drafts.push(draft);

@@ -30,7 +30,7 @@ use serde_json::json;
 #[derive(Clone, Serialize, Deserialize)]
 pub struct RestoreStep {
     pub version: Version,
-    /// Whether the backup has a later version that replaces it. Only a legal hold keeps such a one.
+    /// Whether the backup has a later version that replaces it. A hold or a restriction keeps such a one.
     pub is_replaced: bool,
     /// The part whose bytes follow. Without one, the request asks what is wanted, and ends the restore if nothing is.
     pub part: Option<RestoredPart>,
@@ -175,7 +175,7 @@ impl Restore<'_> {
         let mut others = control.all_tables(tenant).filter(|table| table.is_bucket() && table.id != self.bucket.id);
         erasures
             .any(|one| matches!(&one.subject, Subject::Records(all) if all.values().any(|keys| keys.contains(&key))))
-            || others.any(|table| control.is_restricted(tenant, table.id, &key))
+            || others.any(|table| control.restrictions(tenant, table.id).has(&key))
     }
 
     fn check(&self) -> Result<NewObject> {
@@ -206,6 +206,7 @@ impl Restore<'_> {
             _ => None,
         });
         match later {
+            _ if is_replaced && self.rows.restricts(&self.version) => {}
             _ if is_replaced && node.control().retention.holds.contains_key(&self.bucket.tenant.id) => {}
             Some(live) if live.body == Body::Deletion && !is_replaced => self.version.order = live.order + 1,
             None if !is_replaced => {}

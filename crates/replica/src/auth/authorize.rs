@@ -15,6 +15,7 @@ use api::types::Who;
 use identity::{
     Account, Action, Capability, FieldMask, Grant, Resource, Role, ScopeError, Session, SessionKeys, Subject,
 };
+use machine::control::restriction::Restrictions;
 use machine::control::table::TableDetails;
 use model::{EvolvedFields, Field, FieldId, FieldRule, Table, TableId, Tenant, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +35,8 @@ pub struct Target {
     pub mask: FieldMask,
     /// The rules and indexes of the table, if it has any.
     pub details: Option<Arc<TableDetails>>,
+    /// The records that do not exist for any session: [`crate::release::mask::masked`] leaves nothing of them.
+    pub restricted: Restrictions,
 }
 
 impl Target {
@@ -185,8 +188,9 @@ impl Node {
                 self.auth.uses.note(&who.session, action, Resource::Table(tenant.id, found.id));
                 self.note_use(&control, &who.session, action, found);
                 let table = mask.table(found).into_owned();
-                let details = control.details(tenant.id, found.id);
-                Ok(Target { tenant, table, mask, details })
+                let (details, restricted) =
+                    (control.details(tenant.id, found.id), control.restrictions(tenant.id, found.id));
+                Ok(Target { tenant, table, mask, details, restricted })
             }
             Err(denied) => {
                 let resource = format!("tenants/{}/tables/{}", tenant.name, found.name);

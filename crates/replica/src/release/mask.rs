@@ -1,4 +1,4 @@
-//! Applies a session's field mask to stored records.
+//! Applies a session's field mask, and the restrictions of data subjects, to stored records.
 
 use crate::auth::authorize::Target;
 use model::{FieldId, Record};
@@ -12,7 +12,11 @@ pub fn visible_ids(target: &Target) -> Option<BTreeSet<FieldId>> {
 }
 
 /// Returns a record as the session sees it: with converted values, and as if hidden fields had never been written.
-pub fn masked<'a>(target: &Target, record: &'a Record) -> Cow<'a, Record> {
+/// A restricted record looks as if it had never existed.
+pub fn masked<'a>(target: &Target, key: &str, record: &'a Record) -> Cow<'a, Record> {
+    if target.restricted.has(key) {
+        return Cow::Owned(Record::default());
+    }
     let mut record = seen(record, target.evolved());
     // The table decides, not the mask, which may still name a retired field. Entity tags of writes go by it too.
     let is_visible = |id: &FieldId| target.table.field_by_id(*id).is_some();

@@ -3,7 +3,7 @@
 //! | step | records of one table | everything else |
 //! |---|---|---|
 //! | the rights are checked again before the response | [`reading::Reading`] | [`Gate`] |
-//! | hidden data is removed | [`mask`] | [`entries::EntryRights`], [`Admission`] |
+//! | hidden and restricted data is removed | [`mask`] | [`entries::EntryRights`], [`Admission`] |
 //! | the owner's log gets the read | [`crate::Node::record_read`] | [`Shown`] |
 //!
 //! The rules about bulk reads count the entries of the last step. Reads for a recipient also pass [`export`].

@@ -26,6 +26,7 @@ pub struct Reading<'a> {
     node: &'a Node,
     checked: Checked,
     repeats: u8,
+    includes_restricted: bool,
 }
 
 impl<'a> Reading<'a> {
@@ -33,7 +34,12 @@ impl<'a> Reading<'a> {
     pub async fn begin(node: &'a Node, who: &'a Who, tenant: &str, table: &str) -> ApiResult<Self> {
         let checked = Checked::now(node);
         let target = node.target(who, Action::RecordRead, tenant, table).await?;
-        Ok(Self { who: Cow::Borrowed(who), target, node, checked, repeats: 0 })
+        Ok(Self { who: Cow::Borrowed(who), target, node, checked, repeats: 0, includes_restricted: false })
+    }
+
+    /// Lets the read see restricted records, for the data subject's own request.
+    pub fn include_restricted(&mut self) {
+        (self.includes_restricted, self.target.restricted) = (true, Default::default());
     }
 
     /// Returns whether the session still sees the table as in `target`; if not, `target` is updated. The error is the
@@ -80,8 +86,14 @@ impl<'a> Reading<'a> {
         let (tenant, table) = (&self.target.tenant.name, &self.target.table.name);
         let now = self.node.target(&self.who, Action::RecordRead, tenant, table).await?;
         let before = std::mem::replace(&mut self.target, now);
+        if self.includes_restricted {
+            self.include_restricted();
+        }
         let now = &self.target;
-        Ok(before.table == now.table && before.mask == now.mask && before.details == now.details)
+        Ok(before.table == now.table
+            && before.mask == now.mask
+            && before.details == now.details
+            && before.restricted == now.restricted)
     }
 }
 

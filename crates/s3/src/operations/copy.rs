@@ -11,7 +11,7 @@ use api::types::Who;
 use futures::TryStreamExt as _;
 use identity::Action;
 use recordings::objects::{Bucket, Incoming, NewObject};
-use recordings::row::{Checksum, Metadata, Version};
+use recordings::row::{Checksum, Version};
 use recordings::{Error, Recordings};
 use s3s::dto::{self, CopySource, MetadataDirective};
 use s3s::{S3ErrorCode as Code, S3Request, S3Response};
@@ -50,7 +50,9 @@ pub async fn object(
     let replaces = replaces_metadata(input)?;
     let source = Source::find(endpoint, who, &input.copy_source, conditions!(input), None).await?;
     let original = content(&source.version);
-    new.metadata = if replaces { with_subjects(new.metadata, &original.metadata) } else { original.metadata.clone() };
+    if !replaces {
+        new.metadata = original.metadata.clone();
+    }
     topic.check_object(&bucket, &new)?;
     topic.check_precondition(&bucket, &precondition)?;
     let algorithm = requested.or(original.checksum.as_ref().and_then(Algorithm::of));
@@ -141,7 +143,7 @@ impl Source {
             }
             transfer.write(&mut incoming, &bytes).await?;
         }
-        Ok((incoming, hasher.map(Hasher::finish)))
+        Ok((incoming.copy_of(&self.bucket, &self.version), hasher.map(Hasher::finish)))
     }
 }
 
@@ -159,14 +161,6 @@ fn replaces_metadata(input: &dto::CopyObjectInput) -> Result<bool> {
         MetadataDirective::COPY => Ok(false),
         _ => Err(Failure::new(Code::InvalidArgument, "x-amz-metadata-directive is COPY or REPLACE")),
     }
-}
-
-/// The same people speak in a copy, so their erasure must find it, unless the client names them anew.
-fn with_subjects(mut metadata: Metadata, original: &Metadata) -> Metadata {
-    if let Some(subjects) = original.user.get(Metadata::SUBJECT) {
-        metadata.user.entry(Metadata::SUBJECT.into()).or_insert_with(|| subjects.clone());
-    }
-    metadata
 }
 
 fn parse_range(text: &str) -> Result<Range<u64>> {

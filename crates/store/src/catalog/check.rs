@@ -12,7 +12,6 @@ use api::types::{Obstacle, Who};
 use identity::Action;
 use machine::command::Select;
 use machine::compat::since;
-use machine::control::Control;
 use machine::control::table::{TableChange, TableDetails};
 use machine::draft::AuditDraft;
 use machine::reads::reader::Reader;
@@ -167,11 +166,11 @@ impl Catalog {
         let reader = data.machine.reader(self.node.partition_of(owner.id)).map_err(problem)?;
         // The region may have handed the tenant over while the check waited.
         self.node.resident(owner)?;
-        let (control, clock) = (self.node.control(), Arc::clone(&self.node.world.clock));
+        let clock = Arc::clone(&self.node.world.clock);
         let until = clock.monotonic() + CHECK_TIME_MAX;
         let found = aside(move || {
             let _permit = permit;
-            scan(&reader, &control, (table, targets.as_ref()), survey, || clock.monotonic() < until)
+            scan(&reader, (table, targets.as_ref()), survey, || clock.monotonic() < until)
         });
         found.await?.map_err(problem)
     }
@@ -180,7 +179,6 @@ impl Catalog {
 /// Adds the records that the session may read to a survey, until the table ends or a limit is reached.
 fn scan(
     reader: &Reader,
-    control: &Control,
     (table, targets): (TableId, &Targets),
     mut survey: Survey,
     may_continue: impl Fn() -> bool,
@@ -188,13 +186,16 @@ fn scan(
     let (target, mut after) = (&targets[&table], None);
     let tenant = target.tenant.id;
     let exists = |table: TableId, key: &str| -> io::Result<bool> {
-        Ok(reader.record(tenant, table, key)?.is_some_and(|(record, _)| masked(&targets[&table], &record).exists()))
+        Ok(reader.record(tenant, table, key)?.is_some_and(|(record, _)| {
+            // A reference to a restricted record is intact.
+            targets[&table].restricted.has(key) && record.exists() || masked(&targets[&table], key, &record).exists()
+        }))
     };
     while may_continue() && !survey.is_full() {
         let select = Select::Range { from: String::new(), to: None, after, limit: limit::PAGE_RECORDS_MAX as u32 };
         let page = reader.read(tenant, table, &select)?;
         for (key, record) in &page.records {
-            if masked(target, record).exists() && !control.is_restricted(tenant, table, key) {
+            if masked(target, key, record).exists() {
                 survey.add(key, record, exists)?;
             }
         }

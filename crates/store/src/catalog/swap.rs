@@ -38,6 +38,7 @@ impl Catalog {
             return Err(Problem::conflict(OLD_NODES));
         }
         for (from, to) in [(table, other), (other, table)] {
+            self.refuse_unrestricted(owner, from, to)?;
             match capability.allows(Action::RecordRead, to.id).is_ok_and(|mask| mask.is_whole()) {
                 true => self.refuse_erased(owner, from, to)?,
                 false => self.refuse_maybe_erased(owner, from, to)?,
@@ -54,6 +55,18 @@ impl Catalog {
         }
         let pending_regions = pending.into_iter().map(|region| self.node.region_name(region)).collect();
         Ok(TableView { pending_regions, ..self.table_view(owner.id, &swapped)? })
+    }
+
+    /// Refuses if a key that is restricted under the name of `from` would be free once `to` has that name.
+    fn refuse_unrestricted(&self, owner: &Tenant, from: &Table, to: &Table) -> ApiResult<()> {
+        let [before, after] = [from, to].map(|table| self.node.control().restrictions(owner.id, table.id));
+        if before.keys().is_subset(&after.keys()) {
+            return Ok(());
+        }
+        let (from, to) = (&from.name, &to.name);
+        Err(Problem::conflict(format!(
+            "{from} has restricted records, and {to} is no copy or restore of it: lift the restrictions first"
+        )))
     }
 
     /// Refuses if `to` may have a record that was erased from `from`. Does not look at its records: a caller who may

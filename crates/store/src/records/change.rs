@@ -63,6 +63,9 @@ impl Records {
         precondition: &Precondition,
         at: &str,
     ) -> ApiResult<Converted> {
+        if target.restricted.has(key) && !self.restores(who, target, change, precondition) {
+            self.refuse_restricted(who, target, key).await?;
+        }
         let patch = if let Some(Change::Patch(patch)) = change { Some(patch) } else { None };
         let (is_insert, creates) = (matches!(change, Some(Change::Insert(_))), patch.is_some_and(|patch| patch.create));
         let (base, text) = precondition.split();
@@ -90,6 +93,18 @@ impl Records {
             converted.operation.condition = Condition::OnValues(Box::new(OnValues { base, filter, expires_at }));
         }
         Ok(converted)
+    }
+
+    /// Returns whether a change fills a table for a restore, which must bring restricted records back too.
+    fn restores(&self, who: &Who, target: &Target, change: Option<&Change>, precondition: &Precondition) -> bool {
+        let (control, tenant, table) = (self.node.control(), target.tenant.id, target.table.id);
+        let has_filter = matches!(precondition, Precondition::If(..))
+            || matches!(change, Some(Change::Patch(patch)) if patch.condition.is_some());
+        control.is_staged(tenant, table)
+            && matches!(change, Some(Change::Put(_) | Change::Patch(_)))
+            && !has_filter
+            && control.keeping_requests(tenant, table).is_none()
+            && self.node.capability(&who.session).permits(Action::TableManage, tenant).is_ok()
     }
 
     /// Returns the filter of `if` with the names of its fields. The response reveals them, so they must be readable.
@@ -171,7 +186,7 @@ impl Records {
         let found = target.tenant.tables.iter().find(|known| known.id == table && !mask.is_whole())?;
         let (tenant, details) = (Arc::clone(&target.tenant), self.node.control().details(target.tenant.id, table));
         let table = mask.table(found).into_owned();
-        visible_ids(&Target { tenant, table, mask, details })
+        visible_ids(&Target { tenant, table, mask, details, restricted: Default::default() })
     }
 
     /// Returns the constraints of a table, also those on fields that the session may not see. `floors` are the counters

@@ -86,7 +86,7 @@ impl Records {
     }
 
     /// Returns a consistency token that is also a position in this table's change feed: `TOKEN~NAME.ID`, then any
-    /// partial change, then `~VISIBILITY`. The suffix is not signed: a client that alters it misleads only itself.
+    /// partial change, then `~VISIBILITY`. The suffix is not signed: it selects among what the session may read.
     pub(super) fn sign_position(&self, target: &Target, position: Position) -> ApiResult<String> {
         let Position { seen, partial, visibility } = position;
         let token = self.sign(target.tenant.id, seen)?;

@@ -50,8 +50,8 @@ impl Records {
         let (until, after) = (clock.monotonic() + SEARCH_WAIT, after.unwrap_or_default());
         let found = aside(move || reader.duplicates(tenant, table, &of, &after, limit, || clock.monotonic() < until));
         let (mut found, next) = found.await?.map_err(|error| internal("duplicates cannot be read", &error))?;
-        found.iter_mut().for_each(|same| same.keys.retain(|key| !self.is_restricted(target, key)));
-        found.retain(|same| same.keys.len() > 1 || same.more);
+        found.iter_mut().for_each(|same| same.keys.retain(|key| !target.restricted.has(key)));
+        found.retain(|same| same.keys.len() + usize::from(same.more) > 1);
         let mut shown = Shown::default();
         for same in &found {
             for key in &same.keys {

@@ -64,14 +64,13 @@ impl Records {
         };
         self.check_export(pinned, &snapshot, &reading.target)?;
         let (shared, limit) = (Arc::clone(&snapshot), wanted.limit);
-        let (mut found, more) = self.in_background(move || shared.page(after, limit)).await??;
+        let (found, more) = self.in_background(move || shared.page(after, limit)).await??;
         reading.require_schema(&found).await?;
-        let target = &snapshot.target;
+        let target = &reading.target;
         if pinned.is_some() || more.is_some() {
             self.node.require_recipient(who, &target.tenant).await?;
         }
-        found.retain(|(key, _)| !self.is_restricted(target, key));
-        let seen: Vec<String> = found.iter().map(|(key, record)| format!("{key}@{}", record.version().hlc)).collect();
+        let seen = read::audited(target, &found);
         let draft = self.read_draft(who, audit::Action::RecordQuery, target.resource("*"), &fields);
         self.audit_report(target, AuditDraft { values: Some((None, serde_json::to_string(&seen).ok())), ..draft })
             .await?;
@@ -79,10 +78,13 @@ impl Records {
         let mut records: Vec<RecordView> = found.iter().filter_map(view).collect();
         self.node.export_table(who, target, &fields, &mut records).await?;
         // The check below compares with the target that this has updated.
-        reading.is_current().await?;
+        let is_current = reading.is_current().await?;
         self.check_export(pinned, &snapshot, &reading.target)?;
+        if !is_current {
+            return Err(rights_changed());
+        }
         let position = super::cursor::Position::new(snapshot.reader.vector(), snapshot.visibility);
-        let token = self.sign_position(target, position)?;
+        let token = self.sign_position(&reading.target, position)?;
         let more = self.keep_export(pinned, &snapshot, more)?;
         Ok(Read { value: RecordPage { records, more }, token })
     }

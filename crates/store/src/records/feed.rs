@@ -2,6 +2,8 @@
 //!
 //! A consumer's position is a consistency token, so it can continue after any read or write, and in any region.
 
+mod restrictions;
+
 use super::cursor::Position;
 use super::images::{Passed, matches, matches_around};
 use super::read::{requested_fields, view};
@@ -80,7 +82,11 @@ impl Records {
                 return Ok(Read { value: ChangeList::default(), token: self.sign_position(&reading.target, now)? });
             }
         };
-        at.visibility.get_or_insert(visibility);
+        // The token of a write does not say which restrictions its holder knows.
+        let known_ms = at.visibility.get_or_insert(visibility.knowing(0)).restrictions_ms;
+        if follow.restrictions {
+            Box::pin(self.require_restrictions(known_ms > visibility.restrictions_ms)).await?;
+        }
         if follow.live == Some(true) {
             self.renew_visibility(&mut at, &reading, follow)?;
             // Records of a region that lacks changes of the position would undo these in the view.
@@ -137,6 +143,8 @@ impl Records {
     /// Gives a position the present visibility, and returns whether records look different. That ends a live view.
     fn renew_visibility(&self, at: &mut Position, reading: &Reading<'_>, follow: &Follow) -> ApiResult<bool> {
         let now = Visibility::of(&self.node, &reading.who, &reading.target);
+        let now =
+            at.visibility.filter(|_| follow.restrictions).map_or(now, |before| now.knowing(before.restrictions_ms));
         let differs = at.visibility.replace(now).is_some_and(|before| !before.holds(now, &reading.target));
         if differs && follow.live == Some(true) { Err(Problem::ChangesGone) } else { Ok(differs) }
     }
@@ -189,7 +197,9 @@ impl Records {
             mask: visible_ids(target),
             seen: &at.seen,
         };
-        let mut step = self.next_changes(&consumer, at, follow.limit)?;
+        let restrictions =
+            if follow.restrictions { self.next_restrictions(&consumer, at, follow.limit)? } else { None };
+        let mut step = restrictions.map_or_else(|| self.next_changes(&consumer, at, follow.limit), Ok)?;
         if !step.changes.is_empty() {
             let records: Vec<String> = step.changes.iter().map(audited).collect();
             let resource = format!("tenants/{}/tables/{}/changes", target.tenant.name, target.table.name);
@@ -265,7 +275,7 @@ impl Records {
                 passed.add(&op.key, header.stamp());
             }
             // A deletion gets through, so that consumers drop a restricted record that was erased.
-            let is_restricted = self.is_restricted(target, &op.key);
+            let is_restricted = target.restricted.has(&op.key);
             if at < first || is_restricted && !changed.is_empty() || consumer.is_hidden_deletion(reader, change, op)? {
                 continue;
             }
@@ -280,11 +290,11 @@ impl Records {
             if around == Some([false, false]) {
                 continue;
             }
-            let found = if is_restricted { Ok(None) } else { reader.record(target.tenant.id, op.table, &op.key) };
+            let found = reader.record(target.tenant.id, op.table, &op.key);
             let (record, record_bytes) = found.map_err(|error| internal("a record cannot be read", &error))?.unzip();
             let names_bytes: usize = changed.iter().map(String::len).sum();
             step.size_bytes += CHANGE_BYTES + op.key.len() + names_bytes + record_bytes.unwrap_or(0);
-            let matches_now = |filter: &Filter| matches(target, filter, record.as_ref());
+            let matches_now = |filter: &Filter| matches(target, filter, &op.key, record.as_ref());
             let shown = images.as_ref().filter(|_| consumer.wants_images);
             let image = |version: &Option<Version>| consumer.view(op, version.as_ref().map(|(_, record)| record));
             step.changes.push(ChangeView {
@@ -298,6 +308,7 @@ impl Records {
                 old: shown.map(|images| image(&images.old)),
                 new: shown.map(|images| image(&images.new)),
                 images_missing: consumer.needs_images().then_some(images.is_none()),
+                restricted: None,
             });
         }
         step.at.seen.raise(header.origin, header.sequence);
@@ -311,7 +322,7 @@ impl Records {
         }
         let images = reader.images(&change.header, op).map_err(|error| internal("versions cannot be read", &error))?;
         let until = self.node.control().erased_until(self.node.region.id, change.header.tenant, op.table, &op.key);
-        let is_erased = |version: &Version| versions::is_erased(consumer.target, until, version);
+        let is_erased = |version: &Version| versions::is_erased(consumer.target, &op.key, until, version);
         Ok(images.filter(|images| !images.old.iter().chain(&images.new).any(is_erased)))
     }
 }
@@ -357,7 +368,7 @@ impl Consumer<'_> {
         applied.raise(change.origin, change.sequence);
         let is_overtaken = passed.is_overtaken(reader, &op.key, &applied, keys);
         let is_overtaken = is_overtaken.map_err(|error| internal("the change log cannot be read", &error))?;
-        Ok((!is_overtaken).then(|| matches_around(self.target, filter, images)))
+        Ok((!is_overtaken).then(|| matches_around(self.target, filter, &op.key, images)))
     }
 
     /// Returns the operations of a change that concern the table, with their numbers.

@@ -4,7 +4,9 @@
 
 use super::cursor::{Basis, bind, invalid_token, unbind};
 use super::find::{Asked, Finder, Query};
+use super::images::matches;
 use super::read::{requested_fields, view};
+use super::report::copy_target;
 use super::{Records, versions};
 use crate::types::{KeyRange, Read, ReadOptions, RecordCount, VersionPage};
 use api::ApiResult;
@@ -66,12 +68,21 @@ impl Records {
         let (reader, clock) = (self.reader(id)?, Arc::clone(&self.node.world.clock));
         let ((found, fields), vector) = (range_of(target, reader.indexes(id, table), &query)?, reader.vector());
         let until = clock.monotonic() + COUNT_WAIT;
-        let count = move || {
+        let mut unrestricted = copy_target(target);
+        let restricted = std::mem::take(&mut unrestricted.restricted);
+        let count = move || -> io::Result<Option<u64>> {
+            // A count with a filter would reveal the values of restricted records. One without says what is stored.
+            let mut withheld = 0;
+            for key in restricted.keys().into_iter().filter(|_| query.filter != Filter::EVERYTHING) {
+                let record = reader.record(id, table, key)?.map(|(record, _)| record);
+                withheld += u64::from(matches(&unrestricted, &query.filter, key, record.as_ref()));
+            }
             let may_continue = || clock.monotonic() < until;
-            match found {
+            let all = match found {
                 Counted::Range(range) => reader.count(id, table, range.as_ref(), fields.as_ref(), may_continue),
                 Counted::Search(search) => reader.count_found(id, table, &search, fields.as_ref(), may_continue),
-            }
+            };
+            Ok(all?.map(|all| all.saturating_sub(withheld)))
         };
         match aside(count).await?.map_err(|error| internal("records cannot be counted", &error))? {
             Some(count) => Ok(Read { value: RecordCount { count }, token: self.sign(id, vector)? }),
@@ -136,7 +147,7 @@ impl Records {
         let next = next.map(|last| last.bits().to_string());
         // An unfinished erasure hides the versions that began before it was requested, or have a value from before.
         let erased = self.node.control().erased_until(self.node.region.id, id, target.table.id, key);
-        let is_erased = |version: &Version| versions::is_erased(target, erased, version);
+        let is_erased = |version: &Version| versions::is_erased(target, key, erased, version);
         let versions = found.iter().filter(|version| !is_erased(version)).map(|(began, record)| VersionView {
             began_ms: began.wall_ms(),
             record: view(target, &wanted, options.values, key, record),

@@ -16,13 +16,13 @@ use std::io;
 const EARLIER_MAX: u64 = 1_000;
 
 /// Returns whether a record exists for the session, and passes the filter.
-pub(super) fn matches(target: &Target, filter: &Filter, record: Option<&Record>) -> bool {
-    record.map(|record| masked(target, record)).is_some_and(|seen| seen.exists() && filter.holds(&seen))
+pub(super) fn matches(target: &Target, filter: &Filter, key: &str, record: Option<&Record>) -> bool {
+    record.map(|record| masked(target, key, record)).is_some_and(|seen| seen.exists() && filter.holds(&seen))
 }
 
 /// Returns whether the record matches before a change, and after it.
-pub(super) fn matches_around(target: &Target, filter: &Filter, images: &Images) -> [bool; 2] {
-    [&images.old, &images.new].map(|image| matches(target, filter, image.as_ref().map(|(_, record)| record)))
+pub(super) fn matches_around(target: &Target, filter: &Filter, key: &str, images: &Images) -> [bool; 2] {
+    [&images.old, &images.new].map(|image| matches(target, filter, key, image.as_ref().map(|(_, record)| record)))
 }
 
 /// The latest changes of each record that a consumer has passed.

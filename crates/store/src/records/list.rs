@@ -92,8 +92,7 @@ impl Records {
         reading.require_schema(&found.records).await?;
         let visibility = Visibility::of(&self.node, who, target);
         let view = |(key, record): &(String, Record)| view(target, &wanted, options.values, key, record);
-        let records =
-            found.records.iter().filter(|(key, _)| !self.is_restricted(target, key)).filter_map(view).collect();
+        let records = found.records.iter().filter_map(view).collect();
         let mut value = RecordPage { records, more: found.more.map(|last| bind(&bases, &(start + &last))) };
         self.node.export_table(who, target, &wanted, &mut value.records).await?;
         Ok(Read { value, token: self.sign_position(target, Position::new(found.vector, visibility))? })

@@ -54,8 +54,7 @@ impl Records {
         let found = found.map_err(|problem| if problem == unsortable() { too_large() } else { problem })?;
         reading.require_schema(&found.records).await?;
         let view = |(key, record): &(String, Record)| view(target, &wanted, options.values, key, record);
-        let mut records: Vec<RecordView> =
-            found.records.iter().filter(|(key, _)| !self.is_restricted(target, key)).filter_map(view).collect();
+        let mut records: Vec<RecordView> = found.records.iter().filter_map(view).collect();
         let missing = missing(keys, &records);
         self.node.export_table(who, target, &wanted, &mut records).await?;
         Ok(Read { value: LookupResult { records, missing }, token: self.sign(target.tenant.id, found.vector)? })

@@ -33,10 +33,11 @@ impl Records {
         let span = trace::continued(tracing::debug_span!("read", node = %self.node.local.name), who.caller.trace);
         let work = async {
             let mut reading = Reading::begin(&self.node, who, &at.tenant, &at.table).await?;
+            if options.is_for_subject {
+                reading.include_restricted();
+            }
             loop {
-                if !options.is_for_subject {
-                    self.refuse_restricted(who, &reading.target, &at.key).await?;
-                }
+                self.refuse_restricted(who, &reading.target, &at.key).await?;
                 let response = match options.at_ms {
                     Some(at_ms) => Box::pin(self.record_at(&reading, &at.key, at_ms, options)).await,
                     None => self.read_one(&reading, &at.key, options).await,
@@ -132,13 +133,9 @@ impl Records {
         Ok(DurabilityView { durable_in: names(durable), pending_in: names(pending) })
     }
 
-    /// Returns whether a data subject has had the processing of a record restricted.
-    pub(super) fn is_restricted(&self, target: &Target, key: &str) -> bool {
-        self.node.control().is_restricted(target.tenant.id, target.table.id, key)
-    }
-
+    /// Refuses a request that names a restricted record, which would otherwise look as if it were missing.
     pub(super) async fn refuse_restricted(&self, who: &Who, target: &Target, key: &str) -> ApiResult<()> {
-        if !self.is_restricted(target, key) {
+        if !target.restricted.has(key) {
             return Ok(());
         }
         let problem = Problem::NotInstructed { detail: "a data subject has had this record restricted".into() };
@@ -258,10 +255,15 @@ pub(super) fn unsortable() -> Problem {
     Problem::invalid("filter", message)
 }
 
-/// Adds the records that a read saw to its audit draft, as `KEY@VERSION`.
+/// Returns the records that a reader gets as the audit log lists them: `KEY@VERSION`.
+pub(super) fn audited(target: &Target, records: &[(String, Record)]) -> Vec<String> {
+    let shown = records.iter().filter(|(key, _)| !target.restricted.has(key));
+    shown.map(|(key, record)| format!("{key}@{}", record.version().hlc)).collect()
+}
+
+/// Adds the records that a read saw to its audit draft.
 fn with_results(mut draft: AuditDraft, target: &Target, select: &Select, found: &Found) -> AuditDraft {
-    let mut seen: Vec<String> =
-        found.records.iter().map(|(key, record)| format!("{key}@{}", record.version().hlc)).collect();
+    let mut seen = audited(target, &found.records);
     if let Select::Key(key) = select {
         draft.refused = seen.is_empty().then(|| "not found".to_owned());
         if target.details.as_ref().is_some_and(|details| details.combines_reads) {
@@ -291,7 +293,7 @@ pub(super) fn view(
     key: &str,
     record: &Record,
 ) -> Option<RecordView> {
-    let known = masked(target, record);
+    let known = masked(target, key, record);
     if !known.exists() {
         return None;
     }

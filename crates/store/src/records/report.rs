@@ -62,6 +62,12 @@ impl Records {
 
 /// Copies a target for another thread.
 pub(super) fn copy_target(target: &Target) -> Target {
-    let Target { tenant, table, mask, details } = target;
-    Target { tenant: tenant.clone(), table: table.clone(), mask: mask.clone(), details: details.clone() }
+    let Target { tenant, table, mask, details, restricted } = target;
+    Target {
+        tenant: tenant.clone(),
+        table: table.clone(),
+        mask: mask.clone(),
+        details: details.clone(),
+        restricted: restricted.clone(),
+    }
 }

@@ -24,7 +24,7 @@ use replica::problems::RETRY_AFTER;
 use replica::release::export::Exported;
 use replica::release::reading::Reading;
 use replica::release::rights_changed;
-use rows::{Source, restricted};
+use rows::Source;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -75,7 +75,7 @@ impl Records {
         let resource = format!("tenants/{}/sql", tenant.name);
         let reader = self.report_snapshot(who, &tenant, options.token.as_deref(), resource).await?;
         let token = self.sign(tenant.id, reader.vector())?;
-        let source = |reading: &Reading<'_>| Source::new(&self.node, copy_target(&reading.target));
+        let source = |reading: &Reading<'_>| Source::new(copy_target(&reading.target));
         let mut sources: Vec<Source> = readings.iter().map(source).collect();
         // The snapshot and the program end with this work.
         let (answer, sources) = self.in_background(move || (program.serve(&reader, &mut sources), sources)).await?;
@@ -83,8 +83,8 @@ impl Records {
         for source in &sources {
             self.audit_report(&source.target, self.sql_draft(who, source, returned)).await?;
         }
-        for (reading, source) in readings.iter_mut().zip(&sources) {
-            if !reading.is_current().await? || restricted(&self.node, &source.target) != source.restricted {
+        for reading in &mut readings {
+            if !reading.is_current().await? {
                 return Err(rights_changed());
             }
         }

@@ -20,7 +20,7 @@ pub(super) fn page(reader: &Reader, target: &Target, key: &str, until: Hlc, limi
     let Some(oldest) = oldest else {
         // A record that has not changed since history was enabled has only its current version.
         let Some((record, _)) = reader.record(tenant, table, key)? else { return Ok(Page::default()) };
-        let visible = masked(target, &record);
+        let visible = masked(target, key, &record);
         let (began, exists) = (visible.version().hlc, visible.exists());
         return Ok((if exists && began <= until { vec![(began, record)] } else { Vec::new() }, None));
     };
@@ -32,7 +32,7 @@ pub(super) fn page(reader: &Reader, target: &Target, key: &str, until: Hlc, limi
             (found, next)
         }
     };
-    if let Some(began) = earlier_beginning(target, &oldest) {
+    if let Some(began) = earlier_beginning(target, key, &oldest) {
         match found.last_mut() {
             Some((last, _)) if *last == oldest.0 => *last = began,
             None if (began..oldest.0).contains(&until) => found.push((began, oldest.1)),
@@ -47,8 +47,8 @@ pub(super) fn are_kept(target: &Target) -> bool {
 }
 
 /// Returns whether an unfinished erasure hides a version: it began before `until`, or has an older value.
-pub(super) fn is_erased(target: &Target, until: Option<Hlc>, (began, record): &Version) -> bool {
-    let has_older = |until: Hlc| masked(target, record).visible().any(|(_, state)| state.stamp().hlc <= until);
+pub(super) fn is_erased(target: &Target, key: &str, until: Option<Hlc>, (began, record): &Version) -> bool {
+    let has_older = |until: Hlc| masked(target, key, record).visible().any(|(_, state)| state.stamp().hlc <= until);
     until.is_some_and(|until| *began <= until || has_older(until))
 }
 
@@ -61,9 +61,9 @@ fn visible_changes(reader: &Reader, target: &Target, key: &str, until: Hlc, limi
         Some(last) => reader.versions(tenant, table, key, Hlc::from_bits(last.bits().saturating_sub(1)), 1)?.0.pop(),
         None => None,
     };
-    let (mut found, mut before) = (Vec::new(), beyond.as_ref().map(|one| state(target, one)).unwrap_or_default());
+    let (mut found, mut before) = (Vec::new(), beyond.as_ref().map(|one| state(target, key, one)).unwrap_or_default());
     for version in stored.into_iter().rev() {
-        let after = state(target, &version);
+        let after = state(target, key, &version);
         if after != before {
             found.push(version);
         }
@@ -77,16 +77,16 @@ fn visible_changes(reader: &Reader, target: &Target, key: &str, until: Hlc, limi
 }
 
 /// Returns the fields of a version that the session sees; none if the record does not exist for it.
-fn state(target: &Target, (_, record): &Version) -> Vec<(FieldId, Stamp, Value)> {
-    let visible = masked(target, record);
+fn state(target: &Target, key: &str, (_, record): &Version) -> Vec<(FieldId, Stamp, Value)> {
+    let visible = masked(target, key, record);
     visible.visible().map(|(id, state)| (id, state.stamp(), state.value())).collect()
 }
 
 /// Returns the time of the last visible change, if the oldest kept version began later, with a change of hidden fields.
-fn earlier_beginning(target: &Target, (began, record): &Version) -> Option<Hlc> {
+fn earlier_beginning(target: &Target, key: &str, (began, record): &Version) -> Option<Hlc> {
     if target.mask.is_whole() {
         return None;
     }
-    let visible = masked(target, record);
+    let visible = masked(target, key, record);
     (visible.exists() && visible.version() < record.version()).then(|| visible.version().hlc.min(*began))
 }

@@ -4,9 +4,7 @@
 //! No digest depends on a record's key, or on a field that the session may not see.
 
 use api::types::Who;
-use machine::control::register::restriction_id;
 use model::codec::encode;
-use model::register::kind;
 use replica::Node;
 use replica::auth::authorize::Target;
 use serde::Serialize;
@@ -21,13 +19,20 @@ pub(super) struct Visibility {
     fields: u64,
     /// The digest of restrictions, and of the losses of regions.
     records: u64,
+    /// The time of the last beginning or end of a restriction that the consumer knows.
+    pub(super) restrictions_ms: u64,
 }
 
 impl Visibility {
     pub(super) fn of(node: &Node, who: &Who, target: &Target) -> Self {
         let last_field = target.table.fields.iter().map(|field| u64::from(field.id.get())).max().unwrap_or(0);
         let (fields, records) = (fields_digest(target, last_field), records_digest(node, target));
-        Self { user: who.session.user().get(), last_field, fields, records }
+        let restrictions_ms = target.restricted.changes().map(|(at_ms, _)| at_ms).max().unwrap_or(0);
+        Self { user: who.session.user().get(), last_field, fields, records, restrictions_ms }
+    }
+
+    pub(super) const fn knowing(self, restrictions_ms: u64) -> Self {
+        Self { restrictions_ms, ..self }
     }
 
     /// Returns whether records that were read with `self` still look the same. The fields of a position that another
@@ -38,14 +43,18 @@ impl Visibility {
 
     pub(super) fn parse(text: &str) -> Option<Self> {
         let numbers: Option<Vec<u64>> = text.split('.').map(|number| u64::from_str_radix(number, 16).ok()).collect();
-        let [user, last_field, fields, records] = numbers?.try_into().ok()?;
-        Some(Self { user, last_field, fields, records })
+        let [user, last_field, fields, records, restrictions_ms] = numbers?.try_into().ok()?;
+        Some(Self { user, last_field, fields, records, restrictions_ms })
     }
 }
 
 impl fmt::Display for Visibility {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:x}.{:x}.{:x}.{:x}", self.user, self.last_field, self.fields, self.records)
+        write!(
+            f,
+            "{:x}.{:x}.{:x}.{:x}.{:x}",
+            self.user, self.last_field, self.fields, self.records, self.restrictions_ms
+        )
     }
 }
 
@@ -59,12 +68,7 @@ fn fields_digest(target: &Target, last_field: u64) -> u64 {
 /// Includes lifted restrictions, since a page may have been read while they held.
 fn records_digest(node: &Node, target: &Target) -> u64 {
     let (control, tenant) = (node.control(), &target.tenant);
-    let mut restrictions = Vec::new();
-    for table in control.relatives(tenant.id, target.table.id) {
-        let (start, all) = (restriction_id(table, ""), control.register(tenant.id).of_kind(kind::RESTRICTION));
-        let own = all.filter(|entry| entry.content.id.starts_with(&start));
-        restrictions.extend(own.map(|entry| (entry.version, entry.changed_ms, entry.closed_ms)));
-    }
+    let restrictions: Vec<u64> = target.restricted.changes().map(|(at_ms, _)| at_ms).collect();
     let begun_anew = control.incarnations.iter().filter(|(region, _)| tenant.allowed_regions.contains(region));
     let forgotten = control.topology.former_regions.values().filter(|region| region.cuts.is_some());
     digest(&(restrictions, begun_anew.collect::<Vec<_>>(), forgotten.count()))

@@ -54,7 +54,6 @@ impl Records {
             let (target, readable, (done, records)) = loop {
                 let known = self.node.control().version;
                 let target = self.node.target(who, action_of(&change), &at.tenant, &at.table).await?;
-                self.refuse_restricted(who, &target, &at.key).await?;
                 let mut operations = Vec::with_capacity(1);
                 // "Exists, with none of these tags" takes two operations: a check of existence, then the change.
                 if matches!(precondition.split().0, Precondition::ExistsOtherwise(_)) {
@@ -134,14 +133,6 @@ impl Records {
                 for (index, request) in requested.iter().enumerate() {
                     let action = request.change.as_ref().map_or(Action::RecordRead, action_of);
                     let target = self.node.target(who, action, tenant, &request.table).await?;
-                    // A restriction keeps a record, so a restore must bring it back. It cannot be read there either.
-                    let is_restored = action == Action::RecordWrite
-                        && self.node.control().is_staged(owner.id, target.table.id)
-                        && !matches!(request.precondition, Precondition::If(..))
-                        && self.node.capability(&who.session).permits(Action::TableManage, owner.id).is_ok();
-                    if !is_restored {
-                        self.refuse_restricted(who, &target, &request.key).await?;
-                    }
                     let at = format!("operations[{index}]");
                     if !is_insert(request) && !touched.insert((target.table.id, &request.key)) {
                         return Err(Problem::invalid(at, "this record already has an operation in the transaction"));

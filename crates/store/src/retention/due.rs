@@ -4,7 +4,7 @@
 //! Another region may have extended a record without this one knowing. So a fence first stops all regions from writing
 //! to records that are due, and waits for their earlier writes; the state machine then looks at each record again.
 
-use super::expiry::expired;
+use super::expiry::{deletable, expired};
 use super::round::{RetentionError, purge};
 use super::scan::TIME_BUDGET;
 use super::settled::Settled;
@@ -104,8 +104,6 @@ impl Expiring {
                 }
                 let is_same = Self::of(node, tenant, self.table).as_ref() == Some(self);
                 let Some(known) = fenced.clone().filter(|_| is_same) else { return Ok(()) };
-                // A restriction may have arrived while the fence was raised.
-                let keys = self.unrestricted(node, keys);
                 let due = Due { field: self.field, evolved: self.evolved.clone(), known };
                 let command = PurgeCommand::Due(expired(node, tenant, self.table, before, &keys), due);
                 purge(node, node.data_of(tenant), command).await?;
@@ -126,15 +124,8 @@ impl Expiring {
         let limit = limit::TRANSACTION_OPERATIONS_MAX as u32;
         let range = IndexRange { index: self.index, from, to: Some(to), after, limit, ..IndexRange::default() };
         let found = node.data_of(self.owner.id).machine.read_local(self.owner.id, self.table, &Select::Index(range))?;
-        let keys = found.records.into_iter().map(|(key, _)| key).collect();
-        Ok((self.unrestricted(node, keys), found.more.and_then(|more| hex::decode(more).ok())))
-    }
-
-    /// Leaves out the records that a data subject has had restricted, which must be kept.
-    fn unrestricted(&self, node: &Node, mut keys: Vec<String>) -> Vec<String> {
-        let control = node.control();
-        keys.retain(|key| !control.is_restricted(self.owner.id, self.table, key));
-        keys
+        let keys = deletable(node, self.owner.id, self.table, found.records.iter().map(|(key, _)| key));
+        Ok((keys, found.more.and_then(|more| hex::decode(more).ok())))
     }
 
     /// Raises the fence in all regions. Returns the changes that each had before it did, or `None` if one is away.

@@ -52,7 +52,7 @@ impl<'a> Expiry<'a> {
     /// Deletes the records in `keys` that have expired, unless a region does not confirm the fence.
     pub async fn delete(&mut self, tenant: TenantId, table: TableId, keys: &[String]) -> Result<(), RetentionError> {
         let is_early = self.data.machine.has(defects::EXPIRY_EARLY);
-        for keys in keys.chunks(limit::TRANSACTION_OPERATIONS_MAX) {
+        for keys in deletable(self.node, tenant, table, keys).chunks(limit::TRANSACTION_OPERATIONS_MAX) {
             let Some(before) = self.cutoff(tenant, table) else { break };
             // A destroyed table takes no writes, so it needs no fence. A hold or a new period may arrive during one.
             let command = if before == END_OF_TIME || is_early {
@@ -83,7 +83,19 @@ impl<'a> Expiry<'a> {
     }
 }
 
-/// Returns the records to delete, with the audit draft of their expiry.
+/// Leaves out restricted records. A destroyed table has only copies of them: a restriction keeps the one that it names.
+pub(super) fn deletable<'a>(
+    node: &Node,
+    tenant: TenantId,
+    table: TableId,
+    keys: impl IntoIterator<Item = &'a String>,
+) -> Vec<String> {
+    let (restricted, is_gone) =
+        (node.control().restrictions(tenant, table), is_destroyed(node, Discarded::Table(tenant, table)));
+    keys.into_iter().filter(|key| is_gone || !restricted.has(key)).cloned().collect()
+}
+
+/// Returns the records to delete, with the audit draft of their expiry. A restriction may have arrived during the fence.
 pub(super) fn expired(node: &Node, tenant: TenantId, table: TableId, before: Hlc, keys: &[String]) -> Expired {
     let control = node.control();
     let owner = control.tenants.get(&tenant);
@@ -97,5 +109,5 @@ pub(super) fn expired(node: &Node, tenant: TenantId, table: TableId, before: Hlc
         ..AuditDraft::new(audit::Action::RecordExpire)
     };
     let schema_version = known.map_or(1, |table| table.version);
-    Expired { tenant, table, schema_version, keys: keys.to_vec(), before, draft }
+    Expired { tenant, table, schema_version, keys: deletable(node, tenant, table, keys), before, draft }
 }

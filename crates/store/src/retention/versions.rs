@@ -27,10 +27,11 @@ pub(super) async fn sweep(node: &Node, data: &DataGroup, pass: &mut Pass, now_ms
     loop {
         let (control, settled) = (node.control(), Settled::of(node, data));
         // A table that the control plane has decided to destroy keeps versions for 0 days.
-        let days = |tenant, table| {
+        let days = |tenant, table, key: &str| {
             let is_kept = !is_destroyed(node, Discarded::Table(tenant, table));
             let details = control.details(tenant, table).filter(|_| is_kept);
-            let is_held = control.retention.holds.contains_key(&tenant);
+            let is_held = control.retention.holds.contains_key(&tenant)
+                || is_kept && control.restrictions(tenant, table).has(key);
             (!is_held && settled.has_tenant(tenant)).then(|| details.map_or(0, |details| details.history_days))
         };
         let rows = rows(data, keys::HISTORY, (pass.after.as_deref().unwrap_or(b"v"), Some(b"w")))?;
@@ -52,14 +53,15 @@ impl Pass {
         &mut self,
         rows: &Rows,
         now_ms: u64,
-        days: impl Fn(TenantId, TableId) -> Option<u16>,
+        days: impl Fn(TenantId, TableId, &str) -> Option<u16>,
     ) -> io::Result<Vec<Vec<u8>>> {
         let mut outdated = Vec::new();
         for (row, value) in rows {
             // A key is `v`, the tenant (8 bytes), the table (4), the record's key with its length, and the time (8).
             let (prefix, _) = row.split_at(row.len().saturating_sub(8));
             let (tenant, table, _) = keys::parse_record(&row[1..13]);
-            let Some(days) = days(tenant, table) else { continue };
+            let key = String::from_utf8_lossy(prefix.get(15..).unwrap_or_default());
+            let Some(days) = days(tenant, table, &key) else { continue };
             if keys::began(row) >= Hlc::new(now_ms.saturating_sub(u64::from(days) * DAY_MS), 0) {
                 continue;
             }
@@ -92,7 +94,9 @@ mod tests {
         let versions = keys::versions(TenantId::new(1), TableId::new(1), "only");
         let row = |day: u64| (keys::version(&versions, Hlc::new(day * DAY_MS, 0)), value.clone());
         let mut pass = Pass::default();
-        let mut outdated = |rows: Rows, days| pass.outdated(&rows, 10 * DAY_MS, |_, _| days).unwrap();
+        let mut outdated = |rows: Rows, days: Option<u16>| {
+            pass.outdated(&rows, 10 * DAY_MS, |_, _, key| days.filter(|_| key == "only")).unwrap()
+        };
         assert_eq!(outdated(vec![row(10), row(5), row(4)], Some(1)), [row(4).0]);
         assert!(outdated(vec![row(10), row(5)], Some(1)).is_empty());
         assert!(outdated(vec![row(10), row(5), row(4)], None).is_empty(), "a hold keeps all");

@@ -16,6 +16,8 @@ pub struct Follow {
     pub filter: Option<String>,
     /// Whether each change comes with the record before and after it.
     pub images: bool,
+    /// Whether the beginnings and ends of restrictions come as changes.
+    pub restrictions: bool,
     /// Whether the consumer keeps a copy of the records, and is refused if that would become wrong. If it does
     /// not say, and has a filter, it is told with [`ChangeList::stale`].
     pub live: Option<bool>,

@@ -72,6 +72,15 @@ class Defaults(unittest.TestCase):
         self.assertEqual((head["ContentType"], head["Metadata"]), ("audio/wav", {"subject": "c-9"}))
         self.assertEqual(read("one/copy"), body)
 
+    def test_subjects_follow_every_kind_of_copy(self):
+        S3.put_object(Bucket=BUCKET, Key="people/long", Body=bytes(9 * MIB), Metadata={"subject": "c-88"})
+        source = {"Bucket": BUCKET, "Key": "people/long"}
+        own = {"MetadataDirective": "REPLACE", "Metadata": {"subject": "c-1"}}
+        S3.copy(source, BUCKET, "people/parts", own)
+        S3.copy_object(Bucket=BUCKET, Key="people/whole", CopySource=source, **own)
+        for key in ["people/parts", "people/whole"]:
+            self.assertEqual(S3.head_object(Bucket=BUCKET, Key=key)["Metadata"], {"subject": "c-1,c-88"})
+
     def test_a_large_file_travels_in_parts(self):
         body, back = random.Random(2).randbytes(17 * MIB), io.BytesIO()
         with tempfile.TemporaryDirectory() as folder:

@@ -69,13 +69,16 @@ class Change:
     """Whether the region cannot show the record as it was: there are no images, and `matches` is about `record`."""
     position: str = ""
     """A later `follow` from here has all changes after this one. It may repeat some."""
+    restricted: bool | None = None
+    """With `restrictions`: whether a restriction has begun or ended; `None` for a write."""
 
     @classmethod
     def read(cls, item: Mapping[str, Any], position: str) -> Change:
         """Read a change of an answer."""
         record, old, new = (Record.read(item[name]) if item.get(name) else None for name in ("record", "old", "new"))
         head = item["id"], item["key"], item["region"], item["changed_ms"], item["changed"]
-        return cls(*head, record, item.get("matches"), old, new, bool(item.get("images_missing")), position)
+        images = old, new, bool(item.get("images_missing"))
+        return cls(*head, record, item.get("matches"), *images, position, item.get("restricted"))
 
 
 @dataclass(frozen=True)
@@ -193,21 +196,29 @@ class AsyncTable:
         return answer.headers["holdfast-session"]
 
     async def follow(
-        self, position: str | None = None, conditions: Filter = None, *, images: bool = False, live: bool | None = None
+        self,
+        position: str | None = None,
+        conditions: Filter = None,
+        *,
+        images: bool = False,
+        restrictions: bool = False,
+        live: bool | None = None,
     ) -> AsyncIterator[Change]:
         """Return the changes after a position, or from now on, as they happen; it never ends.
 
         It goes on in another region if this one is lost. With `conditions`, it has the changes of records that match
         before or after them. With `live`, it is refused with the kind `changes-gone` or `behind` where a copy of the
         records would become wrong. If that is left out, a feed with conditions logs a warning, and goes on.
+        With `restrictions`, the beginning and the end of a restriction come as changes with `restricted`.
         """
         known: dict[str, None] = {}
+        options = {"images": images or None, "restrictions": restrictions or None, "live": live}
         at, was_stale = position or await self.position(), False
         while True:
             answer = await self.cluster.request(
                 "GET",
                 f"{self.path}/changes",
-                query={"wait": WAIT_SECONDS, "filter": filter_text(conditions), "images": images or None, "live": live},
+                query={"wait": WAIT_SECONDS, "filter": filter_text(conditions), **options},
                 headers={"holdfast-session": at},
                 seconds=GIVE_UP_SECONDS,
                 attempt_seconds=ANSWER_SECONDS,

@@ -58,6 +58,9 @@ pub(crate) struct FollowQuery {
     filter: Option<String>,
     /// Whether each change has `old` and `new`: the record just before and after it. Needs the table's `history_days`.
     images: Option<bool>,
+    /// Whether the beginning and the end of a data subject's restriction come as changes with `restricted`: the first
+    /// like a deletion, the second with the record.
+    restrictions: Option<bool>,
     /// Whether the consumer keeps a copy of the records. It then gets `410` once records look different without a
     /// change, as after a restriction, and `425` from a region that is behind its position. If this is absent, a feed
     /// with `filter` goes on, and says `stale` instead.
@@ -91,6 +94,7 @@ async fn follow(
         live: query.live,
         filter: query.filter.filter(|filter| !filter.trim().is_empty()),
         images: query.images.unwrap_or(false),
+        restrictions: query.restrictions.unwrap_or(false),
     };
     let options = read_options(None, query.fields.as_deref(), query.values, consumer_token(&headers)?)?;
     let read = topic.changes(&who, &at.tenant, &at.table, &follow, &options).await?;

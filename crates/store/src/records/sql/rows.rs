@@ -5,7 +5,6 @@
 
 use crate::records::{filter, find};
 use api::ApiResult;
-use machine::control::register::restriction_id;
 use machine::reads::reader::Reader;
 use machine::records::index::{IndexState, Phase};
 use model::cells::Rows;
@@ -13,10 +12,8 @@ use model::codec::decode;
 use model::column::Form;
 use model::filter::Filter;
 use model::index::Compare;
-use model::register::kind;
 use model::sql::{Batch, Condition, Scan, Schema};
 use model::{Field, FieldKind, Record, Value};
-use replica::Node;
 use replica::auth::authorize::Target;
 use replica::problems::internal;
 use replica::release::mask::{masked, visible_ids};
@@ -34,20 +31,8 @@ const SIZE_ROWS: (usize, usize) = (10_000, 100_000_000);
 /// A table of a query, and its reads so far.
 pub(super) struct Source {
     pub(super) target: Target,
-    /// The keys of the records that data subjects have had restricted.
-    pub(super) restricted: BTreeSet<String>,
     pub(super) fields: BTreeSet<String>,
     pub(super) count: u64,
-}
-
-/// Returns the keys of a table's restricted records.
-pub(super) fn restricted(node: &Node, target: &Target) -> BTreeSet<String> {
-    let (control, mut keys) = (node.control(), BTreeSet::new());
-    for table in control.relatives(target.tenant.id, target.table.id) {
-        let (start, open) = (restriction_id(table, ""), control.register(target.tenant.id).open(kind::RESTRICTION));
-        keys.extend(open.filter_map(|entry| entry.content.id.strip_prefix(&start)).map(str::to_owned));
-    }
-    keys
 }
 
 pub(super) fn schemas(reader: &Reader, sources: &[Source]) -> ApiResult<Vec<Schema>> {
@@ -64,8 +49,8 @@ pub(super) fn schemas(reader: &Reader, sources: &[Source]) -> ApiResult<Vec<Sche
 }
 
 impl Source {
-    pub(super) fn new(node: &Node, target: Target) -> Self {
-        Self { restricted: restricted(node, &target), target, fields: BTreeSet::new(), count: 0 }
+    pub(super) const fn new(target: Target) -> Self {
+        Self { target, fields: BTreeSet::new(), count: 0 }
     }
 
     /// Returns the next rows of a scan with their cells.
@@ -99,12 +84,14 @@ impl Source {
         let (target, (first, end)) = (&self.target, key_range(&scan.conditions));
         let from = scan.after.as_deref().map_or(first, |last| successor(&String::from_utf8_lossy(last)));
         let (is_plain, mut looked, mut more) = (target.evolved().is_empty(), 0, Ok(None));
+        // Copying the stored values is much faster than masking a decoded record.
+        let restricted = target.restricted.keys();
         let visited =
             reader.visit((target.tenant.id, target.table.id), (from.as_str(), end.as_deref()), |key, stored| {
-                let is_done = self.restricted.contains(key) || (is_plain && rows.push_stored(key, stored).is_some());
+                let is_done = is_plain && !restricted.contains(key) && rows.push_stored(key, stored).is_some();
                 if !is_done {
                     match decode::<Record>(stored) {
-                        Ok(record) => rows.push(key, &masked(target, &record)),
+                        Ok(record) => rows.push(key, &masked(target, key, &record)),
                         Err(error) => {
                             more = Err(error);
                             return ControlFlow::Break(());
@@ -127,8 +114,8 @@ impl Source {
         for _ in 0..BATCH_STEPS_MAX {
             let limit = scan.rows_max.saturating_sub(rows.count).max(1);
             let (records, more) = find::scan(reader, &self.target, Some(filter), after.as_deref(), limit)?;
-            for (key, record) in records.iter().filter(|(key, _)| !self.restricted.contains(key)) {
-                rows.push(key, &masked(&self.target, record));
+            for (key, record) in &records {
+                rows.push(key, &masked(&self.target, key, record));
             }
             after = more;
             if after.is_none() || is_full(rows, scan) {

@@ -1,0 +1,67 @@
+//! `holdfast subjects readers`: the accounts that have read a person's records and recordings.
+
+use crate::connection::{Client, Remote, Response};
+use crate::terminal::show::{self, cells, time};
+use anyhow::{Result, ensure};
+use controls::types::{ReaderDoubt, SubjectReader, SubjectReaders, UnsearchedLog};
+use holdfast_client::encode;
+
+/// Prints the readers of all pages, and then fails if a part of the logs was not searched.
+pub(super) async fn run(remote: &Remote, client: &Client, id: &str) -> Result<()> {
+    let (mut all, mut query) = (SubjectReaders::default(), String::new());
+    loop {
+        let page: SubjectReaders =
+            client.get(&format!("/v1/subject-requests/{}/readers{query}", encode(id))).await?.read()?;
+        all.readers.extend(page.readers);
+        all.unsearched.extend(page.unsearched);
+        SubjectReader::merge(&mut all.readers);
+        let Some(token) = page.next_page_token else { break };
+        query = format!("?page_token={token}");
+    }
+    remote.print(&Response(serde_json::json!(all)), |all: SubjectReaders| table(&all.readers))?;
+    ensure_complete(&all.unsearched)
+}
+
+fn table(readers: &[SubjectReader]) -> String {
+    let row = |one: &SubjectReader| {
+        let certainty = match one.doubt {
+            None => "yes",
+            Some(ReaderDoubt::NoKeys) => "perhaps: the log has no keys for SQL",
+            Some(ReaderDoubt::KeysErased) => "perhaps: the list of keys was erased",
+            Some(ReaderDoubt::NameReused) => "perhaps: another table has had this name",
+        };
+        cells![
+            one.account,
+            one.table,
+            one.route,
+            one.region,
+            one.reads,
+            time(one.first_ms),
+            time(one.last_ms),
+            certainty
+        ]
+    };
+    let header = ["account", "table", "route", "region", "reads", "first", "last", "this person"];
+    show::table_or("No readers were found.", header, readers.iter().map(row))
+}
+
+fn ensure_complete(unsearched: &[UnsearchedLog]) -> Result<()> {
+    let line = |UnsearchedLog { region, reason, until_ms }: &UnsearchedLog| {
+        let period = until_ms.map(|ms| format!(" until {}", time(ms))).unwrap_or_default();
+        format!("  region {region}{period}: {reason}")
+    };
+    ensure!(unsearched.is_empty(), "there may be further readers in:\n{}", show::lines(unsearched.iter().map(line)));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_region_that_was_not_searched_is_named_and_fails_the_command() {
+        let away = UnsearchedLog { region: "us".into(), reason: "it does not respond".into(), until_ms: None };
+        assert!(ensure_complete(&[away]).unwrap_err().to_string().contains("region us: it does not respond"));
+        assert!(ensure_complete(&[]).is_ok());
+    }
+}

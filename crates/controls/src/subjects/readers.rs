@@ -1,0 +1,159 @@
+//! Answers who has read the records and recordings of a request, from the audit logs of all regions.
+//!
+//! Entries stay in the log that got them, so each group that has ever had the tenant is searched, a page at a time.
+
+mod search;
+mod sought;
+
+pub use search::register;
+
+use super::{Subjects, entry};
+use crate::types::{SubjectReader, SubjectReaders, UnsearchedLog};
+use api::extract::{Id, Query, State};
+use api::openapi::parameters::IdDoc;
+use api::page::Seal;
+use api::response::json;
+use api::types::Who;
+use api::{ApiResult, Problem};
+use axum::response::Response;
+use futures::future::join_all;
+use http::StatusCode;
+use identity::Action;
+use model::register::Entry;
+use model::{GroupId, RegionId, Tenant};
+use replica::Node;
+use replica::release::Gate;
+use replica::release::entries::reads_all_tables;
+use search::Search;
+use serde::Deserialize;
+use sought::Sought;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// The time after which a region counts as unreachable, whichever of its nodes are still to be tried.
+const REGION_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// The logs that remain to be searched, each with its next entry.
+type Positions = Vec<(RegionId, GroupId, u64)>;
+
+pub(super) fn router() -> OpenApiRouter<Arc<Subjects>> {
+    OpenApiRouter::new().routes(routes!(subject_readers))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct ReadersQuery {
+    /// The `next_page_token` of the previous page.
+    #[param(max_length = 4096)]
+    page_token: Option<String>,
+}
+
+/// List the accounts that have read the records and recordings of a data subject
+///
+/// They come from the audit logs of all regions that have or had the tenant. The request's owner, administrators, and
+/// auditors without a limit may see them.
+#[utoipa::path(get, path = "/v1/subject-requests/{id}/readers", tag = "controls", params(IdDoc, ReadersQuery),
+    responses((status = 200, body = SubjectReaders)))]
+async fn subject_readers(
+    topic: State<Subjects>,
+    who: Who,
+    id: Id,
+    Query(query): Query<ReadersQuery>,
+) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.readers(&who, &id.0, query.page_token.as_deref()).await?)
+}
+
+impl Subjects {
+    /// Returns a page of the readers of a request's records.
+    pub async fn readers(&self, who: &Who, id: &str, page_token: Option<&str>) -> ApiResult<SubjectReaders> {
+        let (node, gate) = (&*self.node, Gate::open(&self.node, who));
+        let (tenant, request) = permitted(node, who, id).await?;
+        let keys = entry::keys(&request);
+        if keys.values().all(BTreeSet::is_empty) {
+            return Err(Problem::conflict("the request has no records: `holdfast subjects find` adds them"));
+        }
+        // Earlier pages say nothing about records that were added since.
+        let parameters = [Some(id), Some(&request.version.to_string())];
+        let seal = Seal::new(node.page_secret(), &who.session, "readers", &parameters);
+        let mut page = SubjectReaders::default();
+        let positions = match seal.open(page_token)? {
+            Some(text) => serde_json::from_str(&text).map_err(|_| Problem::invalid("page_token", "invalid token"))?,
+            None => beginning(node, &tenant, &mut page.unsearched),
+        };
+        let rest = search_all(node, &Sought::of(node, &tenant, keys).await?, positions, &mut page).await;
+        page.next_page_token = (!rest.is_empty()).then(|| seal.seal(&serde_json::json!(rest).to_string()));
+        gate.confirm().await?;
+        Ok(page)
+    }
+}
+
+/// Returns a request if the session may see its readers, and audits that.
+async fn permitted(node: &Node, who: &Who, id: &str) -> ApiResult<(Arc<Tenant>, Arc<Entry>)> {
+    let (own, resource) = (who.session.tenant(), format!("subject-requests/{id}/readers"));
+    let tenant = node.own_tenant(who, &node.tenant_name(own).unwrap_or_default()).await?;
+    let request = node.control().register(own).get(entry::KIND, id).cloned();
+    if request.as_ref().is_none_or(|request| request.content.owner != who.session.account().login.as_str()) {
+        let action = if reads_all_tables(node, &who.session) { Action::AuditRead } else { Action::TableManage };
+        node.permit(who, action, own, &resource).await?;
+    }
+    let request = request.ok_or(Problem::not_found("request"))?;
+    node.resident(&tenant)?;
+    node.viewed(who, &resource).await?;
+    Ok((tenant, request))
+}
+
+/// Returns the start of each log that may have entries of a tenant, and notes those that are lost.
+fn beginning(node: &Node, tenant: &Tenant, lost: &mut Vec<UnsearchedLog>) -> Positions {
+    let (control, topology) = (node.control(), node.topology());
+    let former = topology.residences.get(&tenant.id).into_iter().flat_map(|of| of.former.union(&of.leaving));
+    let regions: BTreeSet<RegionId> = former.chain(&tenant.allowed_regions).copied().collect();
+    // Partitions move only in an adopted cluster.
+    let groups = if node.is_adopted() { node.data.keys().copied().collect() } else { vec![node.group_of(tenant.id)] };
+    let mut positions = Positions::new();
+    for region in regions {
+        if let Some(removed) = topology.former_regions.get(&region) {
+            lost.push(unsearched(node, region, "it was removed with its logs", Some(removed.at_ms)));
+            continue;
+        }
+        if control.incarnations.get(&region).is_some_and(|incarnation| *incarnation > 0) {
+            let reason =
+                "it has lost its disks or was restored, and lacks the earlier reads that no backup brought back";
+            lost.push(unsearched(node, region, reason, None));
+        }
+        positions.extend(groups.iter().map(|group| (region, *group, 0)));
+    }
+    positions
+}
+
+/// Adds the next part of each log to a page. Returns the logs that have more.
+async fn search_all(node: &Node, sought: &Sought, positions: Positions, page: &mut SubjectReaders) -> Positions {
+    let ask = |(region, group, next)| async move {
+        let search = Search { sought: sought.clone(), group, next };
+        let found = tokio::time::timeout(REGION_TIME_MAX, node.call_region(region, group, &search)).await;
+        (region, group, found.ok().flatten())
+    };
+    let mut rest = Positions::new();
+    for (region, group, found) in join_all(positions.into_iter().map(ask)).await {
+        let Some(found) = found else {
+            page.unsearched.push(unsearched(node, region, "it does not respond, or runs an earlier release", None));
+            continue;
+        };
+        if found.purged_until_ms.is_some() {
+            page.unsearched.push(unsearched(node, region, "its entries have expired", found.purged_until_ms));
+        }
+        page.readers.extend(found.readers);
+        rest.extend(found.next.map(|next| (region, group, next)));
+    }
+    SubjectReader::merge(&mut page.readers);
+    page.unsearched.dedup();
+    rest
+}
+
+fn unsearched(node: &Node, region: RegionId, reason: &str, until_ms: Option<u64>) -> UnsearchedLog {
+    UnsearchedLog { region: node.topology().region_name(region), reason: reason.into(), until_ms }
+}

@@ -1,0 +1,107 @@
+//! Searches a part of one group's audit log, on a node that holds it. It checks no session's rights.
+
+use super::sought::Sought;
+use crate::types::SubjectReader;
+use audit::{AuditEvent, Detail};
+use model::GroupId;
+use replica::Node;
+use replica::audit_log::holder::{Freshness, GroupLog};
+use replica::audit_log::reads::settle;
+use replica::audit_log::scan::{Part, Scan};
+use replica::call::{Call, Calls};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+use transport::Peer;
+
+/// The time, and the number of readers, after which a search leaves the rest to the next one.
+const TIME_MAX: Duration = Duration::from_secs(2);
+const READERS_MAX: usize = 500;
+/// The number of entries that are read without yielding.
+const BATCH_ENTRIES: usize = 256;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Search {
+    pub(super) sought: Sought,
+    pub(super) group: GroupId,
+    /// The index of the first entry to read.
+    pub(super) next: u64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Found {
+    pub(super) readers: Vec<SubjectReader>,
+    /// The time of the first entry after those that are purged, if the search has met any.
+    pub(super) purged_until_ms: Option<u64>,
+    /// The entry to continue with; `None` at the end of the log.
+    pub(super) next: Option<u64>,
+}
+
+impl Call for Search {
+    const NAME: &'static str = "subjects.readers";
+    const TIMEOUT: Duration = Duration::from_secs(9);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Found;
+}
+
+struct Searcher {
+    node: Arc<Node>,
+    /// A search keeps a core busy, so a node runs one at a time.
+    turn: Mutex<()>,
+}
+
+/// Registers the handler of the requests of other nodes.
+pub fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(&Arc::new(Searcher { node: Arc::clone(node), turn: Mutex::new(()) }), serve);
+}
+
+async fn serve(searcher: Arc<Searcher>, peer: Peer, search: Search) -> Option<Found> {
+    let node = &searcher.node;
+    // The readers go only where the tenant's data may be.
+    let tenant = node.control().tenant(&search.sought.tenant).filter(|tenant| tenant.allows(peer.region))?.id;
+    let (data, partition) =
+        (node.data.get(&search.group).filter(|_| node.holds(search.group))?, node.partition_of(tenant));
+    settle(node, TIME_MAX / 2).await;
+    let log = GroupLog::open(node, search.group, Freshness::Committed).await.ok()?;
+    if log.is_local() && !data.machine.owns(partition) && data.machine.generation(partition) == 0 {
+        return Some(Found::default());
+    }
+    let Ok(_turn) = timeout(TIME_MAX, searcher.turn.lock()).await else {
+        return Some(Found { next: Some(search.next), ..Found::default() });
+    };
+    let found = search.run(node, &log).await;
+    found.inspect_err(|error| tracing::warn!(%error, "the audit log cannot be searched for readers")).ok()
+}
+
+impl Search {
+    async fn run(&self, node: &Node, log: &GroupLog) -> io::Result<Found> {
+        let (size, deadline) = (log.head.size, node.world.clock.monotonic() + TIME_MAX);
+        let (mut found, mut next) = (Found::default(), self.next);
+        let decode = |leaf: &[u8]| AuditEvent::decode(leaf).map_err(io::Error::other);
+        let start = format!("tenants/{}/tables/", self.sought.tenant);
+        while next < size && found.readers.len() < READERS_MAX && node.world.clock.monotonic() < deadline {
+            let leaves = log.scan(Scan::forwards(Part::Leaves, next..size, BATCH_ENTRIES), size).await?.rows;
+            let (first, leaf) = leaves.first().ok_or(io::ErrorKind::UnexpectedEof)?;
+            if *first > next {
+                found.purged_until_ms = Some(decode(leaf)?.time_ms);
+            }
+            for (index, leaf) in leaves {
+                next = index + 1;
+                // Searching the text first is far faster than decoding it.
+                if str::from_utf8(&leaf).is_ok_and(|text| !text.contains(&start)) {
+                    continue;
+                }
+                let event = decode(&leaf)?;
+                let Some(read) = self.sought.read_in(&event, &start) else { continue };
+                let values = log.scan(Scan::forwards(Part::Details, index..next, 1), size).await?.rows;
+                found.readers.extend(read.reader(values.first().and_then(|(_, bytes)| Detail::decode(bytes).ok())));
+            }
+            SubjectReader::merge(&mut found.readers);
+            tokio::task::yield_now().await;
+        }
+        Ok(Found { next: (next < size).then_some(next), ..found })
+    }
+}

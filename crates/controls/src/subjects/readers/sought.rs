@@ -1,0 +1,135 @@
+//! The records of a request as the audit log names them, and the entries that are reads of them.
+
+use crate::subjects::entry::Keys;
+use crate::types::{ReaderDoubt, SubjectReader};
+use api::ApiResult;
+use audit::{Action, AuditEvent, Detail, Outcome};
+use model::{Table, TableId, Tenant};
+use recordings::Id;
+use recordings::row::Row;
+use recordings::rows::Rows;
+use replica::Node;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Sought {
+    pub(super) tenant: String,
+    /// The records by each name that their table, or a copy or restore of it, has had.
+    tables: BTreeMap<String, Named>,
+    /// The ids of recordings. They are random, and stay the same in a restore to another bucket.
+    versions: Named,
+    /// The names of the tenant's buckets.
+    buckets: BTreeSet<String>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Named {
+    keys: BTreeSet<String>,
+    /// Whether an unrelated table has had the name too.
+    is_reused: bool,
+}
+
+/// An entry that may be a read of the sought records.
+pub(super) struct Read<'a> {
+    event: &'a AuditEvent,
+    table: &'a str,
+    route: &'a str,
+    named: &'a Named,
+    /// Whether its records are listed in its values.
+    is_list: bool,
+}
+
+impl Sought {
+    pub(super) async fn of(node: &Node, tenant: &Arc<Tenant>, keys: Keys) -> ApiResult<Self> {
+        let control = node.control();
+        let buckets = control.all_tables(tenant.id).filter(|one| one.is_bucket()).map(|one| one.name.clone()).collect();
+        let mut sought =
+            Self { tenant: tenant.name.clone(), tables: BTreeMap::new(), versions: Named::default(), buckets };
+        let names = |table: &Table| {
+            let former = control.former_names.get(&(tenant.id, table.id)).into_iter().flatten();
+            former.chain([&table.name]).cloned().collect::<Vec<_>>()
+        };
+        for (id, keys) in keys {
+            let id = TableId::new(id);
+            if control.is_bucket(tenant.id, id) {
+                sought.versions.keys.extend(with_sources(&Rows::new(node, Arc::clone(tenant), id), keys).await?);
+                continue;
+            }
+            let relatives = control.relatives(tenant.id, id);
+            let (own, others): (Vec<_>, Vec<_>) =
+                control.all_tables(tenant.id).partition(|one| relatives.contains(&one.id));
+            let others: BTreeSet<String> = others.into_iter().flat_map(names).collect();
+            for name in own.into_iter().flat_map(names) {
+                let named = sought.tables.entry(name.clone()).or_default();
+                named.keys.extend(keys.iter().cloned());
+                named.is_reused |= others.contains(&name);
+            }
+        }
+        Ok(sought)
+    }
+
+    /// Returns the read in an entry, unless it is of other records. `start` is the part of a resource before its table.
+    pub(super) fn read_in<'a>(&'a self, event: &'a AuditEvent, start: &str) -> Option<Read<'a>> {
+        let (table, rest) = event.resource.as_ref()?.strip_prefix(start)?.split_once('/')?;
+        let key = rest.strip_prefix("records/");
+        let (named, route, is_list) = match event.action {
+            Action::RecordView => (self.tables.get(table)?, "record", false),
+            // The values of entries about recordings are audited as those of records are.
+            Action::RecordQuery if rest == "audit" && self.buckets.contains(table) => (&self.versions, rest, true),
+            Action::RecordQuery => (self.tables.get(table)?, if key.is_some() { "list" } else { rest }, true),
+            Action::RecordingListen => (&self.versions, "listen", false),
+            Action::RecordingView => (&self.versions, "metadata", false),
+            Action::RecordingList => (&self.versions, "list", true),
+            _ => return None,
+        };
+        // A query without values, such as a count, has shown no record.
+        let may_match = match is_list {
+            true => event.detail_digest.is_some() && !named.keys.is_empty(),
+            false => named.keys.contains(key?),
+        };
+        (may_match && event.outcome == Outcome::Success).then_some(Read { event, table, route, named, is_list })
+    }
+}
+
+impl Read<'_> {
+    /// Returns the reader, unless the entry's values show that only other records were read.
+    pub(super) fn reader(self, values: Option<Detail>) -> Option<SubjectReader> {
+        let Self { event, table, route, named, is_list } = self;
+        // Lists have `KEY@VERSION`, and only the key can have an `@`.
+        let is_sought = |one: &Value| {
+            one.as_str().and_then(|text| text.rsplit_once('@')).is_some_and(|(key, _)| named.keys.contains(key))
+        };
+        let doubt = match values {
+            _ if !is_list => None,
+            None => Some(ReaderDoubt::KeysErased),
+            Some(Detail { new: Some(Value::Array(listed)), .. }) => listed.iter().any(is_sought).then_some(None)?,
+            // The old value of a query in SQL is the number of records that it has read.
+            Some(Detail { old: Some(count), .. }) if count == 0 => return None,
+            Some(_) => Some(ReaderDoubt::NoKeys),
+        };
+        Some(SubjectReader {
+            account: event.user.clone().unwrap_or_default(),
+            table: table.into(),
+            route: route.into(),
+            region: event.region.clone(),
+            doubt: doubt.or(named.is_reused.then_some(ReaderDoubt::NameReused)),
+            reads: 1,
+            first_ms: event.time_ms,
+            last_ms: event.time_ms,
+        })
+    }
+}
+
+/// Adds the versions that these were copied from, because a move gives a recording another id.
+async fn with_sources(rows: &Rows<'_>, mut keys: BTreeSet<String>) -> ApiResult<BTreeSet<String>> {
+    let ids: Vec<Id> = keys.iter().filter_map(|key| Id::parse(key)).collect();
+    for stored in rows.get_all(&ids).await?.into_iter().flatten() {
+        if let Row::Version(version) | Row::Erasing(version, _) = stored.row {
+            keys.extend(version.lineage(rows.table).map(|(_, id)| id));
+        }
+    }
+    Ok(keys)
+}

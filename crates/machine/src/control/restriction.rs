@@ -1,0 +1,95 @@
+//! Restrictions of processing: the records that data subjects have had withdrawn from use, and that must be kept.
+//!
+//! Each is an entry of its tenant's register that names a table and a key. It covers that key in all copies and restores
+//! of the table, and keeps the named table from being dropped or destroyed.
+
+use super::register::restriction_id;
+use super::state::Control;
+use crate::compat::since;
+use model::register::{Entry, Register, RegisterChange, kind};
+use model::{TableId, TenantId};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The restrictions that cover one table at one moment. The default has none.
+#[derive(Clone, Default)]
+pub struct Restrictions {
+    register: Option<Arc<Register>>,
+    tables: BTreeSet<TableId>,
+}
+
+impl Restrictions {
+    /// Returns whether a record is restricted.
+    pub fn has(&self, key: &str) -> bool {
+        self.of_key(key).any(Entry::is_open)
+    }
+
+    /// Returns whether a time is between a record's first restriction and the end of its last one.
+    pub fn had(&self, key: &str, at_ms: u64) -> bool {
+        self.of_key(key).any(|entry| (entry.created_ms..entry.closed_ms.unwrap_or(u64::MAX)).contains(&at_ms))
+    }
+
+    /// Returns the keys of the restricted records.
+    pub fn keys(&self) -> BTreeSet<&str> {
+        self.entries().filter(|(_, entry)| entry.is_open()).map(|(key, _)| key).collect()
+    }
+
+    /// Returns the time at which each restriction last began or ended, with its key.
+    pub fn changes(&self) -> impl Iterator<Item = (u64, &str)> {
+        self.entries().map(|(key, entry)| (changed_ms(entry), key))
+    }
+
+    fn of_key(&self, key: &str) -> impl Iterator<Item = &Entry> {
+        let entry = |table: &TableId| self.register.as_ref()?.get(kind::RESTRICTION, &restriction_id(*table, key));
+        self.tables.iter().filter_map(entry).map(Arc::as_ref)
+    }
+
+    fn entries(&self) -> impl Iterator<Item = (&str, &Entry)> {
+        self.register.iter().flat_map(|register| register.of_kind(kind::RESTRICTION)).filter_map(|entry| {
+            let (table, key) = parse_id(&entry.content.id)?;
+            self.tables.contains(&table).then_some((key, &**entry))
+        })
+    }
+}
+
+impl PartialEq for Restrictions {
+    fn eq(&self, other: &Self) -> bool {
+        let address = |of: &Self| of.register.as_ref().map(Arc::as_ptr);
+        address(self) == address(other) && self.tables == other.tables || self.changes().eq(other.changes())
+    }
+}
+
+impl Control {
+    /// Returns the restrictions that cover a table or a bucket.
+    pub fn restrictions(&self, tenant: TenantId, table: TableId) -> Restrictions {
+        match self.registers.get(&tenant).filter(|register| register.of_kind(kind::RESTRICTION).next().is_some()) {
+            Some(register) => Restrictions { register: Some(register.clone()), tables: self.relatives(tenant, table) },
+            None => Restrictions::default(),
+        }
+    }
+
+    /// Returns the requests of a restriction that names this very table, which must therefore stay.
+    pub fn keeping_requests(&self, tenant: TenantId, table: TableId) -> Option<&str> {
+        let start = restriction_id(table, "");
+        let found = self.register(tenant).open(kind::RESTRICTION).find(|entry| entry.content.id.starts_with(&start));
+        found.filter(|_| self.edition >= since::KEPT_RESTRICTIONS).map(|entry| entry.field("request"))
+    }
+}
+
+/// Reverses [`restriction_id`].
+pub fn parse_id(id: &str) -> Option<(TableId, &str)> {
+    let (table, key) = id.split_once('/')?;
+    Some((TableId::new(table.parse().ok()?), key))
+}
+
+/// Returns the time for changes of a register. That of restrictions always rises, because it is a position in feeds.
+pub(super) fn time_of(control: &Control, tenant: TenantId, changes: &[RegisterChange], now_ms: u64) -> u64 {
+    if control.edition < since::KEPT_RESTRICTIONS || changes.iter().all(|one| one.key().0 != kind::RESTRICTION) {
+        return now_ms;
+    }
+    control.register(tenant).of_kind(kind::RESTRICTION).map(|entry| changed_ms(entry) + 1).fold(now_ms, u64::max)
+}
+
+fn changed_ms(entry: &Entry) -> u64 {
+    entry.closed_ms.unwrap_or(entry.changed_ms)
+}

@@ -1,0 +1,50 @@
+//! The protections that a copy inherits: the subjects of its sources, and their ids, by which a restriction covers it.
+
+use crate::row::{Metadata, Version};
+use machine::control::Control;
+use machine::control::register::restriction_id;
+use machine::control::restriction::parse_id;
+use model::register::items;
+use model::{TableId, TenantId};
+
+/// The stored header that lists a copy's sources, the nearest first. No request sets it, and no response shows it.
+pub(crate) const SOURCES: &str = "holdfast-sources";
+/// The number of sources that a copy remembers.
+const SOURCES_MAX: usize = 64;
+
+impl Metadata {
+    /// Adds the subjects of a version from which bytes are copied, and notes it and its own sources.
+    pub(crate) fn inherit(&mut self, bucket: TableId, source: &Version) {
+        let Some(original) = source.content().map(|content| &content.metadata) else { return };
+        if original.subjects().any(|subject| self.subjects().all(|own| own != subject)) {
+            let all = distinct(self.subjects().chain(original.subjects())).join(",");
+            self.user.insert(Self::SUBJECT.into(), all);
+        }
+        let nearest = restriction_id(bucket, &source.id.to_string());
+        let mut all = distinct([nearest.as_str()].into_iter().chain(self.sources()).chain(original.sources()));
+        all.truncate(SOURCES_MAX);
+        self.headers.insert(SOURCES.into(), all.join(","));
+    }
+
+    pub(crate) fn sources(&self) -> impl Iterator<Item = &str> {
+        self.headers.get(SOURCES).into_iter().flat_map(|list| items(list))
+    }
+}
+
+impl Version {
+    /// Returns the buckets and ids of this version, and of those that it was copied from.
+    pub fn lineage(&self, bucket: TableId) -> impl Iterator<Item = (TableId, String)> {
+        let sources = self.content().into_iter().flat_map(|content| content.metadata.sources()).filter_map(parse_id);
+        std::iter::once((bucket, self.id.to_string())).chain(sources.map(|(bucket, id)| (bucket, id.to_owned())))
+    }
+
+    /// Returns whether a data subject has had this version restricted, or one of its sources.
+    pub fn is_restricted(&self, control: &Control, tenant: TenantId, bucket: TableId) -> bool {
+        self.lineage(bucket).any(|(bucket, id)| control.restrictions(tenant, bucket).has(&id))
+    }
+}
+
+fn distinct<'a>(all: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    let mut seen = std::collections::BTreeSet::new();
+    all.filter(|one| seen.insert(*one)).collect()
+}
