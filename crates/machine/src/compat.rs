@@ -82,6 +82,8 @@ pub mod since {
     pub const GAPS: Edition = Fourth;
     /// A restriction keeps its table, and the times of a tenant's restrictions always rise.
     pub const KEPT_RESTRICTIONS: Edition = Fourth;
+    /// Categories stay with retired fields, and with tables that are swapped, dropped or restored.
+    pub const LASTING_CATEGORIES: Edition = Fourth;
     /// A region notes the highest field id that the records of a table have had.
     pub const LAST_FIELDS: Edition = Fourth;
     /// Positions in the change feed name the restrictions and fields with which the records were read.

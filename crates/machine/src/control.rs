@@ -7,6 +7,7 @@
 pub mod access;
 mod admission;
 mod begin;
+mod categories;
 mod change;
 mod command;
 mod concern;
@@ -26,6 +27,7 @@ mod proposal;
 pub mod register;
 #[cfg(test)]
 mod register_tests;
+mod relabel;
 pub mod restriction;
 pub mod retention;
 mod revocations;
@@ -272,7 +274,7 @@ impl ControlMachine {
                 (source::make_restored(control, view, tenant, name, changes, source), draft)
             }
             ControlCommand::SwapTables { tenant, tables, draft } => {
-                (source::swap(control, view, tenant, tables), draft)
+                (source::swap(control, view, tenant, tables, hlc.wall_ms()), draft)
             }
             ControlCommand::Rotate { change, draft } => (rotation::change(control, view, change, hlc.wall_ms()), draft),
             ControlCommand::Truncate { before, draft } => {

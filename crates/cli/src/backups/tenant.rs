@@ -50,10 +50,10 @@ pub(super) async fn restore(client: &Client, source: &Source, scratch: &Scratch,
     for (placed, beside, exists) in &jobs {
         let Some(beside) = beside else { continue };
         if !exists {
-            // Only a swap renames a table.
-            client
-                .post(&path("tables"), &json!({"name": placed.name, "fields": [{"name": "none", "kind": "text"}]}))
-                .await?;
+            // Only a swap renames a table. Fields of other names would stay unclassified, and hide audit values.
+            let fields = tenant.table(&placed.name).into_iter().flat_map(|table| &table.fields);
+            let fields: Vec<_> = fields.map(|field| json!({"name": field.name, "kind": "text"})).collect();
+            client.post(&path("tables"), &json!({"name": placed.name, "fields": fields})).await?;
         }
         client.patch(&path(&format!("tables/{}", placed.name)), &json!({"swap_with": beside.name})).await?;
     }

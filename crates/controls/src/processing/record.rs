@@ -72,8 +72,7 @@ impl Instructions<'_> {
 
     /// Returns the storage of a table.
     fn stored(&self, table: &Table, regions: &[String]) -> ProcessingActivity {
-        let category =
-            |field: &model::Field| self.control.category(self.tenant.id, &table.name, &field.name).to_owned();
+        let category = |field: &model::Field| self.control.category(self.tenant.id, table.id, field.id).to_owned();
         let categories: BTreeSet<String> = table.fields.iter().map(category).collect();
         let kept_ms = self.control.retention.tables.get(&(self.tenant.id, table.id)).copied();
         let mut differences = Vec::new();

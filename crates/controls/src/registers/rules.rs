@@ -85,7 +85,7 @@ fn limits(content: &Content) -> Result<String, String> {
 fn categories(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
     let table = ctx.control.tenants.get(&ctx.tenant).and_then(|tenant| tenant.table_or_bucket(&content.id));
     let table = table.ok_or_else(|| wrong("id", format!("{} is not a table of the tenant", quoted(&content.id))))?;
-    match content.fields.keys().find(|name| name.as_str() != "*" && table.field(name).is_none()) {
+    match ctx.control.unknown_field(ctx.tenant, table, content) {
         Some(name) => Err(wrong("fields", format!("{} is not a field of the table {}", quoted(name), table.name))),
         None => Ok(()),
     }

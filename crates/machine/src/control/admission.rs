@@ -90,7 +90,7 @@ pub(super) fn admit(
         return Err(denied("the tenant of the probes is managed by the probes alone".into(), &draft));
     }
     let demanded = |demand| concerns.iter().find(|one: &&Concern| one.demand == demand);
-    // Categories go by the names of tables, so a swap changes what an agreement releases.
+    // Grants follow the names of tables, so a swap changes who reads what.
     let is_change = matches!(command, ControlCommand::SwapTables { .. }) && control.controls_changes(tenant);
     if concerns.is_empty() || !(control.is_strict(tenant) || is_change) {
         return noted(audit::Action::AccessBypass);

@@ -2,7 +2,7 @@
 
 use super::state::{Control, ControlOutcome, Source, TableDetails, put_tenant};
 use super::table::{is_taken, next_id, put_details};
-use super::{register, source};
+use super::{relabel, source};
 use crate::compat::since;
 use crate::view::View;
 use model::{Table, TableId, Tenant, TenantId};
@@ -52,7 +52,7 @@ pub(super) fn begin(
     if control.edition >= since::FULL_RESTORES {
         let origin = Source { table: from, moment_ms: now_ms, is_restored: false };
         source::put(control, view, (tenant, table.id), origin);
-        register::inherit_categories(control, view, tenant, &table, origin);
+        relabel::derived(control, view, tenant, &table, origin);
     }
     ControlOutcome::Table(table)
 }

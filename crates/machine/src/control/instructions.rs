@@ -2,15 +2,16 @@
 //!
 //! It narrows the effective account, so every route that releases values obeys it, and a request pays nothing for it.
 
+pub use super::categories::UNCLASSIFIED;
+
+use super::categories::Categories;
 use super::state::Control;
 use identity::rights::{Held, Withheld};
 use identity::{Account, Action, Grant, Role};
-use model::register::{Entry, Register, items, kind, safeguard};
-use model::{Field, FieldId, Table, TableId, TenantId};
+use model::register::{Entry, items, kind, safeguard};
+use model::{FieldId, Table, TableId, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The category of a field that has none. It is released only if the agreement names it.
-pub const UNCLASSIFIED: &str = "unclassified";
 /// The purpose for which the platform's staff see a tenant's events and audit values.
 pub const SECURITY: &str = "security";
 
@@ -43,11 +44,6 @@ impl Control {
         Ok(agreement.list("categories").filter(is_within).collect())
     }
 
-    /// Returns the category of a field, by the names of its table and of itself.
-    pub fn category(&self, tenant: TenantId, table: &str, field: &str) -> &str {
-        category(self.register(tenant), table, field)
-    }
-
     /// Returns the purpose of a role: that of its grant, or for a direct role that of the account's application entry.
     pub fn purpose<'a>(&'a self, account: &Account, role: &Held<'a>, now_ms: u64) -> Option<&'a str> {
         let application = self.register(account.tenant).get(kind::APPLICATION, account.login.as_str());
@@ -61,11 +57,7 @@ impl Control {
             return (true, true);
         }
         let Ok(allowed) = self.instructed(tenant, SECURITY, now_ms) else { return (false, false) };
-        let register = self.register(tenant);
-        let is_whole = |table: &Table| {
-            table.fields.iter().all(|field| is_in(&allowed, register, table, field))
-                && !self.has_retired_beyond(tenant, table, &allowed)
-        };
+        let is_whole = |table| self.categories(tenant, table).all().all(|(_, category)| allowed.contains(category));
         (true, self.all_tables(tenant).all(is_whole))
     }
 
@@ -100,7 +92,7 @@ impl Control {
 
     /// Returns whether a table has fields beyond these categories, and all of those are unclassified.
     fn lacks_categories(&self, tenant: TenantId, table: &Table, allowed: &BTreeSet<&str>) -> bool {
-        let categories = table.fields.iter().map(|field| self.category(tenant, &table.name, &field.name));
+        let categories = table.fields.iter().map(|field| self.category(tenant, table.id, field.id));
         let beyond: BTreeSet<&str> = categories.filter(|category| !allowed.contains(*category)).collect();
         beyond == BTreeSet::from([UNCLASSIFIED])
     }
@@ -147,14 +139,23 @@ impl Control {
 
     /// Returns a grant on the fields of these categories only; `None` if it has no such field.
     fn narrowed(&self, tenant: TenantId, grant: &Grant, allowed: &BTreeSet<&str>) -> Option<Grant> {
-        let register = self.register(tenant);
         let mut tables: BTreeMap<TableId, Option<BTreeSet<FieldId>>> = BTreeMap::new();
         let mut is_narrowed = false;
         for table in self.all_tables(tenant) {
-            let permitted = table.fields.iter().filter(|field| is_in(allowed, register, table, field));
-            let permitted: BTreeSet<FieldId> = permitted.map(|field| field.id).collect();
-            let is_partial = permitted.len() < table.fields.len()
-                || grant.role == Role::Auditor && self.has_retired_beyond(tenant, table, allowed);
+            let known = self.categories(tenant, table);
+            let mut permitted: Vec<_> = known.present().filter(|(_, category)| allowed.contains(category)).collect();
+            let mut is_partial = permitted.len() < table.fields.len();
+            // The audit log also has the values of retired fields, and of other tables under this one's name.
+            if grant.role == Role::Auditor {
+                is_partial |= known.all().any(|(_, category)| !allowed.contains(category));
+                for (earlier, is_source) in self.predecessors(tenant, table) {
+                    // A dropped table that was never classified must not hide those that follow it for good.
+                    let is_beyond = |one: &str| !allowed.contains(one) && (is_source || one != UNCLASSIFIED);
+                    is_partial |= earlier.all().any(|(_, category)| is_beyond(category));
+                    permitted.retain(|(field, _)| !earlier.ever_named(&field.name).any(is_beyond));
+                }
+            }
+            let permitted: BTreeSet<FieldId> = permitted.into_iter().map(|(field, _)| field.id).collect();
             is_narrowed |= is_partial;
             if !permitted.is_empty() {
                 tables.insert(table.id, is_partial.then_some(permitted));
@@ -169,19 +170,13 @@ impl Control {
         (!limits.is_empty()).then_some(narrowed)
     }
 
-    /// Returns whether a retired field is of another category than these. The audit log still has its values.
-    fn has_retired_beyond(&self, tenant: TenantId, table: &Table, allowed: &BTreeSet<&str>) -> bool {
-        let is_beyond = |field: &Field| !is_in(allowed, self.register(tenant), table, field);
-        self.details(tenant, table.id).is_some_and(|details| details.retired.iter().any(is_beyond))
+    /// Returns the tables whose audit log entries can pass for those of this one: with `true` those that it was restored
+    /// from, and the dropped ones of its name, to which a region that is cut off goes on writing.
+    fn predecessors(&self, tenant: TenantId, table: &Table) -> impl Iterator<Item = (Categories<'_>, bool)> {
+        let sources = self.restored_from(tenant, table.id).skip(1);
+        let sources = sources.filter_map(move |id| self.all_tables(tenant).find(|source| source.id == id));
+        let dropped = self.dropped_tables(tenant).filter(|(other, _)| other.name == table.name);
+        let all = sources.map(|source| (source, true)).chain(dropped.map(|(other, _)| (other, false)));
+        all.map(move |(other, is_source)| (self.categories(tenant, other), is_source))
     }
-}
-
-fn category<'a>(register: &'a Register, table: &str, field: &str) -> &'a str {
-    let fields =
-        register.get(kind::CATEGORIES, table).filter(|entry| entry.is_open()).map(|entry| &entry.content.fields);
-    fields.and_then(|fields| fields.get(field).or_else(|| fields.get("*"))).map_or(UNCLASSIFIED, String::as_str)
-}
-
-fn is_in(allowed: &BTreeSet<&str>, register: &Register, table: &Table, field: &Field) -> bool {
-    allowed.contains(category(register, &table.name, &field.name))
 }

@@ -77,6 +77,7 @@ impl Control {
                 let (tenant, entry) = stored(value)?;
                 self.insert_entry(tenant, entry);
             }
+            Some(b'C') => self.pasts.extend([stored::<((TenantId, TableId), Arc<_>)>(value)?]),
             Some(b'D') => self.drill_tenant = Some(stored(value)?),
             Some(b'i') => self.probe_tenant = Some(stored(value)?),
             Some(b'k') => self.keys.push(stored(value)?),

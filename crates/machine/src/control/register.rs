@@ -1,14 +1,15 @@
 //! The registers of all tenants: their rows, and the changes to them. The crate `controls` validates the contents.
 
-use super::instructions::UNCLASSIFIED;
-use super::state::{Control, ControlOutcome, Source};
+use super::categories;
+use super::state::{Control, ControlOutcome};
+use crate::compat::since;
 use crate::keys;
 use crate::view::View;
 use model::TableId;
 use model::cluster::Cluster;
 use model::codec::encode;
 use model::register::{Content, ENTRIES_MAX, EVIDENCE_KEPT, Entry, Evidence, Key, Register, RegisterChange, kind};
-use model::{Table, TenantId, UserId};
+use model::{TenantId, UserId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -68,11 +69,20 @@ pub(super) fn change(
         return ControlOutcome::Missing;
     };
     let (register, mut changed) = (control.register(tenant), BTreeMap::<Key, Entry>::new());
+    let are_lasting = control.edition >= since::LASTING_CATEGORIES;
+    let classifies = |content: &Content| are_lasting && content.kind == kind::CATEGORIES;
     for change in changes {
         if let RegisterChange::Put(content) = &change
             && let Some(region) = uninstructed_region(cluster, &owner.allowed_regions, content)
         {
             return ControlOutcome::Invalid(format!("the tenant's data is also in region {region}: name it"));
+        }
+        // A field that was renamed since the entry was checked would fall to `*`.
+        if let RegisterChange::Put(content) = &change
+            && let Some(table) = owner.table(&content.id).filter(|_| classifies(content))
+            && let Some(name) = control.unknown_field(tenant, table, content)
+        {
+            return ControlOutcome::Invalid(format!("'{name}' is not a field of the table {}", table.name));
         }
         let key = (change.key().0.to_owned(), change.key().1.to_owned());
         let before = changed.remove(&key).or_else(|| register.get(&key.0, &key.1).map(|entry| Entry::clone(entry)));
@@ -86,7 +96,12 @@ pub(super) fn change(
     if added > 0 && register.count() + added > ENTRIES_MAX {
         return ControlOutcome::Invalid(format!("a tenant has at most {ENTRIES_MAX} entries in its registers"));
     }
-    changed.into_values().for_each(|entry| put(control, view, tenant, entry));
+    for entry in changed.into_values() {
+        if classifies(&entry.content) {
+            categories::reclassify(control, view, tenant, &entry.content);
+        }
+        put(control, view, tenant, entry);
+    }
     ControlOutcome::Noted
 }
 
@@ -97,7 +112,7 @@ fn uninstructed_region<'a>(cluster: &'a Cluster, allowed: &[model::RegionId], co
     used.find(|region| content.kind == kind::AGREEMENT && model::register::items(named).all(|name| name != *region))
 }
 
-fn applied(
+pub(super) fn applied(
     before: Option<Entry>,
     change: RegisterChange,
     Signatures { by, approved_by }: Signatures,
@@ -144,54 +159,6 @@ fn attested(mut entry: Entry, new: Evidence) -> Entry {
     entry
 }
 
-/// Moves the categories of renamed fields, so that no rename changes which values are released.
-pub(super) fn follow_renames(control: &mut Control, view: &mut View, tenant: TenantId, before: &Table, after: &Table) {
-    let Some(known) = control.register(tenant).get(kind::CATEGORIES, &after.name) else { return };
-    let names = before.fields.iter().filter_map(|old| Some((&old.name, &after.field_by_id(old.id)?.name)));
-    let renames: Vec<_> = names.filter(|(old, new)| old != new).collect();
-    let mut entry = Entry::clone(known);
-    entry.content.fields.retain(|name, _| renames.iter().all(|(old, new)| name != *old && name != *new));
-    let moved = renames.iter().filter_map(|(old, new)| Some(((*new).clone(), known.content.fields.get(*old)?.clone())));
-    entry.content.fields.extend(moved);
-    if entry != **known {
-        put(control, view, tenant, entry);
-    }
-}
-
-/// Gives a copied or restored table the categories of its source, in place of those of an earlier table of its name.
-/// The entry is dated by the point in time whose records the table has.
-pub(super) fn inherit_categories(
-    control: &mut Control,
-    view: &mut View,
-    tenant: TenantId,
-    table: &Table,
-    source: Source,
-) {
-    let register = control.register(tenant);
-    let stale = register.get(kind::CATEGORIES, &table.name).map(|entry| Entry::clone(entry));
-    if stale.is_none() && register.count() >= ENTRIES_MAX {
-        return;
-    }
-    let from = control.all_tables(tenant).find(|from| from.id == source.table && from.id != table.id);
-    let known = from.and_then(|from| register.get(kind::CATEGORIES, &from.name)).filter(|known| known.is_open());
-    let change = match from.zip(known) {
-        Some((from, known)) => {
-            let mut content = Content { id: table.name.clone(), ..known.content.clone() };
-            content.fields.retain(|name, _| name == "*" || table.field(name).is_some());
-            // A backup can have a field under an earlier name, for which `*` may be the wrong category.
-            for field in table.fields.iter().filter(|field| from.field(&field.name).is_none()) {
-                content.fields.entry(field.name.clone()).or_insert_with(|| UNCLASSIFIED.to_owned());
-            }
-            RegisterChange::Put(content)
-        }
-        None => RegisterChange::Close((kind::CATEGORIES.to_owned(), table.name.clone())),
-    };
-    // The only error is that there is no entry to close.
-    if let Ok(entry) = applied(stale, change, Signatures::default(), source.moment_ms) {
-        put(control, view, tenant, entry);
-    }
-}
-
 /// Keeps in a restored state what one person must not undo by a restore: the `latest` agreement, safeguards and
 /// restrictions, and the requests through which restrictions are lifted.
 pub(super) fn carry(control: &mut Control, view: &mut View, latest: &Control) {
@@ -216,12 +183,13 @@ pub(super) fn carry(control: &mut Control, view: &mut View, latest: &Control) {
 
 /// Deletes the register of an erased tenant.
 pub(super) fn clear(control: &mut Control, view: &mut View, tenant: TenantId) {
+    categories::clear(control, view, tenant);
     for entry in control.registers.remove(&tenant).iter().flat_map(|register| register.entries()) {
         view.delete(keys::DATA, key(tenant, &entry.content));
     }
 }
 
-fn put(control: &mut Control, view: &mut View, tenant: TenantId, entry: Entry) {
+pub(super) fn put(control: &mut Control, view: &mut View, tenant: TenantId, entry: Entry) {
     view.put(keys::DATA, key(tenant, &entry.content), encode(&(tenant, &entry)));
     control.insert_entry(tenant, entry);
 }

@@ -1,5 +1,7 @@
 //! Tests of registers together with restarts, schema changes, erasure, restores and older editions.
 
+mod categories;
+
 use super::erasure::{Erased, ErasureChange};
 use super::register::{self, PROBE_TENANT, REQUEST, restriction_id};
 use super::retention::RetentionChange;
@@ -61,6 +63,11 @@ fn attest(topic: &str, dated_ms: u64) -> RegisterChange {
 fn create_tenant(name: &str, draft: AuditDraft) -> ControlCommand {
     let allowed_regions = vec![RegionId::new(1)];
     ControlCommand::CreateTenant { name: name.into(), allowed_regions, continuity_class: 0, draft }
+}
+
+fn category(control: &Control, table: &str, field: &str) -> String {
+    let table = control.tenants[&ACME].table(table).unwrap();
+    control.category(ACME, table.id, table.field(field).unwrap().id).to_owned()
 }
 
 #[track_caller]
@@ -283,7 +290,7 @@ fn a_copy_has_the_categories_of_its_source_and_not_those_of_an_earlier_table() {
         }
         acme.copy();
         acme.plane.machine.reloaded().unwrap();
-        ["number", "card"].map(|field| acme.control().category(ACME, "copy", field).to_owned())
+        ["number", "card"].map(|field| category(&acme.control(), "copy", field))
     };
     assert_eq!(inherited(&[("*", "traffic"), ("card", "payment")]), ["traffic", "payment"]);
     assert_eq!(inherited(&[]), ["unclassified"; 2]);
@@ -298,7 +305,7 @@ fn a_restored_table_has_the_categories_of_the_fields_that_its_source_still_has()
     let source = Source { table: acme.calls(), moment_ms: 1, is_restored: true };
     acme.run(ControlCommand::MakeRestored { tenant: ACME, name: "before".into(), changes, source, draft: system() });
     let control = acme.control();
-    assert_eq!(fields.map(|field| control.category(ACME, "before", field)), ["traffic", "payment", "unclassified"]);
+    assert_eq!(fields.map(|field| category(&control, "before", field)), ["traffic", "payment", "unclassified"]);
 }
 
 #[test]

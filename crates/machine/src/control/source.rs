@@ -5,7 +5,7 @@ pub use super::state::Source;
 use super::retention::{self, RetentionChange};
 use super::state::{Control, ControlOutcome, TableDetails, put_tenant};
 use super::table::{self, TableChange, put_details};
-use super::{access, register, user};
+use super::{access, relabel, user};
 use crate::keys;
 use crate::view::View;
 use identity::{Account, Grant};
@@ -66,14 +66,20 @@ pub(super) fn make_restored(
     let outcome = table::make(control, view, tenant, name, changes);
     if let ControlOutcome::Table(table) = &outcome {
         put(control, view, (tenant, table.id), source);
-        register::inherit_categories(control, view, tenant, table, source);
+        relabel::derived(control, view, tenant, table, source);
     }
     outcome
 }
 
 /// Exchanges the names of two tables. Grants and references follow the names, and the second table gets the retention
-/// period of the first.
-pub(super) fn swap(control: &mut Control, view: &mut View, tenant: TenantId, ids: [TableId; 2]) -> ControlOutcome {
+/// period of the first. Categories stay with the data.
+pub(super) fn swap(
+    control: &mut Control,
+    view: &mut View,
+    tenant: TenantId,
+    ids: [TableId; 2],
+    now_ms: u64,
+) -> ControlOutcome {
     let Some(mut owner) = control.tenants.get(&tenant).map(|owner| Tenant::clone(owner)) else {
         return ControlOutcome::Missing;
     };
@@ -101,6 +107,7 @@ pub(super) fn swap(control: &mut Control, view: &mut View, tenant: TenantId, ids
     }
     let swapped = owner.table(&one.name).cloned().expect("the other table has this name now");
     put_tenant(control, view, owner);
+    relabel::swapped(control, view, tenant, [&one.name, &other.name], now_ms);
     let time = |table: &Table| control.retention.tables.get(&(tenant, table.id)).copied();
     // The replaced table keeps its retention period, so that its records are not kept for longer than before.
     let times = time(&one).map(|ms| RetentionChange::Table(tenant, other.id, Some(ms))).into_iter().collect();

@@ -8,7 +8,7 @@ use identity::strict::{Proposal, StrictMode};
 use identity::{Account, Profile, SessionKey};
 use model::cluster::Region;
 use model::codec::encode;
-use model::register::Register;
+use model::register::{Content, Register};
 use model::{
     EvolvedFields, Field, FieldId, FieldRule, Index, NodeId, Quota, RegionId, SessionId, Table, TableId, Tenant,
     TenantId, UserId, VersionVector,
@@ -67,6 +67,8 @@ pub struct Control {
     pub proposals: BTreeMap<u64, Arc<Proposal>>,
     /// The registers of the tenants that have entries.
     pub registers: BTreeMap<TenantId, Arc<Register>>,
+    /// The categories of each table that the register cannot name.
+    pub(super) pasts: BTreeMap<(TenantId, TableId), Arc<Past>>,
     /// The tenant in which probes try violations, once they are set up.
     pub probe_tenant: Option<TenantId>,
     /// The tenant in which drills write, once one has run.
@@ -333,6 +335,17 @@ pub struct Source {
     pub moment_ms: u64,
     /// Whether the records were restored from a backup, rather than copied.
     pub is_restored: bool,
+}
+
+/// What a table's categories depend on, beside the entry under its present name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Past {
+    /// The categories of its retired fields.
+    pub retired: BTreeMap<FieldId, String>,
+    /// The fields that were renamed from each name.
+    pub names: BTreeMap<String, BTreeSet<FieldId>>,
+    /// While it is dropped: the entry that it had, or an empty one.
+    pub entry: Option<Content>,
 }
 
 /// The properties of a table that the first release lacks. They have their own row, so tenants' rows keep their format.

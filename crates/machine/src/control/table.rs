@@ -3,6 +3,7 @@
 
 pub use super::state::TableDetails;
 
+use super::relabel;
 use super::state::{Control, ControlOutcome, Discarded, put_tenant};
 use crate::keys;
 use crate::view::{View, stored};
@@ -72,6 +73,7 @@ pub(super) fn create(
     if let Err(error) = table.check() {
         return ControlOutcome::Invalid(error.to_string());
     }
+    relabel::created(control, view, tenant, &table);
     changed.tables.push(table.clone());
     put_tenant(control, view, changed);
     ControlOutcome::Table(table)
@@ -101,6 +103,7 @@ pub(super) fn drop(
         return ControlOutcome::Invalid(format!("it has restricted records: lift the restriction of {requests} first"));
     }
     let dropped = owner.tables.remove(at);
+    relabel::dropped(control, view, tenant, &dropped);
     put_tenant(control, view, owner);
     let details = control.details(tenant, table).map(|details| TableDetails::clone(&details)).unwrap_or_default();
     put_details(control, view, tenant, table, TableDetails { dropped: Some((dropped.clone(), now_ms)), ..details });
@@ -126,6 +129,7 @@ pub(super) fn restore(
         return ControlOutcome::Exists;
     }
     let (mut owner, table) = (Tenant::clone(found), table.clone());
+    relabel::returned(control, view, tenant, &table, now_ms);
     owner.tables.push(table.clone());
     owner.tables.sort_by_key(|table| table.id);
     put_tenant(control, view, owner);
@@ -168,6 +172,7 @@ pub(super) fn make(
     if let Err(reason) = details.change_all(&mut table, changes) {
         return ControlOutcome::Invalid(reason);
     }
+    relabel::created(control, view, tenant, &table);
     owner.tables.push(table.clone());
     put_tenant(control, view, owner);
     put_details(control, view, tenant, table.id, details);
@@ -204,7 +209,7 @@ pub(super) fn change(
     }
     table.version += 1;
     let table = table.clone();
-    super::register::follow_renames(control, view, tenant, &before, &table);
+    relabel::changed(control, view, tenant, &before, &table);
     put_tenant(control, view, owner);
     put_details(control, view, tenant, table.id, details);
     ControlOutcome::Table(table)

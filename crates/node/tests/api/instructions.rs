@@ -71,6 +71,17 @@ async fn categories_follow_renamed_fields() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_swap_takes_categories_along_and_is_refused_if_they_disagree() {
+    let (globex, swap) = (instructed(DAY_MS).await, json!({"swap_with": "calls"}));
+    put(&globex, "ada", "categories/calls", json!({"*": "contact"})).await;
+    let request = format!("PATCH {PAYROLL}");
+    assert_refused(&globex.send("ada", &request, swap.clone()).await, 409, "pay in payroll and contact in calls");
+    globex.ok("ada", &request, json!({"rename_fields": {"salary": "wage"}})).await;
+    globex.ok("ada", &request, swap).await;
+    assert_eq!(globex.read("otto", "calls").await, Some(json!({"name": "Kim"})));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_running_session_loses_access_when_the_agreement_ends() {
     let globex = instructed(5_000).await;
     let (mia, record) = (globex.client.of("mia"), format!("{PAYROLL}/records/k"));

@@ -3,6 +3,7 @@
 
 mod alerts;
 mod blocks;
+mod categories;
 mod change_control;
 mod console;
 mod continuity;

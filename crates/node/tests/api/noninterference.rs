@@ -5,7 +5,7 @@
 
 mod requests;
 mod routes;
-mod store;
+pub mod store;
 
 use self::routes::{CALLERS, CHECKER, EXCEPTIONS, OF_OTHER_ROLES, Route};
 use self::store::{Random, Store};

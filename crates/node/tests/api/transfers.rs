@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 const CARD: &str = "4111111111111111";
 
 /// Puts an entry with evidence of its security. `fields` has the form `name=value name=value`.
-async fn put(client: &Client, tenant: &str, (kind, id): (&str, &str), fields: &str) {
+pub async fn put(client: &Client, tenant: &str, (kind, id): (&str, &str), fields: &str) {
     let pairs = fields.split(' ').filter_map(|pair| pair.split_once('='));
     let fields = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let content = Content { kind: kind.into(), id: id.into(), fields, ..Content::default() };

@@ -47,8 +47,7 @@ impl Node {
             }
             let (mask, purpose) = (grant.mask(table.id), control.purpose(account, &role, now_ms).unwrap_or_default());
             let fields = table.fields.iter().filter(|field| mask.allows(field.id));
-            let categories: BTreeSet<&str> =
-                fields.map(|field| control.category(tenant, &table.name, &field.name)).collect();
+            let categories: BTreeSet<&str> = fields.map(|field| control.category(tenant, table.id, field.id)).collect();
             for category in categories {
                 let (table, region) = (table.name.clone(), self.region.name.clone());
                 let found = Use { tenant, table, purpose: purpose.into(), is_write, category: category.into(), region };

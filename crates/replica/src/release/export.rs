@@ -12,6 +12,7 @@ use api::headers::NO_RECIPIENT;
 use api::problem::Problem;
 use api::types::Obstacle;
 use api::types::{ChangeView, ConflictView, Duplicate, Fields, RecordView, VersionView, Who};
+use machine::control::instructions::UNCLASSIFIED;
 use machine::draft::AuditDraft;
 use model::sensitive::Inspection;
 use model::{Field, Tenant};
@@ -65,8 +66,12 @@ impl Node {
     ) -> ApiResult<()> {
         let Some(named) = who.caller.recipient.as_deref() else { return Ok(()) };
         let (control, now_ms) = (self.control(), self.world.clock.wall_ms());
-        let categories: BTreeSet<&str> =
-            fields.iter().map(|(table, field)| control.category(tenant.id, table, field)).collect();
+        // The names are those with which the request began, and may be of other fields by now.
+        let category = |(table, field): &(String, String)| {
+            let table = tenant.table_or_bucket(table)?;
+            Some(control.category(tenant.id, table.id, table.field(field)?.id))
+        };
+        let categories: BTreeSet<&str> = fields.iter().map(|one| category(one).unwrap_or(UNCLASSIFIED)).collect();
         let categories = Vec::from_iter(categories);
         let recipient = Some(named).filter(|named| *named != NO_RECIPIENT);
         let checked = match recipient {

@@ -10,6 +10,7 @@ use identity::{Action, Capability};
 use machine::command::Select;
 use machine::compat::since;
 use machine::control::erasure::{Erasure, Subject};
+use machine::control::instructions::UNCLASSIFIED;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use machine::retention::fence::Fence;
@@ -44,6 +45,7 @@ impl Catalog {
                 false => self.refuse_maybe_erased(owner, from, to)?,
             }
         }
+        self.refuse_reclassified(owner, table, other)?;
         let command = ControlCommand::SwapTables { tenant: owner.id, tables: [table.id, other.id], draft };
         let ControlOutcome::Table(swapped) = self.node.submit(&command).await? else {
             return Err(Problem::not_found("table"));
@@ -86,6 +88,24 @@ impl Catalog {
             "{to} may have records that erasure {id} removed from {from}: erase them there too, or swap with an \
              account that may read both tables"
         )))
+    }
+
+    /// Refuses if the tables disagree about a field: the swap would undo a correction that only one of them has got.
+    fn refuse_reclassified(&self, owner: &Tenant, one: &Table, other: &Table) -> ApiResult<()> {
+        let control = self.node.control();
+        for field in &one.fields {
+            let Some(same) = other.field(&field.name).filter(|same| same.kind == field.kind) else { continue };
+            let here = control.category(owner.id, one.id, field.id);
+            let there = control.category(owner.id, other.id, same.id);
+            if here != there && ![here, there].contains(&UNCLASSIFIED) {
+                return Err(Problem::conflict(format!(
+                    "'{}' has the category {here} in {} and {there} in {}: correct one with `holdfast registers put \
+                     categories`, or rename one of the fields",
+                    field.name, one.name, other.name
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Refuses if `to` has a record that was erased from `from` and predates that erasure: a swap would bring it back.

@@ -1,0 +1,122 @@
+//! The category of each field that a table has or had.
+//!
+//! The register has categories by the present names of tables and fields. Values outlive those names, in dropped
+//! tables, backups and the audit log, so a table's [`Past`] has the rest by ids. What neither knows is unclassified.
+
+use super::state::{Control, Past};
+use crate::keys;
+use crate::view::View;
+use model::codec::encode;
+use model::register::{Content, kind};
+use model::{Field, FieldId, Table, TableId, TenantId};
+use std::sync::{Arc, LazyLock};
+
+/// The category of a field that has none. It is released only if the agreement names it.
+pub const UNCLASSIFIED: &str = "unclassified";
+/// The name in an entry that stands for all other fields of its table.
+pub(super) const OTHERS: &str = "*";
+
+static NO_PAST: LazyLock<Past> = LazyLock::new(Past::default);
+
+/// The categories of one table.
+#[derive(Clone, Copy)]
+pub struct Categories<'a> {
+    table: &'a Table,
+    pub(super) retired: &'a [Field],
+    pub(super) entry: Option<&'a Content>,
+    pub(super) past: &'a Past,
+}
+
+impl Control {
+    /// Returns the category of a field, even if it is retired or its table is dropped.
+    pub fn category(&self, tenant: TenantId, table: TableId, field: FieldId) -> &str {
+        let table = self.all_tables(tenant).find(|known| known.id == table);
+        table.and_then(|table| self.categories(tenant, table).by_id(field)).unwrap_or(UNCLASSIFIED)
+    }
+
+    /// Returns the categories of a table, which must have its names as of this version of the state.
+    pub(super) fn categories<'a>(&'a self, tenant: TenantId, table: &'a Table) -> Categories<'a> {
+        let details = self.table_details.get(&(tenant, table.id));
+        let past = self.pasts.get(&(tenant, table.id)).map_or(&*NO_PAST, |past| &**past);
+        // A table that an earlier release dropped has left its entry in the register, for any other of its name.
+        let is_shared = || {
+            details.is_some_and(|details| details.dropped.is_some())
+                && self.all_tables(tenant).any(|other| other.id != table.id && other.name == table.name)
+        };
+        let entry = past.entry.as_ref().or_else(|| self.categories_named(tenant, &table.name).filter(|_| !is_shared()));
+        Categories { table, retired: details.map_or(&[], |details| &details.retired), entry, past }
+    }
+
+    pub(super) fn categories_named(&self, tenant: TenantId, table: &str) -> Option<&Content> {
+        self.register(tenant).get(kind::CATEGORIES, table).filter(|entry| entry.is_open()).map(|entry| &entry.content)
+    }
+
+    /// Returns a name in an entry of categories that is of no field of the table, present or retired.
+    pub fn unknown_field<'a>(&self, tenant: TenantId, table: &Table, entry: &'a Content) -> Option<&'a str> {
+        let known = self.categories(tenant, table);
+        let is_unknown = |name: &&str| *name != OTHERS && known.all().all(|(field, _)| field.name != *name);
+        entry.fields.keys().map(String::as_str).find(is_unknown)
+    }
+}
+
+impl<'a> Categories<'a> {
+    pub fn present(self) -> impl Iterator<Item = (&'a Field, &'a str)> {
+        self.table.fields.iter().map(move |field| (field, self.entry.map_or(UNCLASSIFIED, |all| stated(all, field))))
+    }
+
+    /// Returns the retired fields too.
+    pub fn all(self) -> impl Iterator<Item = (&'a Field, &'a str)> {
+        self.present().chain(self.retired.iter().map(move |field| (field, self.of_retired(field))))
+    }
+
+    pub fn by_id(self, id: FieldId) -> Option<&'a str> {
+        self.all().find(|(field, _)| field.id == id).map(|(_, category)| category)
+    }
+
+    /// Returns the categories of all fields that have ever had a name.
+    pub fn ever_named(self, name: &str) -> impl Iterator<Item = &'a str> {
+        let had_name = move |field: &Field| self.past.names.get(name).is_some_and(|ids| ids.contains(&field.id));
+        self.all().filter(move |(field, _)| field.name == name || had_name(field)).map(|(_, category)| category)
+    }
+
+    /// Of a field that an earlier release retired only the name is known, and its removal must not release anything.
+    fn of_retired(self, field: &Field) -> &'a str {
+        let named = || self.entry?.fields.get(&field.name).filter(|_| self.table.field(&field.name).is_none());
+        self.past.retired.get(&field.id).or_else(named).map_or(UNCLASSIFIED, String::as_str)
+    }
+}
+
+/// Returns the category that an entry gives to a present field.
+pub(super) fn stated<'a>(entry: &'a Content, field: &Field) -> &'a str {
+    entry.fields.get(&field.name).or_else(|| entry.fields.get(OTHERS)).map_or(UNCLASSIFIED, String::as_str)
+}
+
+/// Gives retired fields the categories that an entry, which is about to be stored, newly states for their names.
+pub(super) fn reclassify(control: &mut Control, view: &mut View, tenant: TenantId, new: &Content) {
+    let Some(table) = control.tenants.get(&tenant).and_then(|owner| owner.table(&new.id)) else { return };
+    let (known, old) = (control.categories(tenant, table), control.register(tenant).get(kind::CATEGORIES, &new.id));
+    let mut past = known.past.clone();
+    for field in known.retired {
+        let is_new = |category: &&String| old.is_none_or(|old| old.field(&field.name) != *category);
+        let given = new.fields.get(&field.name).filter(is_new).filter(|_| table.field(&field.name).is_none());
+        past.retired.insert(field.id, given.map_or(known.of_retired(field), String::as_str).to_owned());
+    }
+    put(control, view, (tenant, table.id), past);
+}
+
+pub(super) fn put(control: &mut Control, view: &mut View, of: (TenantId, TableId), past: Past) {
+    if control.pasts.get(&of).map_or(&*NO_PAST, |stored| &**stored) != &past {
+        view.put(keys::DATA, key(of), encode(&(of, &past)));
+        control.pasts.insert(of, Arc::new(past));
+    }
+}
+
+/// Deletes the rows of an erased tenant.
+pub(super) fn clear(control: &mut Control, view: &mut View, tenant: TenantId) {
+    control.pasts.keys().filter(|of| of.0 == tenant).for_each(|of| view.delete(keys::DATA, key(*of)));
+    control.pasts.retain(|of, _| of.0 != tenant);
+}
+
+fn key((tenant, table): (TenantId, TableId)) -> Vec<u8> {
+    [b"C".as_slice(), &tenant.get().to_be_bytes(), &table.get().to_be_bytes()].concat()
+}
