@@ -337,7 +337,7 @@ pub struct Source {
     pub is_restored: bool,
 }
 
-/// What a table's categories depend on, beside the entry under its present name.
+/// The part of a table's categories that the entry under its present name lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Past {
     /// The categories of its retired fields.

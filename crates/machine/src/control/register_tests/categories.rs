@@ -1,6 +1,7 @@
 //! The cases of categories that random histories lack: earlier editions, corrections, and the restore of a cluster.
 
 use super::*;
+use crate::compat::since;
 use crate::control::relabel;
 use model::FieldId;
 
@@ -62,7 +63,7 @@ fn a_new_table_has_categories_only_for_the_fields_of_the_dropped_one_of_its_name
 
 #[test]
 fn the_third_edition_writes_what_it_did_and_its_lost_names_fail_closed() {
-    let mut acme = Acme::classified(Edition::Third);
+    let mut acme = Acme::classified(since::REGISTERS);
     let tables = [acme.calls(), acme.copy()];
     acme.alter(TableChange::RetireField("card".into()));
     assert_eq!(acme.control().category(ACME, tables[0], CARD), "payment");
