@@ -18,7 +18,7 @@ pub use cluster::{Administrator, Cluster, Node, Request, Response, Sent};
 pub use model::recording::PLAINTEXT;
 pub use random::Random;
 pub use route::Route;
-pub use swarm::{Feature, Focus, MIXED_FROM, QUERIES_FROM, RECORDINGS_FROM, Swarm};
+pub use swarm::{Feature, Focus, MIXED_FROM, PROTECTIONS_FROM, QUERIES_FROM, RECORDINGS_FROM, Swarm};
 pub use workload::{Report, Settings, Workload};
 
 /// A guarantee. Each violation names one, and each planted bug the one that must catch it.
@@ -64,6 +64,8 @@ pub enum Check {
     Conditions,
     /// No change deletes an only copy, and lost data is not served as empty.
     Losses,
+    /// A node obeys each agreement, restriction and strict mode that it knows, and no restore ends one.
+    Protections,
 }
 
 impl Check {

@@ -5,6 +5,7 @@
 
 mod change;
 pub mod filter;
+pub mod protection;
 pub mod record;
 #[cfg(test)]
 mod record_tests;

@@ -62,6 +62,11 @@ routes! {
     BackUp = "POST" "/v1/backups",
     Retention = "GET" "/v1/retention",
     Convergence = "GET" "/v1/cluster/convergence",
+    Register = "PUT" "/v1/registers/{kind}/{id}",
+    OpenRequest = "POST" "/v1/subject-requests",
+    TakeStep = "POST" "/v1/subject-requests/{id}",
+    Strict = "PATCH" "/v1/tenants/{tenant}/strict",
+    Decide = "POST" "/v1/access/proposals/{number}",
     Insert = "POST" "/v1/tenants/{tenant}/tables/{table}/records",
     Lookup = "POST" "/v1/tenants/{tenant}/tables/{table}/lookup",
     Export = "GET" "/v1/tenants/{tenant}/tables/{table}/export",
@@ -116,6 +121,11 @@ impl Route {
     /// Returns whether only the seeds from [`crate::QUERIES_FROM`] on use the route.
     pub fn is_of_queries(self) -> bool {
         (Self::Insert..=Self::Sql).contains(&self)
+    }
+
+    /// Returns whether only runs with [`crate::Feature::Protections`] use the route.
+    pub fn is_of_protections(self) -> bool {
+        (Self::Register..=Self::Decide).contains(&self)
     }
 
     /// Returns a request with these values for the parameters of the path, in order.

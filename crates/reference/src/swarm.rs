@@ -61,7 +61,14 @@ pub enum Feature {
     Images,
     /// Tables are queried in SQL. No seed draws it, because the simulator cannot run the program `holdfast-search`.
     Sql,
+    /// A further tenant has an agreement, restricted records and strict mode.
+    Protections,
 }
+
+/// The first seed with [`Feature::Protections`]. They end where those with recordings begin.
+pub const PROTECTIONS_FROM: u64 = 900_001;
+/// The features that those seeds may have too: the ones that reach beyond a tenant.
+const BESIDE_PROTECTIONS: [Feature; 3] = [Feature::Erasures, Feature::Snapshots, Feature::Backups];
 
 /// The first seed with recordings. The seeds before it have no bucket.
 pub const RECORDINGS_FROM: u64 = 1_000_001;
@@ -116,11 +123,11 @@ pub enum Focus {
 }
 
 impl Focus {
-    /// The first seed with a focus. Three in ten have one from here up to those with recordings.
+    /// The first seed with a focus. Three in ten have one from here up to those with protections.
     pub const FROM: u64 = 1_001;
 
     pub fn of(seed: u64) -> Option<Self> {
-        let turn = (Self::FROM..RECORDINGS_FROM).contains(&seed).then(|| (seed - Self::FROM) % 10)?;
+        let turn = (Self::FROM..PROTECTIONS_FROM).contains(&seed).then(|| (seed - Self::FROM) % 10)?;
         [Self::Tables, Self::Snapshots, Self::Leavers].get(turn as usize).copied()
     }
 
@@ -167,6 +174,9 @@ impl Swarm {
             features.push(Feature::Recordings);
             let erases = random.percent(30) && !features.contains(&Feature::Erasures);
             features.extend(erases.then_some(Feature::Erasures));
+        } else if seed >= PROTECTIONS_FROM {
+            features.retain(|feature| BESIDE_PROTECTIONS.contains(feature));
+            features.push(Feature::Protections);
         }
         let (features, discarded) = Focus::of(seed).map_or((features, discarded), |focus| (focus.features(), 3));
         Self { seed, features, discarded: Duration::from_secs(discarded), lifetime: Duration::from_secs(lifetime) }
@@ -188,8 +198,8 @@ impl Swarm {
     /// Leaves out the features that the model cannot judge while the topology changes.
     #[must_use]
     pub fn for_changes(self) -> Self {
-        // A deleted tenant cannot move, and the check of secrets relies on the node that a request is sent to.
-        let swarm = self.without(Feature::Leavers).without(Feature::Secrets);
+        // A deleted tenant cannot move, and secrets and protections are judged by the node that a request is sent to.
+        let swarm = self.without(Feature::Leavers).without(Feature::Secrets).without(Feature::Protections);
         // A bucket with remote copies takes no uploads once its tenant has one region.
         if swarm.has(Feature::Recordings) { swarm.without(Feature::Durability) } else { swarm }
     }

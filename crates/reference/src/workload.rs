@@ -3,6 +3,7 @@
 //! Read `client` first; most other files add methods to its `Client`. `write` enters writes in the model, `judge`
 //! checks reads against it, and `verify` checks the cluster at the end. `operator` changes the topology meanwhile.
 //! `recordings` has the clients of buckets; `queries`, `conditions` and `wallboard` those of the seeds with queries.
+//! `protections` has a tenant of its own, with an agreement, restrictions and strict mode.
 
 mod admin;
 mod archive;
@@ -19,6 +20,7 @@ mod mixed;
 mod operations;
 mod operator;
 mod pages;
+mod protections;
 mod queries;
 mod recordings;
 mod run;
@@ -33,7 +35,7 @@ mod write;
 pub use run::{Report, Settings};
 
 use crate::topology::{Course, Machines};
-use crate::{Administrator, Cluster, Feature, RECORDINGS_FROM, Random, Swarm};
+use crate::{Administrator, Cluster, Feature, PROTECTIONS_FROM, Random, Swarm};
 use client::Client;
 use operator::Operator;
 use parking_lot::Mutex;
@@ -67,6 +69,7 @@ impl Workload {
             regions: Mutex::new(cluster.regions().into_iter().map(region).collect()),
             sizes: Mutex::new(cluster.regions().into_iter().map(|(_, nodes)| nodes).collect()),
             archive: Mutex::default(),
+            protected: run::Protected::default(),
             cluster,
             swarm,
             settings,
@@ -82,6 +85,9 @@ impl Workload {
             report: Mutex::default(),
         };
         setup::accounts(&mut run).await?;
+        if run.swarm.has(Feature::Protections) {
+            protections::create(&mut run).await?;
+        }
         let mut workload = Self { run: Arc::new(run), tasks: JoinSet::new(), followers: JoinSet::new() };
         setup::tables(&workload.run).await?;
         for tenant in (0..workload.run.tenants.len()).filter(|_| workload.run.swarm.has(Feature::Recordings)) {
@@ -101,7 +107,7 @@ impl Workload {
             // The first tenant has more clients, so that their requests conflict.
             let clients = match () {
                 () if run.swarm.has(Feature::Queries) => [3, 1][tenant],
-                () if run.swarm.seed < RECORDINGS_FROM => [5, 2][tenant],
+                () if run.swarm.seed < PROTECTIONS_FROM => [5, 2][tenant],
                 () => 1,
             };
             for _ in 0..clients {
@@ -135,6 +141,12 @@ impl Workload {
         }
         for tenant in [0, 1].into_iter().filter(|_| run.swarm.has(Feature::Images)) {
             tasks.spawn(Client::new(run, tenant, Random::new(random.next_u64(), 0)).show_wallboard());
+        }
+        if run.swarm.has(Feature::Protections) {
+            tasks.spawn(protections::administer(Arc::clone(run), Random::new(random.next_u64(), 0)));
+            for _ in 0..3 {
+                tasks.spawn(protections::read(Arc::clone(run), Random::new(random.next_u64(), 0)));
+            }
         }
     }
 
@@ -172,7 +184,11 @@ impl Workload {
         if !self.has_failed() {
             std::mem::take(&mut self.tasks).join_all().await;
             let followers = std::mem::take(&mut self.followers).join_all().await;
-            if let Err((check, why)) = verify::all(&self.run, followers).await {
+            let verdict = async {
+                verify::all(&self.run, followers).await?;
+                protections::verify(&self.run).await
+            };
+            if let Err((check, why)) = verdict.await {
                 self.run.violation(check, &why);
             }
         }

@@ -19,7 +19,6 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
             "GET /v1/registers/{kind}",
             "POST /v1/registers/{kind}",
             "GET /v1/registers/{kind}/{id}",
-            "PUT /v1/registers/{kind}/{id}",
             "DELETE /v1/registers/{kind}/{id}",
             "POST /v1/registers/{kind}/{id}/acknowledgement",
             "POST /v1/registers/{kind}/{id}/evidence",
@@ -32,10 +31,7 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("exports documents about the measures", &["GET /v1/controls/exports/{format}"]),
     ("counts the data that has left", &["GET /v1/deliveries"]),
     ("signs releases off", &["GET /v1/releases", "POST /v1/releases"]),
-    (
-        "reads and erases records by the handlers that the workload uses; the model has no restrictions",
-        &["GET /v1/subject-requests", "POST /v1/subject-requests", "POST /v1/subject-requests/{id}"],
-    ),
+    ("lists the requests of data subjects", &["GET /v1/subject-requests"]),
     ("sums up entries of the audit log", &["GET /v1/subject-requests/{id}/readers"]),
     ("limits the rate of requests", &["PATCH /v1/tenants/{tenant}"]),
     (
@@ -111,14 +107,8 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "decides who may change accounts and tables; strict mode withholds the direct roles that the workload uses",
-        &[
-            "GET /v1/access/proposals",
-            "GET /v1/access/proposals/{number}",
-            "POST /v1/access/proposals/{number}",
-            "GET /v1/tenants/{tenant}/strict",
-            "PATCH /v1/tenants/{tenant}/strict",
-        ],
+        "shows strict mode and its proposals",
+        &["GET /v1/access/proposals", "GET /v1/access/proposals/{number}", "GET /v1/tenants/{tenant}/strict"],
     ),
     (
         "is about events and their detection",

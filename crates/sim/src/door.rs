@@ -187,6 +187,10 @@ impl WatchedSpace {
                 batch.writes().filter(is_kept).for_each(|write| kept.push(write));
                 kept
             }
+            Some(Plant::RestrictionForgotten) if !self.has_data => {
+                // The key of a register's entry has its kind after `R` and the tenant.
+                only(&batch, |_, key| !key.get(9..).is_some_and(|entry| entry.starts_with(b"restriction/")))
+            }
             Some(Plant::CursorApart) if self.has_data => {
                 let is_of_shard = |keyspace: Keyspace, key: &[u8]| keyspace == keys::DUTY && key.starts_with(SHARD);
                 let mut cursors =

@@ -2,7 +2,7 @@
 //! check.
 
 use crate::batch::{Budget, Job, Output, run_all};
-use reference::{MIXED_FROM, QUERIES_FROM, RECORDINGS_FROM, Route};
+use reference::{MIXED_FROM, PROTECTIONS_FROM, QUERIES_FROM, RECORDINGS_FROM, Route};
 use sim::Load;
 use sim::scenario::{Scenario, Script};
 use sim::trial::{TRIALS, Trial};
@@ -31,11 +31,13 @@ pub fn seeds(load: Load, from: u64, count: u64, budget: &Budget) -> anyhow::Resu
     let is_of_topology = load == Load::Topology(Scenario::of(Script::Drawn));
     let is_of_recordings = load == Load::Model && (RECORDINGS_FROM..QUERIES_FROM).contains(&from);
     let is_of_queries = load == Load::Model && from >= QUERIES_FROM;
+    let is_of_protections = load == Load::Model && (PROTECTIONS_FROM..RECORDINGS_FROM).contains(&from);
     let family = |route: Route| (route.is_of_topology(), route.is_of_recordings(), route.is_of_queries());
     // Only real processes run SQL.
     let routes = Route::ALL.iter().copied().filter(|route| *route != Route::Sql);
     let routes = routes.filter(|route| *route < Route::CheckFiles || from >= MIXED_FROM);
     let routes = routes.filter(|route| family(*route) == (is_of_topology, is_of_recordings, is_of_queries));
+    let routes = routes.filter(|route| route.is_of_protections() == is_of_protections);
     let mut unused: BTreeSet<String> = routes.map(|route| format!("{route:?}")).collect();
     run_all(jobs(load, from, count), |job, output| {
         if output.is_good {
@@ -172,12 +174,13 @@ pub fn slice(number: u64, count: u64, seconds: Option<u64>) -> anyhow::Result<bo
     let (is_short, budget) = (seconds.is_some(), Budget::new(count.div_ceil(3), seconds));
     let logs = count.div_ceil(if is_short { 30 } else { 10 });
     let mut is_good = true;
-    // The seeds with recordings and queries come first, so that the others have only the rest of the budget.
+    // The seeds of the special ranges come first, so that the others have only the rest of the budget.
     let (own, unlimited) = (count.div_ceil(if is_short { 30 } else { 4 }), Budget::new(0, None));
     let repeated = if is_short { 1 } else { REPEATED_SEEDS };
     for (load, first, count, budget, repeated) in [
         (Load::Model, RECORDINGS_FROM, own, &unlimited, 1),
         (Load::Model, QUERIES_FROM, own, &unlimited, 1),
+        (Load::Model, PROTECTIONS_FROM, logs, &unlimited, 1),
         (Load::Model, 1, count, &budget, repeated),
         (Load::Logs, 1, logs, &unlimited, repeated),
     ] {

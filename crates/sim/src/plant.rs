@@ -33,6 +33,8 @@ pub enum Plant {
     ReadsForgotten,
     /// Old and new values of erased data stay in the audit log.
     ValuesLeft,
+    /// Restrictions are in the log and in memory, but not in the stored state, so a restore ends them.
+    RestrictionForgotten,
 }
 
 impl Plant {
@@ -41,6 +43,7 @@ impl Plant {
         match self {
             Self::Inside(defect) => defect.name(),
             Self::ValuesLeft => "values-left",
+            Self::RestrictionForgotten => "restriction-forgotten",
             Self::TenantMixed => "tenant-mixed",
             Self::LyingFsync => "lying-fsync",
             Self::StaleRead => "stale-read",

@@ -6,7 +6,7 @@ use super::client::Client;
 use super::draw::{NOTE_KEYS, note_key};
 use super::run::{Run, items};
 use super::verify::{self, Verdict, no_service};
-use super::{Workload, setup};
+use super::{Workload, protections, setup};
 use crate::model::rewind::{Catalog, Expected, Window};
 use crate::model::table::Role;
 use crate::{Check, Random, Route};
@@ -131,6 +131,7 @@ impl Workload {
     async fn rewind(&mut self, at_ms: Option<u64>) -> Verdict {
         let run = Arc::get_mut(&mut self.run).expect("the clients rest");
         run.restores += 1;
+        run.protected.model.get_mut().rewind();
         run.report.get_mut().erased.clear();
         run.report.get_mut().purged.clear();
         // Later points in time are of a history that the model does not keep.
@@ -154,6 +155,7 @@ impl Workload {
             }
         }
         self.run.verify_archive().await?;
-        verify::all(&self.run, Vec::new()).await
+        verify::all(&self.run, Vec::new()).await?;
+        protections::verify(&self.run).await
     }
 }

@@ -1,6 +1,7 @@
 //! The state of a run that all its clients share, and the sending of requests.
 
 use crate::model::Model;
+use crate::model::protection::Protections;
 use crate::model::rewind::Window;
 use crate::route::Call;
 use crate::{Administrator, Check, Cluster, Node, Response, Route, Sent, Swarm};
@@ -113,6 +114,20 @@ pub(super) struct Archive {
 
 pub(super) const ARCHIVE: &str = "initech";
 
+/// The tenant of [`crate::Feature::Protections`], with the tokens of its people and the secret of its service account.
+#[derive(Default)]
+pub(super) struct Protected {
+    pub(super) admin: String,
+    pub(super) approver: String,
+    pub(super) agent: String,
+    pub(super) program: String,
+    /// The end of its agreement, in Unix milliseconds.
+    pub(super) expires_ms: u64,
+    pub(super) model: Mutex<Protections>,
+}
+
+pub(super) const PROTECTED: &str = "hooli";
+
 /// A region that the cluster has or had.
 pub(super) struct Region {
     pub(super) name: String,
@@ -141,6 +156,7 @@ pub(super) struct Run {
     /// The number of nodes that each region had ever had when the last operator ended.
     pub(super) sizes: Mutex<Vec<usize>>,
     pub(super) archive: Mutex<Archive>,
+    pub(super) protected: Protected,
     pub(super) is_over: AtomicBool,
     /// Whether the topology changes. A node may then relay a request to any other node of its region.
     pub(super) is_elastic: AtomicBool,

@@ -2,7 +2,7 @@
 
 use super::client::Client;
 use super::draw::{BALANCE, ITEMS, NOTE_KEYS, UNITS};
-use super::run::{ARCHIVE, Run, Tenant, Totp};
+use super::run::{ARCHIVE, PROTECTED, Run, Tenant, Totp};
 use super::write::{Condition, Operation};
 use crate::model::Model;
 use crate::model::record::{Change, Effect};
@@ -38,6 +38,11 @@ pub async fn log_in_again(run: &mut Run) -> Result<(), String> {
     if !run.archive.get_mut().admin.is_empty() {
         run.archive.get_mut().admin = again(run, &format!("{ARCHIVE}-tenant-admin"), CHANGED).await?;
     }
+    if run.swarm.has(Feature::Protections) {
+        run.protected.admin = again(run, &format!("{PROTECTED}-tenant-admin"), CHANGED).await?;
+        run.protected.approver = again(run, &format!("{PROTECTED}-approver"), CHANGED).await?;
+        run.protected.agent = again(run, &format!("{PROTECTED}-agent"), CHANGED).await?;
+    }
     for number in 0..run.tenants.len() {
         let name = run.tenants[number].name;
         if !run.tenants[number].model.lock().presence.is_in_doubt {
@@ -50,7 +55,17 @@ pub async fn log_in_again(run: &mut Run) -> Result<(), String> {
 
 /// Creates a person, and returns the token of a session with a password of the person's own.
 pub(super) async fn person(run: &Run, by: &str, tenant: &str, role: &str) -> Result<String, String> {
-    let login = format!("{tenant}-{role}");
+    named_person(run, by, tenant, (role, role)).await
+}
+
+/// Like [`person`], with another name in the login than that of the role.
+pub(super) async fn named_person(
+    run: &Run,
+    by: &str,
+    tenant: &str,
+    (name, role): (&str, &str),
+) -> Result<String, String> {
+    let login = format!("{tenant}-{name}");
     // A check of a change lists only the records that its caller may read.
     let reads = (role == "tenant-admin" && run.swarm.has(Feature::Queries)).then_some("reader");
     // A restore writes records.
