@@ -15,12 +15,6 @@ use datafusion::logical_expr::expr::AggregateFunction;
 use datafusion::logical_expr::{AggregateUDF, Expr, cast, lit};
 use std::sync::Arc;
 
-pub(super) fn is_aggregate(name: &str) -> bool {
-    let all = "approx_distinct approx_percentile_cont avg bool_and bool_or count first_value last_value max mean \
-        median min percentile_cont quantile_cont stddev stddev_samp sum var var_samp var_sample variance";
-    all.split(' ').any(|one| one == name)
-}
-
 impl Binder<'_> {
     pub(super) fn aggregate(&mut self, call: &Call<'_>) -> Result<Term> {
         let scalars = self.scalars;

@@ -1,6 +1,5 @@
 //! Calls of functions, and those functions that look at nulls or take any number of arguments.
 
-use super::aggregate::is_aggregate;
 use super::{Binder, Pending, simple_name};
 use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
 use crate::sql::scalar::Scalars;
@@ -24,6 +23,12 @@ pub(super) struct Call<'s> {
     pub(super) order: &'s [ast::OrderByExpr],
     pub(super) nulls: Option<NullTreatment>,
     pub(super) over: Option<&'s ast::WindowType>,
+}
+
+fn is_aggregate(name: &str) -> bool {
+    let all = "approx_distinct approx_percentile_cont avg bool_and bool_or count first_value last_value max mean \
+        median min percentile_cont quantile_cont stddev stddev_samp sum var var_samp var_sample variance";
+    all.split(' ').any(|one| one == name)
 }
 
 impl Binder<'_> {
