@@ -74,6 +74,7 @@ async fn create_table(
     _: NoQuery,
     request: Json<NewTable>,
 ) -> ApiResult<Response> {
+    model::value::check_integers(&request.bytes).map_err(|error| Problem::invalid("body", error.to_string()))?;
     json(StatusCode::CREATED, &topic.create_table(&who, &tenant, request.value).await?)
 }
 
@@ -118,6 +119,7 @@ async fn change_table(
     Query(query): Query<ChangeTableQuery>,
     request: Json<TableChanges>,
 ) -> ApiResult<Response> {
+    model::value::check_integers(&request.bytes).map_err(|error| Problem::invalid("body", error.to_string()))?;
     if request.value == TableChanges::default() {
         return Err(Problem::invalid("body", "nothing to change"));
     }

@@ -249,7 +249,8 @@ impl Catalog {
     /// Parses the rules of a field. The error names the invalid member and the reason.
     fn parse_rule(&self, owner: &Tenant, spec: &FieldSpec) -> Result<FieldRule, (&'static str, String)> {
         let value = |part: &'static str, json: &serde_json::Value| {
-            Value::from_json(spec.kind, json).map_err(|error| (part, error.to_string()))
+            let parse = if part == "default" { Value::written } else { Value::from_json };
+            parse(spec.kind, json).map_err(|error| (part, error.to_string()))
         };
         let optional = |part, json: &Option<serde_json::Value>| json.as_ref().map(|json| value(part, json)).transpose();
         if let Some(pattern) = &spec.pattern {
