@@ -2365,8 +2365,29 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Add, export, restrict or erase the records of a data subject, or close the request */
+        /** Find, add, remove, export, restrict or erase the records of a data subject, or close the request */
         post: operations["act_on_subject_request"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/subject-requests/{id}/readers": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List the accounts that have read the records and recordings of a data subject
+         * @description They come from the audit logs of all regions that have or had the tenant. The request's owner, administrators, and
+         *     auditors without a limit may see them.
+         */
+        get: operations["subject_readers"];
+        put?: never;
+        post?: never;
         delete?: never;
         options?: never;
         head?: never;
@@ -4244,6 +4265,8 @@ export interface components {
             record?: components["schemas"]["RecordView"] | null;
             /** @description The region that made the change. */
             region: string;
+            /** @description With `restrictions=true`: present if this is no write, but the beginning (`true`) or the end of a restriction. */
+            restricted?: boolean | null;
         };
         /** @description A request to activate a rule that is on trial. */
         ChargeRule: {
@@ -4947,16 +4970,16 @@ export interface components {
              * @description The number of erased versions.
              */
             erased: number;
-            /** @description Whether more versions match than one erasure takes: repeat the request. */
+            /** @description Whether more versions match than one erasure takes. Another one follows. */
             more: boolean;
             /**
              * Format: int64
-             * @description The number of versions that locks have kept. They need another erasure once their locks have ended.
+             * @description The number of versions that locks have kept. Each is erased once its lock has ended.
              */
             retained: number;
             /** @description The first 1,000 of those, for users of the tenant. */
             retained_versions: components["schemas"]["RetainedVersion"][];
-            /** @description The regions that could not be searched, and may have further versions: repeat the request once they are back. */
+            /** @description The regions that could not be searched, and may have further versions. Those follow once they are back. */
             unreached_regions: string[];
         };
         /** @description The progress of an erasure in a region. */
@@ -5001,6 +5024,8 @@ export interface components {
         };
         /** @description An erasure: a report of what was removed where, and the certificate when it has ended. */
         ErasureView: {
+            /** @description The named records that did not exist, as `TABLE/KEY`, for users of the tenant. Any earlier values are erased. */
+            absent?: string[];
             /**
              * Format: int64
              * @description The time after which no backup has the data any more, in Unix milliseconds. Known when all regions are done;
@@ -5012,6 +5037,11 @@ export interface components {
              * @description The time at which the data begins to leave, in Unix milliseconds. A deleted tenant can be restored until then.
              */
             begins_ms: number;
+            /**
+             * Format: int64
+             * @description The erasure that this one continues, after a lock has ended or its search has found more.
+             */
+            continues?: number | null;
             /** @description Whether the records are deleted. What they leave follows. */
             deleted: boolean;
             /**
@@ -5049,6 +5079,7 @@ export interface components {
             tenant: string;
             /** @description The removed nodes whose disks may still have the data, and whose keys are not known to be destroyed. */
             undestroyed_nodes?: string[];
+            verification?: components["schemas"]["VerificationView"] | null;
             /** @description Whether everything of the tenant is erased. */
             whole: boolean;
         };
@@ -5949,6 +5980,21 @@ export interface components {
             /** @description The regions that are fenced or forgotten, or have returned from a fence. */
             regions: components["schemas"]["RegionLoss"][];
         };
+        /**
+         * @description The place in which a search has found a person.
+         * @enum {string}
+         */
+        MatchPlace: "record" | "version" | "conflict" | "audit";
+        /**
+         * @description The reason for taking a record or recording for a person's.
+         * @enum {string}
+         */
+        MatchReason: "value" | "referenced" | "reference" | "mention" | "copy" | "named";
+        /**
+         * @description The decision about a match.
+         * @enum {string}
+         */
+        MatchState: "included" | "undecided" | "removed";
         /** @description The current session. */
         Me: {
             /**
@@ -7178,6 +7224,11 @@ export interface components {
              */
             requests_per_second?: number | null;
         };
+        /**
+         * @description The reason why a reader is listed as an upper bound.
+         * @enum {string}
+         */
+        ReaderDoubt: "no-keys" | "keys-erased" | "name-reused";
         /** @description The number of records of a table. */
         RecordCount: {
             /**
@@ -7812,6 +7863,23 @@ export interface components {
             valid: boolean;
             /** @description The version. */
             version: string;
+        };
+        /** @description Data of a person that an erasure does not remove, or not yet. */
+        RemainsView: {
+            /**
+             * Format: int64
+             * @description The number of items.
+             */
+            count: number;
+            /**
+             * Format: int64
+             * @description The time at which the last of them goes, in Unix milliseconds, if that is known.
+             */
+            until_ms?: number | null;
+            /** @description The kind and place of the data. */
+            what: string;
+            /** @description The reason. */
+            why: string;
         };
         /** @description A node that was removed, with the record of its key. */
         RemovedNode: {
@@ -8769,6 +8837,10 @@ export interface components {
          *     }
          */
         SubjectAct: {
+            /** @description Whether `find` only returns its result. */
+            dry_run?: boolean;
+            /** @description The ids of matches. */
+            matches?: string[];
             /** @description The keys of records by table, and the names of recordings by bucket. Only the ids of their versions are stored. */
             records?: {
                 [key: string]: string[];
@@ -8779,6 +8851,66 @@ export interface components {
             subjects?: string[];
             /** @description The answer. */
             text?: string | null;
+            /** @description The person's mail addresses, telephone numbers, names and ids: at most 20. Only keyed hashes are stored. */
+            values?: string[];
+        };
+        /** @description A record or recording that a search has found. */
+        SubjectMatch: {
+            /** @description Whether that is dropped. */
+            dropped: boolean;
+            /** @description The field that has matched. */
+            field: string;
+            /** @description Its id within the request. */
+            id: string;
+            /** @description The key or the recording's name, if the session may read it; the id of a recording that is gone or unfinished. */
+            key?: string | null;
+            /** @description The place of that value. */
+            place: components["schemas"]["MatchPlace"];
+            /** @description The kind of match. */
+            reason: components["schemas"]["MatchReason"];
+            /** @description Whether it is part of the request. */
+            state: components["schemas"]["MatchState"];
+            /** @description The table or bucket. */
+            table: string;
+        };
+        /** @description The reads of one account in one table and region, by one route. */
+        SubjectReader: {
+            /** @description The login. */
+            account: string;
+            doubt?: components["schemas"]["ReaderDoubt"] | null;
+            /**
+             * Format: int64
+             * @description The time of the first read, in Unix milliseconds.
+             */
+            first_ms: number;
+            /**
+             * Format: int64
+             * @description The time of the last read, in Unix milliseconds.
+             */
+            last_ms: number;
+            /**
+             * Format: int64
+             * @description The number of entries in the audit log.
+             */
+            reads: number;
+            /** @description The region that served the reads. */
+            region: string;
+            /**
+             * @description The route: `record`, `list`, `changes`, `conflicts`, `duplicates`, `check`, `audit`, `sql`, `listen` or
+             *     `metadata`.
+             */
+            route: string;
+            /** @description The name that the table or bucket had at the time. */
+            table: string;
+        };
+        /** @description The readers in a part of the audit logs. The same reader can be on several pages. */
+        SubjectReaders: {
+            /** @description The token of the next page, for `page_token`; `null` at the end. An empty page can have one. */
+            next_page_token?: string | null;
+            /** @description The readers, by account. */
+            readers: components["schemas"]["SubjectReader"][];
+            /** @description The regions and periods that may have further readers. The answer is complete only if no page names any. */
+            unsearched: components["schemas"]["UnsearchedLog"][];
         };
         /** @description A request of a data subject. */
         SubjectRequest: {
@@ -8802,7 +8934,7 @@ export interface components {
             owner: string;
             /**
              * @description The keys of the person's records by table, and the ids of their recordings' versions by bucket. Only
-             *     administrators and the owner see them.
+             *     administrators and the owner see them, and those that a search has found only if they may read the table.
              */
             records: {
                 [key: string]: string[];
@@ -8814,6 +8946,9 @@ export interface components {
             restricted: number;
             /** @description The right. */
             right: string;
+            search?: components["schemas"]["SubjectSearch"] | null;
+            /** @description Whether the step is still searching. Send it again until this is absent; nothing has changed before. */
+            searching?: boolean;
             /** @description The steps so far, in words. */
             steps: string[];
         };
@@ -8827,11 +8962,20 @@ export interface components {
          * @enum {string}
          */
         SubjectRight: "access" | "rectification" | "erasure" | "restriction" | "portability";
+        /** @description The result of a search for a person. */
+        SubjectSearch: {
+            /** @description The matches in tables and buckets. */
+            matches: components["schemas"]["SubjectMatch"][];
+            /** @description The matches in other places, which are neither exported nor erased. */
+            remains: components["schemas"]["RemainsView"][];
+            /** @description The places that were left out, each with the reason. `export` and `erase` are refused while there are any. */
+            unsearched: string[];
+        };
         /**
          * @description A step in the handling of a request.
          * @enum {string}
          */
-        SubjectStep: "add" | "export" | "restrict" | "lift" | "erase" | "close";
+        SubjectStep: "find" | "remove" | "add" | "export" | "restrict" | "lift" | "erase" | "close";
         /** @description A mute of an incident's notifications. Its risk is still computed. */
         Suppress: {
             /**
@@ -9518,6 +9662,18 @@ export interface components {
             /** @description Their names, or the ids of those without one. */
             rules: string[];
         };
+        /** @description A part of a region's audit logs that was not searched. */
+        UnsearchedLog: {
+            /** @description The reason, in words. */
+            reason: string;
+            /** @description The region. */
+            region: string;
+            /**
+             * Format: int64
+             * @description The end of the period, in Unix milliseconds; `null` if it has none, or that is not known.
+             */
+            until_ms?: number | null;
+        };
         /**
          * @description Changes of a user. Everything that is absent stays. All sessions of the user end.
          * @example {
@@ -9611,6 +9767,18 @@ export interface components {
             tenant?: string | null;
             /** @description The roles that do not count now, each with the reason. */
             withheld?: string[];
+        };
+        /** @description The result of the search by which an erasure checks itself. */
+        VerificationView: {
+            /** @description The person's data that stays, as of the latest search. */
+            remains: components["schemas"]["RemainsView"][];
+            /** @description The places that the latest search has left out, each with the reason. It is repeated until there are none. */
+            unsearched: string[];
+            /**
+             * Format: int64
+             * @description The time of a complete search after the erasure had ended, in Unix milliseconds. It has found only `remains`.
+             */
+            verified_ms?: number | null;
         };
         /** @description A page of a record's versions. */
         VersionList: {
@@ -16362,6 +16530,49 @@ export interface operations {
             };
         };
     };
+    subject_readers: {
+        parameters: {
+            query?: {
+                /** @description The `next_page_token` of the previous page. */
+                page_token?: string;
+            };
+            header?: never;
+            path: {
+                /** @description The id of the object. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SubjectReaders"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     tenants: {
         parameters: {
             query?: never;
@@ -17997,6 +18208,11 @@ export interface operations {
                 filter?: string;
                 /** @description Whether each change has `old` and `new`: the record just before and after it. Needs the table's `history_days`. */
                 images?: boolean;
+                /**
+                 * @description Whether the beginning and the end of a data subject's restriction come as changes with `restricted`: the first
+                 *     like a deletion, the second with the record.
+                 */
+                restrictions?: boolean;
                 /**
                  * @description Whether the consumer keeps a copy of the records. It then gets `410` once records look different without a
                  *     change, as after a restriction, and `425` from a region that is behind its position. If this is absent, a feed

@@ -88,6 +88,8 @@ pub mod since {
     pub const LAST_FIELDS: Edition = Fourth;
     /// Positions in the change feed name the restrictions and fields with which the records were read.
     pub const LIVE_VIEWS: Edition = Fourth;
+    /// Nodes search for a person, and erasures are verified and repeated by that search.
+    pub const SUBJECT_SEARCH: Edition = Fourth;
 }
 
 impl Edition {

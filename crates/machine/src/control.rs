@@ -19,6 +19,7 @@ mod effective;
 pub mod erasure;
 mod evolve;
 mod expiry;
+pub mod follow_up;
 pub mod gaps;
 pub mod instructions;
 mod load;

@@ -110,7 +110,7 @@ impl Topics {
         replica::caller::register(&mut calls, &self.node);
         replica::audit_log::holder::register(&mut calls, &self.node);
         crate::cluster::groups::register(&mut calls, &self.node);
-        store::retention::erasure::register(&mut calls, &self.node);
+        store::retention::erasure::register(&mut calls, &self.retention);
         self.recordings.register(&mut calls);
         crate::proof::register(&mut calls, &self.recordings);
         self.backups.register(&mut calls);

@@ -49,6 +49,7 @@ impl Recordings {
     /// Registers the handlers of other nodes' requests.
     pub fn register(self: &Arc<Self>, calls: &mut Calls) {
         rows::register(calls, &self.node);
+        lifecycle::abort::register(calls, &self.node);
         lifecycle::home::register(calls, &self.node);
         routes::register(calls, &self.node);
         encrypted::register(calls, &self.copies);

@@ -4,6 +4,7 @@
 //! one region would race a deletion in another. Every removal passes [`lock::obstacle`], whose order is: the tenant's
 //! legal hold, the version's, its retention.
 
+pub(crate) mod abort;
 pub(crate) mod collect;
 pub(crate) mod home;
 pub mod lock;

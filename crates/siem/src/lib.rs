@@ -16,6 +16,7 @@ pub mod detection;
 pub mod incidents;
 pub mod ingest;
 pub mod list;
+mod mentions;
 pub mod needs;
 pub mod permission;
 pub mod rules;

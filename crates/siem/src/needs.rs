@@ -5,13 +5,16 @@ use crate::incidents::Incidents;
 use crate::incidents::change_log::POSITION;
 use crate::ingest::event_log::Taken;
 use crate::ingest::streams;
+use crate::mentions;
 use crate::search::Search;
-use model::Origin;
+use machine::control::follow_up::{Fingerprints, Remains};
 use model::codec::decode;
+use model::{Origin, Tenant};
 use replica::Node;
 use std::io;
 use std::sync::Arc;
 use store::retention::Consumers;
+use store::retention::search::Found;
 
 /// The leased task that reconciles the events of sites, and the row with its position in the event log.
 pub const SITES_TASK: &str = "sites";
@@ -38,6 +41,7 @@ impl Needs {
     }
 }
 
+#[async_trait::async_trait]
 impl Consumers for Needs {
     // Lowers `last`, the last change of `origin` that may be purged, to what all consumers have read. Changes contain
     // the match records that detection reads, and this region's own also feed grouping and the outbox.
@@ -67,5 +71,13 @@ impl Consumers for Needs {
 
     fn received_ms(&self, event: &[u8]) -> Option<u64> {
         Taken::read(event).ok().map(|event| event.raw.received_ms)
+    }
+
+    async fn search_events(&self, owner: &Tenant, person: &Fingerprints, from: u64) -> Option<(Found, Option<u64>)> {
+        mentions::in_events(&self.node, &self.search, owner, person, from).await
+    }
+
+    fn search_alerts(&self, owner: &Tenant, person: &Fingerprints) -> api::ApiResult<Vec<Remains>> {
+        mentions::in_alerts(&self.node, owner, person)
     }
 }

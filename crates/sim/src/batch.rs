@@ -27,6 +27,7 @@ impl Job {
         let mut arguments = match self.load {
             Load::Model => Vec::new(),
             Load::Logs => vec!["--logs".to_owned()],
+            Load::Subjects => vec!["--subjects".to_owned()],
             Load::Hunt(kills) => vec![format!("--hunt={kills}")],
             Load::Topology(scenario) => scenario_arguments(scenario),
             Load::Scale { regions, nodes } => {

@@ -181,6 +181,7 @@ pub fn slice(number: u64, count: u64, seconds: Option<u64>) -> anyhow::Result<bo
         (Load::Model, RECORDINGS_FROM, own, &unlimited, 1),
         (Load::Model, QUERIES_FROM, own, &unlimited, 1),
         (Load::Model, PROTECTIONS_FROM, logs, &unlimited, 1),
+        (Load::Subjects, 1, own, &unlimited, 1),
         (Load::Model, 1, count, &budget, repeated),
         (Load::Logs, 1, logs, &unlimited, repeated),
     ] {

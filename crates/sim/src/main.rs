@@ -34,6 +34,9 @@ struct Arguments {
     /// Counts the entries of change logs, audit logs and the event log, instead of running the reference model.
     #[arg(long, global = true)]
     logs: bool,
+    /// Erases one of two people by a request, and looks for her in all routes, all storage and a restored backup.
+    #[arg(long, global = true, conflicts_with = "logs")]
+    subjects: bool,
     /// Kills nodes that hold leases, this many times, and injects no other faults.
     #[arg(long, conflicts_with = "logs")]
     hunt: Option<u64>,
@@ -169,7 +172,8 @@ struct Host {
 
 fn main() -> anyhow::Result<ExitCode> {
     let arguments = Arguments::parse();
-    let load = arguments.hunt.map_or(if arguments.logs { Load::Logs } else { Load::Model }, Load::Hunt);
+    let load = if arguments.subjects { Load::Subjects } else { Load::Model };
+    let load = arguments.hunt.map_or(if arguments.logs { Load::Logs } else { load }, Load::Hunt);
     let verbosity = match arguments.verbose {
         _ if arguments.dump => Verbosity::Events,
         0 if arguments.tracing.is_none() => Verbosity::Quiet,

@@ -7,6 +7,7 @@ mod model;
 pub mod options;
 mod scale;
 mod settle;
+mod subjects;
 
 use crate::check::events;
 use crate::logging;
@@ -51,6 +52,7 @@ async fn perform(options: Options) -> Report {
     logging::begin();
     let (shape, empty_kib) = match options.load {
         Load::Model => (model::shape(&options.swarm()), None),
+        Load::Subjects => (subjects::shape(&options), None),
         Load::Logs | Load::Hunt(_) => (logs::shape(options.seed), None),
         Load::Topology(scenario) => (changes::shape(&options, scenario), None),
         Load::Scale { regions, nodes } => (scale::shape(&options, regions, nodes), scale::resident_kib()),
@@ -67,6 +69,7 @@ async fn perform(options: Options) -> Report {
         (Ok(()), Load::Scale { regions, nodes }) => {
             Box::pin(scale::play(options, Course::Grow { regions, nodes }, empty_kib, &mut world, &mut report)).await
         }
+        (Ok(()), Load::Subjects) => Box::pin(subjects::play(options, &mut world, &mut report)).await,
         (Ok(()), Load::Logs | Load::Hunt(_)) => logs::play(options, &mut world, &mut report).await,
     };
     outcome.unwrap_or_else(|finding| trace.finding(finding));

@@ -50,6 +50,11 @@ pub(crate) const fn logs(plant: Plant, check: &'static str) -> Trial {
     Trial { load: Some(Load::Logs), ..model(plant, check, &[]) }
 }
 
+/// A bug in the search for a person, or in her erasure.
+const fn subject(defect: Defect, check: &'static str) -> Trial {
+    Trial { load: Some(Load::Subjects), ..model(Plant::Inside(defect), check, &[]) }
+}
+
 /// A bug that shows when leaseholders are killed.
 pub(crate) const fn hunt(plant: Plant, check: &'static str) -> Trial {
     Trial { load: Some(Load::Hunt(20)), ..model(plant, check, &[]) }
@@ -119,6 +124,10 @@ pub const TRIALS: &[Trial] = {
         model(Inside(store::defects::EXTENSION_IGNORED), "records", &[DueTimes]).under(&[Fault::Sever]).at(2_000_272),
         model(Inside(machine::defects::MERGED_TWICE), "pages", &[Queries]).at(QUERIES_FROM),
         model(Plant::RestrictionForgotten, "protections", &[Protections, Backups]).at(PROTECTIONS_FROM),
+        subject(store::defects::PAST_UNSEARCHED, "subject"),
+        subject(store::defects::REFERENCES_UNFOLLOWED, "subject"),
+        subject(store::defects::ERASURE_ABANDONED, "subject"),
+        subject(store::defects::TYPES_IGNORED, "stranger"),
         logs(Plant::EarlyAck, "durability"),
         logs(Plant::VoteForgotten, "durability"),
         logs(Plant::DuplicateApply, "twice"),

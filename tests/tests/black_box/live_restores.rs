@@ -193,3 +193,54 @@ async fn a_region_whose_backups_are_from_before_a_tenant_came_copies_it_from_ano
     assert_ne!(site.app("us-1").get(&record("acme", "call")).await.status, 404);
     site.has("us-1", "call").await;
 }
+
+#[tokio::test]
+async fn a_certificate_lists_the_events_that_stay_and_no_restore_brings_the_person_back() {
+    const PHONE: &str = "+41445550102";
+    let mut site = Site::on(backed_up("eu,us,ap", "1").await, &["eu", "us"]).await;
+    let subjects = |site: &Site, line: &str| {
+        run(&site.bed, &site.owner, &format!("subjects {line}").split(' ').collect::<Vec<_>>())
+    };
+    let (owner, recordings) = (site.owner.clone(), format!("{BUCKET}/recordings"));
+    site.admin.patch("/v1/retention", json!({"logs": {"changes": 1}})).await.is(200);
+    // Once this is overwritten, nothing but the backup says whose it was.
+    owner.post(&recordings, json!({"name": "a", "content": "AAAA", "metadata": {"caller": PHONE}})).await.is(201);
+    owner.put(&record("acme", "c-9"), json!({"fields": {"name": "044 555 01 02"}})).await.is(201);
+    let sender = person(&owner, "pbx", "acme", json!([{"role": "soc"}])).await;
+    let event = json!({"message": format!("call from {PHONE}")}).to_string();
+    assert!(
+        sender
+            .ask(reqwest::Method::POST, "/v1/events")
+            .body("application/x-ndjson", event)
+            .send()
+            .await
+            .status
+            .is_success()
+    );
+    back_up(&site.bed, &site.admin);
+    let at = now().await;
+    owner.post(&recordings, json!({"name": "a", "content": "BBBB"})).await.is(201);
+    owner.ask(reqwest::Method::DELETE, &record("acme", "c-9")).header("if-match", "*").send().await.is(204);
+
+    done(&subjects(&site, "open r --right erasure"));
+    site.bed.kill("us-1");
+    until("the control group has a leader", async || subjects(&site, "lift r").status.success().then_some(())).await;
+    fails(&subjects(&site, &format!("find r {PHONE}")), "left out region us");
+    fails(&subjects(&site, "erase r --yes"), "left out region us");
+    site.bed.spawn("us-1", &[]);
+    site.bed.ready("us-1").await;
+    let found = done(&subjects(&site, "find r"));
+    assert!(found.contains("contacts/c-9") && found.contains("audit log"), "{found}");
+    done(&subjects(&site, "erase r --yes"));
+    let list = async || {
+        Some(done(&run(&site.bed, &owner, &["erasures", "list"]))).filter(|list| list.contains("was verified"))
+    };
+    let certificate = until("the erasure is verified", list).await;
+    assert!(certificate.contains("leaves events in region eu (1), until"), "{certificate}");
+
+    back_up(&site.bed, &site.admin);
+    let said = done(&from_eu(&site, &format!("recordings acme/calls --into old --at {at}")));
+    assert!(said.contains("0 versions restored, 1 are erased"), "{said}");
+    done(&from_eu(&site, &format!("tables acme/contacts --at {at} --suffix=-old")));
+    assert_eq!(owner.get(&format!("{TENANT}/tables/contacts-old/count")).await.is(200).json()["count"], 0);
+}

@@ -9,6 +9,8 @@ use super::{Progress, Source};
 use crate::Chain;
 use crate::blob::file::Tag;
 use crate::schedule::part::{CONTROL, part_name};
+use ::store::retention::erasure::follow_up::covering;
+use ::store::retention::search::terms::{self, Degree};
 use anyhow::{Context as _, bail};
 use archive::Archive;
 use blobs::{BlobName, Id};
@@ -21,7 +23,7 @@ use machine::control::Control;
 use machine::keys::KEYSPACES;
 use model::cluster::Cluster;
 use model::entropy::Entropy;
-use model::{Record, Table, Tenant};
+use model::{FieldState, Record, Table, Tenant};
 use recordings::keys::TenantKey;
 use recordings::lifecycle::lock::LockChange;
 use recordings::lifecycle::relock;
@@ -114,6 +116,8 @@ pub struct Scratch {
     pub moment_ms: u64,
     pub locks: super::locks::Locks,
     control: Control,
+    /// The control plane of the last backup, for its erasures.
+    latest: Control,
     rebuild: Rebuild,
     recipients: Option<Tag>,
     _temporary: Temporary,
@@ -146,12 +150,32 @@ impl Scratch {
         let locks = source.later_locks(&chain, &plane, tables, &temporary.engine)?;
         let moment_ms = source.at_ms.unwrap_or(u64::MAX).min(chain.last.moment_ms);
         let recipients = chain.last.recipients.map(Tag::from);
-        Ok(Self { tenant, moment_ms, locks, control: plane.control, rebuild, recipients, _temporary: temporary })
+        let mut latest = source.latest(&plane.cluster)?.control;
+        latest.erasures.retain(|_, erasure| erasure.tenant == tenant.id && erasure.at_ms >= moment_ms);
+        Ok(Self {
+            tenant,
+            moment_ms,
+            locks,
+            latest,
+            control: plane.control,
+            rebuild,
+            recipients,
+            _temporary: temporary,
+        })
     }
 
     /// Returns the description of a table, with its rules and indexes.
     pub fn describe(&self, table: &Table) -> TableView {
         ::store::catalog::table_view::describe_table(&self.control, self.tenant.id, table, |_| true)
+    }
+
+    /// Returns whether a record has a value of a person whom a later erasure has searched for.
+    pub fn is_forgotten(&self, table: &Table, key: &str, record: &Record) -> bool {
+        let values = || record.visible().filter(|(_, state)| !matches!(state, FieldState::Counter { .. }));
+        covering(&self.latest, self.tenant.id, table.id, key, record.version().hlc.wall_ms()).any(|person| {
+            let degrees = values().map(|(_, state)| terms::in_value(person, &state.value()));
+            degrees.chain([terms::in_text(person, key)]).any(|degree| degree == Some(Degree::Whole))
+        })
     }
 
     pub fn settings(&self, bucket: &Table) -> Option<model::bucket::BucketSettings> {

@@ -169,9 +169,11 @@ impl<'a> Job<'a> {
     /// Returns whether a record must stay erased: the erasure came after the backup, or the record has values from
     /// before the erasure, as it may in a region that the erasure had not reached yet.
     fn is_erased(&self, key: &str, record: &Record) -> bool {
-        self.erased.get(key).is_some_and(|at_ms| {
-            *at_ms >= self.scratch.moment_ms || record.visible().any(|(_, state)| state.stamp().hlc.wall_ms() < *at_ms)
-        })
+        self.scratch.is_forgotten(self.table, key, record)
+            || self.erased.get(key).is_some_and(|at_ms| {
+                *at_ms >= self.scratch.moment_ms
+                    || record.visible().any(|(_, state)| state.stamp().hlc.wall_ms() < *at_ms)
+            })
     }
 
     /// Creates the table without constraints, which stored records need not meet, and writes the records. Returns their

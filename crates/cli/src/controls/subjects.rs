@@ -3,17 +3,16 @@
 use crate::connection::{Client, Remote, Response};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, left, time};
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::Subcommand;
+use controls::types::{MatchState, SubjectMatch, SubjectSearch};
 use controls::types::{NewSubjectRequest, SubjectAct, SubjectRequest, SubjectRequestList, SubjectRight, SubjectStep};
-use holdfast_client::{Error, Find, Kind, encode};
+use holdfast_client::encode;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use store::types::TableList;
+use store::types::{MatchPlace, MatchReason};
 
 const PATH: &str = "/v1/subject-requests";
-/// The shortest value that is searched for. Shorter ones match other people.
-const VALUE_CHARACTERS_MIN: usize = 3;
 
 type Keys = BTreeMap<String, BTreeSet<String>>;
 
@@ -40,24 +39,31 @@ pub enum Command {
     },
     /// List the requests with their deadlines and steps.
     List,
-    /// Read all tables that you may read, and add the records in which a key or a value is one of these, with the
-    /// recordings that they refer to, and those that have one as their subject.
+    /// Search all regions for the person, and add the records and recordings that have one of these values or refer to
+    /// such a record. Without values, repeat the search.
     Find {
         /// The reference.
         id: String,
-        /// Mail addresses, telephone numbers, names. Case, spaces and punctuation do not count.
-        #[arg(required = true)]
+        /// Mail addresses, telephone numbers, names and ids. Case does not count, nor does a number's spelling.
         values: Vec<String>,
-        /// Only list the records.
+        /// Only list the matches.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Add records by their keys, and recordings by their names.
+    /// Add matches by their ids, records by their keys, and recordings by their names.
     Add {
         /// The reference.
         id: String,
-        /// The records, such as contacts/c-9.
-        #[arg(value_name = "TABLE/KEY", required = true)]
+        /// The ids of matches, or records such as contacts/c-9.
+        #[arg(value_name = "MATCH|TABLE/KEY", required = true)]
+        records: Vec<String>,
+    },
+    /// Take matches out of the request, because they are not the person's.
+    Remove {
+        /// The reference.
+        id: String,
+        /// The ids of matches, or records such as calls/17.
+        #[arg(value_name = "MATCH|TABLE/KEY", required = true)]
         records: Vec<String>,
     },
     /// Print the person's records as JSON.
@@ -99,8 +105,6 @@ pub enum Command {
 
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = &remote.connect().await?;
-    let plain = |step| SubjectAct { step, records: Keys::new(), subjects: BTreeSet::new(), text: None };
-    let mut skipped = Vec::new();
     let (id, act) = match command {
         Command::List => return remote.print(&client.get(PATH).await?, |all: SubjectRequestList| list(&all.requests)),
         Command::Open { id, right, received, owner } => {
@@ -109,25 +113,10 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             return remote.print(&opened, |request| list(&[request]));
         }
         Command::Find { id, values, dry_run } => {
-            let records = find(client, &values, &mut skipped).await?;
-            let names = records.iter().flat_map(|(table, keys)| keys.iter().map(move |key| format!("{table}/{key}")));
-            let names = show::lines(names);
-            if dry_run {
-                remote.print(&Response(serde_json::json!(records)), |_: Value| names)?;
-                return ensure_complete(&skipped);
-            }
-            eprintln!("{names}");
-            let subjects = if has_buckets(client).await? { BTreeSet::from_iter(values) } else { BTreeSet::new() };
-            (id, SubjectAct { records, subjects, ..plain(SubjectStep::Add) })
+            (id, SubjectAct { values: values.into_iter().collect(), dry_run, ..plain(SubjectStep::Find) })
         }
-        Command::Add { id, records } => {
-            let mut act = plain(SubjectStep::Add);
-            for record in &records {
-                let (table, key) = record.split_once('/').with_context(|| format!("'{record}' is not TABLE/KEY"))?;
-                act.records.entry(table.into()).or_default().insert(key.into());
-            }
-            (id, act)
-        }
+        Command::Add { id, records } => (id, about(SubjectStep::Add, records)),
+        Command::Remove { id, records } => (id, about(SubjectStep::Remove, records)),
         Command::Export { id } => (id, plain(SubjectStep::Export)),
         Command::Restrict { id } => (id, plain(SubjectStep::Restrict)),
         Command::Readers { id } => return super::readers::run(remote, client, &id).await,
@@ -138,90 +127,94 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         }
         Command::Close { id, answer } => (id, SubjectAct { text: Some(answer), ..plain(SubjectStep::Close) }),
     };
-    let response = client.post(&format!("{PATH}/{}", encode(&id)), &act).await?;
+    let (response, request) = send(client, &id, &act).await?;
     if act.step == SubjectStep::Export {
         println!("{:#}", response.0["exported"]);
+        eprintln!("{}", show::lines(request.steps.last()));
         return Ok(());
     }
-    remote.print(&response, |request| list(&[request]))?;
-    ensure_complete(&skipped)
-}
-
-fn ensure_complete(skipped: &[String]) -> Result<()> {
-    ensure!(
-        skipped.is_empty(),
-        "the search is incomplete: repeat it once you may read {}, or use `holdfast subjects add`",
-        skipped.join(", ")
-    );
+    let search = request.search.clone().unwrap_or_default();
+    if act.dry_run {
+        let mut keys = Keys::new();
+        for one in search.matches.iter().filter(|one| one.state != MatchState::Removed) {
+            keys.entry(one.table.clone()).or_default().extend(one.key.clone());
+        }
+        remote.print(&Response(serde_json::json!(keys)), |_: Value| matches(&id, &search))?;
+    } else {
+        let found = request.search.as_ref().map(|search| matches(&id, search) + "\n\n").unwrap_or_default();
+        remote.print(&response, |request| found + &list(&[request]))?;
+    }
+    if act.step == SubjectStep::Erase {
+        eprintln!("`holdfast erasures list` shows its progress, and is the certificate.");
+    }
+    ensure!(search.unsearched.is_empty(), "the search is incomplete; it has left out {}", search.unsearched.join("; "));
     Ok(())
 }
 
-/// Returns whether the session sees a bucket. Earlier releases have none, and refuse a search by subject.
-async fn has_buckets(client: &Client) -> Result<bool> {
-    let tenant = client.me().await?.user.tenant.unwrap_or_default();
-    let found: Option<Value> = client.find(&format!("/v1/tenants/{tenant}/buckets")).await?;
-    Ok(found.is_some_and(|found| found["buckets"].as_array().is_some_and(|all| !all.is_empty())))
+fn plain(step: SubjectStep) -> SubjectAct {
+    let (records, subjects, values, matches) = Default::default();
+    SubjectAct { step, records, subjects, values, matches, dry_run: false, text: None }
 }
 
-/// Returns whether an error only keeps the session from one table.
-fn is_denied(error: &Error) -> bool {
-    matches!(error.kind(), Some(Kind::Forbidden | Kind::NotInstructed | Kind::NotFound))
+fn about(step: SubjectStep, names: Vec<String>) -> SubjectAct {
+    let mut act = plain(step);
+    for name in names {
+        match name.split_once('/') {
+            Some((table, key)) => act.records.entry(table.into()).or_default().insert(key.into()),
+            None => act.matches.insert(name),
+        };
+    }
+    act
 }
 
-/// Reads every table, because a person's data is also in fields without an index. Those that the session may not read
-/// to their end are added to `skipped`.
-async fn find(client: &Client, values: &[String], skipped: &mut Vec<String>) -> Result<Keys> {
-    let wanted: BTreeSet<String> = values.iter().map(|value| comparable(value)).collect();
-    let is_long = |value: &String| value.chars().count() >= VALUE_CHARACTERS_MIN;
-    ensure!(wanted.iter().all(is_long), "a value needs at least {VALUE_CHARACTERS_MIN} letters or digits");
-    let tenant = client.me().await?.user.tenant.context("only accounts of a tenant have data subjects")?;
-    let TableList { tables, .. } = client.read(&format!("/v1/tenants/{tenant}/tables")).await?;
-    let mut found = Keys::new();
-    for table in &tables {
-        let mut records = client.retrying().cluster().table(&tenant, &table.name).find(Find::all());
-        loop {
-            let record = match records.next().await {
-                Ok(Some(record)) => record,
-                Ok(None) => break,
-                Err(error) if is_denied(&error) => {
-                    eprintln!("Skipped the table {}: {error}", table.name);
-                    skipped.push(table.name.clone());
-                    break;
-                }
-                Err(error) => return Err(error).with_context(|| format!("the table {}", table.name)),
-            };
-            if wanted.contains(&comparable(&record.key)) || record.fields.values().any(|value| has(value, &wanted)) {
-                for field in &table.fields {
-                    // A reference is shown only to those who see its target, so one to no listed table is to a bucket.
-                    let bucket = field.references.as_ref().filter(|to| tables.iter().all(|other| other.name != **to));
-                    if let (Some(bucket), Some(Value::String(name))) = (bucket, record.fields.get(&field.name)) {
-                        found.entry(bucket.clone()).or_default().insert(name.clone());
-                    }
-                }
-                found.entry(table.name.clone()).or_default().insert(record.key);
-            }
+/// Sends a step until its search has ended.
+async fn send(client: &Client, id: &str, act: &SubjectAct) -> Result<(Response, SubjectRequest)> {
+    let mut is_first = true;
+    loop {
+        let response = client.post(&format!("{PATH}/{}", encode(id)), act).await?;
+        let request: SubjectRequest = serde_json::from_value(response.0.clone())?;
+        if !request.searching {
+            return Ok((response, request));
+        }
+        if std::mem::take(&mut is_first) {
+            eprintln!("Searching. This reads all data of the tenant, and its audit logs.");
         }
     }
-    let searched = tables.iter().map(|one| &one.name).filter(|name| !skipped.contains(*name));
-    eprintln!("Searched the tables and fields that you may read: {}", show::list(searched));
-    Ok(found)
 }
 
-/// Returns whether a value, or one inside it, is among the wanted ones.
-fn has(value: &Value, wanted: &BTreeSet<String>) -> bool {
-    match value {
-        Value::String(text) => wanted.contains(&comparable(text)),
-        Value::Number(number) => wanted.contains(&number.to_string()),
-        Value::Array(items) => items.iter().any(|item| has(item, wanted)),
-        Value::Object(members) => members.values().any(|member| has(member, wanted)),
-        Value::Null | Value::Bool(_) => false,
+fn matches(id: &str, search: &SubjectSearch) -> String {
+    let row = |one: &SubjectMatch| {
+        let reason = match one.reason {
+            MatchReason::Value => "has the value",
+            MatchReason::Referenced => "a match refers to it",
+            MatchReason::Reference => "refers to a match",
+            MatchReason::Mention => "mentions the value",
+            MatchReason::Copy => "copy of a match",
+            MatchReason::Named => "added",
+        };
+        let place = match one.place {
+            MatchPlace::Record => "present value",
+            MatchPlace::Version => "earlier version",
+            MatchPlace::Conflict => "conflict",
+            MatchPlace::Audit => "audit log",
+        };
+        let record = format!(
+            "{}/{}{}",
+            one.table,
+            one.key.as_deref().unwrap_or("(hidden)"),
+            show::when(one.dropped, " (dropped)")
+        );
+        cells![one.id, record, one.field, reason, place, one.state]
+    };
+    let header = ["match", "record", "field", "why", "in", "state"];
+    let mut lines = vec![show::table_or("No record or recording matches.", header, search.matches.iter().map(row))];
+    lines.extend(search.remains.iter().map(|one| format!("Also found, and not erased: {}", show::remains(one))));
+    if search.matches.iter().any(|one| one.state == MatchState::Undecided) {
+        lines.push(format!(
+            "Undecided matches may be somebody else's: run `holdfast subjects add {id} MATCH…`, or `remove`."
+        ));
     }
-}
-
-/// Returns a value without case and spaces. Mail addresses keep their punctuation, which tells people apart.
-fn comparable(text: &str) -> String {
-    let is_kept = |letter: &char| letter.is_alphanumeric() || text.contains('@') && !letter.is_whitespace();
-    text.chars().filter(is_kept).flat_map(char::to_lowercase).collect()
+    lines.join("\n")
 }
 
 fn list(requests: &[SubjectRequest]) -> String {
@@ -231,29 +224,4 @@ fn list(requests: &[SubjectRequest]) -> String {
     };
     let header = ["request", "right", "owner", "deadline", "", "restricted", "steps"];
     show::table_or("No requests.", header, requests.iter().map(row))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn a_forbidden_table_is_skipped_and_makes_the_search_incomplete() {
-        let refused = |kind| Error::Refused(Box::new(holdfast_client::Problem { kind, ..Default::default() }));
-        let kinds = [Kind::Forbidden, Kind::NotInstructed, Kind::SessionExpired];
-        assert_eq!(kinds.map(|kind| is_denied(&refused(kind))), [true, true, false]);
-        assert!(ensure_complete(&[]).is_ok());
-        let message = ensure_complete(&["calls".to_owned()]).unwrap_err().to_string();
-        assert!(message.contains("incomplete") && message.contains("calls"), "{message}");
-    }
-
-    #[test]
-    fn a_person_is_found_however_the_value_was_typed_and_nobody_else() {
-        let wanted = ["+41 44 555 01 02", "Ann.Lee@example.com"].map(comparable).into();
-        for value in [json!("+41(44)555-0102"), json!(41_445_550_102_u64), json!({"to": [" ann.lee@EXAMPLE.com"]})] {
-            assert!(has(&value, &wanted), "{value}");
-        }
-        assert!(!has(&json!(["annlee@example.com", "+41 44 555 01 021"]), &wanted));
-    }
 }

@@ -161,7 +161,27 @@ fn list(erasures: &[ErasureView]) -> String {
         lines
             .push("A reader finds the name of a version with `holdfast recordings list TENANT/BUCKET --id ID`.".into());
     }
+    lines.extend(erasures.iter().flat_map(findings));
     lines.join("\n")
+}
+
+/// Returns the lines that say what an erasure has not found, and what it leaves.
+fn findings(erasure: &ErasureView) -> Vec<String> {
+    let mut lines = Vec::from_iter(erasure.continues.map(|first| format!("continues erasure {first}")));
+    lines.extend(erasure.absent.iter().map(|record| format!("found no record {}: check the key", show::plain(record))));
+    if let Some(result) = &erasure.verification {
+        lines.push(match (result.verified_ms, result.remains.is_empty()) {
+            (None, _) => "is not verified yet: it searches again at its end".into(),
+            (at_ms, true) => format!("was verified {}: the search found nothing", time(at_ms)),
+            (at_ms, false) => format!("was verified {}: the search found only the following", time(at_ms)),
+        });
+        lines.extend(result.remains.iter().map(|one| format!("leaves {}", show::remains(one))));
+        lines.extend(result.unsearched.iter().map(|place| format!("could not search {place}")));
+    }
+    let has_left = |region: &&ErasedRegion| erasure.ended_ms.is_some() && region.audit_values.is_none();
+    let left = erasure.regions.iter().filter(has_left);
+    lines.extend(left.map(|one| format!("leaves the backups of {}, which nothing expires: delete them", one.region)));
+    lines.into_iter().map(|line| format!("Erasure {} {line}", erasure.id)).collect()
 }
 
 /// Returns the lines of an erasure's scope that are about recordings.
@@ -171,8 +191,8 @@ fn recordings(found: &ErasedRecordings) -> Vec<String> {
         (erased, 0) => format!("recordings: {erased} erased"),
         (erased, retained) => format!("recordings: {erased} erased, {retained} retained"),
     }];
-    lines.extend(found.more.then(|| "more recordings remain: erase again".to_owned()));
-    lines.extend(found.unreached_regions.iter().map(|region| format!("{region} was not searched: erase again")));
+    lines.extend(found.more.then(|| "more recordings follow".to_owned()));
+    lines.extend(found.unreached_regions.iter().map(|region| format!("{region} follows once it is back")));
     lines
 }
 

@@ -166,6 +166,12 @@ pub fn message(event: &Value) -> String {
     event["message"].as_str().map_or_else(|| parts.join(": "), str::to_owned)
 }
 
+/// Returns data that an erasure leaves, in words.
+pub fn remains(one: &store::types::RemainsView) -> String {
+    let until = one.until_ms.map(|ms| format!(", until {}", time(ms))).unwrap_or_default();
+    plain(&format!("{} ({}){until}, because {}", one.what, one.count, one.why))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

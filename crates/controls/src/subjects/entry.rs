@@ -2,9 +2,7 @@
 
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};
-use machine::control::Control;
 use model::register::Entry;
-use model::{TableId, Tenant};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const KIND: &str = machine::control::register::REQUEST;
@@ -20,18 +18,6 @@ pub(super) fn due_ms(received_ms: u64) -> Option<u64> {
 
 pub(super) fn keys(request: &Entry) -> Keys {
     serde_json::from_str(request.field("records")).unwrap_or_default()
-}
-
-/// Returns the keys by the names of their tables, and of all copies and restores of those. Dropped tables are left out.
-pub(super) fn named(control: &Control, tenant: &Tenant, keys: Keys) -> BTreeMap<String, BTreeSet<String>> {
-    let mut named: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for (id, keys) in keys {
-        let related = control.relatives(tenant.id, TableId::new(id));
-        for table in tenant.tables.iter().filter(|table| related.contains(&table.id)) {
-            named.entry(table.name.clone()).or_default().extend(keys.iter().cloned());
-        }
-    }
-    named
 }
 
 #[cfg(test)]

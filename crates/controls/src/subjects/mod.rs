@@ -1,10 +1,12 @@
 //! Requests of data subjects. Each is an entry `request` of its tenant's register, whose expiry is the deadline.
 //!
-//! It has the keys of the person's records and never their values: those are read with the rights of whoever exports.
+//! It has the keys of the person's records and only keyed hashes of values: those are read with the rights of whoever exports.
 //! A recording is kept as the id of its version under its bucket, because its name may identify the person.
 
 pub(crate) mod conditions;
 mod entry;
+mod find;
+mod matches;
 pub mod readers;
 mod requests;
 pub mod routes;
@@ -19,10 +21,11 @@ pub struct Subjects {
     node: Arc<Node>,
     records: Arc<Records>,
     retention: Arc<Retention>,
+    searches: matches::Searches,
 }
 
 impl Subjects {
-    pub const fn new(node: Arc<Node>, records: Arc<Records>, retention: Arc<Retention>) -> Self {
-        Self { node, records, retention }
+    pub fn new(node: Arc<Node>, records: Arc<Records>, retention: Arc<Retention>) -> Self {
+        Self { node, records, retention, searches: Default::default() }
     }
 }

@@ -1,15 +1,18 @@
 //! The handlers: opening a request, and the steps that answer it.
 
 use super::Subjects;
-use super::entry::{KIND, Keys, due_ms, keys, named};
+use super::entry::{KIND, due_ms, keys};
+use super::matches::Matches;
 use crate::permission;
+use crate::types::MatchState;
 use crate::types::{NewSubjectRequest, SubjectAct, SubjectRequest, SubjectRequestList, SubjectStep};
 use api::ApiResult;
-use api::extract::check_key;
 use api::problem::Problem;
 use api::relay::Place;
 use api::types::{Etag, RecordAt, RecordView, Who};
 use identity::Action;
+use machine::control::destroy::Discarded;
+use machine::control::follow_up::{FollowUp, each};
 use machine::control::register::restriction_id;
 use machine::control::{Control, ControlCommand};
 use model::register::{Content, Entry, Evidence, RegisterChange, kind};
@@ -19,13 +22,13 @@ use replica::platform::word;
 use replica::problems::failed;
 use replica::raft::batch::ProposeFailed;
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use store::retention::erasure::Order;
 use store::retention::{Located, Wanted};
-use store::types::{Level, NewErasure, ReadOptions};
+use store::types::{Level, ReadOptions};
 
 const RESOURCE: &str = "subject-requests";
-/// The highest number of records of a request, which is that of an erasure.
-const RECORDS_MAX: usize = 1_000;
 /// The number of closed requests in a list.
 const CLOSED_MAX: usize = 100;
 
@@ -67,12 +70,21 @@ impl Subjects {
         self.store(who, &id, vec![RegisterChange::Put(content)], &format!("opened for {}", word(&right))).await
     }
 
-    /// Takes a step. The request's owner may add and export; everything else needs an administrator.
+    /// Takes a step. The request's owner may find, add, remove and export; everything else needs an administrator.
     pub async fn act(&self, who: &Who, id: &str, act: SubjectAct) -> ApiResult<SubjectRequest> {
+        // A node that lags would export or erase a match that was just removed.
+        if matches!(act.step, SubjectStep::Export | SubjectStep::Erase) {
+            self.node
+                .confirmed_now()
+                .await
+                .ok_or_else(|| replica::problems::failed_in_control(ProposeFailed::NoLeader))?;
+        }
         let (tenant, control) = (self.tenant(who)?, self.node.control());
         let request = control.register(tenant.id).get(KIND, id);
         let is_owner = request.is_some_and(|request| request.content.owner == who.session.account().login.as_str());
-        if is_owner && matches!(act.step, SubjectStep::Add | SubjectStep::Export) {
+        if is_owner
+            && matches!(act.step, SubjectStep::Find | SubjectStep::Add | SubjectStep::Remove | SubjectStep::Export)
+        {
             self.node.own_tenant(who, &tenant.name).await?;
         } else {
             self.node.permit(who, Action::TableManage, tenant.id, &format!("{RESOURCE}/{id}")).await?;
@@ -82,19 +94,25 @@ impl Subjects {
             return Err(Problem::conflict("the request is closed: open another"));
         }
         let count: usize = keys(request).values().map(|keys| keys.len()).sum();
-        check_step(request, act.step, count)?;
+        check_step(request, &act, count)?;
         let (mut changes, mut exported) = (Vec::new(), None);
         let text = match act.step {
-            SubjectStep::Add => {
-                // The acknowledgement fails if the entry has changed, so that no concurrent addition is lost.
-                changes.push(RegisterChange::Acknowledge(request.content.key(), request.version, who.session.user()));
-                let (content, text) = self.with_records(who, &tenant, request, &act).await?;
-                changes.push(RegisterChange::Put(content));
-                text
+            SubjectStep::Find | SubjectStep::Add | SubjectStep::Remove => {
+                return Box::pin(self.change_records(who, &tenant, request, &act)).await;
             }
             SubjectStep::Export => {
                 let records = exported.insert(self.export(who, &tenant, request).await?);
-                format!("exported {} records", records.values().map(Vec::len).sum::<usize>())
+                let gone = Matches::of(request)
+                    .found
+                    .iter()
+                    .filter(|one| one.state == MatchState::Included && !one.exists)
+                    .count();
+                let rest = if gone == 0 {
+                    String::new()
+                } else {
+                    format!(", and not the earlier values of {gone} deleted ones")
+                };
+                format!("exported {} records{rest}", records.values().map(Vec::len).sum::<usize>())
             }
             SubjectStep::Restrict => {
                 changes.extend(restrictions(&control, &tenant, request).into_iter().map(RegisterChange::Put));
@@ -106,6 +124,10 @@ impl Subjects {
             }
             SubjectStep::Erase => self.erase(who, &tenant, request, count).await?,
             SubjectStep::Close => {
+                let mut matches = Matches::of(request);
+                if !std::mem::take(&mut matches.person.hashes).is_empty() {
+                    changes.push(RegisterChange::Put(matches.stored_in(request)));
+                }
                 let answer = act.text.as_deref().map(str::trim).filter(|text| !text.is_empty());
                 format!("answered: {}", answer.ok_or_else(|| Problem::invalid("text", "say how it was answered"))?)
             }
@@ -117,85 +139,58 @@ impl Subjects {
         Ok(SubjectRequest { exported, ..self.store(who, id, changes, &text).await? })
     }
 
-    /// Begins the erasure of a request's `count` records, and returns the step in words.
-    async fn erase(&self, who: &Who, tenant: &Tenant, request: &Entry, count: usize) -> ApiResult<String> {
-        let (all, mut wanted) = (named(&self.node.control(), tenant, keys(request)), NewErasure::default());
-        for (name, keys) in all {
-            let lists = if tenant.bucket(&name).is_some() { &mut wanted.versions } else { &mut wanted.records };
-            lists.insert(name, Vec::from_iter(keys));
-        }
-        let erasure = self.retention.erase(who, &tenant.name, wanted).await?;
-        // `check_step` lets a step with one of these endings be repeated.
-        let rest = match erasure.recordings {
-            Some(found) if found.retained > 0 => format!(", but locks retain {} recordings", found.retained),
-            Some(found) if found.more => ", and recordings remain for another one".into(),
-            _ => String::new(),
-        };
-        Ok(format!("began erasure {} of {count} records{rest}", erasure.id))
-    }
-
-    /// Adds the ids of the versions that a step names or has the subjects of. Returns the buckets that the session sees
-    /// and may not search.
-    async fn add_recordings(
-        &self,
-        who: &Who,
-        tenant: &Tenant,
-        act: &SubjectAct,
-        all: &mut Keys,
-    ) -> ApiResult<Vec<String>> {
-        if act.subjects.len() > RECORDS_MAX {
-            return Err(Problem::invalid("subjects", format!("at most {RECORDS_MAX}")));
-        }
-        let (capability, mut skipped) = (self.node.capability(&who.session), Vec::new());
-        for bucket in &tenant.tables {
-            let names = act.records.get(&bucket.name);
-            if !bucket.is_bucket() || names.is_none() && act.subjects.is_empty() {
-                continue;
-            }
-            if names.is_none() && capability.allows(Action::RecordRead, bucket.id).is_err() {
-                skipped.extend(capability.allows(Action::TableRead, bucket.id).is_ok().then(|| bucket.name.clone()));
-                continue;
-            }
-            let names = names.cloned().unwrap_or_default();
-            if names.len() > RECORDS_MAX {
-                return Err(Problem::invalid(format!("records.{}", bucket.name), format!("at most {RECORDS_MAX}")));
-            }
-            let wanted = Wanted { names, subjects: act.subjects.clone(), ..Wanted::default() };
-            let place = (tenant.name.as_str(), bucket.name.as_str());
-            let found = self.retention.find_recordings(who, place, &wanted, RECORDS_MAX + 1).await?;
-            all.entry(bucket.id.get()).or_default().extend(found.into_iter().map(|version| version.id));
-        }
-        Ok(skipped)
-    }
-
-    /// Returns the request's content with more records, and the step in words.
-    async fn with_records(
+    async fn change_records(
         &self,
         who: &Who,
         tenant: &Tenant,
         request: &Entry,
         act: &SubjectAct,
-    ) -> ApiResult<(Content, String)> {
-        let mut all: Keys = keys(request);
-        for (table, keys) in &act.records {
-            if tenant.bucket(table).is_some() {
-                continue;
+    ) -> ApiResult<SubjectRequest> {
+        let Some(matches) = self.revise(who, tenant, request, act).await? else {
+            return Ok(SubjectRequest { searching: true, ..self.view(who, tenant, request) });
+        };
+        let (id, key, text) = (&request.content.id, request.content.key(), self.summary(who, tenant, act, &matches));
+        let view = if act.dry_run {
+            let (draft, values) =
+                (self.node.draft(who, audit::Action::SubjectRequest), serde_json::json!({"dry_run": text}));
+            self.node.record(tenant.id, described(draft, format!("{RESOURCE}/{id}"), &values)).await?;
+            self.view(who, tenant, request)
+        } else {
+            // The acknowledgement fails if the entry has changed, so that no concurrent decision is lost.
+            let changes = vec![
+                RegisterChange::Acknowledge(key.clone(), request.version, who.session.user()),
+                RegisterChange::Put(matches.stored_in(request)),
+                RegisterChange::Attest(key, self.step(who, act.step, &text)),
+            ];
+            self.store(who, id, changes, &text).await?
+        };
+        let search =
+            if matches.person.has_values { Some(self.search_view(who, tenant, &matches).await?) } else { None };
+        Ok(SubjectRequest { search, ..view })
+    }
+
+    /// Begins the erasure of a request's `count` records, and returns the step in words.
+    async fn erase(&self, who: &Who, tenant: &Arc<Tenant>, request: &Entry, count: usize) -> ApiResult<String> {
+        let (control, matches) = (self.node.control(), Matches::of(request));
+        let keys = matches.covered(&control, tenant.id);
+        if let Some((copy, _)) = control.copies(tenant.id).find(|(copy, _)| keys.contains_key(&copy.id)) {
+            return Err(Problem::conflict(format!("the copy {} is being made: erase once it is complete", copy.name)));
+        }
+        let (Matches { person, searched_ms, removed: spared, .. }, request) =
+            (matches, Some(request.content.id.clone()));
+        let order =
+            Order::of(&control, tenant, keys, FollowUp { person, searched_ms, spared, request, ..FollowUp::default() });
+        let erasure =
+            Box::pin(self.retention.carry_out(tenant, order, self.node.draft(who, audit::Action::RecordErase))).await?;
+        // `check_step` lets a step with one of these endings be repeated.
+        let rest = match erasure.recordings {
+            Some(found) if found.retained > 0 => format!(", but locks retain {} recordings", found.retained),
+            Some(found) if found.more || !found.unreached_regions.is_empty() => {
+                ", and recordings remain for another one".into()
             }
-            let id = self.node.target(who, Action::TableRead, &tenant.name, table).await?.table.id;
-            keys.iter().try_for_each(|key| check_key(&format!("records.{table}"), key))?;
-            all.entry(id.get()).or_default().extend(keys.iter().cloned());
-        }
-        let skipped = self.add_recordings(who, tenant, act, &mut all).await?;
-        all.retain(|_, keys| !keys.is_empty());
-        let count: usize = all.values().map(|keys| keys.len()).sum();
-        if count > RECORDS_MAX {
-            return Err(Problem::invalid("records", format!("a request has at most {RECORDS_MAX}: open a second one")));
-        }
-        let mut content = request.content.clone();
-        content.fields.insert("records".into(), serde_json::json!(all).to_string());
-        let rest =
-            if skipped.is_empty() { String::new() } else { format!(", and may not search {}", skipped.join(", ")) };
-        Ok((content, format!("found {count} records{rest}")))
+            _ => String::new(),
+        };
+        Ok(format!("began erasure {} of {count} records{rest}", erasure.id))
     }
 
     /// Reads the person's records, restricted ones too. A table that the session may not read whole is an error, because
@@ -209,11 +204,11 @@ impl Subjects {
         let before = self.place(tenant)?;
         let options = ReadOptions { level: Level::Linearizable, is_for_subject: true, ..ReadOptions::default() };
         let mut exported: BTreeMap<String, Vec<RecordView>> = BTreeMap::new();
-        for (table, keys) in named(&self.node.control(), tenant, keys(request)) {
+        for (table, keys) in exportable(&self.node.control(), tenant, request)? {
             if tenant.bucket(&table).is_some() {
                 let (place, wanted) =
                     ((tenant.name.as_str(), table.as_str()), Wanted { versions: keys, ..Wanted::default() });
-                let found = self.retention.find_recordings(who, place, &wanted, RECORDS_MAX).await?;
+                let found = self.retention.find_recordings(who, place, &wanted, usize::MAX).await?;
                 exported.insert(table, found.into_iter().map(recording_view).collect());
                 continue;
             }
@@ -266,13 +261,32 @@ impl Subjects {
             right: request.field("right").into(),
             due_ms: expires_ms.unwrap_or_default(),
             closed_ms: request.closed_ms,
-            records: if sees_keys { named(&self.node.control(), tenant, keys(request)) } else { BTreeMap::new() },
+            records: if sees_keys { self.shown_keys(who, tenant, request) } else { BTreeMap::new() },
             restricted: restricted(&self.node.control(), tenant, &id).count() as u64,
             steps: request.evidence.iter().map(|step| format!("{} {}", step.by, step.text)).collect(),
             exported: None,
+            searching: false,
+            search: None,
             id,
             owner,
         }
+    }
+
+    /// Returns the keys by table, without those that a search has found in a table that the session may not read.
+    fn shown_keys(&self, who: &Who, tenant: &Tenant, request: &Entry) -> BTreeMap<String, BTreeSet<String>> {
+        let matches = Matches::of(request);
+        let (mut all, found) = (
+            matches.covered(&self.node.control(), tenant.id),
+            BTreeSet::from_iter(matches.found.iter().map(|one| &one.key)),
+        );
+        let shown = tenant.tables.iter().filter_map(|table| {
+            let mut keys = all.remove(&table.id)?;
+            if !self.may_read(who, table.id) {
+                keys.retain(|key| !found.contains(key));
+            }
+            Some((table.name.clone(), keys))
+        });
+        shown.collect()
     }
 
     fn is_administrator(&self, who: &Who) -> bool {
@@ -285,20 +299,61 @@ impl Subjects {
 }
 
 /// Returns the entry by which an export names a version. The person gets its bytes from the bucket.
-fn recording_view(Located { id, name, size, created_ms }: Located) -> RecordView {
+fn recording_view(Located { id, name, size, created_ms, .. }: Located) -> RecordView {
     let fields = [("name".to_owned(), name.into()), ("bytes".to_owned(), size.into())].into();
     let etag = Etag::new(id.as_str()).expect("hexadecimal digits make a tag");
     RecordView { key: id, etag, updated_ms: created_ms, fields }
 }
 
-/// Refuses a step that has nothing to do for a request with `count` records.
-fn check_step(request: &Entry, step: SubjectStep, count: usize) -> ApiResult<()> {
+/// Returns the keys to export by table, unless one is out of reach or another request restricts it.
+fn exportable(control: &Control, tenant: &Tenant, request: &Entry) -> ApiResult<Vec<(String, BTreeSet<String>)>> {
+    let (matches, id) = (Matches::of(request), &request.content.id);
+    let (included, mut covered) = (matches.included(), matches.covered(control, tenant.id));
+    let own: BTreeSet<&str> = restricted(control, tenant, id).map(|one| one.content.id.as_str()).collect();
+    if each(&included).any(|(table, key)| {
+        control.restrictions(tenant.id, table).has(key) && !own.contains(&*restriction_id(table, key))
+    }) {
+        return Err(Problem::conflict(format!(
+            "another request restricts one of the records: if it is of the same person, an administrator runs `holdfast \
+             subjects restrict {id}`"
+        )));
+    }
+    for (table, _) in control
+        .dropped_tables(tenant.id)
+        .filter(|(table, _)| !control.is_destroyed(Discarded::Table(tenant.id, table.id)))
+    {
+        let is_gone =
+            |key: &String| matches.found.iter().any(|one| (one.table, &one.key, one.exists) == (table.id, key, false));
+        if included.get(&table.id).is_some_and(|keys| !keys.iter().all(is_gone)) {
+            let advice = "restore it for the export, or remove its matches";
+            return Err(Problem::conflict(format!(
+                "the dropped table {} has records of the person: {advice}",
+                table.name
+            )));
+        }
+    }
+    Ok(tenant.tables.iter().filter_map(|table| Some((table.name.clone(), covered.remove(&table.id)?))).collect())
+}
+
+/// Refuses a step that would be incomplete, or has nothing to do for a request with `count` records.
+fn check_step(request: &Entry, act: &SubjectAct, count: usize) -> ApiResult<()> {
+    let step = act.step;
+    if step != SubjectStep::Find && (act.dry_run || !act.values.is_empty()) {
+        return Err(Problem::invalid("step", "only `find` takes `values` and `dry_run`"));
+    }
+    if !act.matches.is_empty() && !matches!(step, SubjectStep::Add | SubjectStep::Remove) {
+        return Err(Problem::invalid("step", "only `add` and `remove` take `matches`"));
+    }
+    if matches!(step, SubjectStep::Export | SubjectStep::Erase) {
+        Matches::of(request).require_complete()?;
+    }
     if count == 0 && matches!(step, SubjectStep::Export | SubjectStep::Restrict | SubjectStep::Erase) {
         let detail = "the request has no records: `holdfast subjects find` adds them; if there are none, close it";
         return Err(Problem::conflict(detail));
     }
-    // Records are only ever added to a request, so the same number means the same records.
-    let is_same = |earlier: &Evidence| earlier.text.ends_with(&format!(" of {count} records"));
+    let is_same = |earlier: &Evidence| {
+        earlier.arrived_ms >= request.changed_ms && earlier.text.ends_with(&format!(" of {count} records"))
+    };
     if step == SubjectStep::Erase && request.latest(&word(&step)).is_some_and(is_same) {
         return Err(Problem::conflict("the erasure of these records has begun already: see `holdfast erasures list`"));
     }

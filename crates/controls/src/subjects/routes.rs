@@ -38,7 +38,7 @@ async fn open_subject_request(
     json(StatusCode::CREATED, &topic.open(&who, request.value).await?)
 }
 
-/// Add, export, restrict or erase the records of a data subject, or close the request
+/// Find, add, remove, export, restrict or erase the records of a data subject, or close the request
 #[utoipa::path(post, path = "/v1/subject-requests/{id}", tag = "controls", request_body = SubjectAct, params(IdDoc),
     responses((status = 200, body = SubjectRequest)))]
 async fn act_on_subject_request(

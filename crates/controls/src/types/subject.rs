@@ -3,6 +3,7 @@
 use api::types::RecordView;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use store::types::{MatchPlace, MatchReason, RemainsView};
 use utoipa::ToSchema;
 
 /// The right that a data subject exercises.
@@ -43,7 +44,11 @@ pub struct NewSubjectRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum SubjectStep {
-    /// Adds `records`, and the recordings of `subjects`, to those of the person.
+    /// Searches all regions for `values` and those of earlier searches, and adds the certain matches.
+    Find,
+    /// Takes `matches` and `records` out of the request, with all that was found only through them.
+    Remove,
+    /// Adds `matches`, `records`, and the recordings of `subjects`, to those of the person.
     Add,
     /// Returns the person's records, as the session may read them.
     Export,
@@ -58,7 +63,7 @@ pub enum SubjectStep {
 }
 
 /// A step, with its input.
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(example = json!({"step": "add", "records": {"contacts": ["c-9"]}}))]
 pub struct SubjectAct {
@@ -70,6 +75,15 @@ pub struct SubjectAct {
     /// Values of the metadata `subject`, which are searched in the buckets that the session may read, and not stored.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub subjects: BTreeSet<String>,
+    /// The person's mail addresses, telephone numbers, names and ids: at most 20. Only keyed hashes are stored.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub values: BTreeSet<String>,
+    /// The ids of matches.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub matches: BTreeSet<String>,
+    /// Whether `find` only returns its result.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
     /// The answer.
     #[serde(default)]
     #[schema(max_length = 2048)]
@@ -90,7 +104,7 @@ pub struct SubjectRequest {
     /// The time at which it was answered, in Unix milliseconds.
     pub closed_ms: Option<u64>,
     /// The keys of the person's records by table, and the ids of their recordings' versions by bucket. Only
-    /// administrators and the owner see them.
+    /// administrators and the owner see them, and those that a search has found only if they may read the table.
     pub records: BTreeMap<String, BTreeSet<String>>,
     /// The number of its records that are restricted now.
     pub restricted: u64,
@@ -99,6 +113,56 @@ pub struct SubjectRequest {
     /// The records by table, in the response to `export`. A version of a recording has the fields `name` and `bytes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exported: Option<BTreeMap<String, Vec<RecordView>>>,
+    /// Whether the step is still searching. Send it again until this is absent; nothing has changed before.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub searching: bool,
+    /// The result of the latest search, in the response to a step.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub search: Option<SubjectSearch>,
+}
+
+/// The result of a search for a person.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct SubjectSearch {
+    /// The matches in tables and buckets.
+    pub matches: Vec<SubjectMatch>,
+    /// The matches in other places, which are neither exported nor erased.
+    pub remains: Vec<RemainsView>,
+    /// The places that were left out, each with the reason. `export` and `erase` are refused while there are any.
+    pub unsearched: Vec<String>,
+}
+
+/// A record or recording that a search has found.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct SubjectMatch {
+    /// Its id within the request.
+    pub id: String,
+    /// The table or bucket.
+    pub table: String,
+    /// Whether that is dropped.
+    pub dropped: bool,
+    /// The key or the recording's name, if the session may read it; the id of a recording that is gone or unfinished.
+    pub key: Option<String>,
+    /// The field that has matched.
+    pub field: String,
+    /// The place of that value.
+    pub place: MatchPlace,
+    /// The kind of match.
+    pub reason: MatchReason,
+    /// Whether it is part of the request.
+    pub state: MatchState,
+}
+
+/// The decision about a match.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum MatchState {
+    /// It is exported, restricted and erased.
+    Included,
+    /// It may be somebody else's. `export` and `erase` are refused until it is added or removed.
+    Undecided,
+    /// It was taken out.
+    Removed,
 }
 
 /// The requests of a tenant's data subjects.

@@ -6,6 +6,7 @@
 
 pub use super::state::{Cut, Erased, ErasedRecordings, Erasure, Subject};
 
+use super::follow_up::{FollowUp, Keys, Verification};
 use super::retention::{self, RetentionChange};
 use super::state::{Control, ControlOutcome, Discarded, Kept, TableDetails, put_tenant};
 use super::table::put_details;
@@ -44,6 +45,10 @@ pub enum ErasureChange {
     Again(u64),
     /// Like `Records`, after a search for recordings, whose rows are among the records. Since feature version 3.
     Recordings(TenantId, BTreeMap<TableId, BTreeSet<String>>, ErasedRecordings),
+    /// Like `Records` or `Recordings`, with what verifies and repeats it. Since feature version 4.
+    Followed(TenantId, Keys, Option<ErasedRecordings>, Box<FollowUp>),
+    /// The result of a search that began when the erasure had this `ended_ms`. Since feature version 4.
+    Verified(u64, Option<u64>, Verification),
 }
 
 impl Erasure {
@@ -52,7 +57,8 @@ impl Erasure {
     pub fn again(&self) -> Self {
         let has_all_values = self.subject != Subject::Tenant;
         let (deleted, values, regions, ended_ms) = (None, 0, BTreeMap::new(), None);
-        Self { deleted, values, has_all_values, regions, ended_ms, ..self.clone() }
+        let follow_up = self.follow_up.clone().map(|old| FollowUp { verification: None, ..old });
+        Self { deleted, values, has_all_values, regions, ended_ms, follow_up, ..self.clone() }
     }
 
     /// Returns whether a region's backups may contain erased data, given the time of their full backup.
@@ -62,15 +68,21 @@ impl Erasure {
 
     /// Returns the row in which the control plane keeps the erasure.
     pub fn row(&self, id: u64) -> (Vec<u8>, Vec<u8>) {
-        let row = match &self.recordings {
-            Some(recordings) => encode(&(id, self, recordings)),
-            None => encode(&(id, self)),
+        let row = match (&self.recordings, &self.follow_up) {
+            (found, Some(follow_up)) => {
+                encode(&(id, self, found.clone().unwrap_or_default(), found.is_some(), follow_up))
+            }
+            (Some(recordings), None) => encode(&(id, self, recordings)),
+            (None, None) => encode(&(id, self)),
         };
         ([b"g".as_slice(), &id.to_be_bytes()].concat(), row)
     }
 
     /// Decodes the value of [`Erasure::row`].
     pub(super) fn of_row(row: &[u8]) -> io::Result<(u64, Self)> {
+        if let Ok((id, erasure, found, is_found, follow_up)) = decode::<(u64, Self, _, bool, _)>(row) {
+            return Ok((id, Self { recordings: is_found.then_some(found), follow_up: Some(follow_up), ..erasure }));
+        }
         match decode::<(u64, Self, ErasedRecordings)>(row) {
             Ok((id, erasure, recordings)) => Ok((id, Self { recordings: Some(recordings), ..erasure })),
             Err(_) => stored(row),
@@ -98,18 +110,23 @@ pub(super) fn change(
     now_ms: u64,
     regions: &[RegionId],
 ) -> ControlOutcome {
-    // The first five arms return at once. The other changes report the progress of an erasure that has not ended.
+    // The changes that do not return at once report the progress of an erasure that has not ended.
     let (id, mut erasure) = match change {
         ErasureChange::Tenant(tenant) => {
             let begins_ms = now_ms.saturating_add(control.retention.time_ms(Kept::DeletedTenants));
-            return begin(control, view, tenant, (Subject::Tenant, None), (now_ms, begins_ms));
+            return begin(control, view, tenant, (Subject::Tenant, None, None), (now_ms, begins_ms));
         }
         ErasureChange::Records(tenant, records) => {
-            return begin(control, view, tenant, (Subject::Records(records), None), (now_ms, now_ms));
+            return begin(control, view, tenant, (Subject::Records(records), None, None), (now_ms, now_ms));
         }
         ErasureChange::Recordings(tenant, records, recordings) => {
-            return begin(control, view, tenant, (Subject::Records(records), Some(recordings)), (now_ms, now_ms));
+            return begin(control, view, tenant, (Subject::Records(records), Some(recordings), None), (now_ms, now_ms));
         }
+        ErasureChange::Followed(tenant, records, recordings, follow_up) => {
+            let scope = (Subject::Records(records), recordings, Some(*follow_up));
+            return begin(control, view, tenant, scope, (now_ms, now_ms));
+        }
+        ErasureChange::Verified(id, ended_ms, result) => return verified(control, view, (id, ended_ms), result),
         ErasureChange::Again(id) => return restart(control, view, id, regions),
         ErasureChange::TakeBack(tenant) => return undelete(control, view, tenant, now_ms),
         ErasureChange::Deleted(id, _)
@@ -179,7 +196,7 @@ fn begin(
     control: &mut Control,
     view: &mut View,
     tenant: TenantId,
-    (subject, recordings): (Subject, Option<ErasedRecordings>),
+    (subject, recordings, follow_up): (Subject, Option<ErasedRecordings>, Option<FollowUp>),
     (at_ms, begins_ms): (u64, u64),
 ) -> ControlOutcome {
     if tenant == TenantId::PLATFORM || !control.tenants.contains_key(&tenant) || control.is_deleted(tenant) {
@@ -203,9 +220,26 @@ fn begin(
         regions,
         ended_ms,
         recordings,
+        follow_up,
     };
     put(control, view, id, erasure);
     ControlOutcome::Erasure(id)
+}
+
+/// Stores the result of a search, unless a restore has restarted the erasure meanwhile.
+fn verified(
+    control: &mut Control,
+    view: &mut View,
+    (id, ended_ms): (u64, Option<u64>),
+    result: Verification,
+) -> ControlOutcome {
+    let Some(known) = control.erasures.get(&id).filter(|known| known.ended_ms == ended_ms) else {
+        return ControlOutcome::Missing;
+    };
+    let follow_up = known.follow_up.clone().map(|old| FollowUp { verification: Some(result), ..old });
+    let erasure = Erasure { follow_up, ..Erasure::clone(known) };
+    put(control, view, id, erasure);
+    ControlOutcome::Noted
 }
 
 fn fence_key(id: u64, region: RegionId) -> Vec<u8> {

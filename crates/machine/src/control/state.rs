@@ -235,6 +235,9 @@ pub struct Erasure {
     /// The result of its search for recordings. Stored after the others, and only if there was one.
     #[serde(skip)]
     pub recordings: Option<ErasedRecordings>,
+    /// Stored last, since feature version 4.
+    #[serde(skip)]
+    pub follow_up: Option<super::follow_up::FollowUp>,
 }
 
 /// The recordings of an erasure. It has no name of a recording or a person, because all regions store it for good.

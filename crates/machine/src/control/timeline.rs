@@ -226,6 +226,13 @@ fn subject_in(control: &Control, latest: &Control, erasure: &Erasure) -> Subject
         let mut lineage = latest.restored_from(erasure.tenant, *table);
         let known = lineage.find(|table| control.all_tables(erasure.tenant).any(|known| known.id == *table));
         all.entry(known.unwrap_or(*table)).or_default().extend(keys.iter().cloned());
+        let names = |of: &Control| -> BTreeSet<String> {
+            let present = of.all_tables(erasure.tenant).filter(|one| one.id == *table).map(|one| &one.name);
+            present.chain(of.former_names.get(&(erasure.tenant, *table)).into_iter().flatten()).cloned().collect()
+        };
+        for name in names(latest).difference(&names(control)) {
+            all.entry(super::follow_up::UNDONE).or_default().extend(keys.iter().map(|key| format!("{name}/{key}")));
+        }
     }
     Subject::Records(all)
 }

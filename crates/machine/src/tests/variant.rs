@@ -415,6 +415,8 @@ fn variants_of_recordings_keep_their_numbers() {
     assert_eq!(number(TableChange::SetExpiry(None)), 12);
     let changes = [ErasureChange::Again(1), ErasureChange::Recordings(TENANT, [].into(), Default::default())];
     assert_eq!(changes.map(number), [7, 8]);
+    let followed = ErasureChange::Followed(TENANT, [].into(), None, Default::default());
+    assert_eq!([followed, ErasureChange::Verified(1, None, Default::default())].map(number), [9, 10]);
     assert_eq!([Versioning::Off, Versioning::Enabled, Versioning::Suspended].map(number), [0, 1, 2]);
     assert_eq!([LockMode::Governance, LockMode::Compliance].map(number), [0, 1]);
 }

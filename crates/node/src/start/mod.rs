@@ -292,6 +292,7 @@ impl Running {
         self.tasks.spawn(run_indexes_and_recordings(Arc::clone(&self.topics.recordings)));
         self.tasks.spawn(copy_task::run(Arc::clone(node)));
         self.tasks.spawn(retention::task::run(Arc::clone(&self.topics.retention)));
+        self.tasks.spawn(erasure::follow_up::run(Arc::clone(&self.topics.retention)));
         self.tasks.spawn(erasure::task::run(Arc::clone(&self.topics.retention)));
         self.tasks.spawn(controls::registers::reminders::run(Arc::clone(node)));
         self.tasks.spawn(controls::processing::upkeep::run(Arc::clone(node)));

@@ -382,7 +382,15 @@ async fn the_request_of_a_data_subject_names_restricts_and_erases_recordings() {
         .open(&admin, NewSubjectRequest { id, right: SubjectRight::Erasure, received_ms: None, owner })
         .await
         .unwrap();
-    let act = |step| SubjectAct { step, records: [].into(), subjects: ["c-9".to_owned()].into(), text: None };
+    let act = |step| SubjectAct {
+        step,
+        records: [].into(),
+        subjects: ["c-9".to_owned()].into(),
+        text: None,
+        values: [].into(),
+        matches: [].into(),
+        dry_run: false,
+    };
     subjects.act(&pbx.agents[0], "ticket", act(SubjectStep::Add)).await.unwrap();
     subjects.act(&admin, "ticket", act(SubjectStep::Restrict)).await.unwrap();
     assert!(matches!(pbx.get(0, "own-call").await, Err(Error::Problem(_))));

@@ -113,3 +113,94 @@ async fn only_the_owner_of_an_open_request_pages_through_a_table_without_a_recip
     globex.ok("ada", STEP, json!({"step": "close", "text": "told her"})).await;
     assert_refused(&second_page().await, 403, "is an export");
 }
+
+/// Opens a request, with contacts and calls of the customer 4711 and of a stranger.
+async fn with_calls() -> Globex {
+    let globex = Globex::start().await;
+    let (text, tables) = (|name: &str| json!({"name": name, "kind": "text"}), "/v1/tenants/globex/tables");
+    let calls = json!([{"name": "contact", "kind": "text", "references": "people"}, {"name": "secs", "kind": "int"},
+        {"name": "cost", "kind": "decimal"}, text("note")]);
+    for (name, fields) in [("people", json!([text("number"), text("email")])), ("talks", calls)] {
+        globex.ok("ada", &format!("POST {tables}"), json!({"name": name, "fields": fields})).await;
+    }
+    let group = json!({"owner": "olga", "roles": [{"role": "agent", "tables": ["people", "talks"]}]});
+    globex.edit_policy(|policy| policy["groups"]["sales"] = group).await;
+    globex.grant("mia", "sales").await;
+    for (record, fields) in [
+        ("people/records/c-9", json!({"number": "4711", "email": "ann@example.com"})),
+        ("people/records/47-11", json!({"number": "47-11"})),
+        ("talks/records/own", json!({"contact": "c-9"})),
+        ("talks/records/cost", json!({"cost": "47.11"})),
+        ("talks/records/secs", json!({"secs": 4711})),
+        ("talks/records/note", json!({"note": "ask ann@example.com first"})),
+    ] {
+        let (path, body) = (format!("{tables}/{record}"), json!({"fields": fields}).to_string());
+        let headers = [("if-none-match", "*"), ("content-type", "application/json")];
+        let written = globex.client.of("mia").send("PUT", &path, &headers, body).await;
+        assert_eq!(written.status, 201, "{}", written.text());
+    }
+    globex.ok("ada", "POST /v1/subject-requests", json!({"id": "t-1", "right": "erasure", "owner": "mia"})).await;
+    globex
+}
+
+fn find() -> Value {
+    json!({"step": "find", "values": ["4711", "Ann@example.com"]})
+}
+
+fn matches(request: &Value) -> Vec<String> {
+    let line = |one: &Value| ["key", "field", "state"].map(|member| one[member].as_str().unwrap_or("-")).join(" ");
+    request["search"]["matches"].as_array().unwrap().iter().map(line).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn matches_name_their_field_and_are_decided_before_an_erasure() {
+    let globex = with_calls().await;
+    let found = globex.ok("mia", STEP, find()).await;
+    assert_eq!(
+        matches(&found),
+        ["c-9 email included", "note note undecided", "own contact included", "secs secs included"]
+    );
+    assert_refused(&globex.send("ada", STEP, step("erase")).await, 409, "undecided");
+    let note = &found["search"]["matches"][1]["id"];
+    let left =
+        globex.ok("mia", STEP, json!({"step": "remove", "matches": [note], "records": {"talks": ["secs"]}})).await;
+    assert_eq!(left["records"], json!({"people": ["c-9"], "talks": ["own"]}));
+    globex.ok("ada", STEP, step("erase")).await;
+    assert_eq!(globex.ok("mia", "GET /v1/tenants/globex/tables/talks/count", Null).await["count"], 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_match_takes_along_what_was_found_through_it() {
+    let globex = with_calls().await;
+    globex.ok("mia", STEP, find()).await;
+    let left = globex.ok("mia", STEP, json!({"step": "remove", "records": {"people": ["c-9"]}})).await;
+    assert_eq!(left["records"], json!({"talks": ["secs"]}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_search_covers_tables_that_the_caller_may_not_read_and_hides_their_keys() {
+    let globex = with_calls().await;
+    let found = globex.ok("ada", STEP, find()).await;
+    assert_eq!((matches(&found).len(), matches(&found)[0].as_str()), (4, "- email included"));
+    let listed = globex.ok("ada", "GET /v1/subject-requests", Null).await;
+    assert!(!format!("{found}{listed}").contains("c-9"), "{found}{listed}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restriction_refuses_the_export_and_the_erasure_by_others() {
+    let (globex, second) = (opened().await, "POST /v1/subject-requests/t-2");
+    globex.ok("ada", STEP, step("restrict")).await;
+    globex.ok("ada", "POST /v1/subject-requests", json!({"id": "t-2", "right": "access", "owner": "mia"})).await;
+    globex.ok("mia", second, json!({"step": "add", "records": {"payroll": ["k"]}})).await;
+    assert_refused(&globex.send("mia", second, step("export")).await, 409, "another request restricts");
+    assert_refused(&globex.send("ada", second, step("erase")).await, 409, "subjects lift t-1");
+    let by_key = globex.send("ada", "POST /v1/tenants/globex/erasures", json!({"records": {"payroll": ["k"]}})).await;
+    assert_refused(&by_key, 409, "subjects lift t-1");
+    globex.ok("ada", STEP, step("erase")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erasure_names_the_keys_that_have_no_record() {
+    let (globex, body) = (Globex::start().await, json!({"records": {"payroll": ["k", "typo"]}}));
+    assert_eq!(globex.ok("ada", "POST /v1/tenants/globex/erasures", body).await["absent"], json!(["payroll/typo"]));
+}

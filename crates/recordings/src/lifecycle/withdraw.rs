@@ -7,7 +7,9 @@ use crate::error::Result;
 use crate::row::{Kind, Row, Version};
 use crate::rows::{ATTEMPTS_MAX, Rows, Write, contended};
 use blobs::Id;
+use machine::command::Select;
 use machine::draft::AuditDraft;
+use model::VersionVector;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use store::retention::{Wanted, Withdrawn};
@@ -54,7 +56,7 @@ pub(super) async fn withdraw(rows: &Rows<'_>, wanted: &Wanted, draft: &AuditDraf
         }
     }
     let grounds = grounds(rows, false).await?;
-    let mut work = Withdrawal { rows, draft, grounds, decided: BTreeSet::new(), done: Withdrawn::default() };
+    let mut work = Withdrawal { rows, wanted, draft, grounds, decided: BTreeSet::new(), done: Withdrawn::default() };
     for id in ids {
         if work.done.keys.len() >= KEYS_MAX || !work.done.keys.is_empty() && Instant::now() >= until {
             return Ok(Withdrawn { has_more: true, ..work.done });
@@ -71,6 +73,7 @@ pub(super) async fn withdraw(rows: &Rows<'_>, wanted: &Wanted, draft: &AuditDraf
 
 struct Withdrawal<'a> {
     rows: &'a Rows<'a>,
+    wanted: &'a Wanted,
     draft: &'a AuditDraft,
     grounds: Grounds,
     /// The versions that are hidden, retained or gone.
@@ -82,7 +85,11 @@ impl Withdrawal<'_> {
     /// Hides a version, with the rows that would show its name or an earlier content afterwards.
     async fn take(&mut self, id: Id) -> Result<()> {
         let found = self.rows.get(id).await?.map(|stored| stored.row);
+        let is_shown = matches!(found, Some(Row::Version(_)));
         let Some(Row::Version(version) | Row::Erasing(version, _)) = found else { return Ok(()) };
+        if version.content().is_none() && is_shown {
+            return self.hide_markers(&version.name).await;
+        }
         if version.is_null {
             let replaced = replaced_by(&self.rows.versions(&version.name).await?, id);
             for older in replaced.into_iter().rev() {
@@ -115,7 +122,10 @@ impl Withdrawal<'_> {
             let (Row::Version(version) | Row::Erasing(version, _)) = &stored.row else { return Ok(()) };
             if matches!(stored.row, Row::Version(_)) {
                 let draft = about(self.draft, rows, version, "erased");
-                if let Some(reason) = obstacle(version.lock, renewed(rows, self.grounds)) {
+                // The erasure has checked the restrictions that name one of its ids: its own request may hold them.
+                let is_checked = self.wanted.versions.contains(&id.to_string()) && rows.restricts_upload(id);
+                let restricted = (rows.restricts(version) && !is_checked).then(|| "the version is restricted".into());
+                if let Some(reason) = obstacle(version.lock, renewed(rows, self.grounds)).or(restricted) {
                     return self.retain(id, reason, draft).await;
                 }
                 let ops = vec![Row::Erasing(version.clone(), self.grounds.now_ms).write(rows.table, Some(&stored.row))];
@@ -140,6 +150,26 @@ impl Withdrawal<'_> {
         }
         Ok(())
     }
+}
+
+/// Adds the keys of those of these versions and uploads that are gone. The audit log still has their names, and a
+/// restore may have brought back their parts and subjects.
+pub(crate) async fn leftovers(rows: &Rows<'_>, ids: &BTreeSet<String>, done: &mut Withdrawn) -> Result<()> {
+    for id in ids.iter().filter_map(|id| Id::parse(id)) {
+        match rows.get(id).await?.map(|stored| stored.row) {
+            None | Some(Row::Discarded(_)) => {
+                let (from, to, limit) = (format!("{id}s"), Some(format!("{id}t")), u8::MAX.into());
+                let subjects = rows
+                    .query(rows.table, vec![Select::Range { from, to, after: None, limit }], VersionVector::new())
+                    .await?;
+                done.keys.extend(subjects.into_iter().flat_map(|found| found.records).map(|(key, _)| key));
+                done.keys
+                    .extend(parts_of(rows, id).await?.iter().map(|part| part.id).chain([id]).map(|id| id.to_string()));
+            }
+            Some(row) => done.has_more |= matches!(row, Row::Upload(_)),
+        }
+    }
+    Ok(())
 }
 
 /// Returns the keys of all rows of a version.

@@ -1,16 +1,23 @@
 //! The part of recordings in the requests of retention, of erasure and of data subjects.
 
 use crate::Recordings;
+use crate::lifecycle::abort;
 use crate::lifecycle::home::{self, Act};
-use crate::lifecycle::withdraw::matching;
-use crate::row::Row;
+use crate::lifecycle::withdraw::{leftovers, matching};
+use crate::row::Version;
+use crate::row::{Metadata, Row};
 use crate::rows::Rows;
 use api::ApiResult;
+use machine::compat::since;
+use machine::control::restriction::parse_id;
 use machine::draft::AuditDraft;
 use machine::retention::fence::Fence;
 use model::{TableId, Tenant};
 use std::sync::Arc;
 use store::replication::fence;
+use store::retention::erasure::follow_up::covering;
+use store::retention::search::Described;
+use store::retention::search::terms::Degree;
 use store::retention::{Buckets, Located, Wanted, Withdrawn};
 
 /// The number of versions that a search reads at once.
@@ -22,13 +29,26 @@ impl Buckets for Recordings {
         &self,
         tenant: &Arc<Tenant>,
         bucket: TableId,
-        wanted: Wanted,
+        mut wanted: Wanted,
         draft: AuditDraft,
     ) -> ApiResult<Withdrawn> {
         // This fence forbids nothing, but the home region has the others' earlier uploads once it is raised.
-        let unreached = fence::raise(&self.node, tenant, Fence::Constraints(bucket, 0)).await;
-        let rows = Rows::new(&self.node, Arc::clone(tenant), bucket);
-        Ok(Withdrawn { unreached, ..home::decide(&rows, Act::Withdraw(wanted), draft).await?.withdrawn })
+        let catch_up = || fence::raise(&self.node, tenant, Fence::Constraints(bucket, 0));
+        let (mut unreached, rows) = (catch_up().await, || Rows::new(&self.node, Arc::clone(tenant), bucket));
+        if unreached.is_empty() && self.node.control().edition >= since::SUBJECT_SEARCH {
+            let uploads = abort::wanted(&rows(), &wanted, &draft).await?;
+            if !uploads.is_empty() {
+                wanted.versions.extend(uploads);
+                unreached = catch_up().await;
+            }
+        }
+        let ids = wanted.versions.clone();
+        let mut done = Withdrawn { unreached, ..home::decide(&rows(), Act::Withdraw(wanted), draft).await?.withdrawn };
+        // An id without a row may be that of a locked version in a region that was not reached.
+        if done.unreached.is_empty() {
+            leftovers(&rows(), &ids, &mut done).await?;
+        }
+        Ok(done)
     }
 
     async fn is_locked(&self, tenant: &Arc<Tenant>, bucket: TableId) -> ApiResult<bool> {
@@ -48,7 +68,8 @@ impl Buckets for Recordings {
         for some in ids.chunks(VERSIONS_AT_ONCE) {
             for stored in rows.get_all(some).await?.into_iter().flatten() {
                 let Row::Version(version) = stored.row else { continue };
-                let Some(size) = version.content().map(|content| content.size) else { continue };
+                let lock = keeper(&rows, &version).await?;
+                let Some(size) = version.content().map(|content| content.size).or(lock.map(|_| 0)) else { continue };
                 if found.len() == limit {
                     return Ok(found);
                 }
@@ -57,9 +78,69 @@ impl Buckets for Recordings {
                     name: version.name,
                     size,
                     created_ms: version.created_ms,
+                    lock,
                 });
             }
         }
         Ok(found)
+    }
+
+    fn describe(&self, row: &model::Record) -> Option<Described> {
+        Row::of_record(row).ok().as_ref().map(describe)
+    }
+}
+
+impl Rows<'_> {
+    /// Returns whether an erasure would have taken a version, had it existed then.
+    pub(super) fn is_forgotten(&self, version: &Version) -> bool {
+        let (control, described, lock) = (self.node.control(), describe(&Row::Version(version.clone())), version.lock);
+        let is_locked =
+            lock.is_held || lock.retention.is_some_and(|one| one.until_ms > self.node.world.clock.wall_ms());
+        let is_of = |person| described.matches(person, self.table).any(|(_, degree)| degree == Degree::Whole);
+        !is_locked && covering(&control, self.tenant.id, self.table, &described.id, described.created_ms).any(is_of)
+    }
+}
+
+/// Returns the reason why an erasure that names a version's id has to wait, with its end if that is known.
+async fn keeper(rows: &Rows<'_>, version: &Version) -> ApiResult<Option<(&'static str, Option<u64>)>> {
+    let until_ms = version.lock.retention.map(|one| one.until_ms).filter(|ms| *ms > rows.node.world.clock.wall_ms());
+    let is_hidden =
+        |row: &Row| matches!(row, Row::Version(one) if one.order <= version.order && one.content().is_some());
+    Ok(if version.lock.is_held {
+        Some(("they are under a legal hold, and are erased after its release", None))
+    } else if rows.restricts(version) && !rows.restricts_upload(version.id) {
+        Some(("they are copies of a restricted recording", None))
+    } else if version.content().is_none() && rows.versions(&version.name).await?.iter().any(|one| is_hidden(&one.row)) {
+        Some(("they are delete markers of a version that stays", None))
+    } else {
+        until_ms.map(|_| ("they are under a retention, and are erased at its end", until_ms))
+    })
+}
+
+fn describe(row: &Row) -> Described {
+    let (id, texts) = match row {
+        Row::Version(one) | Row::Erasing(one, _) => {
+            (one.id, Some((&one.name, one.content().map(|content| &content.metadata), one.created_ms)))
+        }
+        Row::Upload(one) => (one.id, Some((&one.name, Some(&one.metadata), one.created_ms))),
+        Row::Part(part) => (part.upload, None),
+        Row::Subject { version: id, .. } | Row::Discarded(id) => (*id, None),
+    };
+    let Some((name, metadata, created_ms)) = texts else {
+        return Described { id: id.to_string(), ..Described::default() };
+    };
+    let others = metadata.into_iter().flat_map(|all| all.headers.iter().chain(&all.user));
+    Described {
+        id: id.to_string(),
+        name: Some(name.clone()),
+        subjects: metadata.into_iter().flat_map(Metadata::subjects).map(str::to_owned).collect(),
+        metadata: others.filter(|(name, _)| *name != Metadata::SUBJECT).map(|(_, value)| value.clone()).collect(),
+        created_ms,
+        sources: metadata
+            .into_iter()
+            .flat_map(Metadata::sources)
+            .filter_map(parse_id)
+            .map(|(of, id)| (of, id.into()))
+            .collect(),
     }
 }

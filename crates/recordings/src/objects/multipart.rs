@@ -41,7 +41,12 @@ impl Recordings {
         let (rows, NewObject { name, metadata, lock, checksum }) = (self.rows(bucket, Action::RecordWrite)?, new);
         let (id, created_ms) = (Id::generate(&*self.node.world.entropy), self.node.world.clock.wall_ms());
         let upload = Upload { id, name, created_ms, region: self.node.region.id, metadata, lock, checksum };
-        let drafts = vec![self.upload_draft(who, &rows, id, json!({"name": upload.name}))];
+        let drafts = vec![self.upload_draft(
+            who,
+            &rows,
+            id,
+            json!({"name": upload.name, "subject": upload.metadata.user.get(crate::row::Metadata::SUBJECT)}),
+        )];
         let ops = vec![Row::Upload(upload.clone()).write(rows.table, None)];
         rows.write(Write { ops, drafts, ..Write::default() }).await?.ok_or_else(contended)?;
         Ok(upload)

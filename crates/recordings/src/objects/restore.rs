@@ -168,13 +168,15 @@ impl Restore<'_> {
         Ok(progress(RestoreState::Incomplete))
     }
 
-    /// Returns whether an erasure names the version, or a restriction that would not apply in this bucket.
+    /// Returns whether an erasure covers the version, or a restriction that would not apply in this bucket.
     fn is_withheld(&self) -> bool {
         let (control, tenant, key) = (self.rows.node.control(), self.bucket.tenant.id, self.version.id.to_string());
         let mut erasures = control.erasures.values().filter(|erasure| erasure.tenant == tenant);
         let mut others = control.all_tables(tenant).filter(|table| table.is_bucket() && table.id != self.bucket.id);
-        erasures
-            .any(|one| matches!(&one.subject, Subject::Records(all) if all.values().any(|keys| keys.contains(&key))))
+        self.rows.is_forgotten(&self.version)
+            || erasures.any(
+                |one| matches!(&one.subject, Subject::Records(all) if all.values().any(|keys| keys.contains(&key))),
+            )
             || others.any(|table| control.restrictions(tenant, table.id).has(&key))
     }
 

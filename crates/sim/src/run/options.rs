@@ -22,6 +22,8 @@ pub enum Load {
     Logs,
     /// The same with many more events. This many nodes that hold leases are killed, and no other faults occur.
     Hunt(u64),
+    /// The data of two people, of whom a request erases one.
+    Subjects,
     /// The workload of the reference model, while the topology changes.
     Topology(Scenario),
     /// The same while the cluster grows to this many regions of this many nodes, and then none.
@@ -42,7 +44,7 @@ impl Options {
     pub fn nemesis(&self) -> Nemesis {
         match self.load {
             Load::Model => Nemesis::new(self.seed),
-            Load::Logs => Nemesis::new(self.seed).keeping_disks(),
+            Load::Logs | Load::Subjects => Nemesis::new(self.seed).keeping_disks(),
             Load::Hunt(_) => Nemesis::hunter(self.seed),
             Load::Topology(_) | Load::Scale { .. } => Nemesis::new(self.seed).for_changes(),
         }
@@ -52,7 +54,7 @@ impl Options {
     pub fn swarm(&self) -> Swarm {
         let swarm = Swarm::new(self.seed);
         let swarm = match self.load {
-            Load::Model | Load::Logs | Load::Hunt(_) => swarm,
+            Load::Model | Load::Logs | Load::Hunt(_) | Load::Subjects => swarm,
             Load::Topology(Scenario { script: Script::Drawn | Script::Walk, .. }) => swarm.for_changes(),
             Load::Topology(_) | Load::Scale { .. } => Swarm { features: Vec::new(), ..swarm },
         };

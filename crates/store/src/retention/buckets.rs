@@ -1,5 +1,6 @@
 //! The interface to the topic of recordings. Their locks can forbid an erasure or a destruction, so it decides first.
 
+use super::search::Described;
 use api::ApiResult;
 use machine::control::Control;
 use machine::control::destroy::Discarded;
@@ -27,6 +28,8 @@ pub struct Located {
     pub name: String,
     pub size: u64,
     pub created_ms: u64,
+    /// The lock that keeps it from an erasure, with its end in Unix milliseconds if that is known.
+    pub lock: Option<(&'static str, Option<u64>)>,
 }
 
 /// The versions that no request sees any more, and those that stay.
@@ -69,6 +72,9 @@ pub trait Buckets: Send + Sync {
         wanted: &Wanted,
         limit: usize,
     ) -> ApiResult<Vec<Located>>;
+
+    /// Returns the texts in a row of a bucket, unless it cannot be decoded.
+    fn describe(&self, row: &model::Record) -> Option<Described>;
 }
 
 /// Returns the buckets of a tenant that may have versions: dropped ones too, until they are destroyed.

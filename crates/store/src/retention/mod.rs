@@ -13,6 +13,7 @@ mod round;
 pub mod routes;
 mod rows;
 mod scan;
+pub mod search;
 mod settings;
 mod settled;
 pub mod task;
@@ -20,7 +21,10 @@ mod versions;
 
 pub use buckets::{Buckets, Located, Wanted, Withdrawn};
 
+use api::ApiResult;
+use machine::control::follow_up::{Fingerprints, Remains};
 use model::Origin;
+use model::Tenant;
 use replica::Node;
 use std::io;
 use std::sync::Arc;
@@ -46,6 +50,7 @@ impl Retention {
 }
 
 /// The readers of the region's logs outside the store. Nothing is purged that they have yet to read.
+#[async_trait::async_trait]
 pub trait Consumers: Send + Sync {
     /// Returns the last of the platform's changes from `origin`, up to `last`, that no consumer needs.
     fn unneeded_changes(&self, origin: Origin, last: u64) -> io::Result<u64>;
@@ -55,4 +60,16 @@ pub trait Consumers: Send + Sync {
     fn first_event_for_region(&self) -> io::Result<u64>;
     /// Returns the time at which a stored event was received, unless it cannot be decoded.
     fn received_ms(&self, event: &[u8]) -> Option<u64>;
+
+    /// Counts the tenant's events of this region that name a person, from a position on. Returns the next one, or
+    /// nothing at all if another node has to be asked.
+    async fn search_events(
+        &self,
+        owner: &Tenant,
+        person: &Fingerprints,
+        from: u64,
+    ) -> Option<(search::Found, Option<u64>)>;
+
+    /// Counts the tenant's alerts, incidents, blocks and saved searches that name a person.
+    fn search_alerts(&self, owner: &Tenant, person: &Fingerprints) -> ApiResult<Vec<Remains>>;
 }

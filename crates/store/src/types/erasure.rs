@@ -1,5 +1,6 @@
 //! Erasures: the permanent removal of data from all regions.
 
+use machine::control::follow_up::Remains;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -59,6 +60,77 @@ pub struct ErasureView {
     /// In the response to a request to erase records: the regions that may still show them, and erase them later.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending_regions: Vec<String>,
+    /// The named records that did not exist, as `TABLE/KEY`, for users of the tenant. Any earlier values are erased.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub absent: Vec<String>,
+    /// The erasure that this one continues, after a lock has ended or its search has found more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub continues: Option<u64>,
+    /// The result of searching for the person again. An erasure of keys alone has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verification: Option<VerificationView>,
+}
+
+/// The result of the search by which an erasure checks itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct VerificationView {
+    /// The time of a complete search after the erasure had ended, in Unix milliseconds. It has found only `remains`.
+    pub verified_ms: Option<u64>,
+    /// The person's data that stays, as of the latest search.
+    pub remains: Vec<RemainsView>,
+    /// The places that the latest search has left out, each with the reason. It is repeated until there are none.
+    pub unsearched: Vec<String>,
+}
+
+/// Data of a person that an erasure does not remove, or not yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RemainsView {
+    /// The kind and place of the data.
+    pub what: String,
+    /// The number of items.
+    pub count: u64,
+    /// The reason.
+    pub why: String,
+    /// The time at which the last of them goes, in Unix milliseconds, if that is known.
+    pub until_ms: Option<u64>,
+}
+
+impl From<Remains> for RemainsView {
+    fn from(Remains { what, count, why, until_ms }: Remains) -> Self {
+        Self { what, count, why, until_ms }
+    }
+}
+
+/// The place in which a search has found a person.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum MatchPlace {
+    /// The present record, or a recording or open upload.
+    Record,
+    /// An earlier version.
+    Version,
+    /// A conflict.
+    Conflict,
+    /// Old or new values in the audit log.
+    Audit,
+}
+
+/// The reason for taking a record or recording for a person's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum MatchReason {
+    /// The field has one of the person's values.
+    Value,
+    /// A record of the person refers to the recording.
+    Referenced,
+    /// The field has the key of a record of the person.
+    Reference,
+    /// The text of the field contains one of the values.
+    Mention,
+    /// A record of the person has this key in a copy or restore of the table; or it is a copy of their recording.
+    Copy,
+    /// Somebody has added it.
+    Named,
 }
 
 /// The recordings that an erasure has found. All numbers are zero if there were none.
@@ -66,13 +138,13 @@ pub struct ErasureView {
 pub struct ErasedRecordings {
     /// The number of erased versions.
     pub erased: u64,
-    /// The number of versions that locks have kept. They need another erasure once their locks have ended.
+    /// The number of versions that locks have kept. Each is erased once its lock has ended.
     pub retained: u64,
     /// The first 1,000 of those, for users of the tenant.
     pub retained_versions: Vec<RetainedVersion>,
-    /// Whether more versions match than one erasure takes: repeat the request.
+    /// Whether more versions match than one erasure takes. Another one follows.
     pub more: bool,
-    /// The regions that could not be searched, and may have further versions: repeat the request once they are back.
+    /// The regions that could not be searched, and may have further versions. Those follow once they are back.
     pub unreached_regions: Vec<String>,
 }
 

@@ -15,16 +15,20 @@ EventList: TypeAlias = list[dict[str, Any]]
 IncidentStatus: TypeAlias = Literal["new", "in_progress", "on_hold", "resolved", "closed"]
 JobState: TypeAlias = Literal["running", "done", "failed", "cancelled"]
 LogKind: TypeAlias = Literal["failed-logins", "access-log"]
+MatchPlace: TypeAlias = Literal["record", "version", "conflict", "audit"]
+MatchReason: TypeAlias = Literal["value", "referenced", "reference", "mention", "copy", "named"]
+MatchState: TypeAlias = Literal["included", "undecided", "removed"]
 MeasureClass: TypeAlias = Literal["enforced", "evidenced", "organisational"]
 MeasureState: TypeAlias = Literal["satisfied", "no-evidence", "failed", "waiting", "not-applicable", "risk-accepted"]
 Priority: TypeAlias = Literal["low", "medium", "high", "critical"]
+ReaderDoubt: TypeAlias = Literal["no-keys", "keys-erased", "name-reused"]
 RestoreState: TypeAlias = Literal["present", "restored", "incomplete", "withheld", "replaced"]
 RetentionMode: TypeAlias = Literal["governance", "compliance"]
 SearchLanguage: TypeAlias = Literal["words", "sql"]
 Severity: TypeAlias = Literal["informational", "low", "medium", "high", "critical"]
 SiteDeviceState: TypeAlias = Literal["ok", "waiting", "silent", "out-of-range"]
 SubjectRight: TypeAlias = Literal["access", "rectification", "erasure", "restriction", "portability"]
-SubjectStep: TypeAlias = Literal["add", "export", "restrict", "lift", "erase", "close"]
+SubjectStep: TypeAlias = Literal["find", "remove", "add", "export", "restrict", "lift", "erase", "close"]
 TicketState: TypeAlias = Literal["open", "in_progress", "waiting", "done"]
 TicketSync: TypeAlias = Literal["pending", "sent", "failed"]
 TopologyChange: TypeAlias = dict[str, Any]
@@ -778,6 +782,8 @@ class ChangeView(TypedDict):
     record: NotRequired[RecordView | None]
     region: str
     """The region that made the change."""
+    restricted: NotRequired[bool | None]
+    """With `restrictions=true`: present if this is no write, but the beginning (`true`) or the end of a restriction."""
 
 
 class ChargeRule(TypedDict):
@@ -1373,13 +1379,13 @@ class ErasedRecordings(TypedDict):
     erased: int
     """The number of erased versions."""
     more: bool
-    """Whether more versions match than one erasure takes: repeat the request."""
+    """Whether more versions match than one erasure takes. Another one follows."""
     retained: int
-    """The number of versions that locks have kept. They need another erasure once their locks have ended."""
+    """The number of versions that locks have kept. Each is erased once its lock has ended."""
     retained_versions: list[RetainedVersion]
     """The first 1,000 of those, for users of the tenant."""
     unreached_regions: list[str]
-    """The regions that could not be searched, and may have further versions: repeat the request once they are back."""
+    """The regions that could not be searched, and may have further versions. Those follow once they are back."""
 
 
 class ErasedRegion(TypedDict):
@@ -1420,12 +1426,16 @@ class ErasureList(TypedDict):
 class ErasureView(TypedDict):
     """An erasure: a report of what was removed where, and the certificate when it has ended."""
 
+    absent: NotRequired[list[str]]
+    """The named records that did not exist, as `TABLE/KEY`, for users of the tenant. Any earlier values are erased."""
     backups_until_ms: NotRequired[int | None]
     """The time after which no backup has the data any more, in Unix milliseconds. Known when all regions are done;
     none if there are no backups.
     """
     begins_ms: int
     """The time at which the data begins to leave, in Unix milliseconds. A deleted tenant can be restored until then."""
+    continues: NotRequired[int | None]
+    """The erasure that this one continues, after a lock has ended or its search has found more."""
     deleted: bool
     """Whether the records are deleted. What they leave follows."""
     ended_ms: NotRequired[int | None]
@@ -1449,6 +1459,7 @@ class ErasureView(TypedDict):
     """The tenant."""
     undestroyed_nodes: NotRequired[list[str]]
     """The removed nodes whose disks may still have the data, and whose keys are not known to be destroyed."""
+    verification: NotRequired[VerificationView | None]
     whole: bool
     """Whether everything of the tenant is erased."""
 
@@ -3700,6 +3711,19 @@ class ReleaseView(TypedDict):
     """The version."""
 
 
+class RemainsView(TypedDict):
+    """Data of a person that an erasure does not remove, or not yet."""
+
+    count: int
+    """The number of items."""
+    until_ms: NotRequired[int | None]
+    """The time at which the last of them goes, in Unix milliseconds, if that is known."""
+    what: str
+    """The kind and place of the data."""
+    why: str
+    """The reason."""
+
+
 class RemovedNode(TypedDict):
     """A node that was removed, with the record of its key."""
 
@@ -4468,6 +4492,10 @@ class Stuck(TypedDict):
 class SubjectAct(TypedDict):
     """A step, with its input."""
 
+    dry_run: NotRequired[bool]
+    """Whether `find` only returns its result."""
+    matches: NotRequired[list[str]]
+    """The ids of matches."""
     records: NotRequired[dict[str, list[str]]]
     """The keys of records by table, and the names of recordings by bucket. Only the ids of their versions are
     stored.
@@ -4478,6 +4506,62 @@ class SubjectAct(TypedDict):
     """Values of the metadata `subject`, which are searched in the buckets that the session may read, and not stored."""
     text: NotRequired[str | None]
     """The answer."""
+    values: NotRequired[list[str]]
+    """The person's mail addresses, telephone numbers, names and ids: at most 20. Only keyed hashes are stored."""
+
+
+class SubjectMatch(TypedDict):
+    """A record or recording that a search has found."""
+
+    dropped: bool
+    """Whether that is dropped."""
+    field: str
+    """The field that has matched."""
+    id: str
+    """Its id within the request."""
+    key: NotRequired[str | None]
+    """The key or the recording's name, if the session may read it; the id of a recording that is gone or unfinished."""
+    place: MatchPlace
+    """The place of that value."""
+    reason: MatchReason
+    """The kind of match."""
+    state: MatchState
+    """Whether it is part of the request."""
+    table: str
+    """The table or bucket."""
+
+
+class SubjectReader(TypedDict):
+    """The reads of one account in one table and region, by one route."""
+
+    account: str
+    """The login."""
+    doubt: NotRequired[ReaderDoubt | None]
+    first_ms: int
+    """The time of the first read, in Unix milliseconds."""
+    last_ms: int
+    """The time of the last read, in Unix milliseconds."""
+    reads: int
+    """The number of entries in the audit log."""
+    region: str
+    """The region that served the reads."""
+    route: str
+    """The route: `record`, `list`, `changes`, `conflicts`, `duplicates`, `check`, `audit`, `sql`, `listen` or
+    `metadata`.
+    """
+    table: str
+    """The name that the table or bucket had at the time."""
+
+
+class SubjectReaders(TypedDict):
+    """The readers in a part of the audit logs. The same reader can be on several pages."""
+
+    next_page_token: NotRequired[str | None]
+    """The token of the next page, for `page_token`; `null` at the end. An empty page can have one."""
+    readers: list[SubjectReader]
+    """The readers, by account."""
+    unsearched: list[UnsearchedLog]
+    """The regions and periods that may have further readers. The answer is complete only if no page names any."""
 
 
 class SubjectRequest(TypedDict):
@@ -4495,12 +4579,15 @@ class SubjectRequest(TypedDict):
     """The login of the responsible person."""
     records: dict[str, list[str]]
     """The keys of the person's records by table, and the ids of their recordings' versions by bucket. Only
-    administrators and the owner see them.
+    administrators and the owner see them, and those that a search has found only if they may read the table.
     """
     restricted: int
     """The number of its records that are restricted now."""
     right: str
     """The right."""
+    search: NotRequired[SubjectSearch | None]
+    searching: NotRequired[bool]
+    """Whether the step is still searching. Send it again until this is absent; nothing has changed before."""
     steps: list[str]
     """The steps so far, in words."""
 
@@ -4510,6 +4597,17 @@ class SubjectRequestList(TypedDict):
 
     requests: list[SubjectRequest]
     """The open requests by deadline, then the latest closed ones."""
+
+
+class SubjectSearch(TypedDict):
+    """The result of a search for a person."""
+
+    matches: list[SubjectMatch]
+    """The matches in tables and buckets."""
+    remains: list[RemainsView]
+    """The matches in other places, which are neither exported nor erased."""
+    unsearched: list[str]
+    """The places that were left out, each with the reason. `export` and `erase` are refused while there are any."""
 
 
 class Suppress(TypedDict):
@@ -4970,6 +5068,17 @@ class UnfedRules(TypedDict):
     """Their names, or the ids of those without one."""
 
 
+class UnsearchedLog(TypedDict):
+    """A part of a region's audit logs that was not searched."""
+
+    reason: str
+    """The reason, in words."""
+    region: str
+    """The region."""
+    until_ms: NotRequired[int | None]
+    """The end of the period, in Unix milliseconds; `null` if it has none, or that is not known."""
+
+
 class UserChanges(TypedDict):
     """Changes of a user. Everything that is absent stays. All sessions of the user end."""
 
@@ -5002,6 +5111,17 @@ class UserList(TypedDict):
 
     users: list[UserView]
     """The users, by login."""
+
+
+class VerificationView(TypedDict):
+    """The result of the search by which an erasure checks itself."""
+
+    remains: list[RemainsView]
+    """The person's data that stays, as of the latest search."""
+    unsearched: list[str]
+    """The places that the latest search has left out, each with the reason. It is repeated until there are none."""
+    verified_ms: NotRequired[int | None]
+    """The time of a complete search after the erasure had ended, in Unix milliseconds. It has found only `remains`."""
 
 
 class VersionList(TypedDict):

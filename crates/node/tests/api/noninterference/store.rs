@@ -210,7 +210,8 @@ impl Store {
             };
             (name, value)
         };
-        members.into_iter().map(member).collect()
+        // Whoever erases a key learns whether it had a record, or a mistyped one would pass for erased.
+        members.into_iter().filter(|(name, _)| name != "absent").map(member).collect()
     }
 }
 

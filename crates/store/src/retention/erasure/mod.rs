@@ -1,6 +1,7 @@
 //! Erasure of tenants, and of the records of persons. Start at [`task`], which lists the steps.
 
 mod departed;
+pub mod follow_up;
 mod former;
 mod parse;
 mod recordings;
@@ -9,4 +10,10 @@ mod requests;
 pub mod task;
 mod values;
 
-pub use former::register;
+pub use parse::Order;
+
+/// Registers the handlers of the requests of other nodes.
+pub fn register(calls: &mut replica::call::Calls, topic: &std::sync::Arc<super::Retention>) {
+    former::register(calls, &topic.node);
+    super::search::scan::register(calls, topic);
+}

@@ -1,10 +1,13 @@
 //! Validates a request to erase, and divides it into the keys of records and the recordings to look for.
 
+use crate::retention::search::terms;
 use crate::retention::{Wanted, buckets};
 use crate::types::NewErasure;
 use api::ApiResult;
 use api::problem::{Problem, Violation};
 use machine::control::Control;
+use machine::control::destroy::Discarded;
+use machine::control::follow_up::{Fingerprints, FollowUp, Keys};
 use model::{TableId, Tenant, limit};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,10 +16,32 @@ const RECORDS_MAX: usize = 1_000;
 /// The size limit of the name of a recording, and here of an id or a subject, in bytes.
 const NAME_BYTES_MAX: usize = 1_024;
 
-pub(super) struct Parsed {
-    pub(super) records: BTreeMap<TableId, BTreeSet<String>>,
+/// An erasure that is about to begin.
+pub struct Order {
+    pub(super) records: Keys,
     /// The search in each bucket; `None` if the request is not about recordings.
     pub(super) recordings: Option<BTreeMap<TableId, Wanted>>,
+    pub(super) follow_up: FollowUp,
+}
+
+impl Order {
+    /// Orders the erasure of records and recordings that a search has found.
+    pub fn of(control: &Control, owner: &Tenant, keys: Keys, follow_up: FollowUp) -> Self {
+        let has_locks = |id| control.is_bucket(owner.id, id) && !control.is_destroyed(Discarded::Table(owner.id, id));
+        let (buckets, records): (Keys, Keys) = keys.into_iter().partition(|(id, _)| has_locks(*id));
+        let wanted = buckets.into_iter().map(|(id, versions)| (id, Wanted { versions, ..Wanted::default() }));
+        Self { records, recordings: Some(BTreeMap::from_iter(wanted)).filter(|all| !all.is_empty()), follow_up }
+    }
+}
+
+/// Returns the hashes of the names and subjects, by which the recordings are found again after a restore.
+fn fingerprints(node: &replica::Node, wanted: &BTreeMap<TableId, Wanted>) -> Fingerprints {
+    let (person, mut hashes) = (terms::generate(&*node.world.entropy), BTreeSet::new());
+    for (bucket, wanted) in wanted {
+        hashes.extend(wanted.names.iter().map(|name| terms::name(&person, *bucket, name)));
+        hashes.extend(wanted.subjects.iter().map(|subject| terms::subject(&person, subject)));
+    }
+    Fingerprints { hashes, ..person }
 }
 
 #[derive(Default)]
@@ -42,7 +67,8 @@ impl Parser {
 }
 
 /// Converts names of tables and buckets to ids. The error lists all violations.
-pub(super) fn parse(control: &Control, owner: &Tenant, request: NewErasure) -> ApiResult<Parsed> {
+pub(super) fn parse(node: &replica::Node, owner: &Tenant, request: NewErasure) -> ApiResult<Order> {
+    let control = &*node.control();
     let (mut parser, mut records, mut wanted) =
         (Parser::default(), BTreeMap::new(), BTreeMap::<TableId, Wanted>::new());
     for (name, keys) in request.records {
@@ -52,7 +78,8 @@ pub(super) fn parse(control: &Control, owner: &Tenant, request: NewErasure) -> A
             continue;
         }
         let keys = parser.items(&at, keys, "a key", limit::KEY_BYTES_MAX);
-        match owner.table(&name) {
+        let dropped = control.dropped_tables(owner.id).filter(|(table, _)| table.name == name && !table.is_bucket());
+        match owner.table(&name).or(dropped.max_by_key(|(_, at_ms)| *at_ms).map(|(table, _)| table)) {
             Some(table) => drop(records.insert(table.id, keys)),
             None => parser.reject(at, "no such table".into()),
         }
@@ -80,5 +107,7 @@ pub(super) fn parse(control: &Control, owner: &Tenant, request: NewErasure) -> A
             wanted.entry(bucket.id).or_default().subjects.clone_from(&subjects);
         }
     }
-    Ok(Parsed { records, recordings: (!wanted.is_empty() || !subjects.is_empty()).then_some(wanted) })
+    let (person, searched_ms) = (fingerprints(node, &wanted), node.world.clock.wall_ms());
+    let follow_up = FollowUp { person, searched_ms, ..FollowUp::default() };
+    Ok(Order { records, recordings: (!wanted.is_empty() || !subjects.is_empty()).then_some(wanted), follow_up })
 }

@@ -1,6 +1,6 @@
 //! The recordings of a person: finds them, and turns them into keys of rows, which are erased as records are.
 //!
-//! Names and subjects stay in the tenant's regions. The control plane gets only ids.
+//! Names and subjects stay in the tenant's regions. The control plane gets only ids and keyed hashes.
 
 use crate::retention::{Located, Retention, Wanted};
 use crate::types::{ErasedRecordings as RecordingsView, RetainedVersion};
@@ -54,7 +54,7 @@ impl Retention {
     /// a hidden version, a repetition of the request or the collector of its bucket begins one.
     pub(super) async fn withdraw(
         &self,
-        who: &Who,
+        draft: &AuditDraft,
         owner: &Arc<Tenant>,
         wanted: BTreeMap<TableId, Wanted>,
         records: &mut BTreeMap<TableId, BTreeSet<String>>,
@@ -64,8 +64,8 @@ impl Retention {
         }
         self.node.resident(owner)?;
         wanted.keys().try_for_each(|bucket| self.node.require_data(Action::RecordDelete, owner, *bucket))?;
-        let draft = self.node.draft(who, audit::Action::RecordingPurge);
-        let draft = AuditDraft { fields: vec![bucket::field().name], ..draft };
+        let (action, fields) = (audit::Action::RecordingPurge, vec![bucket::field().name]);
+        let draft = AuditDraft { action, fields, ..draft.clone() };
         let (wanted, mut results) = (Vec::from_iter(wanted), Vec::new());
         for some in wanted.chunks(BUCKETS_AT_ONCE) {
             let mut calls = Vec::with_capacity(some.len());

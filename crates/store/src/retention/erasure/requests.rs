@@ -1,27 +1,33 @@
 //! Handlers for deleting and restoring tenants, and for erasing records. [`super::task`] does the erasing.
 
-use super::parse::{Parsed, parse};
+use super::parse::{Order, parse};
 use super::task::fence_of;
 use crate::catalog::tenants::tenant_view;
 use crate::defects;
 use crate::replication::fence;
 use crate::retention::{Retention, buckets};
-use crate::types::{ErasedRegion, ErasedTable, ErasureList, ErasureView, NewErasure, TenantView};
+use crate::types::{ErasedRegion, ErasedTable, ErasureList, ErasureView, NewErasure, TenantView, VerificationView};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
 use identity::Action;
+use machine::compat::since;
 use machine::control::destroy::Discarded;
 use machine::control::erasure::{Erasure, ErasureChange, Subject};
+use machine::control::follow_up::{Keys, UNDONE, each, insert};
+use machine::control::register::restriction_id;
 use machine::control::rotation::Rotation;
 use machine::control::{Control, ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
+use model::Tenant;
+use model::register::kind;
 use model::topology::{FormerNode, KeyDestruction};
 use model::{NodeId, RegionId, Table, TableId, TenantId};
 use replica::audit_log::record::described;
 use replica::problems::failed_in_control;
 use replica::raft::batch::ProposeFailed;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 impl Retention {
     /// Deletes a tenant: nobody sees it any more, and later its data is erased.
@@ -62,29 +68,60 @@ impl Retention {
         let resource = format!("tenants/{name}/erasures");
         self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
         self.node.require_upgraded()?;
-        let Parsed { mut records, recordings } = parse(&self.node.control(), &owner, request)?;
-        // The entry has only counts: the audit log would keep the keys longer than anything else.
-        let count = |(table, keys): (&TableId, &BTreeSet<String>)| {
-            let table = owner.tables.iter().find(|known| known.id == *table);
-            (table.map(|table| table.name.clone()).unwrap_or_default(), keys.len())
-        };
-        let mut values = serde_json::json!(records.iter().map(count).collect::<BTreeMap<_, _>>());
-        let draft = self.node.draft(who, audit::Action::RecordErase);
-        let Some(wanted) = recordings else {
-            let draft = described(draft, resource, &values);
-            return self.begin_erasure(ErasureChange::Records(owner.id, records), draft).await;
-        };
-        // The control plane would refuse too, but only after the recordings were hidden.
-        let hold = self.node.control().retention.holds.get(&owner.id).cloned();
-        if let Some(reason) = hold {
-            let draft = described(draft, resource, &values);
-            return Err(self.refuse(draft, format!("the tenant is under a legal hold ({reason})")).await);
+        let mut order = parse(&self.node, &owner, request)?;
+        order.follow_up.absent = self.absent(&owner, &order.records).await;
+        self.carry_out(&owner, order, self.node.draft(who, audit::Action::RecordErase)).await
+    }
+
+    /// Returns the keys under which this region has neither a record nor its deletion, as far as it can tell.
+    async fn absent(&self, owner: &Tenant, records: &Keys) -> Keys {
+        let (node, data, mut absent) = (&self.node, self.node.data_of(owner.id), Keys::new());
+        if node.serves(owner.id)
+            && node.resident(owner).is_ok()
+            && let Some(index) = data.group.read_index().await
+            && replica::wait::reach(data, index).await.is_ok()
+        {
+            for (table, key) in each(records) {
+                let row =
+                    data.machine.read_space().get(machine::keys::DATA, &machine::keys::record(owner.id, table, key));
+                if row.is_ok_and(|row| row.is_none()) {
+                    insert(&mut absent, table, key);
+                }
+            }
         }
-        let found = self.withdraw(who, &owner, wanted, &mut records).await?;
-        values["recordings.erased"] = found.versions.into();
-        values["recordings.retained"] = found.retained_count.into();
-        let draft = described(draft, resource, &values);
-        self.begin_erasure(ErasureChange::Recordings(owner.id, records, found), draft).await
+        absent
+    }
+
+    /// Begins an erasure. The caller has checked the permission of the actor that `draft` names.
+    pub async fn carry_out(&self, owner: &Arc<Tenant>, order: Order, draft: AuditDraft) -> ApiResult<ErasureView> {
+        // A node that lags would miss a restriction.
+        let now_ms = self.node.confirmed_now().await.ok_or_else(|| failed_in_control(ProposeFailed::NoLeader))?;
+        let (control, resource) = (self.node.control(), format!("tenants/{}/erasures", owner.name));
+        // The entry has only counts: the audit log would keep the keys longer than anything else.
+        let counts = order.records.iter().map(|(table, keys)| (table_name(&control, owner.id, *table), keys.len()));
+        let mut values = serde_json::json!(counts.collect::<BTreeMap<_, _>>());
+        if let Some(reason) = obstacle(&control, owner, &order) {
+            return Err(self.refuse(described(draft, resource, &values), reason).await);
+        }
+        let (Order { mut records, recordings, mut follow_up }, mut found) = (order, None);
+        // The clock of the node that has searched may be ahead.
+        follow_up.searched_ms = follow_up.searched_ms.min(now_ms);
+        if let Some(wanted) = recordings {
+            let found = found.insert(self.withdraw(&draft, owner, wanted, &mut records).await?);
+            values["recordings.erased"] = found.versions.into();
+            values["recordings.retained"] = found.retained_count.into();
+        }
+        if follow_up.continues.is_some() && records.is_empty() {
+            return Err(Problem::conflict("none of the remaining recordings can be erased yet"));
+        }
+        let change = match found {
+            _ if control.edition >= since::SUBJECT_SEARCH => {
+                ErasureChange::Followed(owner.id, records, found, follow_up.into())
+            }
+            Some(found) => ErasureChange::Recordings(owner.id, records, found),
+            None => ErasureChange::Records(owner.id, records),
+        };
+        self.begin_erasure(change, described(draft, resource, &values)).await
     }
 
     /// Audits a refusal where the control plane audits its own, and returns the problem to respond with.
@@ -163,8 +200,10 @@ impl Retention {
             let ids = control.restored_from(erasure.tenant, table.id).map(TableId::get).collect();
             tables.push(ErasedTable { name: table.name.clone(), ids, copies: copies(&control, erasure, table.id) });
         }
+        let absent = erasure.follow_up.iter().filter(|_| with_keys).flat_map(|follow_up| each(&follow_up.absent));
         let until = erasure.regions.values().filter_map(|erased| erased.backups_until_ms).max();
-        let of_tables = records.iter().filter(|(table, _)| !control.is_bucket(erasure.tenant, **table));
+        let of_tables =
+            records.iter().filter(|(table, _)| **table != UNDONE && !control.is_bucket(erasure.tenant, **table));
         ErasureView {
             id,
             tenant: owner.map(|owner| owner.name.clone()).unwrap_or_default(),
@@ -181,8 +220,60 @@ impl Retention {
             regions: regions.into_iter().map(region).collect(),
             undestroyed_nodes: undestroyed_nodes(&control, id, erasure),
             pending_regions: Vec::new(),
+            absent: absent
+                .map(|(table, key)| format!("{}/{key}", table_name(&control, erasure.tenant, table)))
+                .collect(),
+            continues: erasure.follow_up.as_ref().and_then(|follow_up| follow_up.continues),
+            verification: verification(erasure),
         }
     }
+}
+
+pub(super) fn table_name(control: &Control, tenant: TenantId, id: TableId) -> String {
+    control
+        .all_tables(tenant)
+        .find(|table| table.id == id)
+        .map_or_else(|| "a table that a restore has undone".into(), |table| table.name.clone())
+}
+
+/// Returns a request that restricts a record, other than `own`.
+pub(super) fn restricted_by<'a>(
+    control: &'a Control,
+    tenant: TenantId,
+    (table, key): (TableId, &str),
+    own: Option<&str>,
+) -> Option<&'a str> {
+    let of = |table| control.register(tenant).get(kind::RESTRICTION, &restriction_id(table, key));
+    let open = control.relatives(tenant, table).into_iter().filter_map(of).filter(|entry| entry.is_open());
+    open.flat_map(|entry| entry.list("request")).find(|request| Some(*request) != own)
+}
+
+/// Returns the reason to refuse an erasure before any recording is hidden.
+fn obstacle(control: &Control, owner: &Tenant, order: &Order) -> Option<String> {
+    if let Some(reason) = control.retention.holds.get(&owner.id) {
+        return Some(format!("the tenant is under a legal hold ({reason})"));
+    }
+    let versions = order.recordings.iter().flatten().flat_map(|(id, one)| one.versions.iter().map(|key| (*id, &**key)));
+    each(&order.records).chain(versions).find_map(|record| {
+        let request = restricted_by(control, owner.id, record, order.follow_up.request.as_deref())?;
+        let table = table_name(control, owner.id, record.0);
+        Some(format!("the request {request} restricts one of these records of {table}: `holdfast subjects lift {request}` ends that"))
+    })
+}
+
+/// Returns whether a search verifies an erasure: it has values to search for, or is about recordings.
+pub(super) fn is_followed(erasure: &Erasure) -> bool {
+    let own = erasure.follow_up.as_ref().filter(|follow_up| follow_up.continues.is_none());
+    own.is_some_and(|follow_up| follow_up.person.has_values || erasure.recordings.is_some())
+}
+
+fn verification(erasure: &Erasure) -> Option<VerificationView> {
+    let last = erasure.follow_up.as_ref().filter(|_| is_followed(erasure))?.verification.clone().unwrap_or_default();
+    Some(VerificationView {
+        verified_ms: (last.is_final && last.unsearched.is_empty()).then_some(last.at_ms),
+        remains: last.remains.into_iter().map(Into::into).collect(),
+        unsearched: last.unsearched.into_iter().collect(),
+    })
 }
 
 /// Returns the names of tables that are related to `table` by a copy or restore, and may still have the erased records.

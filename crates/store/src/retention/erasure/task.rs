@@ -145,7 +145,7 @@ pub async fn raise_fences(node: &Node) {
     }
 }
 
-fn draft(node: &Node, id: u64, tenant: TenantId, action: audit::Action) -> AuditDraft {
+pub(super) fn draft(node: &Node, id: u64, tenant: TenantId, action: audit::Action) -> AuditDraft {
     AuditDraft {
         tenant: node.tenant_name(tenant),
         resource: Some(format!("erasures/{id}")),
@@ -205,6 +205,9 @@ impl Work<'_> {
         if !self.vector().covers(deleted) && !self.is_bystander() {
             return Ok(());
         }
+        if self.delete_unfenced().await? {
+            return self.report(ErasureChange::Deleted(self.id, self.vector())).await;
+        }
         // Step 3. Retention, not this task, removes the changes and the events.
         let erased = self.with_departed(deleted);
         let Some(values) = self.purge_once(progress, &erased).await? else { return Ok(()) };
@@ -217,6 +220,36 @@ impl Work<'_> {
             return Ok(());
         }
         self.report_erased(values).await
+    }
+
+    /// Deletes the named records that a forgotten region has written to, in place of the fence that it never raised.
+    /// Returns whether there were any.
+    async fn delete_unfenced(&self) -> Result<bool, ErasureError> {
+        let (control, mut had_any) = (self.node.control(), false);
+        let Subject::Records(records) = &self.erasure.subject else { return Ok(false) };
+        let first = control.cuts.get(&self.id);
+        let is_unfenced = |region: RegionId| {
+            control.topology.former_regions.contains_key(&region)
+                && !control.is_fenced(self.id, region)
+                && first.is_none_or(|cut| cut.ended_ms.is_none() && !cut.fences.contains_key(&region))
+        };
+        if !self.is_home() || !control.topology.former_regions.keys().copied().any(is_unfenced) {
+            return Ok(false);
+        }
+        for (table, key) in machine::control::follow_up::each(records) {
+            let found =
+                self.data.machine.read_local(self.owner.id, table, &machine::command::Select::Key(key.into()))?;
+            if found
+                .records
+                .iter()
+                .flat_map(|(_, record)| record.visible())
+                .any(|(_, state)| is_unfenced(state.stamp().origin.region))
+            {
+                let row = keys::record(self.owner.id, table, key);
+                had_any |= self.delete((row.clone(), [row, vec![0]].concat())).await?;
+            }
+        }
+        Ok(had_any)
     }
 
     /// Adds the changes of regions that have left the tenant to the reported deletions.

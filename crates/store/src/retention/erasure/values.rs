@@ -4,6 +4,7 @@ use super::task::{ErasureError, Work};
 use audit::AuditEvent;
 use machine::control::Control;
 use machine::control::erasure::{Erasure, ErasureChange, Subject};
+use machine::control::follow_up::UNDONE;
 use machine::keys;
 use machine::retention::erase::EraseCommand;
 use model::Tenant;
@@ -40,17 +41,20 @@ impl Matcher {
             return Self { tenant, records: None, listed: Vec::new(), users, until_ms: None };
         };
         let (mut named, mut listed) = (BTreeSet::new(), Vec::new());
-        for (table, keys) in records {
-            let Some(table) = control.all_tables(owner.id).find(|known| known.id == *table) else { continue };
+        let mut add = |table: &str, key: &str| {
+            let location = format!("tenants/{tenant}/tables/{table}");
+            named.insert(format!("{location}/records/{key}"));
+            // Reads list what was seen as `KEY@VERSION`.
+            listed.push((location, serde_json::json!(format!("{key}@")).to_string().trim_end_matches('"').to_owned()));
+        };
+        for table in control.all_tables(owner.id) {
             let former = control.former_names.get(&(owner.id, table.id)).into_iter().flatten();
-            for location in former.chain([&table.name]).map(|name| format!("tenants/{tenant}/tables/{name}")) {
-                named.extend(keys.iter().map(|key| format!("{location}/records/{key}")));
-                // Reads list what was seen as `KEY@VERSION`.
-                let quoted =
-                    |key: &String| serde_json::json!(format!("{key}@")).to_string().trim_end_matches('"').to_owned();
-                listed.extend(keys.iter().map(|key| (location.clone(), quoted(key))));
+            for name in former.chain([&table.name]) {
+                records.get(&table.id).into_iter().flatten().for_each(|key| add(name, key));
             }
         }
+        let undone = records.get(&UNDONE).into_iter().flatten().filter_map(|record| record.split_once('/'));
+        undone.for_each(|(name, key)| add(name, key));
         // Only an erasure that a restore has restarted is in `cuts`.
         let until_ms = control.cuts.get(&id).and_then(|cut| cut.ended_ms);
         Self { tenant, records: Some(named), listed, users: BTreeSet::new(), until_ms }

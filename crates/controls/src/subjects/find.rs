@@ -1,0 +1,196 @@
+//! The steps that change the records of a request: `find`, `add` and `remove`. Once a request has been searched for, each
+//! searches again, because a record leads to others.
+
+use super::Subjects;
+use super::matches::{Matches, Running};
+use crate::types::{SubjectAct, SubjectMatch, SubjectSearch, SubjectStep};
+use api::ApiResult;
+use api::extract::check_key;
+use api::problem::Problem;
+use api::types::Who;
+use identity::Action;
+use machine::compat::since;
+use machine::control::follow_up::{UNDONE, contains, each};
+use model::register::Entry;
+use model::{Table, TableId, Tenant};
+use replica::control::OLD_NODES;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use store::retention::Wanted;
+use store::retention::search::{MATCHES_MAX, Search, terms};
+use tokio::time::Instant;
+
+const VALUES_MAX: usize = 20;
+/// The time for which one request searches, and for which the search then waits for the next.
+const SEARCH_TIME: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+
+impl Subjects {
+    /// Returns the matches after a step, or `None` while it is searching.
+    pub(super) async fn revise(
+        &self,
+        who: &Who,
+        tenant: &Tenant,
+        request: &Entry,
+        act: &SubjectAct,
+    ) -> ApiResult<Option<Matches>> {
+        let (slot, step) = ((tenant.id, request.content.id.clone()), (act.clone(), u64::from(request.version)));
+        self.searches.lock().retain(|_, running| running.paused.elapsed() < PAUSE_MAX);
+        let paused = self.searches.lock().remove(&slot).filter(|running| running.step == step);
+        let (mut matches, mut search) = match paused {
+            Some(running) => (running.matches, running.search),
+            None => {
+                let mut matches = Matches::of(request);
+                self.apply(who, tenant, act, &mut matches).await?;
+                if !matches.person.has_values {
+                    return within_limit(matches).map(Some);
+                }
+                self.node.resident(tenant)?;
+                matches.searched_ms = self.node.world.clock.wall_ms();
+                let decided = (matches.added.clone(), matches.removed.clone());
+                let search = Search::new(&self.node, tenant, matches.person.clone(), decided, u64::MAX);
+                (matches, search)
+            }
+        };
+        let Some(found) = Box::pin(search.advance(&self.retention, tenant, SEARCH_TIME)).await else {
+            self.searches.lock().insert(slot, Running { step, matches, search, paused: Instant::now() });
+            return Ok(None);
+        };
+        matches.take(found);
+        within_limit(matches).map(Some)
+    }
+
+    /// Applies the input of a step.
+    async fn apply(&self, who: &Who, tenant: &Tenant, act: &SubjectAct, matches: &mut Matches) -> ApiResult<()> {
+        let (control, is_added) = (self.node.control(), act.step != SubjectStep::Remove);
+        if act.step != SubjectStep::Add && control.edition < since::SUBJECT_SEARCH {
+            return Err(Problem::conflict(OLD_NODES));
+        }
+        if act.step == SubjectStep::Find {
+            self.add_values(who, tenant, act, matches)?;
+        }
+        let ids: BTreeMap<_, _> =
+            matches.found.iter().map(|one| (matches.id(one), (one.table, one.key.clone()))).collect();
+        for id in &act.matches {
+            let (table, key) =
+                ids.get(id).ok_or_else(|| Problem::invalid("matches", format!("no match has the id {id}")))?;
+            matches.decide(*table, key, is_added);
+        }
+        let covered = matches.covered(&control, tenant.id);
+        for (table, key) in self.named(who, tenant, act).await? {
+            if !is_added
+                && !contains(&covered, table, &key)
+                && matches.found.iter().all(|one| (one.table, &one.key) != (table, &key))
+            {
+                return Err(Problem::invalid("records", format!("the request does not have '{key}'")));
+            }
+            matches.decide(table, &key, is_added);
+        }
+        Ok(())
+    }
+
+    fn add_values(&self, who: &Who, tenant: &Tenant, act: &SubjectAct, matches: &mut Matches) -> ApiResult<()> {
+        // A search confirms guessed values, which no administrator of a strict tenant may do alone.
+        if self.node.control().is_strict(tenant.id) && !tenant.tables.iter().any(|table| self.may_read(who, table.id)) {
+            return Err(Problem::forbidden("in strict mode, a search needs a role that reads records"));
+        }
+        if act.values.len() > VALUES_MAX || act.values.is_empty() && !matches.person.has_values {
+            return Err(Problem::invalid("values", format!("give 1 to {VALUES_MAX} values that identify the person")));
+        }
+        if act.values.iter().any(|value| value.matches(char::is_alphanumeric).count() < 2) {
+            return Err(Problem::invalid("values", "a value needs at least 2 letters or digits"));
+        }
+        if !matches.person.has_values {
+            matches.person = terms::generate(&*self.node.world.entropy);
+        }
+        act.values.iter().for_each(|value| terms::add(&mut matches.person, value));
+        Ok(())
+    }
+
+    pub(super) fn may_read(&self, who: &Who, table: TableId) -> bool {
+        self.node.capability(&who.session).allows(Action::RecordRead, table).is_ok()
+    }
+
+    /// Returns the records that a step names, and the ids of the versions that it names or has the subjects of.
+    async fn named(&self, who: &Who, tenant: &Tenant, act: &SubjectAct) -> ApiResult<Vec<(TableId, String)>> {
+        if act.subjects.len() + act.records.values().map(|keys| keys.len()).sum::<usize>() > MATCHES_MAX {
+            return Err(Problem::invalid("records", format!("at most {MATCHES_MAX}")));
+        }
+        let mut all = Vec::new();
+        for (table, keys) in act.records.iter().filter(|(name, _)| tenant.bucket(name).is_none()) {
+            let id = self.node.target(who, Action::TableRead, &tenant.name, table).await?.table.id;
+            keys.iter().try_for_each(|key| check_key(&format!("records.{table}"), key))?;
+            all.extend(keys.iter().map(|key| (id, key.clone())));
+        }
+        for bucket in tenant.tables.iter().filter(|table| table.is_bucket()) {
+            let names = act.records.get(&bucket.name).cloned();
+            if names.is_some() || !act.subjects.is_empty() && self.may_read(who, bucket.id) {
+                let wanted =
+                    Wanted { names: names.unwrap_or_default(), subjects: act.subjects.clone(), ..Wanted::default() };
+                let found =
+                    self.retention.find_recordings(who, (&tenant.name, &bucket.name), &wanted, MATCHES_MAX + 1).await?;
+                if act.step == SubjectStep::Remove
+                    && let Some(name) = wanted.names.iter().find(|name| found.iter().all(|one| one.name != **name))
+                {
+                    return Err(Problem::invalid(
+                        "records",
+                        format!("no recording is named '{name}': give the id of its match"),
+                    ));
+                }
+                all.extend(found.into_iter().map(|version| (bucket.id, version.id)));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns a step in words.
+    pub(super) fn summary(&self, who: &Who, tenant: &Tenant, act: &SubjectAct, matches: &Matches) -> String {
+        let is_skipped =
+            |bucket: &&Table| bucket.is_bucket() && !act.subjects.is_empty() && !self.may_read(who, bucket.id);
+        let skipped: Vec<&str> = tenant.tables.iter().filter(is_skipped).map(|bucket| bucket.name.as_str()).collect();
+        let rest = match () {
+            () if !skipped.is_empty() => format!(", and may not search {}", skipped.join(", ")),
+            () if !matches.unsearched.is_empty() => " in an incomplete search".into(),
+            () => String::new(),
+        };
+        let verb = if act.step == SubjectStep::Remove { "removed matches, which leaves" } else { "found" };
+        format!("{verb} {} records{rest}", each(&matches.included()).count())
+    }
+
+    /// Returns the result of a search, with the keys and names that the session may read.
+    pub(super) async fn search_view(&self, who: &Who, tenant: &Tenant, all: &Matches) -> ApiResult<SubjectSearch> {
+        let (control, mut matches) = (self.node.control(), Vec::new());
+        let undone = Table { id: UNDONE, name: "(undone by a restore)".into(), fields: Vec::new(), version: 0 };
+        for table in control.all_tables(tenant.id).chain([&undone]) {
+            let own: Vec<_> = all.found.iter().filter(|one| one.table == table.id).collect();
+            let (may_read, mut names) = (self.may_read(who, table.id), BTreeMap::new());
+            let dropped = control.dropped_tables(tenant.id).any(|(other, _)| other.id == table.id);
+            if table.is_bucket() && may_read && !dropped && !own.is_empty() {
+                let wanted = Wanted { versions: own.iter().map(|one| one.key.clone()).collect(), ..Wanted::default() };
+                let found =
+                    self.retention.find_recordings(who, (&tenant.name, &table.name), &wanted, MATCHES_MAX).await?;
+                names.extend(found.into_iter().map(|version| (version.id, version.name)));
+            }
+            matches.extend(own.into_iter().map(|one| SubjectMatch {
+                id: all.id(one),
+                table: table.name.clone(),
+                dropped,
+                key: may_read.then(|| names.get(&one.key).unwrap_or(&one.key).clone()),
+                field: one.field.clone(),
+                place: one.place,
+                reason: one.reason,
+                state: one.state,
+            }));
+        }
+        let remains = all.remains.iter().cloned().map(Into::into).collect();
+        Ok(SubjectSearch { matches, remains, unsearched: all.unsearched.iter().cloned().collect() })
+    }
+}
+
+fn within_limit(matches: Matches) -> ApiResult<Matches> {
+    if matches.found.len().max(each(&matches.included()).count()) <= MATCHES_MAX {
+        return Ok(matches);
+    }
+    let advice = "leave out a value that others have too, or first erase some with `holdfast erasures create --find`";
+    Err(Problem::invalid("records", format!("a request has at most {MATCHES_MAX}, and nothing was added: {advice}")))
+}

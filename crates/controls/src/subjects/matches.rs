@@ -1,0 +1,142 @@
+//! The latest search of a request and the decisions about its matches, as the register stores them.
+
+use crate::types::{MatchState, SubjectAct};
+use api::ApiResult;
+use api::problem::Problem;
+use machine::control::Control;
+use machine::control::follow_up::{Fingerprints, Keys, Remains, contains, each, insert};
+use model::register::{Content, Entry};
+use model::{TableId, TenantId};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use store::retention::search::{Found, Search, terms};
+use store::types::{MatchPlace, MatchReason};
+use tokio::time::Instant;
+
+/// The field of the entry. It has the key of the hashes, so no route shows it.
+const FIELD: &str = "search";
+
+/// The searches that wait on this node for their step to be sent again, by tenant and request.
+pub(super) type Searches = Mutex<BTreeMap<(TenantId, String), Running>>;
+
+pub(super) struct Running {
+    /// The step, and the version of the request that it changes.
+    pub step: (SubjectAct, u64),
+    pub matches: Matches,
+    pub search: Search,
+    pub paused: Instant,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Match {
+    pub table: TableId,
+    pub key: String,
+    pub field: String,
+    pub place: MatchPlace,
+    pub reason: MatchReason,
+    pub state: MatchState,
+    pub exists: bool,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Matches {
+    pub person: Fingerprints,
+    pub searched_ms: u64,
+    /// The records that people have added and removed. A search changes neither.
+    pub added: Keys,
+    pub removed: Keys,
+    pub found: Vec<Match>,
+    pub remains: Vec<Remains>,
+    pub unsearched: BTreeSet<String>,
+}
+
+impl Matches {
+    pub fn of(request: &Entry) -> Self {
+        let added = || serde_json::from_str(request.field("records")).unwrap_or_default();
+        serde_json::from_str(request.field(FIELD)).unwrap_or_else(|_| Self { added: added(), ..Self::default() })
+    }
+
+    /// Returns a request's content with these matches.
+    pub fn stored_in(&self, request: &Entry) -> Content {
+        let mut content = request.content.clone();
+        content.fields.insert("records".into(), serde_json::json!(self.included()).to_string());
+        content.fields.remove(FIELD);
+        if self.person.has_values || !self.removed.is_empty() {
+            content.fields.insert(FIELD.into(), serde_json::to_string(self).expect("all keys are numbers"));
+        }
+        content
+    }
+
+    pub fn id(&self, one: &Match) -> String {
+        format!("{:010x}", terms::name(&self.person, one.table, &one.key) >> 88)
+    }
+
+    pub fn included(&self) -> Keys {
+        let mut all = self.added.clone();
+        for one in self.found.iter().filter(|one| one.state == MatchState::Included) {
+            insert(&mut all, one.table, &one.key);
+        }
+        all
+    }
+
+    /// Returns the included keys in all copies and restores of their tables too, dropped or not.
+    pub fn covered(&self, control: &Control, tenant: TenantId) -> Keys {
+        let (included, mut all) = (self.included(), Keys::new());
+        let source =
+            |table: &TableId| control.sources.get(&(tenant, *table)).map(|of| of.table).filter(|of| of < table);
+        for (table, key) in each(&included) {
+            for related in control.relatives(tenant, table) {
+                // A copy that was made after the search follows the decision about its source.
+                let mut lineage =
+                    std::iter::successors(Some(related), source).take_while(|of| !contains(&included, *of, key));
+                if !lineage.any(|of| contains(&self.removed, of, key)) {
+                    insert(&mut all, related, key);
+                }
+            }
+        }
+        all
+    }
+
+    pub fn decide(&mut self, table: TableId, key: &str, is_added: bool) {
+        let (to, from) =
+            if is_added { (&mut self.added, &mut self.removed) } else { (&mut self.removed, &mut self.added) };
+        insert(to, table, key);
+        from.entry(table).or_default().remove(key);
+        from.retain(|_, keys| !keys.is_empty());
+    }
+
+    /// Replaces the result. Removed matches stay listed, so that they can be added again.
+    pub fn take(&mut self, Found { hits, remains, unsearched, .. }: Found) {
+        self.found.retain(|one| contains(&self.removed, one.table, &one.key));
+        self.found.iter_mut().for_each(|one| one.state = MatchState::Removed);
+        for ((table, key), hit) in hits {
+            let (exists, seen) = (hit.exists, hit.evidence);
+            let is_open = seen.is_doubtful && !contains(&self.added, table, &key);
+            let state = if is_open { MatchState::Undecided } else { MatchState::Included };
+            self.found.push(Match {
+                table,
+                key,
+                field: seen.field,
+                place: seen.place,
+                reason: seen.reason,
+                state,
+                exists,
+            });
+        }
+        (self.remains, self.unsearched) = (remains, unsearched);
+    }
+
+    /// Refuses a step whose result would look complete, and not be.
+    pub fn require_complete(&self) -> ApiResult<()> {
+        if let Some(place) = self.unsearched.first() {
+            return Err(Problem::conflict(format!("the search has left out {place}; repeat `holdfast subjects find`")));
+        }
+        match self.found.iter().filter(|one| one.state == MatchState::Undecided).count() {
+            0 => Ok(()),
+            count => Err(Problem::conflict(format!(
+                "{count} matches are undecided: `holdfast subjects find` lists them, and `add` or `remove` decides"
+            ))),
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Aborts the open uploads of an erasure, each in its own region: a completion there could give it a lock meanwhile.
+
+use super::purge;
+use crate::error::Result;
+use crate::row::{Kind, Row};
+use crate::rows::Rows;
+use blobs::Id;
+use machine::draft::AuditDraft;
+use model::{TableId, TenantId};
+use replica::Node;
+use replica::call::{Call, Calls};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use store::replication::home;
+use store::retention::Wanted;
+use transport::Peer;
+
+#[derive(Serialize, Deserialize)]
+struct Abort {
+    tenant: TenantId,
+    bucket: TableId,
+    id: Id,
+    draft: AuditDraft,
+}
+
+impl Call for Abort {
+    const NAME: &'static str = "recordings.abort";
+    const CROSSES_REGIONS: bool = true;
+    type Response = ();
+}
+
+pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, |node, peer: Peer, Abort { tenant, bucket, id, draft }| async move {
+        let rows = Rows::of(&node, tenant, bucket).filter(|rows| rows.tenant.allows(peer.region))?;
+        purge::abort(&rows, &rows.get(id).await.ok()??, draft).await.ok().map(drop)
+    });
+}
+
+/// Returns the ids of the wanted uploads, after trying to abort each. Their rows show the outcome.
+pub(crate) async fn wanted(rows: &Rows<'_>, wanted: &Wanted, draft: &AuditDraft) -> Result<Vec<String>> {
+    let (node, mut scan, mut ids) = (rows.node, rows.scan(Kind::Upload.with_prefix("")), Vec::new());
+    while let Some(Row::Upload(upload)) = scan.next().await?.map(|stored| stored.row) {
+        let key = upload.id.to_string();
+        let matches =
+            wanted.names.contains(&upload.name) || upload.metadata.subjects().any(|one| wanted.subjects.contains(one));
+        if wanted.versions.contains(&key) || matches && !rows.restricts_upload(upload.id) {
+            let region = if rows.tenant.allows(upload.region) { upload.region } else { home::of(node, &rows.tenant) };
+            let draft = AuditDraft { resource: Some(rows.resource(&key)), ..draft.clone() };
+            let request = Abort { tenant: rows.tenant.id, bucket: rows.table, id: upload.id, draft };
+            node.call_region(region, node.group_of(request.tenant), &request).await;
+            ids.push(key);
+        }
+    }
+    Ok(ids)
+}

@@ -1,0 +1,108 @@
+//! Counts the events, alerts, incidents, blocks and saved searches of a tenant that name a person.
+//!
+//! No erasure removes them, or an administrator could wipe the traces of an attack by naming its address.
+
+use crate::incidents::cache::{incidents, stored_alerts};
+use crate::ingest::event_log::Taken;
+use crate::search::Search;
+use api::ApiResult;
+use archive::merge::Merge;
+use archive::question::Progress;
+use archive::{Archive, Span, Tenants};
+use machine::control::follow_up::{Fingerprints, Remains};
+use machine::control::platform::{BLOCKS, SEARCHES};
+use machine::control::retention::Kept;
+use model::Tenant;
+use model::duration::DAY_MS;
+use replica::Node;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use store::retention::search::{Found, terms};
+use tokio::time::Instant;
+
+/// The time after which a page of the archive ends.
+const PAGE_TIME: Duration = Duration::from_secs(1);
+const EVENTS_AT_ONCE: usize = 256;
+/// The bit that marks a position as a number in the log of events, and not as a time in the archive.
+const IN_LOG: u64 = 1 << 63;
+const EVIDENCE: &str = "they are evidence of security";
+
+/// Searches a page of the archive, and after it the events that it has yet to take.
+pub(crate) async fn in_events(
+    node: &Node,
+    search: &Search,
+    owner: &Tenant,
+    person: &Fingerprints,
+    from: u64,
+) -> Option<(Found, Option<u64>)> {
+    let (worker, mut found) = (search.archive(), Found::default());
+    let (times, next) = match worker.filter(|_| from < IN_LOG) {
+        Some(worker) if worker.is_awaited.load(Ordering::Acquire) => return None,
+        Some(worker) => {
+            let (archive, tenant, person) = (Arc::clone(&worker.archive), owner.name.clone(), person.clone());
+            let taken = archive.next(&format!("events/{}", node.region.name));
+            let read = node.world.background.spawn_blocking(move || in_archive(&archive, &tenant, &person, from));
+            let (times, next) = read.await.ok()??;
+            (times, next.or(Some(IN_LOG | taken)))
+        }
+        None => {
+            let events = node.home().machine.events(from & !IN_LOG, EVENTS_AT_ONCE).ok()?;
+            let own = events.iter().filter_map(|(_, row)| Taken::read(row).ok());
+            let own = own.filter(|event| event.tenant.as_ref() == Some(&owner.name));
+            let times =
+                own.filter(|event| terms::in_document(person, &event.raw.bytes)).map(|event| event.raw.received_ms);
+            (times.collect(), events.get(EVENTS_AT_ONCE - 1).map(|(last, _)| IN_LOG | (last + 1)))
+        }
+    };
+    let policy = worker.map(|worker| worker.policy(node));
+    let days = policy
+        .as_ref()
+        .and_then(|policy| policy.tenants.get(owner.name.as_str()))
+        .map_or(0, |days| u64::from(*days) + 1);
+    let is_held = policy.is_some_and(|policy| policy.holds.iter().any(|hold| *hold.tenant == owner.name));
+    let kept_ms = node.control().retention.time_ms(Kept::Events).max(days * DAY_MS);
+    if let Some(last_ms) = times.iter().max() {
+        let (why, until_ms) =
+            if is_held { ("they may be under a legal hold", None) } else { (EVIDENCE, Some(last_ms + kept_ms)) };
+        let one = Remains::one(format!("events in region {}", node.region.name), why, until_ms);
+        found.remains.push(Remains { count: times.len() as u64, ..one });
+    }
+    Some((found, next))
+}
+
+/// Returns the times of receipt of the matching events, and the time to go on with; `None` if a file is unreadable.
+fn in_archive(archive: &Archive, tenant: &str, person: &Fingerprints, from_ms: u64) -> Option<(Vec<u64>, Option<u64>)> {
+    let (span, audit, progress) = (Span { from_ms, ..Span::ALL }, Tenants::none().into(), Progress::default());
+    let (mut times, until, mut last_ms, mut next) = (Vec::new(), Instant::now() + PAGE_TIME, from_ms, None);
+    for event in Merge::new(archive.snapshot(&Tenants::one(tenant), span), span, &audit, &progress) {
+        if Instant::now() >= until && event.time_ms > last_ms {
+            next = Some(event.time_ms);
+            break;
+        }
+        last_ms = event.time_ms;
+        times.extend(terms::in_document(person, &event.raw.bytes).then_some(event.raw.received_ms));
+    }
+    progress.report(archive);
+    progress.skipped().is_empty().then_some((times, next))
+}
+
+pub(crate) fn in_alerts(node: &Node, owner: &Tenant, person: &Fingerprints) -> ApiResult<Vec<Remains>> {
+    let has = |text: String| terms::in_document(person, text.as_bytes());
+    let for_good = format!("{EVIDENCE}, and kept as long as the cluster");
+    let alerts = stored_alerts(node, |one| one.is_for(&owner.name) && has(format!("{:?}", one.alert)))?.len();
+    let incidents = incidents(node)?.iter().filter(|one| *one.tenant == owner.name && has(format!("{one:?}"))).count();
+    let mut counts = vec![("alerts", &*for_good, alerts), ("incidents", &for_good, incidents)];
+    for (table, what, why) in
+        [(BLOCKS, "blocks", "they go after their end"), (SEARCHES, "saved searches", "an analyst has to delete them")]
+    {
+        let mut count = 0;
+        node.each_record(table, &format!("{}/", owner.id.get()), |key, record| {
+            let mut values = record.visible().map(|(_, state)| state.value().to_json().to_string());
+            count += usize::from(record.exists() && (has(key.replace('/', "\"")) || values.any(has)));
+        })?;
+        counts.push((what, why, count));
+    }
+    let counts = counts.into_iter().filter(|(.., count)| *count > 0);
+    Ok(counts.map(|(what, why, count)| Remains { count: count as u64, ..Remains::one(what, why, None) }).collect())
+}

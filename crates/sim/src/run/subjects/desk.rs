@@ -1,0 +1,120 @@
+//! The people who work with the tenant, and their requests.
+
+use crate::http::Endpoints;
+use crate::random::{Random, SeededEntropy};
+use crate::setup::{self, PASSWORD};
+use crate::world::{NodeHandles, World};
+use identity::totp::TotpSecret;
+use identity::{Account, Role};
+use machine::control::ControlCommand;
+use machine::draft::AuditDraft;
+use reference::{Cluster as _, Node, Request, Response, Sent};
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(super) const TENANT: &str = "/v1/tenants/acme";
+/// The number of attempts, a second apart, of a request that must succeed.
+const ATTEMPTS: usize = 90;
+
+/// A person with a session.
+pub(super) struct Desk {
+    pub api: Endpoints,
+    pub handles: NodeHandles,
+    pub token: String,
+    /// The ids of the copied parts, each after its person's name. They have no marker.
+    pub copies: parking_lot::Mutex<Vec<(&'static str, String)>>,
+    login: &'static str,
+    totp: TotpSecret,
+}
+
+impl Desk {
+    pub async fn create(world: &World, login: &'static str, tenant: &str, roles: &[Role]) -> Result<Self, String> {
+        let node = world.any_node().ok_or("setup: no node")?;
+        let tenant = node.control().tenant(tenant).ok_or("setup: no tenant")?.id;
+        let entropy = SeededEntropy::new(Random::new(tenant.get(), 0));
+        let totp = TotpSecret::generate(&entropy);
+        let account = Account { totp: Some(totp.clone()), ..setup::account(login, tenant, roles, &entropy) };
+        let command = ControlCommand::CreateUser { account, draft: AuditDraft::new(audit::Action::UserCreate) };
+        node.propose_control(&command).await.map_err(|error| format!("setup: {error}"))?;
+        let mut desk = Self {
+            api: Endpoints::of(world),
+            handles: Arc::clone(&world.handles),
+            token: String::new(),
+            copies: Default::default(),
+            totp,
+            login,
+        };
+        desk.log_in().await.map(|()| desk)
+    }
+
+    pub async fn log_in(&mut self) -> Result<(), String> {
+        // The first code may still be the current one, and is used up.
+        let ahead_ms = if std::mem::take(&mut self.token).is_empty() { 0 } else { 30_000 };
+        let body =
+            json!({"login": self.login, "password": PASSWORD, "totp": self.totp.code(self.api.unix_ms() + ahead_ms)});
+        let session = self.must(0, "POST", "/v1/sessions", body).await?;
+        self.token = session["token"].as_str().unwrap_or_default().to_owned();
+        Ok(())
+    }
+
+    /// Sends a request once. A path without a leading slash is below the tenant's.
+    pub async fn send(&self, region: usize, method: &'static str, path: &str, body: Value) -> Option<Response> {
+        let mut headers =
+            Vec::from_iter((!self.token.is_empty()).then(|| ("authorization", format!("Bearer {}", self.token))));
+        match method {
+            "PUT" if path.contains("/records/") => headers.push(("if-none-match", "*".into())),
+            "PATCH" | "DELETE" if path.starts_with("tables/") => headers.push(("if-match", "*".into())),
+            _ => {}
+        }
+        let path = if path.starts_with('/') { path.to_owned() } else { format!("{TENANT}/{path}") };
+        let request = Request { method, path, headers, body: Some(body).filter(|body| !body.is_null()) };
+        match self.api.send(Node { region, index: 0 }, &request).await {
+            Sent::Answered(response) => Some(response),
+            Sent::NotSent | Sent::Lost => {
+                // Otherwise a whole history would pass while its node is down.
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                None
+            }
+        }
+    }
+
+    pub async fn must(&self, region: usize, method: &'static str, path: &str, body: Value) -> Result<Value, String> {
+        self.until(region, (method, path, body), |_| true).await
+    }
+
+    /// Repeats a request until it succeeds with a body that is good.
+    pub async fn until(
+        &self,
+        region: usize,
+        (method, path, body): (&'static str, &str, Value),
+        is_good: impl Fn(&Value) -> bool,
+    ) -> Result<Value, String> {
+        let mut last = Value::Null;
+        for _ in 0..ATTEMPTS {
+            match self.send(region, method, path, body.clone()).await {
+                Some(response) if response.status < 300 && is_good(&response.body) => return Ok(response.body),
+                response => last = response.map_or(last, |response| response.body),
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        Err(format!("subject: {method} {path} {body} still gets {last}"))
+    }
+
+    /// Backs both regions up, with the files of their recordings.
+    pub async fn back_up(&self) -> Result<(), String> {
+        for region in 0..2 {
+            let requested_ms = self.must(region, "POST", "/v1/backups", Value::Null).await?["requested_ms"].as_u64();
+            let is_made = |now: &Value| {
+                now["last"]["moment_ms"].as_u64() >= requested_ms
+                    && now["recordings"]["through"].as_u64() >= now["last"]["number"].as_u64()
+            };
+            self.until(region, ("GET", "/v1/backups", Value::Null), is_made).await?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}

@@ -1,0 +1,213 @@
+//! Random operations that write, copy and restore the data of two people. Any of them may fail.
+
+use super::desk::Desk;
+use crate::random::Random;
+use crate::setup;
+use api::types::Caller;
+use identity::Action;
+use recordings::objects::{NewObject, Precondition};
+use reference::Cluster as _;
+use serde_json::Value::Null;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+pub(super) struct Person {
+    /// The start of all keys.
+    pub name: &'static str,
+    /// The text in all data. No search is given it.
+    pub marker: &'static str,
+    pub email: &'static str,
+    /// One number in several spellings.
+    pub phones: [&'static str; 3],
+    pub customer: &'static str,
+}
+
+pub(super) const ANN: Person = Person {
+    name: "ann",
+    marker: "~ann~",
+    email: "lee@example.com",
+    phones: ["+41 44 555 01 02", "044/555 0102", "sip:0041445550102@pbx"],
+    customer: "4711",
+};
+/// His values come as close to hers as they can.
+pub(super) const BOB: Person = Person {
+    name: "bob",
+    marker: "~bob~",
+    email: "l.ee@example.com",
+    phones: ["+49 44 555 01 02", "044/555 01021", "sip:0041445550103@pbx"],
+    customer: "47-11",
+};
+/// One without versioning, and one with locks.
+pub(super) const BUCKETS: [&str; 2] = ["voicemail", "evidence"];
+const LOCK_MS: u64 = 35_000;
+
+fn table(name: &str) -> Value {
+    let text = |name: &str| json!({"name": name, "kind": "text"});
+    let mut fields = vec![text("note"), text("email"), text("phone"), text("customer")];
+    fields.extend([json!({"name": "cost", "kind": "decimal"}), json!({"name": "others", "kind": "list"})]);
+    if name.starts_with("calls") {
+        fields.push(json!({"name": "contact", "kind": "text", "references": "contacts"}));
+        fields.push(json!({"name": "audio", "kind": "text", "references": BUCKETS[0]}));
+    }
+    json!({"name": name, "fields": fields, "indexes": [["note"]], "history_days": u8::from(!name.starts_with("calls"))})
+}
+
+fn recording(name: &str, metadata: &Value) -> Value {
+    json!({"name": name, "content": "UklGRg==", "metadata": metadata})
+}
+
+/// Gives each person a contact, a call that only refers to it, and a recording to which only that call refers.
+pub(super) async fn begin(desk: &Desk) -> Result<(), String> {
+    for bucket in BUCKETS {
+        desk.must(0, "POST", "buckets", json!({"name": bucket, "object_lock": bucket == BUCKETS[1]})).await?;
+    }
+    for name in ["contacts", "calls", "leads"] {
+        desk.must(0, "POST", "tables", table(name)).await?;
+    }
+    for Person { name, marker, email, .. } in [ANN, BOB] {
+        let (contact, audio) = (format!("{name}-contacts-0"), format!("{marker}0.wav"));
+        desk.must(0, "POST", "buckets/voicemail/recordings", recording(&audio, &json!({}))).await?;
+        let fields = json!({"note": marker, "email": email});
+        desk.must(0, "PUT", &format!("tables/contacts/records/{contact}"), json!({"fields": fields})).await?;
+        let fields = json!({"note": marker, "contact": contact, "audio": audio, "cost": "47.11"});
+        desk.must(0, "PUT", &format!("tables/calls/records/{name}-calls-0"), json!({"fields": fields})).await?;
+    }
+    Ok(())
+}
+
+pub(super) struct Client<'a> {
+    pub desk: &'a Desk,
+    pub region: usize,
+    pub random: Random,
+}
+
+impl Client<'_> {
+    /// Returns the number of operations that have succeeded.
+    pub async fn run(mut self, count: u64) -> u64 {
+        let mut done = 0;
+        for _ in 0..count {
+            tokio::time::sleep(self.random.millis(10, 250)).await;
+            let person = if self.random.percent(60) { &ANN } else { &BOB };
+            done += u64::from(match self.random.below(20) {
+                0..9 => self.write(person).await,
+                9..13 => self.change_table().await,
+                13..18 => self.change_recording(person).await,
+                _ => tokio::time::timeout(Duration::from_secs(3), Box::pin(self.copy(person))).await == Ok(Some(())),
+            });
+        }
+        done
+    }
+
+    fn pick<T: Copy, const N: usize>(&mut self, all: [T; N]) -> T {
+        all[self.random.index(N)]
+    }
+
+    async fn send(&self, method: &'static str, path: &str, body: Value) -> bool {
+        self.desk.send(self.region, method, path, body).await.is_some_and(|response| response.status < 300)
+    }
+
+    async fn write(&mut self, person: &Person) -> bool {
+        let (base, suffix) = (self.pick(["contacts", "calls", "leads"]), self.pick(["", "", "", "2"]));
+        let path = format!("tables/{base}{suffix}/records/{}-{base}-{}", person.name, self.random.below(3));
+        let (field, value) = match self.random.below(7) {
+            0 => ("email", json!(person.email.to_uppercase())),
+            1 => ("customer", json!(person.customer)),
+            2 => ("others", json!([{"fax": self.pick(person.phones)}])),
+            3 => ("email", json!(format!("write to {} today", person.email))),
+            4 | 5 if base == "calls" => ("contact", json!(format!("{}-contacts-0", person.name))),
+            _ => ("phone", json!(self.pick(person.phones))),
+        };
+        let fields = json!({field: value, "note": person.marker, "cost": "47.11"});
+        match self.random.below(10) {
+            0..6 => {
+                self.send("PUT", &path, json!({"fields": fields})).await
+                    || self.send("PATCH", &path, json!({"set": fields})).await
+            }
+            6..8 => self.send("PATCH", &path, json!({"set": {"email": "new", "customer": "new", "others": []}})).await,
+            _ => self.send("DELETE", &path, Null).await,
+        }
+    }
+
+    async fn change_table(&mut self) -> bool {
+        let base = self.pick(["contacts", "calls", "leads"]);
+        let (copy, name) = (format!("{base}2"), format!("{base}{}", self.pick(["", "2"])));
+        let (path, first) = (format!("tables/{name}"), format!("tables/{base}"));
+        match self.random.below(10) {
+            0..3 => self.send("POST", &format!("{first}/copy"), json!({"name": copy})).await,
+            3 | 4 => self.send("PATCH", &first, json!({"swap_with": copy})).await,
+            5 => self.send("DELETE", &path, Null).await,
+            6 => self.send("POST", &format!("{path}/restore"), Null).await,
+            7 => {
+                let (old, new) = self.pick([("phone", "mobile"), ("contact", "owner")]);
+                self.send("PATCH", &path, json!({"rename_fields": {old: new}})).await
+            }
+            8 => self.send("PATCH", &path, json!({"retire_fields": ["others"]})).await,
+            _ => {
+                // A restore creates its table in this way, and fills it by ordinary writes.
+                let (source, mut new) = (self.desk.send(self.region, "GET", &first, Null).await, table(&name));
+                let source = source.and_then(|source| source.body["id"].as_u64());
+                new["restored_from"] =
+                    json!(source.map(|id| json!({"table": id, "moment_ms": self.desk.api.unix_ms() - 1_000})));
+                self.send("POST", "tables", new).await
+            }
+        }
+    }
+
+    fn recording_name(&mut self, person: &Person) -> String {
+        format!("{}{}.wav", person.marker, self.random.below(3))
+    }
+
+    async fn change_recording(&mut self, person: &Person) -> bool {
+        let (bucket, name, subject) =
+            (self.pick(BUCKETS), self.recording_name(person), format!("{}-contacts-0", person.name));
+        let mut body = match self.random.below(6) {
+            0 => {
+                // The delete marker of a name that nobody has used would be nobody's.
+                let path = format!("buckets/{bucket}/recording?name={name}");
+                return self.send("GET", &path, Null).await && self.send("DELETE", &path, Null).await;
+            }
+            // Once this is overwritten, only a backup says whose it was.
+            1 | 2 => recording(
+                &format!("{}.wav", person.name),
+                &json!({"caller": self.pick(person.phones), "note": person.marker}),
+            ),
+            3 => recording(&name, &json!({"subject": person.email})),
+            _ => recording(&name, &json!({"subject": subject})),
+        };
+        if bucket == BUCKETS[1] && self.random.percent(15) {
+            body["lock"] = json!({"retention": {"mode": "compliance", "until_ms": self.desk.api.unix_ms() + LOCK_MS}});
+        }
+        self.send("POST", &format!("buckets/{bucket}/recordings"), body).await
+    }
+
+    /// Copies a recording in parts as the S3 endpoint does, which simulated nodes lack. The upload may stay open.
+    async fn copy(&mut self, person: &Person) -> Option<()> {
+        let region = setup::region_id(self.region);
+        let mut handle = self.desk.handles.lock().values().find(|one| one.topics.node.region.id == region)?.clone();
+        let work = async {
+            let caller = Caller { bearer: Some(self.desk.token.clone()), ..Caller::new(setup::address(), None) };
+            let (topic, who) = (&handle.topics.recordings, &handle.topics.node.authenticate(caller).await.ok()?);
+            let from = topic.bucket(who, Action::RecordRead, self.pick(BUCKETS)).await.ok()?;
+            let to = topic.bucket(who, Action::RecordWrite, self.pick(BUCKETS)).await.ok()?;
+            let source = topic.find(who, &from, &self.recording_name(person), None).await.ok()?;
+            let (metadata, lock, checksum) = Default::default();
+            let new = NewObject { name: format!("{}-copy.wav", person.name), metadata, lock, checksum };
+            let upload = topic.begin_upload(who, &to, new).await.ok()?;
+            let mut bytes = topic.receive(&to, None).await.ok()?.copy_of(&from, &source);
+            bytes.write(b"RIFF").await.ok()?;
+            let part = topic.put_part(who, &to, (&upload, 1), None, bytes).await.ok()?;
+            self.desk.copies.lock().push((person.name, part.id.to_string()));
+            if self.random.percent(60) {
+                let listed = [(1, format!("{:032x}", u128::from_be_bytes(part.md5)))];
+                let parts = topic.assemble(&to, &upload.name, &upload.id.to_string(), &listed).await.ok()?;
+                topic.complete(who, &to, parts, None, &Precondition::Nothing).await.ok()?;
+            }
+            Some(())
+        };
+        tokio::select! {
+            biased;
+            _ = handle.ended.wait_for(|ended| *ended) => None,
+            done = work => done,
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! A person's marker is planted by a random history under faults, and a request erases her. Afterwards, and again after
+//! a restore, no route and no node's storage has the marker, and the other person's data is whole.
+
+mod desk;
+mod history;
+
+use super::options::{HEAL_WITHIN, Options, Report};
+use super::settle::settle;
+use crate::check::evidence::rows;
+use crate::nemesis::Nemesis;
+use crate::random::Random;
+use crate::world::{Shape, World};
+use desk::{Desk, items};
+use history::{ANN, BOB, BUCKETS, Client};
+use identity::Role;
+use machine::keys::{self, KEYSPACES};
+use model::{Record, codec};
+use reference::Cluster as _;
+use serde_json::Value::Null;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use storage::Keyspace;
+use tokio::time::{Instant, sleep};
+
+const REQUESTS: &str = "/v1/subject-requests";
+const ERASURE: &str = "/v1/subject-requests/erasure";
+const RESTRICTION: &str = "/v1/subject-requests/restriction";
+/// The number of operations of each region before the restore point, and after it.
+const OPERATIONS: u64 = 25;
+const FAULT_TIME: Duration = Duration::from_secs(3);
+
+pub(super) fn shape(options: &Options) -> Shape {
+    let nodes = if options.seed.is_multiple_of(10) { crate::setup::NODES } else { 1 };
+    Shape { regions: 2, nodes, has_backups: true, ..super::model::shape(&options.swarm()) }
+}
+
+pub(super) async fn play(options: Options, world: &mut World, report: &mut Report) -> Result<(), String> {
+    let (mut nemesis, mut random) = (options.nemesis(), Random::new(options.seed, 0x5b1e));
+    let mut paula = Desk::create(world, "paula", "platform", &[Role::PlatformAdmin]).await?;
+    let regions: Vec<String> = paula.api.regions().into_iter().map(|(name, _)| name).collect();
+    paula.must(0, "POST", "/v1/tenants", json!({"name": "acme", "allowed_regions": regions})).await?;
+    let mut dana = Desk::create(world, "dana", "acme", &[Role::TenantAdmin, Role::Agent, Role::Auditor]).await?;
+    history::begin(&dana).await?;
+    let mut points = Vec::new();
+    for _ in 0..2 {
+        let [one, other] =
+            [0, 1].map(|region| Client { desk: &dana, region, random: Random::new(random.next_u64(), 0) });
+        let (one, other, ()) = tokio::join!(one.run(OPERATIONS), other.run(OPERATIONS), disturb(world, &mut nemesis));
+        (report.operations, report.acknowledged) =
+            (report.operations + 2 * OPERATIONS, report.acknowledged + one + other);
+        settle(world, Instant::now() + HEAL_WITHIN, || unsettled(world)).await?;
+        paula.back_up().await?;
+        points.push((
+            dana.api.unix_ms(),
+            rows_with(world, BOB.marker).filter(|row| row.is_lasting).collect::<BTreeSet<_>>(),
+        ));
+        sleep(Duration::from_secs(1)).await;
+    }
+    // An erasure ends once its changes have expired. Earlier, so short a time would leave gaps in the backups.
+    let retention = json!({"logs": {"changes": 2, "deletions": 2}});
+    paula.must(0, "PATCH", "/v1/retention", retention.clone()).await?;
+    request(&dana, random.index(2), random.percent(30)).await?;
+    disturb(world, &mut nemesis).await;
+    check(world, &dana, &points[1].1).await?;
+    paula.back_up().await?;
+    let (at_ms, others) =
+        points.iter().find(|(at_ms, _)| world.is_covered(Some(*at_ms))).ok_or("backups: no point is covered")?;
+    world.restore(Some(*at_ms)).await?;
+    dana.log_in().await?;
+    paula.log_in().await?;
+    paula.must(0, "PATCH", "/v1/retention", retention).await?;
+    check(world, &dana, others).await
+}
+
+async fn disturb(world: &mut World, nemesis: &mut Nemesis) {
+    let end = Instant::now() + FAULT_TIME;
+    while Instant::now() < end {
+        nemesis.step(world, &|_| {}).await;
+    }
+    nemesis.heal(world).await;
+}
+
+/// Returns the reason why the tenant's data may still change.
+fn unsettled(world: &World) -> Option<String> {
+    let state = |node: &replica::Node| {
+        let (control, tenant) = (node.control(), node.control().tenant("acme")?.id);
+        control.copies(tenant).next().is_none().then(|| node.data_of(tenant).machine.vector(node.partition_of(tenant)))
+    };
+    let all: Vec<_> = world.nodes().map(|node| state(&node)).collect();
+    let is_settled = all.len() == world.all().len() && all.iter().all(|one| one.is_some() && *one == all[0]);
+    (!is_settled).then(|| format!("convergence: the nodes have {all:?}"))
+}
+
+/// Answers her request as the manual says. The owner decides rightly, but only where the search asks.
+async fn request(dana: &Desk, region: usize, was_restricted: bool) -> Result<(), String> {
+    let find = json!({"step": "find", "values": [ANN.email, ANN.phones[0], ANN.customer]});
+    let is_complete = |request: &Value| request["search"]["unsearched"] == json!([]);
+    let step = async |path: &str, name: &str| dana.must(region, "POST", path, json!({"step": name})).await;
+    for right in ["restriction", "erasure"] {
+        dana.must(region, "POST", REQUESTS, json!({"id": right, "right": right})).await?;
+    }
+    if was_restricted {
+        dana.until(region, ("POST", RESTRICTION, find.clone()), is_complete).await?;
+        step(RESTRICTION, "restrict").await?;
+    }
+    let mut act = find;
+    loop {
+        let found = dana.until(region, ("POST", ERASURE, act), is_complete).await?;
+        let undecided = items(&found["search"]["matches"]).filter(|one| one["state"] == "undecided");
+        let (his, hers): (Vec<_>, Vec<_>) = undecided.partition(|one| one["key"].to_string().contains(BOB.name));
+        let (step, matches) = if hers.is_empty() { ("remove", his) } else { ("add", hers) };
+        if matches.is_empty() {
+            break;
+        }
+        act = json!({"step": step, "matches": matches.iter().map(|one| &one["id"]).collect::<Vec<_>>()});
+    }
+    if was_restricted {
+        if dana
+            .send(region, "POST", ERASURE, json!({"step": "erase"}))
+            .await
+            .is_some_and(|response| response.status < 300)
+        {
+            return Err("subject: restricted records were erased".into());
+        }
+        step(RESTRICTION, "lift").await?;
+    }
+    step(ERASURE, "erase").await.map(drop)
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Row {
+    name: String,
+    /// Whether only an erasure removes it during a run: a record of a table, or values in the audit log.
+    is_lasting: bool,
+}
+
+/// Returns the rows of all groups of all nodes that contain a text.
+fn rows_with(world: &World, text: &str) -> impl Iterator<Item = Row> {
+    let (mut found, has) = (Vec::new(), |bytes: &[u8]| String::from_utf8_lossy(bytes).contains(text));
+    for node in world.nodes() {
+        let spaces =
+            node.data.values().map(|data| data.machine.read_space()).chain([node.control.machine.read_space()]);
+        for (space, (keyspace, name)) in
+            spaces.flat_map(|space| std::iter::repeat(space).zip((0..).map(Keyspace).zip(KEYSPACES)))
+        {
+            for (key, value) in rows(&*space, keyspace).into_iter().filter(|(key, value)| has(key) || has(value)) {
+                let is_record = keyspace == keys::DATA
+                    && key.get(keys::RECORD_KEY_AT..).is_some_and(|key| key.starts_with(BOB.name.as_bytes()));
+                // A restore may encode a record anew.
+                let value = if is_record { &[][..] } else { &value };
+                let name = format!("{} {name} {}: {}", node.local.name, key.escape_ascii(), value.escape_ascii());
+                found.push(Row { name, is_lasting: is_record || keyspace == keys::AUDIT_DETAIL });
+            }
+        }
+    }
+    found.into_iter()
+}
+
+/// Waits for a certificate that lists nothing of hers, and checks that it is true.
+async fn check(world: &World, dana: &Desk, others: &BTreeSet<Row>) -> Result<(), String> {
+    let is_done = |list: &Value| {
+        let result = items(&list["erasures"]).last().map_or(&Null, |first| &first["verification"]);
+        let is_his = |remains: &Value| remains["why"] == "they were removed from the request";
+        result["verified_ms"].is_u64() && items(&result["remains"]).all(is_his)
+    };
+    dana.until(0, ("GET", "/v1/erasures", Null), is_done).await?;
+    // Followers apply the last purges a moment later.
+    sleep(Duration::from_secs(1)).await;
+    for text in [ANN.marker, ANN.email, ANN.phones[0]] {
+        rows_with(world, text).next().map_or(Ok(()), |row| Err(format!("subject: {text} is left in {}", row.name)))?;
+    }
+    let left: BTreeSet<Row> = rows_with(world, BOB.marker).collect();
+    others.difference(&left).next().map_or(Ok(()), |row| Err(format!("stranger: {} is gone", row.name)))?;
+    for node in world.nodes() {
+        let records = node.data.values().flat_map(|data| rows(&*data.machine.read_space(), keys::DATA));
+        let mut records = records.filter(|(_, row)| codec::decode(row).is_ok_and(|record: Record| record.exists()));
+        if let Some((key, _)) =
+            records.find(|(key, _)| dana.copies.lock().contains(&(ANN.name, keys::record_key(key).into())))
+        {
+            return Err(format!("subject: {} has the copied part {}", node.local.name, keys::record_key(&key)));
+        }
+    }
+    check_routes(dana).await?;
+    world.fault().map_or(Ok(()), Err)
+}
+
+async fn check_routes(dana: &Desk) -> Result<(), String> {
+    let mut paths = vec!["conflicts".to_owned(), "/v1/audit/entries?limit=1000".into(), REQUESTS.into()];
+    paths.extend(BUCKETS.map(|bucket| format!("buckets/{bucket}/recordings?versions=true")));
+    for table in items(&dana.must(0, "GET", "tables", Null).await?["tables"]) {
+        let name = table["name"].as_str().unwrap_or_default();
+        let versions =
+            (0..3).map(|number| format!("records/{}-{}-{number}/versions", ANN.name, name.trim_end_matches('2')));
+        let routes = ["records", "export", "changes?wait=0"].map(str::to_owned).into_iter().chain(versions);
+        paths.extend(routes.map(|route| format!("tables/{name}/{route}")));
+    }
+    for region in 0..2 {
+        let mut shows_him = false;
+        for path in &paths {
+            let response =
+                dana.send(region, "GET", path, Null).await.ok_or(format!("service: no response to {path}"))?;
+            let text = format!("{} {}", response.body, String::from_utf8_lossy(&response.bytes));
+            if text.contains(ANN.marker) || response.status == 400 {
+                return Err(format!("subject: {path} returns {text}"));
+            }
+            shows_him |= text.contains(BOB.marker);
+        }
+        shows_him.then_some(()).ok_or("stranger: no route shows his data")?;
+    }
+    Ok(())
+}

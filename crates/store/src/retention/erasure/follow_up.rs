@@ -1,0 +1,237 @@
+//! Searches for the person of an erasure again: when it has begun, when it has ended, when a lock or restriction has
+//! ended, and after a restore. What may go gets an erasure of its own, and the rest is listed in the certificate.
+//!
+//! The leader of the tenant's group in its home region does this. Each step is safe to repeat.
+
+use super::parse::Order;
+use super::requests::{is_followed, restricted_by, table_name};
+use super::task::draft;
+use crate::defects;
+use crate::replication::home;
+use crate::retention::search::{Found, Hit, Search};
+use crate::retention::{Retention, Wanted};
+use crate::types::MatchReason;
+use api::ApiResult;
+use machine::control::erasure::{Erasure, ErasureChange, Subject};
+use machine::control::follow_up::{Fingerprints, FollowUp, Keys, Remains, Verification, contains, each, insert};
+use machine::control::{Control, ControlCommand};
+use model::{TableId, Tenant, TenantId};
+use replication::stamp::SKEW_MS_MAX;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The interval at which locks are read, and the shortest pause before a search is repeated.
+const POLL_INTERVAL: Duration = Duration::from_secs(15);
+/// The length of that pause, in durations of the search.
+const PAUSE_FACTOR: u32 = 4;
+
+/// Returns the searches of a tenant's erasures that would have found a record of this time, for restores to leave it out.
+pub fn covering<'a>(
+    control: &'a Control,
+    tenant: TenantId,
+    table: TableId,
+    key: &'a str,
+    at_ms: u64,
+) -> impl Iterator<Item = &'a Fingerprints> {
+    let own = control.erasures.values().filter(move |erasure| erasure.tenant == tenant);
+    let searches = own.filter_map(|erasure| erasure.follow_up.as_ref()).filter(|one| !one.person.hashes.is_empty());
+    searches
+        .filter(move |one| at_ms + SKEW_MS_MAX <= one.searched_ms && !contains(&one.spared, table, key))
+        .map(|one| &one.person)
+}
+
+/// Runs until the node stops.
+pub async fn run(topic: Arc<Retention>) {
+    let node = &*topic.node;
+    let (mut changes, mut pauses) = (node.control.machine.changes(), BTreeMap::<u64, Instant>::new());
+    loop {
+        let control = node.control();
+        pauses.retain(|_, until| *until > Instant::now());
+        for (id, erasure) in control.erasures.iter().filter(|(_, erasure)| is_followed(erasure)) {
+            let Some((owner, follow_up)) = control.tenants.get(&erasure.tenant).zip(erasure.follow_up.as_ref()) else {
+                continue;
+            };
+            let work = Work { topic: &topic, control: &control, owner, id: *id, erasure, follow_up };
+            if pauses.contains_key(id) || !work.is_turn() {
+                continue;
+            }
+            let began = Instant::now();
+            let waits = Box::pin(work.advance())
+                .await
+                .inspect_err(|error| tracing::debug!(%error, id, "an erasure is not verified"));
+            if waits.unwrap_or(true) {
+                pauses.insert(*id, Instant::now() + POLL_INTERVAL.max(PAUSE_FACTOR * began.elapsed()));
+            }
+        }
+        let _ = tokio::time::timeout(POLL_INTERVAL, changes.changed()).await;
+    }
+}
+
+struct Work<'a> {
+    topic: &'a Retention,
+    control: &'a Control,
+    owner: &'a Arc<Tenant>,
+    id: u64,
+    erasure: &'a Erasure,
+    follow_up: &'a FollowUp,
+}
+
+fn names(erasure: &Erasure, table: TableId, key: &str) -> bool {
+    matches!(&erasure.subject, Subject::Records(keys) if contains(keys, table, key))
+}
+
+impl Work<'_> {
+    fn is_turn(&self) -> bool {
+        let (node, tenant) = (&self.topic.node, self.owner.id);
+        let is_over = |last: &Verification| last.is_final && last.waiting.is_empty() && last.unsearched.is_empty();
+        !self.follow_up.verification.as_ref().is_some_and(is_over)
+            && !self.control.is_deleted(tenant)
+            && !self.control.retention.holds.contains_key(&tenant)
+            && self.owner.allows(node.region.id)
+            && home::of(node, self.owner) == node.region.id
+            && node.data_of(tenant).group.is_leader()
+    }
+
+    /// Returns the erasure and those that continue it.
+    fn family(&self) -> Vec<(u64, &Erasure)> {
+        let continues = |one: &Erasure| one.follow_up.as_ref().is_some_and(|of| of.continues == Some(self.id));
+        let later = self.control.erasures.range(self.id..).map(|(id, erasure)| (*id, &**erasure));
+        later.filter(|(id, erasure)| *id == self.id || continues(erasure)).collect()
+    }
+
+    /// Searches if that is due. Returns whether to pause, because the rest depends on more than the control plane.
+    async fn advance(&self) -> ApiResult<bool> {
+        let (node, family, last) = (&*self.topic.node, self.family(), self.follow_up.verification.as_ref());
+        let has_ended = family.iter().all(|(_, erasure)| erasure.ended_ms.is_some());
+        if let Some(last) = last.filter(|last| last.unsearched.is_empty() && (last.is_final || !has_ended))
+            && self.obstacles(&last.waiting).await?.len() == each(&last.waiting).count()
+        {
+            return Ok(!last.waiting.is_empty());
+        }
+        let (at_ms, known) = (node.world.clock.wall_ms(), self.known(&family));
+        let mut found = self.search(known.clone()).await;
+        let mut due = self.sort(&mut found, &family, &known);
+        let mut result =
+            Verification { at_ms, remains: found.remains, unsearched: found.unsearched, ..Verification::default() };
+        for (table, key, remains) in self.obstacles(&due).await? {
+            remains.add_to(&mut result.remains);
+            insert(&mut result.waiting, table, &key);
+            due.entry(table).or_default().remove(&key);
+        }
+        due.retain(|_, keys| !keys.is_empty() && !node.home().machine.has(defects::ERASURE_ABANDONED));
+        result.is_final = has_ended && due.is_empty();
+        let waits = !result.unsearched.is_empty() || !due.is_empty();
+        if !due.is_empty() {
+            let next =
+                FollowUp { continues: Some(self.id), request: self.follow_up.request.clone(), ..FollowUp::default() };
+            let draft = draft(node, self.id, self.owner.id, audit::Action::RecordErase);
+            self.topic.carry_out(self.owner, Order::of(self.control, self.owner, due, next), draft).await?;
+        }
+        if last.is_none_or(|last| *last != Verification { at_ms: last.at_ms, ..result.clone() }) {
+            let change = ErasureChange::Verified(self.id, self.erasure.ended_ms, result);
+            let draft = draft(node, self.id, self.owner.id, audit::Action::DataErased);
+            node.submit(&ControlCommand::Erase { change, draft }).await?;
+        }
+        Ok(waits)
+    }
+
+    /// Returns all that the erasures have named or retained.
+    fn known(&self, family: &[(u64, &Erasure)]) -> Keys {
+        let mut known = Keys::new();
+        for (_, erasure) in family {
+            let Subject::Records(keys) = &erasure.subject else { continue };
+            let retained = erasure.recordings.iter().flat_map(|found| &found.retained);
+            for (table, key) in each(keys).chain(retained.map(|(table, id, _)| (*table, id.as_str()))) {
+                insert(&mut known, table, key);
+            }
+        }
+        known
+    }
+
+    async fn search(&self, known: Keys) -> Found {
+        let FollowUp { person, spared, searched_ms, .. } = self.follow_up.clone();
+        let mut search = Search::new(&self.topic.node, self.owner, person, (known, spared), searched_ms);
+        loop {
+            if let Some(found) = search.advance(self.topic, self.owner, POLL_INTERVAL).await {
+                return found;
+            }
+        }
+    }
+
+    /// Returns the matches to erase, and adds those that stay to the remains.
+    fn sort(&self, found: &mut Found, family: &[(u64, &Erasure)], known: &Keys) -> Keys {
+        let mut due = Keys::new();
+        for ((table, key), hit) in &found.hits {
+            let erasures = || family.iter().filter(|(_, erasure)| names(erasure, *table, key));
+            let is_new_record = hit.evidence.is_later
+                && !self.control.is_bucket(self.owner.id, *table)
+                && matches!(hit.evidence.reason, MatchReason::Named | MatchReason::Copy);
+            if is_new_record || erasures().any(|(_, erasure)| erasure.ended_ms.is_none()) {
+                continue;
+            }
+            let why = if erasures().any(|(id, _)| *id != self.id && !self.control.cuts.contains_key(id))
+                && !hit.evidence.is_later
+            {
+                "erasing them again has not removed them"
+            } else if self.may_erase(*table, hit, contains(known, *table, key), found.unsearched.is_empty()) {
+                insert(&mut due, *table, key);
+                continue;
+            } else {
+                "they are newer than the search, or may be somebody else's: find and erase again"
+            };
+            self.remains(*table, why, None).add_to(&mut found.remains);
+        }
+        for (table, _) in each(&self.follow_up.spared) {
+            self.remains(table, "they were removed from the request", None).add_to(&mut found.remains);
+        }
+        due
+    }
+
+    /// Nobody reviews these matches, so only those go that the first search has seen, or could not see.
+    fn may_erase(&self, table: TableId, hit: &Hit, is_known: bool, is_complete: bool) -> bool {
+        let is_certain = !hit.evidence.is_doubtful && !hit.evidence.is_later;
+        let is_earlier = is_certain && hit.evidence.at_ms + SKEW_MS_MAX <= self.follow_up.searched_ms;
+        let is_restored = self.control.cuts.contains_key(&self.id);
+        if !self.control.is_bucket(self.owner.id, table) {
+            return is_earlier && !hit.has_later && (is_known || is_restored);
+        }
+        let was_partial = self.erasure.recordings.as_ref().is_some_and(|first| {
+            first.has_more || !first.unreached.is_empty() || first.retained_count > first.retained.len() as u64
+        });
+        is_known || is_certain && is_complete && !hit.exists || is_earlier && (is_restored || was_partial)
+    }
+
+    /// Returns those of these records and recordings that a restriction or a lock keeps.
+    async fn obstacles(&self, keys: &Keys) -> ApiResult<Vec<(TableId, String, Remains)>> {
+        let (mut kept, own) = (Vec::new(), self.follow_up.request.as_deref());
+        for (table, keys) in keys {
+            let mut free = Wanted::default();
+            for key in keys {
+                match restricted_by(self.control, self.owner.id, (*table, key), own) {
+                    Some(request) => {
+                        kept.push((
+                            *table,
+                            key.clone(),
+                            self.remains(*table, &format!("the request {request} restricts them"), None),
+                        ));
+                    }
+                    None => drop(free.versions.insert(key.clone())),
+                }
+            }
+            if self.control.is_bucket(self.owner.id, *table) {
+                for version in self.topic.buckets.locate(self.owner, *table, &free, usize::MAX).await? {
+                    kept.extend(
+                        version.lock.map(|(why, until_ms)| (*table, version.id, self.remains(*table, why, until_ms))),
+                    );
+                }
+            }
+        }
+        Ok(kept)
+    }
+
+    fn remains(&self, table: TableId, why: &str, until_ms: Option<u64>) -> Remains {
+        Remains::one(format!("matches in {}", table_name(self.control, self.owner.id, table)), why, until_ms)
+    }
+}
