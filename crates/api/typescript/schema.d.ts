@@ -5068,6 +5068,8 @@ export interface components {
             records: number;
             /** @description The regions that have to erase it. */
             regions: components["schemas"]["ErasedRegion"][];
+            /** @description The reference of the data subject's request, for users of the tenant. */
+            request?: string | null;
             /**
              * Format: int64
              * @description The time of the request, in Unix milliseconds.

@@ -120,7 +120,8 @@ fn describe_preview(preview: &Preview) -> String {
         0 => format!("Versions found: {found}. Buckets searched: {searched}."),
         gaps => format!("The preview is incomplete: the erasure may take more. Buckets not searched in full: {gaps}."),
     };
-    let table = show::section("These versions would be erased, unless a lock keeps them", header, rows);
+    let table =
+        show::section("These versions would be erased, unless a lock or a restriction keeps them", header, rows);
     format!("{table}\n\n{}", show::lines(preview.gaps.iter().chain([&summary])))
 }
 
@@ -153,7 +154,10 @@ fn list(erasures: &[ErasureView]) -> String {
     let header = ["id", "tenant", "scope", "requested", "regions", "in backups"];
     let mut lines = vec![show::frame(header).add_rows(erasures.iter().map(row)).to_string()];
     for erasure in erasures {
-        for kept in erasure.recordings.iter().flat_map(|found| &found.retained_versions) {
+        let is_erased = |id: &String| erasures.iter().any(|one| one.keys.values().any(|keys| keys.contains(id)));
+        for kept in
+            erasure.recordings.iter().flat_map(|found| &found.retained_versions).filter(|kept| !is_erased(&kept.id))
+        {
             lines.push(format!("Erasure {} has retained {} in {}: {}", erasure.id, kept.id, kept.bucket, kept.reason));
         }
     }
@@ -168,6 +172,12 @@ fn list(erasures: &[ErasureView]) -> String {
 /// Returns the lines that say what an erasure has not found, and what it leaves.
 fn findings(erasure: &ErasureView) -> Vec<String> {
     let mut lines = Vec::from_iter(erasure.continues.map(|first| format!("continues erasure {first}")));
+    lines.extend(
+        erasure
+            .request
+            .iter()
+            .map(|id| format!("answers the request {id}, and counts a key once for each copy of its table")),
+    );
     lines.extend(erasure.absent.iter().map(|record| format!("found no record {}: check the key", show::plain(record))));
     if let Some(result) = &erasure.verification {
         lines.push(match (result.verified_ms, result.remains.is_empty()) {
@@ -231,7 +241,7 @@ mod tests {
         let found =
             json!({"erased": 2, "retained": 1, "retained_versions": kept, "more": true, "unreached_regions": ["us"]});
         let shown = list(&[crate::sample::of(json!({"recordings": found}))]);
-        for expected in ["2 erased, 1 retained", "more recordings", "us was not searched", "0f in audio: held"] {
+        for expected in ["2 erased, 1 retained", "more recordings", "us follows", "0f in audio: held"] {
             assert!(shown.contains(expected), "{shown}");
         }
     }

@@ -41,13 +41,15 @@ impl Subjects {
             Some(running) => (running.matches, running.search),
             None => {
                 let mut matches = Matches::of(request);
-                self.apply(who, tenant, act, &mut matches).await?;
+                if !matches!(act.step, SubjectStep::Export | SubjectStep::Erase) {
+                    self.apply(who, tenant, act, &mut matches).await?;
+                }
                 if !matches.person.has_values {
                     return within_limit(matches).map(Some);
                 }
                 self.node.resident(tenant)?;
                 matches.searched_ms = self.node.world.clock.wall_ms();
-                let decided = (matches.added.clone(), matches.removed.clone());
+                let decided = (matches.seeds(), matches.removed.clone());
                 let search = Search::new(&self.node, tenant, matches.person.clone(), decided, u64::MAX);
                 (matches, search)
             }
@@ -58,6 +60,25 @@ impl Subjects {
         };
         matches.take(found);
         within_limit(matches).map(Some)
+    }
+
+    /// Searches again before an export or an erasure, and refuses it if that finds what nobody has seen.
+    pub(super) async fn confirm(
+        &self,
+        who: &Who,
+        tenant: &Tenant,
+        request: &Entry,
+        act: &SubjectAct,
+    ) -> ApiResult<Option<Matches>> {
+        let Some(matches) = self.revise(who, tenant, request, act).await? else { return Ok(None) };
+        matches.require_complete()?;
+        let seen = Matches::of(request).covered(&self.node.control(), tenant.id);
+        match each(&matches.included()).filter(|(table, key)| !contains(&seen, *table, key)).count() {
+            0 => Ok(Some(matches)),
+            count => {
+                Err(Problem::conflict(format!("{count} matches are new: read them with `holdfast subjects find`")))
+            }
+        }
     }
 
     /// Applies the input of a step.
@@ -118,6 +139,12 @@ impl Subjects {
         }
         let mut all = Vec::new();
         for (table, keys) in act.records.iter().filter(|(name, _)| tenant.bucket(name).is_none()) {
+            if act.step == SubjectStep::Remove && tenant.table(table).is_none() {
+                return Err(Problem::invalid(
+                    "records",
+                    format!("there is no table {table}: if it is dropped, give the id of the match"),
+                ));
+            }
             let id = self.node.target(who, Action::TableRead, &tenant.name, table).await?.table.id;
             keys.iter().try_for_each(|key| check_key(&format!("records.{table}"), key))?;
             all.extend(keys.iter().map(|key| (id, key.clone())));

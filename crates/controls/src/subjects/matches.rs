@@ -46,6 +46,8 @@ pub(super) struct Matches {
     /// The records that people have added and removed. A search changes neither.
     pub added: Keys,
     pub removed: Keys,
+    /// The keys that the request has erased. Other records may still refer to them.
+    pub erased: Keys,
     pub found: Vec<Match>,
     pub remains: Vec<Remains>,
     pub unsearched: BTreeSet<String>,
@@ -98,6 +100,23 @@ impl Matches {
         all
     }
 
+    /// Returns the records from which a search starts.
+    pub fn seeds(&self) -> Keys {
+        let mut all = self.added.clone();
+        for (table, key) in each(&self.erased).filter(|(table, key)| !contains(&self.removed, *table, key)) {
+            insert(&mut all, table, key);
+        }
+        all
+    }
+
+    /// Notes an erasure. A record that gets one of its keys later is another one, about which nobody has decided.
+    pub fn note_erased(&mut self) {
+        for (table, keys) in self.included() {
+            self.erased.entry(table).or_default().extend(keys);
+        }
+        self.added.clear();
+    }
+
     pub fn decide(&mut self, table: TableId, key: &str, is_added: bool) {
         let (to, from) =
             if is_added { (&mut self.added, &mut self.removed) } else { (&mut self.removed, &mut self.added) };
@@ -112,7 +131,8 @@ impl Matches {
         self.found.iter_mut().for_each(|one| one.state = MatchState::Removed);
         for ((table, key), hit) in hits {
             let (exists, seen) = (hit.exists, hit.evidence);
-            let is_open = seen.is_doubtful && !contains(&self.added, table, &key);
+            let is_reused = seen.reason == MatchReason::Named && seen.field == "key" && exists;
+            let is_open = (seen.is_doubtful || is_reused) && !contains(&self.added, table, &key);
             let state = if is_open { MatchState::Undecided } else { MatchState::Included };
             self.found.push(Match {
                 table,

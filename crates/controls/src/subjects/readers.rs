@@ -49,7 +49,7 @@ pub(super) fn router() -> OpenApiRouter<Arc<Subjects>> {
 #[serde(deny_unknown_fields)]
 struct ReadersQuery {
     /// The `next_page_token` of the previous page.
-    #[param(max_length = 4096)]
+    #[param(max_length = 16384)]
     page_token: Option<String>,
 }
 
@@ -65,6 +65,9 @@ async fn subject_readers(
     id: Id,
     Query(query): Query<ReadersQuery>,
 ) -> ApiResult<Response> {
+    if query.page_token.as_ref().is_some_and(|token| token.len() > api::limit::PAGE_TOKEN_BYTES_MAX) {
+        return Err(Problem::invalid("page_token", "it is too long"));
+    }
     json(StatusCode::OK, &topic.readers(&who, &id.0, query.page_token.as_deref()).await?)
 }
 

@@ -12,7 +12,7 @@ use api::relay::Place;
 use api::types::{Etag, RecordAt, RecordView, Who};
 use identity::Action;
 use machine::control::destroy::Discarded;
-use machine::control::follow_up::{FollowUp, each};
+use machine::control::follow_up::{FollowUp, contains, each};
 use machine::control::register::restriction_id;
 use machine::control::{Control, ControlCommand};
 use model::register::{Content, Entry, Evidence, RegisterChange, kind};
@@ -72,8 +72,8 @@ impl Subjects {
 
     /// Takes a step. The request's owner may find, add, remove and export; everything else needs an administrator.
     pub async fn act(&self, who: &Who, id: &str, act: SubjectAct) -> ApiResult<SubjectRequest> {
-        // A node that lags would export or erase a match that was just removed.
-        if matches!(act.step, SubjectStep::Export | SubjectStep::Erase) {
+        // A node that lags would erase a match that was just removed, or lift a restriction that it does not have yet.
+        if !act.dry_run {
             self.node
                 .confirmed_now()
                 .await
@@ -95,18 +95,20 @@ impl Subjects {
         }
         let count: usize = keys(request).values().map(|keys| keys.len()).sum();
         check_step(request, &act, count)?;
-        let (mut changes, mut exported) = (Vec::new(), None);
+        let (mut changes, mut exported, mut matches) = (Vec::new(), None, Matches::of(request));
+        if matches!(act.step, SubjectStep::Export | SubjectStep::Erase) {
+            match Box::pin(self.confirm(who, &tenant, request, &act)).await? {
+                Some(present) => matches = present,
+                None => return Ok(SubjectRequest { searching: true, ..self.view(who, &tenant, request) }),
+            }
+        }
         let text = match act.step {
             SubjectStep::Find | SubjectStep::Add | SubjectStep::Remove => {
                 return Box::pin(self.change_records(who, &tenant, request, &act)).await;
             }
             SubjectStep::Export => {
                 let records = exported.insert(self.export(who, &tenant, request).await?);
-                let gone = Matches::of(request)
-                    .found
-                    .iter()
-                    .filter(|one| one.state == MatchState::Included && !one.exists)
-                    .count();
+                let gone = matches.found.iter().filter(|one| one.state == MatchState::Included && !one.exists).count();
                 let rest = if gone == 0 {
                     String::new()
                 } else {
@@ -115,6 +117,7 @@ impl Subjects {
                 format!("exported {} records{rest}", records.values().map(Vec::len).sum::<usize>())
             }
             SubjectStep::Restrict => {
+                refuse_removed(&control, &tenant, &matches)?;
                 changes.extend(restrictions(&control, &tenant, request).into_iter().map(RegisterChange::Put));
                 format!("restricted {count} records")
             }
@@ -122,9 +125,15 @@ impl Subjects {
                 changes.extend(restricted(&control, &tenant, id).map(|one| lifted(one, id)));
                 format!("lifted the restriction of {} records", changes.len())
             }
-            SubjectStep::Erase => self.erase(who, &tenant, request, count).await?,
+            SubjectStep::Erase => {
+                let text = self.erase(who, &tenant, id, matches.clone()).await?;
+                if matches.person.has_values {
+                    matches.note_erased();
+                    changes.push(RegisterChange::Put(matches.stored_in(request)));
+                }
+                text
+            }
             SubjectStep::Close => {
-                let mut matches = Matches::of(request);
                 if !std::mem::take(&mut matches.person.hashes).is_empty() {
                     changes.push(RegisterChange::Put(matches.stored_in(request)));
                 }
@@ -169,15 +178,14 @@ impl Subjects {
         Ok(SubjectRequest { search, ..view })
     }
 
-    /// Begins the erasure of a request's `count` records, and returns the step in words.
-    async fn erase(&self, who: &Who, tenant: &Arc<Tenant>, request: &Entry, count: usize) -> ApiResult<String> {
-        let (control, matches) = (self.node.control(), Matches::of(request));
+    /// Begins the erasure of a request's records, and returns the step in words.
+    async fn erase(&self, who: &Who, tenant: &Arc<Tenant>, id: &str, matches: Matches) -> ApiResult<String> {
+        let (control, count) = (self.node.control(), each(&matches.included()).count());
         let keys = matches.covered(&control, tenant.id);
         if let Some((copy, _)) = control.copies(tenant.id).find(|(copy, _)| keys.contains_key(&copy.id)) {
             return Err(Problem::conflict(format!("the copy {} is being made: erase once it is complete", copy.name)));
         }
-        let (Matches { person, searched_ms, removed: spared, .. }, request) =
-            (matches, Some(request.content.id.clone()));
+        let (Matches { person, searched_ms, removed: spared, .. }, request) = (matches, Some(id.to_owned()));
         let order =
             Order::of(&control, tenant, keys, FollowUp { person, searched_ms, spared, request, ..FollowUp::default() });
         let erasure =
@@ -188,6 +196,7 @@ impl Subjects {
             Some(found) if found.more || !found.unreached_regions.is_empty() => {
                 ", and recordings remain for another one".into()
             }
+            _ if count == 0 => ": nothing matches, but it searches again after a restore".into(),
             _ => String::new(),
         };
         Ok(format!("began erasure {} of {count} records{rest}", erasure.id))
@@ -205,6 +214,13 @@ impl Subjects {
         let options = ReadOptions { level: Level::Linearizable, is_for_subject: true, ..ReadOptions::default() };
         let mut exported: BTreeMap<String, Vec<RecordView>> = BTreeMap::new();
         for (table, keys) in exportable(&self.node.control(), tenant, request)? {
+            if tenant.table_or_bucket(&table).is_some_and(|one| !self.may_read(who, one.id)) {
+                let problem = Problem::forbidden(format!("the export needs all fields of {table}"));
+                return Err(self
+                    .node
+                    .deny(who, format!("{RESOURCE}/{}", request.content.id), "no role for a table", problem)
+                    .await);
+            }
             if tenant.bucket(&table).is_some() {
                 let (place, wanted) =
                     ((tenant.name.as_str(), table.as_str()), Wanted { versions: keys, ..Wanted::default() });
@@ -305,6 +321,18 @@ fn recording_view(Located { id, name, size, created_ms, .. }: Located) -> Record
     RecordView { key: id, etag, updated_ms: created_ms, fields }
 }
 
+/// Refuses a restriction that would cover a removed match, as it covers a key in all copies of its table.
+fn refuse_removed(control: &Control, tenant: &Tenant, matches: &Matches) -> ApiResult<()> {
+    let included = matches.included();
+    let is_covered = |(table, key)| control.relatives(tenant.id, table).iter().any(|of| contains(&included, *of, key));
+    if each(&matches.removed).any(is_covered) {
+        return Err(Problem::conflict(
+            "a removed match would be restricted through its copy in another table: remove that one too",
+        ));
+    }
+    Ok(())
+}
+
 /// Returns the keys to export by table, unless one is out of reach or another request restricts it.
 fn exportable(control: &Control, tenant: &Tenant, request: &Entry) -> ApiResult<Vec<(String, BTreeSet<String>)>> {
     let (matches, id) = (Matches::of(request), &request.content.id);
@@ -347,7 +375,10 @@ fn check_step(request: &Entry, act: &SubjectAct, count: usize) -> ApiResult<()> 
     if matches!(step, SubjectStep::Export | SubjectStep::Erase) {
         Matches::of(request).require_complete()?;
     }
-    if count == 0 && matches!(step, SubjectStep::Export | SubjectStep::Restrict | SubjectStep::Erase) {
+    // Backups may have a person whom the search has not found.
+    let is_for_backups = step == SubjectStep::Erase && Matches::of(request).person.has_values;
+    if count == 0 && !is_for_backups && matches!(step, SubjectStep::Export | SubjectStep::Restrict | SubjectStep::Erase)
+    {
         let detail = "the request has no records: `holdfast subjects find` adds them; if there are none, close it";
         return Err(Problem::conflict(detail));
     }

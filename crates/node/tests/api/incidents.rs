@@ -11,6 +11,10 @@ const TOMORROW_MS: u64 = BEGIN_MS + 86_400_000;
 
 /// Stores an alert of a rule and a user with this number. Returns its id, and that of the incident which it opens.
 pub async fn raise(client: &Client, number: u8, severity: Severity) -> (String, String) {
+    raise_in(client, "platform", number, severity).await
+}
+
+pub async fn raise_in(client: &Client, tenant: &str, number: u8, severity: Severity) -> (String, String) {
     let event = EventSummary {
         id: EventId::from_bytes([number; 16]),
         time_ms: client.node.now_ms(),
@@ -21,7 +25,7 @@ pub async fn raise(client: &Client, number: u8, severity: Severity) -> (String, 
     };
     let (id, semantic_hash) = (format!("rule{number}").into(), SemanticHash::from_bytes([number; 32]));
     let rule = RuleReference { id, title: "Failed login".into(), semantic_hash, tags: Vec::new() };
-    let alert = Alert::new("platform".into(), rule, severity, Default::default(), vec![event]);
+    let alert = Alert::new(tenant.into(), rule, severity, Default::default(), vec![event]);
     let (id, draft) = (alert.id.to_string(), AuditDraft::new(audit::Action::AlertRaised));
     client.node.keep_json(ALERTS, id.clone(), Condition::BeAbsent, &alert, draft).await.unwrap();
     let path = format!("/v1/alerts/{id}");

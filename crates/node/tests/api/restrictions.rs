@@ -87,6 +87,7 @@ async fn its_table_is_not_dropped_and_is_swapped_only_with_a_copy() {
     open_request(&alice).await;
     step(&alice, "restrict").await;
     assert_refused(&send(&alice, &format!("DELETE {CALLS}"), &Null).await, 409, "restriction of t-1");
+    assert_refused(&alice.json("PATCH", CALLS, &[], json!({"retire_fields": ["b"]})).await, 409, "restriction of t-1");
     alice.create_table("other").await;
     assert_refused(&alice.json("PATCH", CALLS, &[], json!({"swap_with": "other"})).await, 409, "restricted");
     copy_calls(&alice).await;

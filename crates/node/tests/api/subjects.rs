@@ -204,3 +204,51 @@ async fn an_erasure_names_the_keys_that_have_no_record() {
     let (globex, body) = (Globex::start().await, json!({"records": {"payroll": ["k", "typo"]}}));
     assert_eq!(globex.ok("ada", "POST /v1/tenants/globex/erasures", body).await["absent"], json!(["payroll/typo"]));
 }
+
+async fn write(globex: &Globex, operations: Value) {
+    globex.ok("mia", "POST /v1/tenants/globex/transactions", json!({"operations": operations})).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn changes_since_the_search_are_reviewed_and_erased_keys_are_still_followed() {
+    let (globex, find) = (with_calls().await, json!({"step": "find", "values": ["4711"]}));
+    globex.ok("mia", STEP, find.clone()).await;
+    write(&globex, json!([{"op": "put", "table": "talks", "key": "late", "fields": {"contact": "c-9"}}])).await;
+    assert_refused(&globex.send("ada", STEP, step("erase")).await, 409, "1 matches are new");
+    globex.ok("mia", STEP, find.clone()).await;
+    write(
+        &globex,
+        json!([{"op": "patch", "table": "talks", "key": "own", "set": {"contact": "47-11"}, "if_match": "*"}]),
+    )
+    .await;
+    assert_refused(&globex.send("mia", STEP, step("export")).await, 409, "1 matches are undecided");
+    globex.ok("mia", STEP, json!({"step": "remove", "records": {"talks": ["own"]}})).await;
+    globex.ok("ada", STEP, step("erase")).await;
+    globex.ok("mia", "GET /v1/tenants/globex/tables/talks/records/own", Null).await;
+
+    write(&globex, json!([{"op": "put", "table": "people", "key": "c-9", "fields": {"number": "1"}}])).await;
+    write(&globex, json!([{"op": "put", "table": "talks", "key": "next", "fields": {"contact": "c-9"}}])).await;
+    let found = matches(&globex.ok("mia", STEP, find).await);
+    assert!(
+        found.contains(&"c-9 key undecided".into()) && found.contains(&"next contact included".into()),
+        "{found:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erasure_that_matches_nothing_says_so() {
+    let globex = with_calls().await;
+    globex.ok("mia", STEP, json!({"step": "find", "values": ["nobody@example.com"]})).await;
+    assert!(globex.ok("ada", STEP, step("erase")).await["steps"][1].as_str().unwrap().contains("nothing matches"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_tenant_s_own_alerts_and_incidents_are_counted() {
+    let globex = opened().await;
+    for (tenant, user) in [("globex", 1), ("globex", 2), ("acme", 1)] {
+        crate::incidents::raise_in(&globex.client.of("carol"), tenant, user, detection::Severity::High).await;
+    }
+    let found = globex.ok("mia", STEP, json!({"step": "find", "values": ["user1"]})).await;
+    let counts = found["search"]["remains"].as_array().unwrap().iter().map(|one| json!([one["what"], one["count"]]));
+    assert_eq!(Value::from_iter(counts), json!([["alerts", 1], ["incidents", 1]]));
+}

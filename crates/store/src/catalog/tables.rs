@@ -119,6 +119,11 @@ impl Catalog {
             }
             return self.swap_tables(&capability, &owner, existing, other, &changes, draft).await;
         }
+        if let Some(requests) = self.node.control().keeping_requests(owner.id, existing.id)
+            && !changes.retire_fields.is_empty()
+        {
+            return Err(Problem::conflict(format!("a restriction of {requests} keeps all fields of this table")));
+        }
         // Other regions may accept writes that break a new constraint until they have a fence for it.
         let has_constraints = changes.strong == Some(true)
             || !changes.add_unique_indexes.is_empty()

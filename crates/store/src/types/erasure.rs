@@ -66,6 +66,9 @@ pub struct ErasureView {
     /// The erasure that this one continues, after a lock has ended or its search has found more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub continues: Option<u64>,
+    /// The reference of the data subject's request, for users of the tenant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<String>,
     /// The result of searching for the person again. An erasure of keys alone has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<VerificationView>,

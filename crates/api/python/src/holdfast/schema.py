@@ -1451,6 +1451,8 @@ class ErasureView(TypedDict):
     """The number of records that were named."""
     regions: list[ErasedRegion]
     """The regions that have to erase it."""
+    request: NotRequired[str | None]
+    """The reference of the data subject's request, for users of the tenant."""
     requested_ms: int
     """The time of the request, in Unix milliseconds."""
     tables: NotRequired[list[ErasedTable]]

@@ -210,7 +210,7 @@ impl Store {
             };
             (name, value)
         };
-        // Whoever erases a key learns whether it had a record, or a mistyped one would pass for erased.
+        // An administrator who erases a key learns whether it had a record, or a mistyped one would pass for erased.
         members.into_iter().filter(|(name, _)| name != "absent").map(member).collect()
     }
 }

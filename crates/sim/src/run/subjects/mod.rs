@@ -96,7 +96,9 @@ fn unsettled(world: &World) -> Option<String> {
 async fn request(dana: &Desk, region: usize, was_restricted: bool) -> Result<(), String> {
     let find = json!({"step": "find", "values": [ANN.email, ANN.phones[0], ANN.customer]});
     let is_complete = |request: &Value| request["search"]["unsearched"] == json!([]);
-    let step = async |path: &str, name: &str| dana.must(region, "POST", path, json!({"step": name})).await;
+    let step = async |path: &str, name: &str| {
+        dana.until(region, ("POST", path, json!({"step": name})), |done| done["searching"] != true).await
+    };
     for right in ["restriction", "erasure"] {
         dana.must(region, "POST", REQUESTS, json!({"id": right, "right": right})).await?;
     }
@@ -119,7 +121,7 @@ async fn request(dana: &Desk, region: usize, was_restricted: bool) -> Result<(),
         if dana
             .send(region, "POST", ERASURE, json!({"step": "erase"}))
             .await
-            .is_some_and(|response| response.status < 300)
+            .is_some_and(|response| response.status < 300 && response.body["searching"] != true)
         {
             return Err("subject: restricted records were erased".into());
         }

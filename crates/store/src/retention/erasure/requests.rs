@@ -225,6 +225,7 @@ impl Retention {
                 .collect(),
             continues: erasure.follow_up.as_ref().and_then(|follow_up| follow_up.continues),
             verification: verification(erasure),
+            request: erasure.follow_up.as_ref().filter(|_| with_keys).and_then(|follow_up| follow_up.request.clone()),
         }
     }
 }
@@ -278,6 +279,10 @@ fn verification(erasure: &Erasure) -> Option<VerificationView> {
 
 /// Returns the names of tables that are related to `table` by a copy or restore, and may still have the erased records.
 fn copies(control: &Control, erasure: &Erasure, table: TableId) -> Vec<String> {
+    // A request covers all relatives, except for the matches that its verification lists.
+    if erasure.follow_up.as_ref().is_some_and(|follow_up| follow_up.request.is_some() && follow_up.person.has_values) {
+        return Vec::new();
+    }
     let (tenant, relatives) = (erasure.tenant, control.relatives(erasure.tenant, table));
     let keys_in = |of: &Erasure, table| match &of.subject {
         Subject::Records(records) if of.tenant == tenant => records.get(&table).cloned().unwrap_or_default(),

@@ -26,7 +26,13 @@ impl Described {
         };
         let name = self.name.as_ref().and_then(|name| degree(terms::name(person, bucket, name), name));
         let subject = self.subjects.iter().filter_map(|subject| degree(terms::subject(person, subject), subject)).min();
-        let other = self.metadata.iter().filter_map(|text| terms::in_text(person, text)).min();
+        // A header such as `attachment; filename="…"` has values of its own.
+        let other = self
+            .metadata
+            .iter()
+            .flat_map(|text| text.split([';', '"']))
+            .filter_map(|text| terms::in_text(person, text))
+            .min();
         [("name", name), ("subject", subject), ("metadata", other)]
             .into_iter()
             .filter_map(|(part, of)| Some((part, of?)))

@@ -20,8 +20,6 @@ pub(super) struct At<'a> {
     pub key: &'a str,
     pub place: MatchPlace,
     pub ms: u64,
-    /// Whether it may be of another table that had the same name.
-    pub is_doubtful: bool,
 }
 
 pub(super) struct Judge<'a> {
@@ -55,7 +53,7 @@ impl<'a> Judge<'a> {
         if contains(&self.sought.spared, at.table, at.key) {
             return;
         }
-        let (is_later, is_doubtful) = (at.ms > self.sought.until_ms, is_doubtful || at.is_doubtful);
+        let is_later = at.ms > self.sought.until_ms;
         let evidence = Evidence { is_later, is_doubtful, reason, place: at.place, at_ms: at.ms, field: field.into() };
         let (exists, subject) = (at.place == MatchPlace::Record, subject.map(str::to_owned));
         self.found.add((at.table, at.key.into()), Hit { evidence, exists, has_later: is_later, subject });

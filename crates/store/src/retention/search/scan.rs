@@ -98,6 +98,7 @@ async fn serve(topic: Arc<Retention>, peer: Peer, scan: Scan) -> Option<(Found, 
         }
         tokio::task::yield_now().await;
     };
+    page.doubt_past()?;
     let is_intact = node.holds(read) && data.group.deletions() == deletions && node.place(owner.id) == place;
     is_intact.then_some((page.judge.found, next))
 }
@@ -141,7 +142,7 @@ impl Page<'_> {
                 return Some(true);
             };
             let key = if place == MatchPlace::Version { rest.get(2..rest.len() - 8)? } else { rest };
-            let at = At { table: table.id, key: str::from_utf8(key).ok()?, place, ms: 0, is_doubtful: false };
+            let at = At { table: table.id, key: str::from_utf8(key).ok()?, place, ms: 0 };
             self.record(table, at, &decode(value).ok()?)?;
         }
         Some(rows.last().map(|(last, _)| *from = [&last[prefix.len()..], &[0]].concat()).is_some())
@@ -160,13 +161,7 @@ impl Page<'_> {
     fn conflict(&mut self, conflict: &Conflict) {
         let Conflict { table, key, field, winner, loser, .. } = conflict;
         for side in [winner, loser] {
-            let at = At {
-                table: *table,
-                key,
-                place: MatchPlace::Conflict,
-                ms: side.stamp.hlc.wall_ms(),
-                is_doubtful: false,
-            };
+            let at = At { table: *table, key, place: MatchPlace::Conflict, ms: side.stamp.hlc.wall_ms() };
             if let Some(value) = &side.value
                 && self.judge.table(*table).is_some_and(|table| !table.is_bucket())
             {
@@ -220,23 +215,14 @@ impl Page<'_> {
         let Some(((name, key), values)) = record.zip(values) else { return Some(()) };
         let (Detail { old, new, .. }, tables) = (Detail::decode(values).ok()?, self.tables_named(name, event.time_ms));
         if tables.is_empty() && person.has_values {
-            let at = At {
-                table: UNDONE,
-                key: &format!("{name}/{key}"),
-                place: MatchPlace::Audit,
-                ms: event.time_ms,
-                is_doubtful: false,
-            };
+            let at = At { table: UNDONE, key: &format!("{name}/{key}"), place: MatchPlace::Audit, ms: event.time_ms };
             old.iter()
                 .chain(&new)
                 .filter_map(|side| side.as_object())
                 .for_each(|side| self.judge.audited(at, &event.action, side));
         }
         for table in &tables {
-            // If the entry is of the other table, it must not get a stranger's record erased.
-            let is_doubtful =
-                tables.len() > 1 && !self.control.is_bucket(self.owner.id, *table) && self.may_exist(*table, key)?;
-            let at = At { table: *table, key, place: MatchPlace::Audit, ms: event.time_ms, is_doubtful };
+            let at = At { table: *table, key, place: MatchPlace::Audit, ms: event.time_ms };
             old.iter()
                 .chain(&new)
                 .filter_map(|side| side.as_object())
@@ -260,8 +246,18 @@ impl Page<'_> {
         if named.iter().any(existed) { named.into_iter().filter(existed).collect() } else { named }
     }
 
-    fn may_exist(&self, table: TableId, key: &str) -> Option<bool> {
-        let row = self.space.get(keys::DATA, &keys::record(self.owner.id, table, key)).ok()?;
-        Some(!self.has_records || row.is_some_and(|row| decode(&row).is_ok_and(|record: Record| record.exists())))
+    /// Doubts the matches in earlier values of a record that exists: its key may be somebody else's by now.
+    fn doubt_past(&mut self) -> Option<()> {
+        for ((table, key), hit) in &mut self.judge.found.hits {
+            if hit.evidence.place != MatchPlace::Record
+                && *table != UNDONE
+                && !self.control.is_bucket(self.owner.id, *table)
+            {
+                let row = self.space.get(keys::DATA, &keys::record(self.owner.id, *table, key)).ok()?;
+                hit.evidence.is_doubtful |= !self.has_records
+                    || row.is_some_and(|row| decode(&row).is_ok_and(|record: Record| record.exists()));
+            }
+        }
+        Some(())
     }
 }

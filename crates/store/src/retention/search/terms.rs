@@ -193,6 +193,9 @@ pub fn in_text(person: &Fingerprints, text: &str) -> Option<Degree> {
     if text.len() <= MENTION_BYTES_MIN || text.parse::<f64>().is_ok() || number(text).is_some() {
         return None;
     }
+    // URIs escape the characters that make an address.
+    let unescaped = text.contains('%').then(|| text.replace("%40", "@").replace("%2B", "+").replace("%2b", "+"));
+    let text = unescaped.as_deref().unwrap_or(text);
     if contains_number(person, text) || contains_address(person, text) {
         // A path, a URI or `Name <address>` stands for the address in it.
         let is_address = !text.contains(char::is_whitespace) || text.ends_with('>');
@@ -262,6 +265,7 @@ mod tests {
         assert_all("10.1.22.33", None, "10.12.2.33|10.1.22.331");
         assert_all("Ann.Lee@example.com", Some(Degree::Whole), " ann.lee@EXAMPLE.com|Ann <ann.lee@example.com>");
         assert_all("ann.lee@example.com", None, "annlee@example.com|jo.ann.lee@example.com|ann.lee@example.com.au");
+        assert_all("ann@example.com", Some(Degree::Whole), "https://x.example/?m=ann%40example.com");
         assert_all("CH93 0076 2011", Some(Degree::Whole), "ch9300762011");
         assert_all("Ann O'Lee", Some(Degree::Mention), "asked for ann o'lee, who was out");
     }
