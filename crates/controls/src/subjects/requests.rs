@@ -74,10 +74,7 @@ impl Subjects {
     pub async fn act(&self, who: &Who, id: &str, act: SubjectAct) -> ApiResult<SubjectRequest> {
         // A node that lags would erase a match that was just removed, or lift a restriction that it does not have yet.
         if !act.dry_run {
-            self.node
-                .confirmed_now()
-                .await
-                .ok_or_else(|| replica::problems::failed_in_control(ProposeFailed::NoLeader))?;
+            self.retention.catch_up().await?;
         }
         let (tenant, control) = (self.tenant(who)?, self.node.control());
         let request = control.register(tenant.id).get(KIND, id);

@@ -28,6 +28,11 @@ use replica::problems::failed_in_control;
 use replica::raft::batch::ProposeFailed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const ELECTION_WAIT: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 impl Retention {
     /// Deletes a tenant: nobody sees it any more, and later its data is erased.
@@ -92,10 +97,22 @@ impl Retention {
         absent
     }
 
+    /// Returns the time once this node knows all earlier decisions. Like a proposal, it waits for an election.
+    pub async fn catch_up(&self) -> ApiResult<u64> {
+        let until = Instant::now() + ELECTION_WAIT;
+        while Instant::now() < until {
+            if let Some(now_ms) = self.node.confirmed_now().await {
+                return Ok(now_ms);
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        Err(failed_in_control(ProposeFailed::NoLeader))
+    }
+
     /// Begins an erasure. The caller has checked the permission of the actor that `draft` names.
     pub async fn carry_out(&self, owner: &Arc<Tenant>, order: Order, draft: AuditDraft) -> ApiResult<ErasureView> {
         // A node that lags would miss a restriction.
-        let now_ms = self.node.confirmed_now().await.ok_or_else(|| failed_in_control(ProposeFailed::NoLeader))?;
+        let now_ms = self.catch_up().await?;
         let (control, resource) = (self.node.control(), format!("tenants/{}/erasures", owner.name));
         // The entry has only counts: the audit log would keep the keys longer than anything else.
         let counts = order.records.iter().map(|(table, keys)| (table_name(&control, owner.id, *table), keys.len()));
