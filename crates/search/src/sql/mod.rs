@@ -6,7 +6,9 @@
 
 mod bind;
 mod decorrelate;
+mod distinct_sum;
 mod environment;
+mod generated;
 mod guard;
 mod optimise;
 mod output;
@@ -51,7 +53,7 @@ pub(crate) async fn plan(
     session: SessionStateBuilder,
 ) -> Result<Planned> {
     let relation = bind::bind(query, environment)?;
-    let names = output::names(query, &relation, environment).await;
+    let names = output::names(query, &relation, environment);
     let session = optimise::session(session);
     let plan = output::convert(relation, environment)?;
     let records_per_row = packing::records_per_row(&plan);

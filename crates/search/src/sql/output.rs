@@ -2,43 +2,25 @@
 
 use super::bind::Relation;
 use super::environment::Environment;
-use super::plan;
 use super::scalar::Scalars;
 use super::term::{Form, Kind, Term};
+use super::{generated, plan};
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
-use datafusion::common::{Result, TableReference};
-use datafusion::execution::{SessionStateBuilder, SessionStateDefaults};
+use datafusion::common::Result;
 use datafusion::logical_expr::{Expr, LogicalPlan, cast};
-use datafusion::prelude::SessionContext;
 use datafusion::sql::sqlparser::ast::Query;
-use std::sync::Arc;
 
 /// An expression without `AS` has the name that the engine's planner gives it, or else its text.
-pub(super) async fn names(query: &Query, relation: &Relation, environment: &Environment<'_>) -> Vec<String> {
+pub(super) fn names(query: &Query, relation: &Relation, environment: &Environment<'_>) -> Vec<String> {
     let own = relation.attributes.iter();
     let is_needed = own.clone().any(|one| one.text.as_ref().is_some_and(|text| text != "count(*)"));
-    let theirs = if is_needed { planner_names(query, environment).await.ok() } else { None };
+    let theirs = if is_needed { generated::names(query, environment) } else { None };
     let theirs = theirs.filter(|names| names.len() == own.len()).unwrap_or_default();
     let name = |(at, one): (usize, &super::bind::Attribute)| match &one.text {
         Some(text) => theirs.get(at).unwrap_or(text).clone(),
         None => one.name.clone(),
     };
     own.enumerate().map(name).collect()
-}
-
-async fn planner_names(query: &Query, environment: &Environment<'_>) -> Result<Vec<String>> {
-    let state = SessionStateBuilder::new()
-        .with_config(crate::session::config())
-        .with_expr_planners(SessionStateDefaults::default_expr_planners())
-        .with_scalar_functions([SessionStateDefaults::default_scalar_functions(), crate::functions::all()].concat())
-        .with_aggregate_functions(SessionStateDefaults::default_aggregate_functions())
-        .with_window_functions(SessionStateDefaults::default_window_functions());
-    let context = SessionContext::new_with_state(state.build());
-    for (name, table) in &environment.tables {
-        context.register_table(TableReference::bare(name.as_str()), Arc::clone(table))?;
-    }
-    let plan = context.state().statement_to_plan(super::parse::statement(query)).await?;
-    Ok(plan.schema().fields().iter().map(|field| field.name().clone()).collect())
 }
 
 pub(super) fn convert(relation: Relation, environment: &Environment<'_>) -> Result<LogicalPlan> {

@@ -2,6 +2,7 @@
 
 use super::call::Call;
 use super::{Binder, Pending};
+use crate::sql::distinct_sum;
 use crate::sql::refusal::refuse;
 use crate::sql::term::{Form, Kind, Style, Term, case, coalesce};
 use datafusion::arrow::datatypes::DataType;
@@ -86,13 +87,10 @@ impl Binder<'_> {
         let scalars = self.scalars;
         match value.kind {
             Kind::Int | Kind::BigInt => {
-                let summand = if call.is_distinct && self.is_sliding(call)? {
-                    // The engine has only 64 bits for this sum. Too few values of 40 bits fit into memory to fill them.
-                    scalars.call("with bits", [value.clone(), Term::int(40)])?
-                } else {
-                    value.with(cast(value.expr.clone(), DataType::Decimal128(38, 0)))
-                };
-                let expr = cast(self.total(call, sum_udaf(), &[&summand])?, Kind::Numeric.data_type());
+                let function =
+                    if call.is_distinct && self.is_sliding(call)? { distinct_sum::function() } else { sum_udaf() };
+                let summand = value.with(cast(value.expr.clone(), distinct_sum::WHOLE));
+                let expr = cast(self.total(call, function, &[&summand])?, Kind::Numeric.data_type());
                 let sum = Term { expr, kind: Kind::Numeric, style: Style { scale: Some(0), ..Style::default() } };
                 scalars.cast(sum, if value.kind == Kind::Int { Kind::BigInt } else { Kind::Numeric })
             }

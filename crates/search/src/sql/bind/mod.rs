@@ -17,6 +17,7 @@ mod window;
 
 use super::decorrelate::outer_columns;
 use super::environment::Environment;
+use super::generated;
 use super::plan::{self, Names};
 use super::refusal::{refusal, refuse, unsupported};
 use super::scalar::Scalars;
@@ -25,6 +26,7 @@ use datafusion::arrow::datatypes::Field;
 use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::{Expr, LogicalPlan, ident};
 use datafusion::sql::sqlparser::ast;
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 /// The depth of expressions and set operations, beyond which a query is refused.
@@ -96,6 +98,9 @@ enum Pending {
 
 struct Binder<'a> {
     environment: &'a Environment<'a>,
+    whole: &'a ast::Query,
+    /// The result of [`generated::texts`], once a name was unknown.
+    generated: OnceCell<Vec<(String, String)>>,
     scalars: Scalars,
     names: Names,
     now_ms: i64,
@@ -111,6 +116,8 @@ struct Binder<'a> {
 pub(super) fn bind(query: &ast::Query, environment: &Environment<'_>) -> Result<Relation> {
     let mut binder = Binder {
         environment,
+        whole: query,
+        generated: OnceCell::new(),
         scalars: Scalars { zone: environment.zone, is_lenient: false },
         names: Names::default(),
         now_ms: chrono::Utc::now().timestamp_millis(),
@@ -165,9 +172,15 @@ impl Binder<'_> {
         // PostgreSQL knows none of these names, so they come last.
         let by_origin = self.scope.attributes.iter().map(|one| Attribute { table: one.origin.clone(), ..one.clone() });
         let others: Vec<_> = by_origin.chain(self.scope.aliases.iter().cloned()).collect();
-        if let Some(other) = find(&others, table, name)?.or(find(&others, table, &without_tables(name))?) {
-            return Ok(other.term.clone());
-        } else if name.contains('(') {
+        let generated =
+            std::iter::once_with(|| self.generated.get_or_init(|| generated::texts(self.whole, self.environment)));
+        let texts = generated.flatten().filter(|(known, _)| known == name).map(|(_, text)| text.as_str());
+        for name in [name].into_iter().chain(texts) {
+            if let Some(other) = find(&others, table, name)?.or(find(&self.scope.attributes, table, name)?) {
+                return Ok(other.term.clone());
+            }
+        }
+        if name.contains('(') {
             refuse!("there is no column '{name}': name the expression with AS");
         }
         let written = |table: Option<&str>, name| table.into_iter().chain([name]).collect::<Vec<_>>().join(".");
@@ -213,12 +226,6 @@ fn find<'a>(attributes: &'a [Attribute], table: Option<&str>, name: &str) -> Res
         refuse!("several columns are named '{name}': write the table before it, or rename one with AS");
     }
     Ok(found.pop())
-}
-
-/// Turns the generated name of a call, such as `sum(calls.secs)`, into its text.
-fn without_tables(name: &str) -> String {
-    let is_table = |part: &str| name.contains('(') && part.starts_with(char::is_alphabetic) && part.ends_with('.');
-    name.split_inclusive(['(', ' ', '.']).filter(|part| !is_table(part)).collect()
 }
 
 fn simple_name(name: &ast::ObjectName) -> Result<&str> {

@@ -6,11 +6,10 @@ use super::stage::Stage;
 use super::{Attribute, Binder, Relation};
 use crate::sql::plan;
 use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
-use crate::sql::term::{Kind, Term};
-use datafusion::common::Result;
-use datafusion::functions_aggregate::expr_fn::{max, min};
+use crate::sql::term::{Kind, Term, same};
+use datafusion::common::{JoinType, Result};
 use datafusion::functions_window::row_number::row_number_udwf;
-use datafusion::logical_expr::{Expr, ident, lit};
+use datafusion::logical_expr::{Expr, LogicalPlan, cast, ident};
 use datafusion::sql::sqlparser::ast::{
     self, LimitClause, OrderBy, OrderByKind, Query, SetExpr, SetOperator, SetQuantifier,
 };
@@ -111,6 +110,12 @@ impl Binder<'_> {
 
     /// Builds `UNION ALL`, with the names of the first part.
     fn append(&self, parts: Vec<Relation>) -> Result<Relation> {
+        let (plans, attributes) = self.unify(parts)?;
+        Ok(Relation { plan: plan::union(plans)?, attributes })
+    }
+
+    /// Gives the columns of all parts the same names and types.
+    fn unify(&self, parts: Vec<Relation>) -> Result<(Vec<LogicalPlan>, Vec<Attribute>)> {
         let (mut attributes, mut rows) = (parts[0].attributes.clone(), vec![Vec::new(); parts.len()]);
         if parts.iter().any(|part| part.attributes.len() != attributes.len()) {
             refuse!("all parts of UNION, INTERSECT, EXCEPT and VALUES need the same number of columns");
@@ -122,39 +127,41 @@ impl Binder<'_> {
             rows.iter_mut().zip(terms).for_each(|(row, term)| row.push(term.expr.alias(&name)));
         }
         let plans = parts.into_iter().zip(rows).map(|(part, row)| plan::project(part.plan, row));
-        Ok(Relation { plan: plan::union(plans.collect::<Result<_>>()?)?, attributes })
+        Ok((plans.collect::<Result<_>>()?, attributes))
     }
 
-    /// Groups the rows of both sides, and keeps a group by the sides that it has. With `ALL`, duplicates are numbered.
+    /// `INTERSECT` and `EXCEPT` are joins, which keep only one side in memory. With `ALL`, duplicates are numbered.
     fn set_operation(&self, mut sides: [Relation; 2], op: SetOperator, quantifier: SetQuantifier) -> Result<Relation> {
         if matches!(quantifier, SetQuantifier::ByName | SetQuantifier::AllByName | SetQuantifier::DistinctByName) {
             align_by_name(&mut sides);
         }
         let keeps_duplicates = matches!(quantifier, SetQuantifier::All | SetQuantifier::AllByName);
-        if op == SetOperator::Union && keeps_duplicates {
-            return self.append(sides.into());
+        let (mut plans, attributes) = self.unify(sides.into())?;
+        let right = plans.pop_if(|_| op != SetOperator::Union);
+        let right = right.map(|plan| self.project(plan, attributes.clone())).transpose()?;
+        let mut left = Relation { plan: plan::union(plans)?, attributes };
+        if !keeps_duplicates {
+            left.plan = self.without_duplicates(left.plan, &mut left.attributes, &mut [])?;
         }
-        (0..).zip(&mut sides).for_each(|(number, side)| side.attributes.push(Attribute::new("", Term::int(number))));
-        let Relation { mut plan, mut attributes } = self.append(sides.into())?;
-        let side = attributes.remove(attributes.len() - 1).term.expr;
-        let mut keys: Vec<Term> = attributes.iter().map(|one| one.term.clone()).collect();
-        if keeps_duplicates {
-            let partition = keys.iter().map(|key| Ok(self.scalars.key(key.clone())?.expr)).chain([Ok(side.clone())]);
-            let window = (partition.collect::<Result<_>>()?, Vec::new());
-            let (numbered, number) = plan::number(plan, row_number_udwf(), window, &self.names)?;
-            plan = numbered;
-            keys.push(Term::new(number, Kind::BigInt));
+        let Some(right) = right else { return Ok(left) };
+        let ((kept, keys), (other, other_keys)) =
+            (self.keyed(&left, keeps_duplicates)?, self.keyed(&right, keeps_duplicates)?);
+        let equal = keys.into_iter().zip(other_keys).map(|(a, b)| same(a.expr, b.expr, &a.kind.data_type()));
+        let kind = if op == SetOperator::Intersect { JoinType::LeftSemi } else { JoinType::LeftAnti };
+        Ok(Relation { plan: plan::join(kept, kind, other, equal)?, attributes: left.attributes })
+    }
+
+    /// Returns the values by which the rows of a side are compared.
+    fn keyed(&self, side: &Relation, is_numbered: bool) -> Result<(LogicalPlan, Vec<Term>)> {
+        let mut keys =
+            side.attributes.iter().map(|one| self.scalars.key(one.term.clone())).collect::<Result<Vec<_>>>()?;
+        if !is_numbered {
+            return Ok((side.plan.clone(), keys));
         }
-        let (mut first, mut last) = (min(side.clone()), max(side));
-        let (plan, columns) =
-            self.distinct(plan, keys, vec![self.rename(&mut first, ""), self.rename(&mut last, "")])?;
-        attributes.iter_mut().zip(columns).for_each(|(attribute, column)| attribute.term.expr = column);
-        let condition = match op {
-            SetOperator::Union => None,
-            SetOperator::Intersect => Some(first.not_eq(last)),
-            SetOperator::Except | SetOperator::Minus => Some(last.eq(lit(0_i64))),
-        };
-        Ok(Relation { plan: plan::filter(plan, condition)?, attributes })
+        let window = (keys.iter().map(|key| key.expr.clone()).collect(), Vec::new());
+        let (plan, number) = plan::number(side.plan.clone(), row_number_udwf(), window, &self.names)?;
+        keys.push(Term::new(cast(number, Kind::BigInt.data_type()), Kind::BigInt));
+        Ok((plan, keys))
     }
 }
 

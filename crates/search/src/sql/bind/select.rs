@@ -154,7 +154,7 @@ impl Binder<'_> {
         plan::aggregate(plan::extend(plan, definitions)?, keys, firsts.collect())
     }
 
-    fn without_duplicates(
+    pub(super) fn without_duplicates(
         &self,
         plan: LogicalPlan,
         items: &mut [Attribute],

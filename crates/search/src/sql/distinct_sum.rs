@@ -1,0 +1,73 @@
+//! `sum(DISTINCT …)` of whole numbers in a frame that rows leave. The engine's own wraps around at 64 bits.
+
+use datafusion::arrow::array::{ArrayRef, AsArray as _};
+use datafusion::arrow::datatypes::{DataType, Decimal128Type};
+use datafusion::common::{Result, ScalarValue, internal_err};
+use datafusion::logical_expr::{Accumulator, AggregateUDF, Volatility, create_udaf};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The type in which whole numbers are summed.
+pub(super) const WHOLE: DataType = DataType::Decimal128(38, 0);
+
+pub(super) fn function() -> Arc<AggregateUDF> {
+    let (arguments, state) = (vec![WHOLE], Arc::default());
+    create_udaf(
+        "distinct sum",
+        arguments,
+        WHOLE.into(),
+        Volatility::Immutable,
+        Arc::new(|_| Ok(Box::<Frame>::default())),
+        state,
+    )
+    .into()
+}
+
+#[derive(Debug, Default)]
+struct Frame {
+    counts: BTreeMap<i128, i64>,
+    sum: i128,
+}
+
+impl Frame {
+    fn add(&mut self, values: &ArrayRef, times: i64) {
+        for value in values.as_primitive::<Decimal128Type>().iter().flatten() {
+            let before = self.counts.remove(&value).unwrap_or(0);
+            let after = before + times;
+            self.counts.extend((after > 0).then_some((value, after)));
+            self.sum += value * i128::from(after.signum() - before.signum());
+        }
+    }
+}
+
+impl Accumulator for Frame {
+    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        self.add(&values[0], 1);
+        Ok(())
+    }
+
+    fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        self.add(&values[0], -1);
+        Ok(())
+    }
+
+    fn supports_retract_batch(&self) -> bool {
+        true
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        ScalarValue::new_primitive::<Decimal128Type>((!self.counts.is_empty()).then_some(self.sum), &WHOLE)
+    }
+
+    fn size(&self) -> usize {
+        size_of::<Self>() + self.counts.len() * size_of::<(i128, i64)>()
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        internal_err!("a frame has no parts")
+    }
+
+    fn merge_batch(&mut self, _: &[ArrayRef]) -> Result<()> {
+        internal_err!("a frame has no parts")
+    }
+}
