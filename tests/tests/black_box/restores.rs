@@ -287,11 +287,12 @@ async fn archived_events_come_back_to_a_replaced_node_and_with_a_restore() {
     .await;
     let has_all = async |soc: &Client| {
         let search = json!({"sql": "SELECT count(*) AS n FROM events WHERE message = 'marked'"});
-        let job = until("the node has all events", async || {
-            Some(soc.post("/v1/events/search", search.clone()).await.json()).filter(|job| job["rows"][0]["n"] == EVENTS)
-        });
-        let notes = job.await["notes"].to_string();
-        assert!(!notes.contains("missing"), "{notes}");
+        // A search that begins just before the copy ends finds all events, and still warns.
+        until("the node has all events, and reports no gap", async || {
+            let job = soc.post("/v1/events/search", search.clone()).await.json();
+            (job["rows"][0]["n"] == EVENTS && !job["notes"].to_string().contains("missing")).then_some(())
+        })
+        .await;
     };
     destroy(&mut bed, "eu-3");
     bed.spawn("eu-3", &["--rejoin"]);
