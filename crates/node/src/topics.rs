@@ -116,7 +116,7 @@ impl Topics {
         self.backups.register(&mut calls);
         crate::relay::register(&mut calls, &self.node, &self.relays);
         controls::status::register(&mut calls, &self.node);
-        controls::subjects::readers::register(&mut calls, &self.node);
+        controls::subjects::register(&mut calls, &self.node);
         let (backups, ingestion) = (Arc::clone(&self.backups), Arc::clone(&self.ingestion));
         let (incidents, folder) = (Arc::clone(&self.incidents), settings.folder.clone());
         Holders { backups, ingestion, incidents, folder }.register(&mut calls);

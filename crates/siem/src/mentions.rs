@@ -48,8 +48,8 @@ pub(crate) async fn in_events(
         }
         None => {
             let events = node.home().machine.events(from & !IN_LOG, EVENTS_AT_ONCE).ok()?;
-            let own = events.iter().filter_map(|(_, row)| Taken::read(row).ok());
-            let own = own.filter(|event| event.tenant.as_ref() == Some(&owner.name));
+            let all: Vec<Taken> = events.iter().map(|(_, row)| Taken::read(row).ok()).collect::<Option<_>>()?;
+            let own = all.iter().filter(|event| event.tenant.as_ref() == Some(&owner.name));
             let times =
                 own.filter(|event| terms::in_document(person, &event.raw.bytes)).map(|event| event.raw.received_ms);
             (times.collect(), events.get(EVENTS_AT_ONCE - 1).map(|(last, _)| IN_LOG | (last + 1)))
@@ -67,6 +67,15 @@ pub(crate) async fn in_events(
             if is_held { ("they may be under a legal hold", None) } else { (EVIDENCE, Some(last_ms + kept_ms)) };
         let one = Remains::one(format!("events in region {}", node.region.name), why, until_ms);
         found.remains.push(Remains { count: times.len() as u64, ..one });
+    }
+    // A gap never closes, so failing would block every request. No erasure removes these events anyway.
+    let gap_ms = worker.filter(|_| from == 0).map_or(0, |worker| worker.archive.complete_since_ms());
+    if gap_ms > 0 && (is_held || gap_ms + kept_ms > node.now_ms()) {
+        let (what, why) = (
+            format!("perhaps earlier events in region {}", node.region.name),
+            format!("the archive of {} has a gap", node.local.name),
+        );
+        found.remains.push(Remains { what, count: 0, why, until_ms: (!is_held).then_some(gap_ms + kept_ms) });
     }
     Some((found, next))
 }

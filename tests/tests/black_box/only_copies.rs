@@ -260,6 +260,30 @@ async fn a_region_is_not_forgotten_with_files_that_only_it_has() {
     assert!(done(&site.run("cluster forget-region us --yes --accept-loss")).contains("accepting the loss of 1 file"));
 }
 
+#[tokio::test]
+async fn an_erasure_deletes_the_writes_of_a_region_that_is_forgotten_meanwhile() {
+    let mut site = Site::on(Bed::start("eu,us,ap", "1").await, &["eu", "us"]).await;
+    done(&site.run("cluster adopt --yes"));
+    for name in ["ann", "bob"] {
+        site.write("us-1", name).await;
+        site.has("eu-1", name).await;
+    }
+    site.admin
+        .ask(reqwest::Method::PATCH, "/v1/retention")
+        .json(&json!({"logs": {"changes": 1, "deletions": 1}}))
+        .send()
+        .await
+        .is(200);
+    site.bed.kill("us-1");
+    until("us is fenced", async || site.run("cluster fence-region us --yes").status.success().then_some(())).await;
+    site.owner.post("/v1/tenants/acme/erasures", json!({"records": {"contacts": ["ann"]}})).await.is(202);
+    done(&site.run("cluster forget-region us --yes --accept-loss"));
+    until("the erasure ends", async || site.owner.get("/v1/erasures").await.json()["erasures"][0]["ended_ms"].as_u64())
+        .await;
+    site.app("eu-1").get(&record("acme", "ann")).await.is(404);
+    site.has("eu-1", "bob").await;
+}
+
 /// Answers all requests with 200, and keeps their bodies.
 async fn collect(listener: TcpListener, bodies: Arc<Mutex<String>>) {
     while let Ok((stream, _)) = listener.accept().await {

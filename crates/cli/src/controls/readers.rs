@@ -28,6 +28,7 @@ fn table(readers: &[SubjectReader]) -> String {
             None => "yes",
             Some(ReaderDoubt::NoKeys) => "perhaps: the log has no keys for SQL",
             Some(ReaderDoubt::KeysErased) => "perhaps: the list of keys was erased",
+            Some(ReaderDoubt::Purged) => "perhaps: a purged recording that may have been anybody's",
             Some(ReaderDoubt::NameReused) => "perhaps: another table has had this name",
         };
         cells![

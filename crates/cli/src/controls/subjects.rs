@@ -147,6 +147,11 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     if act.step == SubjectStep::Erase {
         eprintln!("`holdfast erasures list` shows its progress, and is the certificate.");
     }
+    ensure!(
+        request.unconfirmed_regions.is_empty(),
+        "the restriction is stored, but these regions serve the records until they learn of it: {}; repeat this to check",
+        request.unconfirmed_regions.join(", ")
+    );
     ensure!(search.unsearched.is_empty(), "the search is incomplete; it has left out {}", search.unsearched.join("; "));
     Ok(())
 }

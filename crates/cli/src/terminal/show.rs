@@ -169,7 +169,8 @@ pub fn message(event: &Value) -> String {
 /// Returns data that an erasure leaves, in words.
 pub fn remains(one: &store::types::RemainsView) -> String {
     let until = one.until_ms.map(|ms| format!(", until {}", time(ms))).unwrap_or_default();
-    plain(&format!("{} ({}){until}, because {}", one.what, one.count, one.why))
+    let count = if one.count == 0 { "not counted".into() } else { one.count.to_string() };
+    plain(&format!("{} ({count}){until}, because {}", one.what, one.why))
 }
 
 #[cfg(test)]

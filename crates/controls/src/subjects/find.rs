@@ -156,12 +156,13 @@ impl Subjects {
                     Wanted { names: names.unwrap_or_default(), subjects: act.subjects.clone(), ..Wanted::default() };
                 let found =
                     self.retention.find_recordings(who, (&tenant.name, &bucket.name), &wanted, MATCHES_MAX + 1).await?;
-                if act.step == SubjectStep::Remove
+                // The command line of 45b0837b sends subjects, and with them names that records merely refer to.
+                if (act.step == SubjectStep::Remove || act.subjects.is_empty())
                     && let Some(name) = wanted.names.iter().find(|name| found.iter().all(|one| one.name != **name))
                 {
                     return Err(Problem::invalid(
                         "records",
-                        format!("no recording is named '{name}': give the id of its match"),
+                        format!("no recording is named '{name}': if it is purged, give the id of its match"),
                     ));
                 }
                 all.extend(found.into_iter().map(|version| (bucket.id, version.id)));

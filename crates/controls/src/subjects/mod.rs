@@ -4,17 +4,25 @@
 //! A recording is kept as the id of its version under its bucket, because its name may identify the person.
 
 pub(crate) mod conditions;
+mod confirmation;
 mod entry;
 mod find;
 mod matches;
-pub mod readers;
+mod readers;
 mod requests;
 pub mod routes;
 
 use replica::Node;
+use replica::call::Calls;
 use std::sync::Arc;
 use store::records::Records;
 use store::retention::Retention;
+
+/// Registers the handlers of the requests of other nodes.
+pub fn register(calls: &mut Calls, node: &Arc<Node>) {
+    confirmation::register(calls, node);
+    readers::register(calls, node);
+}
 
 /// The handlers of data subjects' requests.
 pub struct Subjects {

@@ -5,7 +5,7 @@
 mod search;
 mod sought;
 
-pub use search::register;
+pub(super) use search::register;
 
 use super::{Subjects, entry};
 use crate::types::{SubjectReader, SubjectReaders, UnsearchedLog};

@@ -1,6 +1,7 @@
 //! The handlers: opening a request, and the steps that answer it.
 
 use super::Subjects;
+use super::confirmation::lagging_regions;
 use super::entry::{KIND, due_ms, keys};
 use super::matches::Matches;
 use crate::permission;
@@ -142,7 +143,11 @@ impl Subjects {
             changes.push(RegisterChange::Attest(request.content.key(), self.step(who, act.step, &text)));
         }
         changes.extend((act.step == SubjectStep::Close).then(|| RegisterChange::Close(request.content.key())));
-        Ok(SubjectRequest { exported, ..self.store(who, id, changes, &text).await? })
+        let mut view = self.store(who, id, changes, &text).await?;
+        if act.step == SubjectStep::Restrict {
+            view.unconfirmed_regions = lagging_regions(&self.node, &tenant).await;
+        }
+        Ok(SubjectRequest { exported, ..view })
     }
 
     async fn change_records(
@@ -278,6 +283,7 @@ impl Subjects {
             restricted: restricted(&self.node.control(), tenant, &id).count() as u64,
             steps: request.evidence.iter().map(|step| format!("{} {}", step.by, step.text)).collect(),
             exported: None,
+            unconfirmed_regions: Vec::new(),
             searching: false,
             search: None,
             id,

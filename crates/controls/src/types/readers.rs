@@ -46,6 +46,8 @@ pub enum ReaderDoubt {
     KeysErased,
     /// An unrelated table has had the same name.
     NameReused,
+    /// The recording has been purged, and with it the metadata that said whose it was.
+    Purged,
 }
 
 /// A part of a region's audit logs that was not searched.

@@ -108,6 +108,9 @@ pub struct SubjectRequest {
     pub records: BTreeMap<String, BTreeSet<String>>,
     /// The number of its records that are restricted now.
     pub restricted: u64,
+    /// The regions that have not confirmed a step `restrict`. They serve the records until they learn of it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unconfirmed_regions: Vec<String>,
     /// The steps so far, in words.
     pub steps: Vec<String>,
     /// The records by table, in the response to `export`. A version of a recording has the fields `name` and `bytes`.

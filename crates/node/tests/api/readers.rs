@@ -1,7 +1,7 @@
 //! The answer to "who has read this person?".
 
 use crate::fixture::{Client, RECORD, RECORDS, until};
-use crate::globex::accepted;
+use crate::globex::{accepted, assert_refused};
 use crate::restrictions::{copy_calls, ok, open_request};
 use identity::{Grant, Role};
 use machine::draft::AuditDraft;
@@ -95,4 +95,23 @@ async fn all_regions_are_searched_and_one_that_is_away_is_named() {
     network.heal_all();
     until(async || ok(&us.of("bob"), "GET /v1/tenants/acme/conflicts", Null).await["conflicts"].get(0).map(drop)).await;
     assert_eq!(reads_of(&eu, "bob").await, ["calls conflicts us 1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_listen_to_a_purged_recording_may_be_anybody_s() {
+    const BUCKET: &str = "/v1/tenants/acme/buckets/audio";
+    let alice = Client::start("alice").await;
+    open_request(&alice).await;
+    ok(&alice, "POST /v1/tenants/acme/buckets", json!({"name": "audio"})).await;
+    for name in ["hers", "his"] {
+        ok(&alice, &format!("POST {BUCKET}/recordings"), json!({"name": name, "content": "UklGRg=="})).await;
+        assert_eq!(alice.of("bob").get(&format!("{BUCKET}/recording/content?name={name}")).await.status, 200);
+    }
+    let add = |name| alice.post("/v1/subject-requests/t-1", json!({"step": "add", "records": {"audio": [name]}}));
+    assert_refused(&add("herz").await, 422, "no recording is named");
+    accepted(&add("hers").await);
+    assert_eq!(reads_of(&alice, "bob").await, ["audio listen eu 1"]);
+    ok(&alice, &format!("DELETE {BUCKET}/recording?name=his"), Null).await;
+    until(async || (reads_of(&alice, "bob").await == ["audio listen eu 1", "audio listen eu 1 purged"]).then_some(()))
+        .await;
 }

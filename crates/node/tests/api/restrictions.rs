@@ -133,3 +133,20 @@ async fn a_feed_reports_each_beginning_and_end_once_to_consumers_that_ask() {
         assert_eq!(next(&limited, &mut before.clone(), "wait=0&restrictions=true").await, json!([]));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_region_that_does_not_know_the_restriction_is_named() {
+    let network = transport::MemoryNetwork::new(7);
+    let [eu, us, ap] = Client::start_regions(&network, ["eu", "us", "ap"]).await;
+    open_request(&eu).await;
+    let restrict = || eu.post("/v1/subject-requests/t-1", json!({"step": "restrict"}));
+    network.partition(&[eu.node.local.id, us.node.local.id], &[ap.node.local.id]);
+    let done = until(async || Some(restrict().await).filter(|answer| answer.status == 200)).await;
+    assert_eq!(done.json()["unconfirmed_regions"], json!(["ap"]));
+    network.heal_all();
+    until(async || {
+        Some(restrict().await).filter(|answer| answer.status == 200 && answer.json()["unconfirmed_regions"].is_null())
+    })
+    .await;
+    assert_refused(&ap.get(RECORD).await, 403, "restricted");
+}

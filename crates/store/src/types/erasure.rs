@@ -90,7 +90,7 @@ pub struct VerificationView {
 pub struct RemainsView {
     /// The kind and place of the data.
     pub what: String,
-    /// The number of items.
+    /// The number of items; 0 if they could not be counted.
     pub count: u64,
     /// The reason.
     pub why: String,

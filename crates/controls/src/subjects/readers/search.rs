@@ -53,8 +53,7 @@ struct Searcher {
     turn: Mutex<()>,
 }
 
-/// Registers the handler of the requests of other nodes.
-pub fn register(calls: &mut Calls, node: &Arc<Node>) {
+pub(in crate::subjects) fn register(calls: &mut Calls, node: &Arc<Node>) {
     calls.on(&Arc::new(Searcher { node: Arc::clone(node), turn: Mutex::new(()) }), serve);
 }
 
@@ -88,6 +87,7 @@ impl Search {
             if *first > next {
                 found.purged_until_ms = Some(decode(leaf)?.time_ms);
             }
+            let mut others = Vec::new();
             for (index, leaf) in leaves {
                 next = index + 1;
                 // Searching the text first is far faster than decoding it.
@@ -95,10 +95,14 @@ impl Search {
                     continue;
                 }
                 let event = decode(&leaf)?;
-                let Some(read) = self.sought.read_in(&event, &start) else { continue };
+                let Some(read) = self.sought.read_in(&event, &start) else {
+                    others.extend(self.sought.other_listen(&event, &start));
+                    continue;
+                };
                 let values = log.scan(Scan::forwards(Part::Details, index..next, 1), size).await?.rows;
                 found.readers.extend(read.reader(values.first().and_then(|(_, bytes)| Detail::decode(bytes).ok())));
             }
+            found.readers.extend(self.sought.of_purged(node, others).await);
             SubjectReader::merge(&mut found.readers);
             tokio::task::yield_now().await;
         }

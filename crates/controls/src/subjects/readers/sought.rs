@@ -92,6 +92,32 @@ impl Sought {
         };
         (may_match && event.outcome == Outcome::Success).then_some(Read { event, table, route, named, is_list })
     }
+
+    /// Returns the version and the doubtful reader of a listen that [`Self::read_in`] takes for somebody else's.
+    pub(super) fn other_listen(&self, event: &AuditEvent, start: &str) -> Option<(Id, SubjectReader)> {
+        (event.action == Action::RecordingListen && event.outcome == Outcome::Success).then_some(())?;
+        let (table, id) = event.resource.as_ref()?.strip_prefix(start)?.split_once("/records/")?;
+        let reader = Read { event, table, route: "listen", named: &self.versions, is_list: false }.reader(None)?;
+        Some((Id::parse(id)?, SubjectReader { doubt: Some(ReaderDoubt::Purged), ..reader }))
+    }
+
+    /// Returns the readers of those recordings that this region cannot show to exist. No search has judged these.
+    pub(super) async fn of_purged(&self, node: &Node, mut listens: Vec<(Id, SubjectReader)>) -> Vec<SubjectReader> {
+        let tenant = node.control().tenant(&self.tenant).cloned();
+        for name in &self.buckets {
+            let Some((tenant, bucket)) = tenant.as_ref().and_then(|of| Some((of, of.bucket(name)?.id))) else {
+                continue;
+            };
+            let ids: Vec<Id> = listens.iter().filter(|(_, reader)| reader.table == *name).map(|(id, _)| *id).collect();
+            let rows = Rows::new(node, Arc::clone(tenant), bucket).get_all(&ids).await.unwrap_or_default();
+            for (id, stored) in ids.into_iter().zip(rows) {
+                if stored.is_some_and(|stored| matches!(stored.row, Row::Version(_))) {
+                    listens.retain(|(other, _)| *other != id);
+                }
+            }
+        }
+        listens.into_iter().map(|(_, reader)| reader).collect()
+    }
 }
 
 impl Read<'_> {

@@ -120,3 +120,25 @@ async fn subjects_readers_and_restrictions_follow_a_recording_that_is_moved() {
     assert_restricted(pbx.get(0, "third").await);
     pbx.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_restricted_upload_is_neither_completed_nor_aborted() {
+    let pbx = Exchange::start(1, BucketSettings::default()).await;
+    pbx.put(named("call"), b"one").await;
+    let (topic, who, bucket) = (pbx.topic(0), &pbx.agents[0], pbx.open(0, Action::RecordWrite).await);
+    let upload = topic.begin_upload(who, &bucket, of_subject("ann@example.com", named("open"))).await.unwrap();
+    let part = topic.put_part(who, &bucket, (&upload, 1), None, pbx.send(&bucket, b"two").await).await.unwrap();
+    let (admin, id) = (pbx.request_for("call").await, upload.id.to_string());
+    pbx.take_step(who, json!({"step": "find", "values": ["ann@example.com"]})).await;
+    pbx.take_step(&admin, json!({"step": "restrict"})).await;
+    let complete = async || {
+        let bucket = pbx.open(0, Action::RecordWrite).await;
+        let assembly = topic.assemble(&bucket, "open", &id, &[(1, hex::encode(part.md5))]).await?;
+        topic.complete(who, &bucket, assembly, None, &Precondition::Nothing).await
+    };
+    assert_restricted(complete().await);
+    assert_restricted(topic.abort(who, &pbx.open(0, Action::RecordWrite).await, "open", &id).await);
+    pbx.take_step(&admin, json!({"step": "lift"})).await;
+    complete().await.unwrap();
+    pbx.stop().await;
+}

@@ -50,6 +50,10 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
         (report.operations, report.acknowledged) =
             (report.operations + 2 * OPERATIONS, report.acknowledged + one + other);
         settle(world, Instant::now() + HEAL_WITHIN, || unsettled(world)).await?;
+        if options.seed.is_multiple_of(3) {
+            relocate(&paula, &regions, &mut random).await?;
+            settle(world, Instant::now() + HEAL_WITHIN, || unsettled(world)).await?;
+        }
         paula.back_up().await?;
         points.push((
             dana.api.unix_ms(),
@@ -71,6 +75,29 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
     paula.log_in().await?;
     paula.must(0, "PATCH", "/v1/retention", retention).await?;
     check(world, &dana, others).await
+}
+
+/// Moves the tenant to another group, or out of a region and back, which leaves its audit entries behind.
+async fn relocate(paula: &Desk, regions: &[String], random: &mut Random) -> Result<(), String> {
+    let changes = if random.percent(50) {
+        vec![json!({"type": "move_partition", "tenant": "acme", "group": random.below(2)})]
+    } else {
+        [&regions[random.index(2)..][..1], regions]
+            .map(|to| json!({"type": "move_tenant", "tenant": "acme", "regions": to}))
+            .into()
+    };
+    let at_rest = || paula.until(0, ("GET", "/v1/topology", Null), |now| now["running"].is_null());
+    if at_rest().await?["epoch"] == 0 {
+        paula.must(0, "POST", "/v1/topology/adoption", Null).await?;
+    }
+    for change in changes {
+        let plan = paula.must(0, "POST", "/v1/topology/plans", change.clone()).await?;
+        if items(&plan["steps"]).next().is_some() {
+            paula.must(0, "POST", "/v1/topology/changes", json!({"epoch": plan["epoch"], "change": change})).await?;
+            at_rest().await?;
+        }
+    }
+    Ok(())
 }
 
 async fn disturb(world: &mut World, nemesis: &mut Nemesis) {
