@@ -211,13 +211,17 @@ fn progress(region: &ErasedRegion, erasure: &ErasureView) -> String {
         _ if erasure.pending_regions.contains(&region.region) => "has not answered; erases once it is back".into(),
         None if erasure.ended_ms.is_some() => "left the cluster before it had erased".into(),
         Some(at_ms) if region.audit_values.is_none() => format!("left the cluster, keys destroyed {}", time(at_ms)),
-        None if erasure.deleted => "records deleted; logs follow when they expire".into(),
+        None if erasure.deleted => "records deleted; logs follow when they expire, by default in a day".into(),
         None if erasure.begins_ms == erasure.requested_ms => "being erased".into(),
         None => format!("can be restored until {}", time(erasure.begins_ms)),
         Some(erased_ms) => {
             let keys =
                 region.keys_destroyed_ms.map_or("not destroyed yet".into(), |ms| format!("destroyed {}", time(ms)));
-            format!("erased {}, {} audit values, keys {keys}", time(erased_ms), text(&region.audit_values))
+            format!(
+                "erased {} with all audit values ({} or more), keys {keys}",
+                time(erased_ms),
+                text(&region.audit_values)
+            )
         }
     }
 }
@@ -230,7 +234,9 @@ mod tests {
     fn a_report_shows_the_progress_of_each_region() {
         let regions = json!([{"region": "eu", "erased_ms": 5_000, "audit_values": 2}, {"region": "us"}]);
         let shown = list(&[crate::sample::of(json!({"records": 3, "deleted": true, "regions": regions}))]);
-        for expected in ["3 records", "eu: erased 1970-01-01T00:00:05Z, 2 audit values", "us: records deleted"] {
+        for expected in
+            ["3 records", "eu: erased 1970-01-01T00:00:05Z with all audit values (2 or more)", "us: records deleted"]
+        {
             assert!(shown.contains(expected), "{shown}");
         }
     }

@@ -172,7 +172,7 @@ impl Subjects {
     }
 
     /// Returns a step in words.
-    pub(super) fn summary(&self, who: &Who, tenant: &Tenant, act: &SubjectAct, matches: &Matches) -> String {
+    pub(super) async fn summary(&self, who: &Who, tenant: &Tenant, act: &SubjectAct, matches: &Matches) -> String {
         let is_skipped =
             |bucket: &&Table| bucket.is_bucket() && !act.subjects.is_empty() && !self.may_read(who, bucket.id);
         let skipped: Vec<&str> = tenant.tables.iter().filter(is_skipped).map(|bucket| bucket.name.as_str()).collect();
@@ -182,7 +182,14 @@ impl Subjects {
             () => String::new(),
         };
         let verb = if act.step == SubjectStep::Remove { "removed matches, which leaves" } else { "found" };
-        format!("{verb} {} records{rest}", each(&matches.included()).count())
+        // A deleted record may still have versions and audit values, so its key is not refused.
+        let named = act.records.iter().filter_map(|(name, keys)| Some((tenant.table(name)?.id, keys.clone())));
+        let named = named.filter(|_| act.step == SubjectStep::Add).collect();
+        let absent = match each(&self.retention.absent(tenant, &named).await).count() {
+            0 => String::new(),
+            count => format!(" (no record has {count} of the added keys: check them)"),
+        };
+        format!("{verb} {} records{rest}{absent}", each(&matches.included()).count())
     }
 
     /// Returns the result of a search, with the keys and names that the session may read.

@@ -160,7 +160,8 @@ impl Subjects {
         let Some(matches) = self.revise(who, tenant, request, act).await? else {
             return Ok(SubjectRequest { searching: true, ..self.view(who, tenant, request) });
         };
-        let (id, key, text) = (&request.content.id, request.content.key(), self.summary(who, tenant, act, &matches));
+        let (id, key, text) =
+            (&request.content.id, request.content.key(), self.summary(who, tenant, act, &matches).await);
         let view = if act.dry_run {
             let (draft, values) =
                 (self.node.draft(who, audit::Action::SubjectRequest), serde_json::json!({"dry_run": text}));

@@ -252,3 +252,9 @@ async fn only_the_tenant_s_own_alerts_and_incidents_are_counted() {
     let counts = found["search"]["remains"].as_array().unwrap().iter().map(|one| json!([one["what"], one["count"]]));
     assert_eq!(Value::from_iter(counts), json!([["alerts", 1], ["incidents", 1]]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_added_key_without_a_record_is_pointed_out() {
+    let added = opened().await.ok("mia", STEP, json!({"step": "add", "records": {"payroll": ["nope"]}})).await;
+    assert_eq!(added["steps"][1], "mia found 2 records (no record has 1 of the added keys: check them)");
+}

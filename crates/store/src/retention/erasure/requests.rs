@@ -79,7 +79,7 @@ impl Retention {
     }
 
     /// Returns the keys under which this region has neither a record nor its deletion, as far as it can tell.
-    async fn absent(&self, owner: &Tenant, records: &Keys) -> Keys {
+    pub async fn absent(&self, owner: &Tenant, records: &Keys) -> Keys {
         let (node, data, mut absent) = (&self.node, self.node.data_of(owner.id), Keys::new());
         if node.serves(owner.id)
             && node.resident(owner).is_ok()
