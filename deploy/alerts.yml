@@ -72,6 +72,46 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "No backup of region {{ $labels.region }} was restored for a test in eight days: look at `holdfast backups test`"
+      - alert: HoldfastRecordingsNotBackedUp
+        # Files are copied after their backup, so some wait for a while.
+        expr: max by (region, what) (holdfast_backup_recordings{what=~"missing|backups_behind"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Backups of region {{ $labels.region }} lack files of recordings ({{ $labels.what }}): `holdfast backups status` says why"
+      - alert: HoldfastPipelineComponentDown
+        expr: holdfast_pipeline_running == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.instance }}: {{ $labels.component }} of the pipeline does not run"
+      - alert: HoldfastPipelineDropsEvents
+        expr: increase(holdfast_pipeline_dropped_events_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} drops events, because the buffer of {{ $labels.component }} is full"
+      - alert: HoldfastPipelineSinkStuck
+        expr: increase(holdfast_pipeline_retries_total[10m]) > 0 unless increase(holdfast_pipeline_sent_events_total[10m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }}: sink {{ $labels.component }} accepts no events"
+      - alert: HoldfastDeadLetters
+        expr: increase(holdfast_pipeline_dead_letter_events_total[15m]) > 0
+        labels: {severity: info}
+        annotations:
+          summary: "Node {{ $labels.instance }}: events became dead letters at {{ $labels.component }}"
+      - alert: HoldfastDeadLettersLost
+        expr: increase(holdfast_pipeline_dead_letters{what="files_lost"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} has deleted dead letters for lack of room"
+      - alert: HoldfastPipelineFileRefused
+        expr: holdfast_pipeline_refused_files > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} ignores a pipeline or a list, because it has a mistake"
       - alert: HoldfastArchiveNotWritten
         expr: increase(holdfast_archive_errors_total[10m]) > 0
         labels: {severity: warning}

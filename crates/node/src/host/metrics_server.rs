@@ -152,6 +152,7 @@ impl MetricsServer {
     fn observe(&self, overview: &Overview) {
         overview.observe_groups();
         let node = &overview.node;
+        replica::telemetry::first_events::expect(node);
         let metrics = &node.metrics;
         let log = node.world.engine.log().counters();
         for (what, value) in [("syncs", log.syncs), ("entries", log.entries), ("bytes", log.bytes)] {

@@ -1,5 +1,6 @@
 //! Metrics and traces.
 
+pub mod first_events;
 pub mod metrics;
 pub mod trace;
 pub mod watcher;
