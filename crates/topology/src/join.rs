@@ -8,7 +8,7 @@ use api::types::Who;
 use api::{ApiResult, Problem};
 use identity::Action;
 use machine::draft::AuditDraft;
-use model::address::Address;
+use model::address::{Address, Host};
 use model::cluster::{Node as NodeConfig, PROTECTED_ZONE, Region};
 use model::schema::check_name;
 use model::topology::{Change, JoinToken, Member, NodeState, RegionState};
@@ -81,6 +81,34 @@ pub(crate) fn register(next: &mut Topology, token: &JoinToken, addresses: Addres
         return Err(format!("a cluster has at most {NODES_MAX} nodes and {REGIONS_MAX} regions"));
     }
     next.cluster.check().map(|()| id).map_err(|error| error.to_string())
+}
+
+/// Returns the host of a node whose replacement has taken its address. No such name resolves.
+fn nowhere(node: NodeId) -> Host {
+    Host::Name(format!("replaced-{}.invalid", node.get()))
+}
+
+/// Returns whether other nodes reach a node's replacement where they reached that node.
+pub(crate) fn is_displaced(topology: &Topology, node: NodeId) -> bool {
+    topology.cluster.node(node).is_some_and(|(_, old)| old.link.host == nowhere(node))
+}
+
+/// Takes the addresses that its replacement wants from a node, and returns whether there were any.
+///
+/// So no two nodes ever share an address, which nodes of every version check.
+fn vacate(next: &mut Topology, old: NodeId, wanted: &Addresses) -> bool {
+    let mut nodes = next.cluster.regions.iter_mut().flat_map(|region| &mut region.nodes);
+    let Some(node) = nodes.find(|node| node.id == old) else { return false };
+    let mut is_vacated = false;
+    for (own, taken) in
+        [(&mut node.link, &wanted.link), (&mut node.api, &wanted.api), (&mut node.metrics, &wanted.metrics)]
+    {
+        if *own == *taken {
+            own.host = nowhere(old);
+            is_vacated = true;
+        }
+    }
+    is_vacated
 }
 
 /// Returns addresses that no node has, for the plan of one whose own are not known yet.
@@ -160,6 +188,11 @@ impl Manager {
             let (id, key) = topology.tokens.get(&hash).filter(|token| token.expires_ms > now_ms)?.used_by?;
             (key == applicant.key && topology.members.contains_key(&id)).then_some(id)
         };
+        let replaced = token.filter(|token| token.used_by.is_none()).and_then(|token| token.replaces);
+        let old_responds = match replaced {
+            Some(old) => Survey::take(node, &topology, false).await.is_reachable(old),
+            None => false,
+        };
         let add = |next: &mut Topology| {
             let token = next.tokens.get(&hash).filter(|token| token.expires_ms > now_ms).cloned();
             let token = token.ok_or_else(|| Problem::forbidden(UNKNOWN_TOKEN))?;
@@ -168,6 +201,15 @@ impl Manager {
                     "the token was used already, by {}: ask for a new one",
                     token.name
                 )));
+            }
+            if let Some(old) = replaced {
+                let is_vacated = vacate(next, old, &applicant.addresses);
+                if is_vacated && old_responds {
+                    let old = next.node_name(old);
+                    return Err(Problem::conflict(format!(
+                        "{old} still runs at this address: stop it, or use another"
+                    )));
+                }
             }
             let id = register(next, &token, applicant.addresses.clone()).map_err(Problem::conflict)?;
             next.tokens.insert(hash, JoinToken { used_by: Some((id, applicant.key)), ..token });
