@@ -25,3 +25,19 @@ spec:
   ports:
     - {name: api, port: 7401, targetPort: api}
     - {name: s3, port: 7403, targetPort: s3}
+---
+# For senders of events. A port responds once the pipeline has a source there.
+apiVersion: v1
+kind: Service
+metadata:
+  name: events
+  namespace: holdfast
+spec:
+  selector: {app.kubernetes.io/name: holdfast, app.kubernetes.io/instance: eu}
+  # No number is there twice, because `kubectl apply` merges ports by their number alone.
+  ports:
+    - {name: syslog-udp, port: 5514, protocol: UDP, targetPort: syslog-udp}
+    - {name: syslog-tcp, port: 5601, targetPort: syslog-tcp}
+    - {name: syslog-tls, port: 6514, targetPort: syslog-tls}
+    - {name: otlp-grpc, port: 4317, targetPort: otlp-grpc}
+    - {name: otlp-http, port: 4318, targetPort: otlp-http}

@@ -58,6 +58,7 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: setup, mountPath: /run/setup, readOnly: true}
+            - {name: secrets, mountPath: /run/secrets/holdfast, readOnly: true}
             - {name: config, mountPath: /etc/holdfast}
             - {name: data, mountPath: /var/lib/holdfast}
             - {name: tmp, mountPath: /tmp}
@@ -70,6 +71,11 @@ spec:
             - {name: api, containerPort: 7401}
             - {name: metrics, containerPort: 7402}
             - {name: s3, containerPort: 7403}
+            - {name: syslog-udp, containerPort: 5514, protocol: UDP}
+            - {name: syslog-tcp, containerPort: 5601}
+            - {name: syslog-tls, containerPort: 6514}
+            - {name: otlp-grpc, containerPort: 4317}
+            - {name: otlp-http, containerPort: 4318}
           # The port opens after the storage. A node that joins, is drained or has no quorum is alive and not ready:
           # only the readiness probe may use /readyz.
           startupProbe:
@@ -94,13 +100,17 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           volumeMounts:
+            - {name: secrets, mountPath: /run/secrets/holdfast, readOnly: true}
             - {name: config, mountPath: /etc/holdfast}
             - {name: data, mountPath: /var/lib/holdfast}
             - {name: tmp, mountPath: /tmp}
       volumes:
-        # Needed only for the first start of a pod.
+        # Needed only for the first start of a pod, and to hold one.
         - name: setup
           secret: {secretName: setup, optional: true, defaultMode: 416} # 0640
+        # The files that the settings name, and the token for metrics.
+        - name: secrets
+          secret: {secretName: secrets, optional: true, defaultMode: 416}
         - name: tmp
           emptyDir: {}
   volumeClaimTemplates:

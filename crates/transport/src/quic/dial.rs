@@ -12,7 +12,7 @@ use bytes::Bytes;
 use model::address::{Address, Host};
 use quinn::Connection;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,9 +80,19 @@ async fn look_up(address: &Address, local: SocketAddr) -> Result<SocketAddr, Dia
     };
     let unknown = |error| DialError::Name { name: name.clone(), error };
     let found = tokio::net::lookup_host((name.as_str(), address.port)).await.map_err(unknown)?;
+    let chosen = choose(found, local);
+    chosen.ok_or_else(|| unknown(io::Error::new(io::ErrorKind::NotFound, "it has no address of this kind")))
+}
+
+/// Returns the address of a name that a socket at `local` dials.
+fn choose(found: impl Iterator<Item = SocketAddr>, local: SocketAddr) -> Option<SocketAddr> {
     // An IPv4 socket cannot send to IPv6 addresses.
-    let mut usable = found.filter(|found| found.is_ipv4() || local.is_ipv6());
-    usable.next().ok_or_else(|| unknown(io::Error::new(io::ErrorKind::NotFound, "it has no address of this kind")))
+    let usable = found.filter(|found| found.is_ipv4() || local.is_ipv6());
+    // Connecting a UDP socket sends nothing.
+    let has_route =
+        |to: SocketAddr| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).is_ok_and(|own| own.connect(to).is_ok());
+    // IPv4 comes first, because a node of an earlier version that has a name listens only there.
+    usable.min_by_key(|found| !(local.ip().is_unspecified() && found.is_ipv4() && has_route(*found)))
 }
 
 async fn dial(shared: &Shared, slot: &Slot, address: &Address) -> Result<(Identity, Established), DialError> {
@@ -133,4 +143,19 @@ fn welcome(bytes: &[u8]) -> Option<u64> {
     decoder.push(bytes);
     let frame = decoder.frame().ok().flatten().filter(|_| decoder.is_empty())?;
     welcome_decode(&frame)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_of_both_families_is_dialled_where_earlier_versions_listen() {
+        let socket = |text: &str| text.parse::<SocketAddr>().unwrap();
+        let (v6, v4) = (socket("[::1]:7400"), socket("127.0.0.1:7400"));
+        assert_eq!(choose([v6, v4].into_iter(), socket("[::]:1")), Some(v4));
+        assert_eq!(choose([v6, v4].into_iter(), socket("[::1]:1")), Some(v6));
+        assert_eq!(choose([v6].into_iter(), socket("[::]:1")), Some(v6));
+        assert_eq!(choose([v6].into_iter(), socket("0.0.0.0:1")), None);
+    }
 }

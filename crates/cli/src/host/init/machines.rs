@@ -3,7 +3,7 @@
 use model::address::{Address, Host};
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 /// The number of ports of each node in the cluster's description: for other nodes, for clients, and for metrics.
@@ -37,7 +37,7 @@ impl Member {
     /// Returns the address on which the S3 endpoint listens: the API's, with its own port.
     pub fn s3(&self) -> SocketAddr {
         let api = self.listen[1].or_else(|| self.endpoints.api.socket());
-        SocketAddr::new(api.map_or(Ipv4Addr::UNSPECIFIED.into(), |api| api.ip()), self.s3_port)
+        SocketAddr::new(api.map_or(Ipv6Addr::UNSPECIFIED.into(), |api| api.ip()), self.s3_port)
     }
 }
 
@@ -167,7 +167,10 @@ fn member(name: String, machine: Machine, base_port: u16, has_peers: bool) -> Re
     let api = match (machine.listen, clients.as_slice()) {
         (Some(ip), _) => Some(ip),
         (None, [only]) if *only == machine.address => None,
-        (None, _) => Some(Ipv4Addr::UNSPECIFIED.into()),
+        (None, _) if matches!(machine.address, Host::Ip(IpAddr::V4(_))) => Some(Ipv4Addr::UNSPECIFIED.into()),
+        // For a name the node does so by itself, in the families that its machine has.
+        (None, [Host::Name(_), ..]) => None,
+        (None, _) => Some(Ipv6Addr::UNSPECIFIED.into()),
     };
     let socket = |ip: Option<IpAddr>, port: u16| ip.map(|ip| SocketAddr::new(ip, port));
     let listen = [socket(machine.listen, first), socket(api, first + 1), socket(machine.listen, first + 2)];
@@ -215,7 +218,7 @@ mod tests {
                     { address = '10.1.0.11', port = 7403 }, { address = 'eu-3.internal' }]";
         let regions = parse(text, 7400).unwrap();
         let found: Vec<String> = regions[0].1.iter().map(|member| member.s3().to_string()).collect();
-        assert_eq!(found, ["10.1.0.11:7406", "10.1.0.11:7407", "0.0.0.0:7403"]);
+        assert_eq!(found, ["10.1.0.11:7406", "10.1.0.11:7407", "[::]:7403"]);
     }
 
     #[test]
