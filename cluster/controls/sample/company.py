@@ -3,15 +3,13 @@
 """Creates a cluster on this machine, sets the sample company up in it, and prints the count of the measures."""
 
 import argparse
-import csv
 import hashlib
-import json
-import re
 import secrets
 import shutil
 import signal
 import sys
 import time
+import tomllib
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -23,17 +21,10 @@ PLATFORM, CUSTOMER, REPORTS = HERE / "platform", HERE / "customer", HERE / "repo
 # Nodes read the events of sites, and renew their observations, once a minute.
 OBSERVED_WITHIN_SECONDS = 150
 
-NODE_SETTINGS = """
-[backup]
-to = {vault}
-recipients = ["{public_key}"]
-recipient = "vault"
-site = "sample-vault"
-zone = "{zone}"
-
+PAGER = """
 [detection.webhook]
 url = "{pager}"
-secret = "pager.secret"
+secret = "secrets/pager"
 recipient = "pager"
 """
 
@@ -41,12 +32,6 @@ recipient = "pager"
 def sha256(path: Path) -> str:
     """Return the hash by which a register names a document."""
     return hashlib.sha256(path.read_bytes()).hexdigest()
-
-
-def rows(path: Path) -> list[dict[str, str]]:
-    """Read a CSV file."""
-    with path.open(encoding="utf-8", newline="") as file:
-        return list(csv.DictReader(file))
 
 
 class Company:
@@ -61,27 +46,23 @@ class Company:
 
     def steps(self) -> list[Callable[[], str]]:
         """Return the steps in order. Each returns a line about its result."""
-        papers = [self.staff, self.registers, self.customer, self.release, self.continuity]
+        papers = [self.pager, self.staff, self.registers, self.customer, self.release, self.continuity]
         return [*papers, self.backups, self.keys, self.probes, self.reviews]
 
-    def create(self, by: Person, login: str, name: str, *options: str) -> Person:
-        """Create an account, and let its holder log in."""
-        made = by.json("users", "create", login, "--person", name, *options)
-        self.people[login] = Person(self.cluster, login, made["password"], made.get("totp_uri") or "")
-        self.people[login].first_login()
-        return self.people[login]
+    def apply(self, admin: Person, file: str) -> None:
+        """Apply a file, and let the new people log in."""
+        for made in admin.json("apply", HERE / file)["accounts"]:
+            person = Person(self.cluster, made["login"], made["password"], made["totp_uri"] or "")
+            person.first_login()
+            self.people[person.login] = person
 
-    def hire(self, admin: Person, tenant: str, folder: Path) -> None:
-        """Create a tenant's people and devices, and apply its access policy, after which changes need approvals."""
-        staff = [row for row in rows(HERE / "people.csv") if row["tenant"] == tenant]
-        for row in staff:
-            self.create(admin, row["login"], row["person"])
-            superior = ["--superior", row["superior"]] if row["superior"] else []
-            checks = ["--attest", "identity=Sample passport", "--attest", "nda=Sample NDA"]
-            admin("access", "users", "change", row["login"], *superior, *checks)
-        admin("access", "policy", "apply", folder / "access.toml")
-        admin("registers", "import", "device", folder / "device.csv", "--sample")
-        admin("registers", "put", "safeguard", "devices", "--sample")
+    def attest(self, admin: Person, file: str, folder: Path) -> None:
+        """State that the people of a file were checked, and give the evidence for its registers."""
+        checks = ["--attest", "identity=Sample passport", "--attest", "nda=Sample NDA"]
+        for login in tomllib.loads((HERE / file).read_text())["people"].keys() - {admin.login}:
+            admin("access", "users", "change", login, *checks)
+        for evidence in sorted(folder.glob("evidence/*.csv")):
+            admin("registers", "import", evidence.stem, evidence, "--sample")
 
     def grant(self, login: str, group: str, purpose: str) -> None:
         """Request a group for a month: the superior signs, the CTO approves, and the owner grants."""
@@ -92,13 +73,22 @@ class Company:
         self.people[f"{company}-cto"]("access", "approve", number)
         self.people[f"{company}-owner"]("access", "grant", number)
 
+    def pager(self) -> str:
+        """Give each node the secret of the paging service, and add that to the stored settings."""
+        secret, settings = secrets.token_hex(32), self.cluster.folder / "settings"
+        for config in self.cluster.configs.values():
+            config.with_name("secrets").mkdir(0o700)
+            (config.with_name("secrets") / "pager").write_text(secret)
+        with (settings / "settings.toml").open("a") as file:
+            file.write(PAGER.format(pager=self.cluster.start_pager()))
+        self.it("settings", "push", settings)
+        return "all nodes can page"
+
     def staff(self) -> str:
-        """Set up the platform's people, the policies that they acknowledge, and their grants."""
-        self.it("registers", "import", "policy", PLATFORM / "policy.csv", "--sample")
-        policies = [row["id"] for row in rows(PLATFORM / "policy.csv")]
-        for policy in policies:
-            self.it("registers", "put", "policy", policy, f"sha256={sha256(PLATFORM / 'handbook.txt')}")
-        self.hire(self.it, "platform", PLATFORM)
+        """Apply the company's file, and let its people acknowledge the policies and get their grants."""
+        self.apply(self.it, "company.toml")
+        self.attest(self.it, "company.toml", PLATFORM)
+        policies = tomllib.loads((HERE / "company.toml").read_text())["registers"]["policy"]
         for person in self.people.values():
             for policy in policies:
                 person("registers", "acknowledge", "policy", policy)
@@ -109,34 +99,23 @@ class Company:
         return f"{len(self.people)} people acknowledged the policies; three others approved each grant"
 
     def registers(self) -> str:
-        """Import the platform's registers, and send the events of the sites."""
+        """Import a scan of the servers, and send the events of the sites."""
         analyst = self.people["sample-analyst"]
-        for kind in ("certificate", "process", "site", "badge", "sensor", "server", "nda"):
-            self.it("registers", "import", kind, PLATFORM / f"{kind}.csv", "--sample")
-        recipients = ("registers", "import", "recipient", PLATFORM / "recipient.csv", "--sample")
-        self.it.with_approval(self.people["sample-cto"], *recipients)
         for node in self.cluster.configs:
             analyst("registers", "import", "vulnerability", REPORTS / "scan.sarif", "--server", node, "--sample")
         analyst.request("POST", "/v1/events?source=sample-sites", (PLATFORM / "events.ndjson").read_bytes())
-        return "sites, servers, processes, suppliers and a scan are registered; readers and sensors reported"
+        return "a scan is registered; readers and sensors reported"
 
     def customer(self) -> str:
         """Set up a tenant with its agreement, and let its clerk write and export records."""
-        self.it("tenants", "create", "customer")
-        options = ("--tenant", "customer", "--role", "tenant-admin")
-        admin = self.create(self.it, "customer-it", "Sample customer's administrator", *options)
-        fields = ("--field", "number:text", "--field", "seconds:int", "--field", "card:text")
-        admin("tables", "create", "customer/calls", *fields)
-        admin("registers", "put", "categories", "calls", "*=traffic", "card=payment", "--sample")
-        for kind in ("nda", "recipient", "agreement"):
-            admin("registers", "import", kind, CUSTOMER / f"{kind}.csv", "--sample")
-        self.hire(admin, "customer", CUSTOMER)
-        cto, clerk = self.people["customer-cto"], self.people["customer-clerk"]
-        admin.with_approval(cto, "registers", "put", "agreement", "dpa", f"sha256={sha256(CUSTOMER / 'agreement.txt')}")
-        self.it.with_approval(cto, "retention", "change", "customer/calls=365d", "--yes")
+        self.apply(self.it, "customer.toml")
+        admin = self.people["customer-it"]
+        self.apply(admin, "customer.toml")
+        self.attest(admin, "customer.toml", CUSTOMER)
         admin("registers", "attest", "agreement", "dpa", "review", "--text", "Sample review")
-        for safeguard in ("agreements", "recipients"):
-            self.it("registers", "put", "safeguard", safeguard, "--sample")
+        cto, clerk = self.people["customer-cto"], self.people["customer-clerk"]
+        # The platform sets the retention, once the table is there.
+        self.it.with_approval(cto, "apply", HERE / "customer.toml")
         self.grant("customer-clerk", "support", "billing")
         clerk("records", "import", "customer/calls", CUSTOMER / "calls.csv", "--key", "key")
         export = ("--fields", "number,seconds", "--output", self.cluster.folder / "export.csv")
@@ -146,7 +125,6 @@ class Company:
     def release(self) -> str:
         """Have the program that the nodes run signed off."""
         program = self.cluster.program
-        self.it("registers", "put", "safeguard", "releases", "group=signers", "--sample")
         version = run(program, "--version").split()[1]
         tests = ("--qa", REPORTS / "qa.xml", "--staging", REPORTS / "staging.xml")
         drills = [f"--drill={drill}" for drill in self.drills]
@@ -176,44 +154,19 @@ class Company:
         return f"the impact analysis is applied, with an approved plan and {len(self.drills)} drill reports"
 
     def backups(self) -> str:
-        """Restart the nodes with backups and a pager, and restore each region for a test, as a backup zone does."""
+        """Start the backup zone, which restores each region for a test."""
         cluster = self.cluster
-        key, zone = cluster.folder / "backup.key", cluster.folder / "backup-zone.toml"
-        run("age-keygen", "-o", key)
-        signers = {region: self.it.json("backups", "status", region=region)["signer"] for region in REGIONS}
-        vault = json.dumps(str(cluster.vault))
-        lines = ['zone = "backup"', 'identity = "backup.key"', 'data = "backup-zone"', f"from = {vault}", "[regions]"]
-        zone.write_text("\n".join(lines + [f'"sample/{region}" = "{signers[region]}"' for region in REGIONS]) + "\n")
-        settings = NODE_SETTINGS.format(
-            vault=vault,
-            public_key=run("age-keygen", "-y", key).strip(),
-            zone=re.findall(r'zone = "(.+)"', run(cluster.program, "check-config", "--config", zone))[0],
-            pager=cluster.start_pager(),
-        )
-        secret = secrets.token_hex(32)
-        for config in cluster.configs.values():
-            config.write_text(config.read_text() + settings)
-            config.with_name("pager.secret").touch(0o600)
-            config.with_name("pager.secret").write_text(secret)
-        cluster.restart()
-        self.people["sample-analyst"]("escalation", "policy", "apply", PLATFORM / "escalation.toml")
-        for region in REGIONS:
-            self.it("backups", "create", region=region)
-            source = ("--location", cluster.vault, "--region", f"sample/{region}", "--signer", signers[region])
-            run(cluster.program, "backups", "test", "--identity", key, *source)
-        return "each region is backed up, and was restored for a test; incidents page somebody"
+        cluster.spawn("backup-zone", cluster.program, "start", "--config", cluster.folder / "backup-zone/node.toml")
+        return "the backup zone tests the backups of each region"
 
     def keys(self) -> str:
-        """Let certificates renew themselves, and replace the nodes' keys, as after an erasure."""
-        self.it.with_approval(self.people["sample-cto"], "cluster", "adopt", "--yes")
+        """Replace the nodes' keys, as after an erasure."""
         self.it.with_approval(self.people["sample-cto"], "keys", "destroy")
-        return "certificates renew themselves; each node destroyed the keys that open deleted data"
+        return "each node destroyed the keys that open deleted data"
 
     def probes(self) -> str:
-        """Create the tenant of the probes, and run them in each region."""
-        self.it.with_approval(self.people["sample-cto"], "controls", "setup")
-        # The set-up has run them in the first region.
-        results = self.it.json("controls", "probe", region=REGIONS[1])["results"]
+        """Run the probes now, instead of waiting for their next round."""
+        results = [self.it.json("controls", "probe", region=region)["results"] for region in REGIONS][-1]
         return f"{len(results)} probes passed in each region"
 
     def reviews(self) -> str:
@@ -262,7 +215,7 @@ class Company:
 
 def set_up(cluster: Cluster, drills: list[Path]) -> bool:
     """Run all steps, and return whether each measure is satisfied."""
-    print(f"SAMPLE: a made-up company, in a new strict cluster of two regions in {cluster.folder}")
+    print(f"SAMPLE: a made-up company, in a new safe cluster of two regions in {cluster.folder}")
     cluster.start("--first", "--bootstrap", cluster.folder / "bootstrap.toml")
     company = Company(cluster, drills)
     print(f"before: {company.count()}")
@@ -286,7 +239,7 @@ def main() -> int:
     )
     parser.add_argument("--keep", action="store_true", help="leave the cluster running")
     options = parser.parse_args()
-    for program in (options.holdfast, "age-keygen", "setpriv"):
+    for program in (options.holdfast, "setpriv"):
         if shutil.which(program) is None:
             parser.error(f"{program}: no such program")
     for drill in options.drill:

@@ -54,14 +54,17 @@ def run(*words: Word, env: dict[str, str] | None = None) -> str:
 
 
 class Cluster:
-    """A strict cluster for development with one node in each region, and the paging service beside it."""
+    """A safe cluster for development with one node in each region, and the paging service beside it."""
 
     def __init__(self, program: Path, folder: Path, admin: str, *, is_kept: bool) -> None:
         """Write the cluster's files into a folder that is empty or missing."""
         self.program, self.folder, self.is_kept = program, folder, is_kept
+        # Backups count only on another file system than the data. Memory stands in for the other site's disk.
+        self.vault = Path(tempfile.mkdtemp(prefix="holdfast-sample-", dir="/dev/shm"))
+        safe: list[Word] = ["--safe", "--root-keys", folder / "keys", "--backup-to", self.vault]
         shape = ["--regions", ",".join(REGIONS), "--nodes", "1", "--base-port", "0", "--environment", "development"]
         self.made = json.loads(
-            run(program, "init", folder, "--name", "sample", "--admin", admin, "--strict", "--json", *shape)
+            run(program, "init", folder, "--name", "sample", "--admin", admin, *safe, "--json", *shape)
         )
         self.apis = {node["region"]: f"https://{node['api']}" for node in self.made["nodes"]}
         self.configs = {node["node"]: folder / "nodes" / node["node"] / "node.toml" for node in self.made["nodes"]}
@@ -71,8 +74,6 @@ class Cluster:
         self.ca = folder / "ca.pem"
         tls = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=self.ca))
         self.opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), tls)
-        # Backups count only on another file system than the data. Memory stands in for the other site's disk.
-        self.vault = Path(tempfile.mkdtemp(prefix="holdfast-sample-", dir="/dev/shm"))
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         (folder / "logs").mkdir()
 
@@ -98,14 +99,6 @@ class Cluster:
                 self.send(urllib.request.Request(f"http://{node['metrics']}/readyz"))
 
         eventually(check, 60)
-
-    def restart(self) -> None:
-        """Stop all nodes, and start them again."""
-        for node in self.configs:
-            self.processes[node].terminate()
-        for node in self.configs:
-            self.processes[node].wait(60)
-        self.start()
 
     def start_pager(self) -> str:
         """Start the paging service, and return its URL."""

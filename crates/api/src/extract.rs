@@ -267,13 +267,16 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
     }
 }
 
-/// A JSON body of an unauthenticated client, with the lower size limit [`ANONYMOUS_BODY_BYTES_MAX`].
-pub struct AnonymousJson<T>(pub T);
+/// A JSON body with a size limit of its own.
+pub struct JsonWithin<T, const BYTES_MAX: usize>(pub T);
 
-impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for AnonymousJson<T> {
+/// A JSON body of an unauthenticated client.
+pub type AnonymousJson<T> = JsonWithin<T, ANONYMOUS_BODY_BYTES_MAX>;
+
+impl<T: DeserializeOwned, S: Send + Sync, const BYTES_MAX: usize> FromRequest<S> for JsonWithin<T, BYTES_MAX> {
     type Rejection = Problem;
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
-        let bytes = body_within(ANONYMOUS_BODY_BYTES_MAX, request, "application/json").await?;
+        let bytes = body_within(BYTES_MAX, request, "application/json").await?;
         parse_json(&bytes).map(Self)
     }
 }

@@ -51,6 +51,11 @@ pub trait Gateway: Send + Sync + 'static {
         Place::Here { version: (0, 0, 0), may_move: false }
     }
 
+    /// Lets a request use the approval of a plan that has this step.
+    async fn begin_step(&self, _caller: &Caller, _proposal: u64, _step: String) -> ApiResult<()> {
+        Err(crate::Problem::not_found("proposal"))
+    }
+
     /// Like [`Gateway::authenticate`], but uses no quota.
     async fn verify(&self, _caller: &Caller) -> ApiResult<()> {
         Ok(())

@@ -88,10 +88,26 @@ impl Service<Request> for Guarded {
         let early = guard.origins.preflight(request.method(), request.headers());
         let early = early.or_else(|| attach_caller(&guard, &mut request, &info).err().map(Problem::into_response));
         let early = early.or_else(|| (epoch > 0).then(|| refusal_while_closing(&guard, &request)).flatten());
-        if epoch > 0 && early.is_none() && relay::is_routed(request.uri().path()) {
-            let route = self.route.clone();
+        let is_routed = epoch > 0 && relay::is_routed(request.uri().path());
+        let is_step = request.headers().contains_key(crate::plan::HEADER);
+        if early.is_none() && (is_routed || is_step) {
+            let mut route = self.route.clone();
             return Box::pin(async move {
-                let work = async { Ok(crate::routing::serve(&*guard.gateway, route, request).await) };
+                let work = async {
+                    if let Some(caller) =
+                        request.extensions().get::<Arrival>().filter(|_| is_step).map(|one| one.caller.clone())
+                    {
+                        match Box::pin(crate::plan::begin(&*guard.gateway, &caller, request)).await {
+                            Ok(same) => request = same,
+                            Err(problem) => return Ok(problem.into_response()),
+                        }
+                    }
+                    if is_routed {
+                        Ok(crate::routing::serve(&*guard.gateway, route, request).await)
+                    } else {
+                        route.call(request).await
+                    }
+                };
                 let response = run_handler(work, id, REQUEST_TIME_MAX).await;
                 Ok(complete(&guard, info, response).await)
             });

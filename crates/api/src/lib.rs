@@ -27,6 +27,7 @@ pub mod number;
 pub mod openapi;
 pub mod page;
 mod peer;
+pub mod plan;
 pub mod problem;
 mod proxy;
 pub mod relay;

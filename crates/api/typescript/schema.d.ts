@@ -119,6 +119,44 @@ export interface paths {
         patch: operations["change_access_person"];
         trace?: never;
     };
+    "/v1/access/plans": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Propose several requests at once
+         * @description Under change control this is refused with `approval-required` until its proposal is approved. Then send each request
+         *     once, with the header `Holdfast-Proposal`. Each still needs the permission of its route.
+         */
+        post: operations["propose_plan"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/access/plans/{number}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        post?: never;
+        /** Close a plan that you have carried out */
+        delete: operations["end_plan"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/access/proposals": {
         parameters: {
             query?: never;
@@ -2264,6 +2302,65 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/settings": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List the versions of the stored settings, and the one that each node runs */
+        get: operations["settings"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        /**
+         * Change the stored settings
+         * @description All nodes check the new version first. The platform's analysts may change rules and exceptions, and its
+         *     administrators all files. The body may have 16 MiB.
+         */
+        patch: operations["change_settings"];
+        trace?: never;
+    };
+    "/v1/settings/node-files": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get the settings in the nodes' own files
+         * @description They have the form in which they can be stored. Secrets stay on the nodes.
+         */
+        get: operations["settings_of_nodes"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/settings/versions/{number}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get the files of a version of the settings */
+        get: operations["settings_version"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/sites": {
         parameters: {
             query?: never;
@@ -2330,6 +2427,26 @@ export interface paths {
          * @description A visit belongs to the period in which it took place, and to the one in which it was reported.
          */
         get: operations["reconcile_site"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/status": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get the state of all regions at a glance
+         * @description Anything that could not be asked is `unknown`.
+         */
+        get: operations["status_report"];
         put?: never;
         post?: never;
         delete?: never;
@@ -3712,6 +3829,14 @@ export interface components {
             text: string;
             /** @description The reason for the change. */
             why?: string | null;
+        };
+        /** @description A plan that may be carried out. */
+        ApprovedPlan: {
+            /**
+             * Format: int64
+             * @description The value of the header `Holdfast-Proposal` for its requests; absent if they need no approval.
+             */
+            proposal?: number | null;
         };
         /** @description The archived events of a tenant. */
         ArchiveTenant: {
@@ -6398,6 +6523,26 @@ export interface components {
              */
             name: string;
         };
+        /**
+         * @description Requests that one approval is to cover.
+         * @example {
+         *       "tenant": "acme",
+         *       "steps": [
+         *         {
+         *           "method": "DELETE",
+         *           "path": "/v1/tenants/acme/tables/old"
+         *         }
+         *       ]
+         *     }
+         */
+        NewPlan: {
+            /** @description Whether a proposal is opened even if the tenant does not control its changes. */
+            always?: boolean;
+            /** @description The requests, of 256 KiB in all. */
+            steps: components["schemas"]["PlanStep"][];
+            /** @description The tenant whose approvers decide. */
+            tenant: string;
+        };
         /** @description A service account to create. */
         NewProgram: {
             /**
@@ -6692,6 +6837,18 @@ export interface components {
             /** @description The mean number of requests in a second. */
             requests_per_second: (number | null)[];
         };
+        /** @description The settings of one node. */
+        NodeSettings: {
+            /** @description The parts that it cannot run, with the reasons. */
+            faults: string[];
+            /** @description The name of the node. */
+            node: string;
+            /**
+             * Format: int64
+             * @description The version that it has taken up; absent if it does not respond.
+             */
+            version?: number | null;
+        };
         /** @description A node, queried for this response. */
         NodeStatus: {
             /** @description Whether it answers this node. */
@@ -6941,6 +7098,15 @@ export interface components {
             /** @description The node. */
             node: string;
         };
+        /** @description A request of a plan. */
+        PlanStep: {
+            /** @description The body. */
+            body?: Record<string, unknown>;
+            /** @description The method, such as `PUT`. */
+            method: string;
+            /** @description The path with its query. */
+            path: string;
+        };
         /** @description The escalation policy: a document that defines people, teams, schedules and policies. */
         PolicyView: {
             /**
@@ -7147,6 +7313,8 @@ export interface components {
             author: string;
             /** @description The login of the person who approved or refused it. */
             decided_by?: string | null;
+            /** @description The proposed change of the settings as a unified diff, while the proposal is open. */
+            diff?: string | null;
             /** @description The effects that need approval. */
             effects: string[];
             /**
@@ -7230,7 +7398,7 @@ export interface components {
          * @description The reason why a reader is listed as an upper bound.
          * @enum {string}
          */
-        ReaderDoubt: "no-keys" | "keys-erased" | "name-reused";
+        ReaderDoubt: "no-keys" | "keys-erased" | "name-reused" | "purged";
         /** @description The number of records of a table. */
         RecordCount: {
             /**
@@ -7870,7 +8038,7 @@ export interface components {
         RemainsView: {
             /**
              * Format: int64
-             * @description The number of items.
+             * @description The number of items; 0 if they could not be counted.
              */
             count: number;
             /**
@@ -8294,6 +8462,96 @@ export interface components {
             status: components["schemas"]["IncidentStatus"];
             /** @description The reason. */
             why?: string | null;
+        };
+        /**
+         * @description A change of the settings. Files that it does not name stay.
+         * @example {
+         *       "files": {
+         *         "settings.toml": "log = \"debug\"\n"
+         *       }
+         *     }
+         */
+        SettingsChange: {
+            /**
+             * Format: int64
+             * @description The version that must be in force.
+             * @default null
+             */
+            base?: number | null;
+            /**
+             * @description The paths of the files to delete.
+             * @default []
+             */
+            delete?: string[];
+            /**
+             * @description Whether the change is only checked.
+             * @default false
+             */
+            dry_run?: boolean;
+            /**
+             * @description The text of new and changed files by their paths.
+             * @default {}
+             */
+            files?: {
+                [key: string]: string;
+            };
+            /**
+             * @description The reason, for the list of versions and for approvers.
+             * @default
+             */
+            reason?: string;
+        };
+        /** @description The result of a change. */
+        SettingsChanged: {
+            /** @description The changed files, in words. */
+            changes: string[];
+            /** @description The change as a unified diff. A long one is cut off, and says so. */
+            diff: string;
+            /** @description The nodes that did not respond, and so have not checked the change. */
+            unchecked: string[];
+            /**
+             * Format: int64
+             * @description The version in force.
+             */
+            version: number;
+        };
+        /** @description The files of a version. */
+        SettingsFiles: {
+            /** @description The text of each file by its path. */
+            files: {
+                [key: string]: string;
+            };
+        };
+        /** @description The versions of the settings, and the one that each node runs. */
+        SettingsStatus: {
+            /** @description All nodes. */
+            nodes: components["schemas"]["NodeSettings"][];
+            /**
+             * Format: int64
+             * @description The version in force; 0 if the files of each node count.
+             */
+            version: number;
+            /** @description The versions that are kept, newest first. */
+            versions: components["schemas"]["SettingsVersionView"][];
+        };
+        /** @description A version of the settings. */
+        SettingsVersionView: {
+            /**
+             * Format: int64
+             * @description The time at which it was stored, in Unix milliseconds.
+             */
+            at_ms: number;
+            /** @description The login of its author. */
+            by: string;
+            /** @description The changed files, in words. */
+            changes: string[];
+            /** @description The author's reason. */
+            reason: string;
+            /**
+             * Format: int64
+             * @description The number.
+             */
+            version: number;
         };
         /**
          * @description The severity of an alert or incident.
@@ -8722,6 +8980,36 @@ export interface components {
             /** @description The reason. */
             why?: string | null;
         };
+        /** @description The state of one area in some places. */
+        StatusFinding: {
+            /**
+             * @description One of `nodes`, `replication`, `backups`, `paging`, `detection`, `settings`, `certificates`, `disks`, `changes`
+             *     and `measures`.
+             */
+            area: string;
+            /** @description The gravity. */
+            level: components["schemas"]["StatusLevel"];
+            /** @description The next step, unless all is well. */
+            next?: string | null;
+            /** @description The regions or nodes; none for the whole cluster. */
+            places: string[];
+            /** @description The finding in words. */
+            text: string;
+        };
+        /**
+         * @description The gravity of a finding, worst first.
+         * @enum {string}
+         */
+        StatusLevel: "critical" | "unknown" | "warning" | "ok";
+        /** @description The findings about all regions. */
+        StatusReport: {
+            /** @description The name of the cluster. */
+            cluster: string;
+            /** @description The findings, worst first. */
+            findings: components["schemas"]["StatusFinding"][];
+            /** @description The worst level of any finding. */
+            level: components["schemas"]["StatusLevel"];
+        };
         /** @description A reporting deadline to cancel because no report is needed. */
         StopClock: {
             /** @description The kind of the deadline. */
@@ -8953,6 +9241,8 @@ export interface components {
             searching?: boolean;
             /** @description The steps so far, in words. */
             steps: string[];
+            /** @description The regions that have not confirmed a step `restrict`. They serve the records until they learn of it. */
+            unconfirmed_regions?: string[];
         };
         /** @description The requests of a tenant's data subjects. */
         SubjectRequestList: {
@@ -10311,6 +10601,92 @@ export interface operations {
             409: components["responses"]["Conflict"];
             413: components["responses"]["TooLarge"];
             415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    propose_plan: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["NewPlan"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ApprovedPlan"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    end_plan: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description The number of the proposal.
+                 * @example 3
+                 */
+                number: number;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Its proposal is done. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
             422: components["responses"]["Invalid"];
             429: components["responses"]["TooMany"];
             500: components["responses"]["Internal"];
@@ -16228,6 +16604,168 @@ export interface operations {
             };
         };
     };
+    settings: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SettingsStatus"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    change_settings: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SettingsChange"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SettingsChanged"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    settings_of_nodes: {
+        parameters: {
+            query?: {
+                /** @description The nodes whose files count in a region whose nodes differ, separated by commas. */
+                from?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SettingsFiles"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    settings_version: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description The number of the version.
+                 * @example 1
+                 */
+                number: number;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SettingsFiles"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     list_sites: {
         parameters: {
             query?: never;
@@ -16390,6 +16928,42 @@ export interface operations {
             401: components["responses"]["Unauthenticated"];
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    status_report: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["StatusReport"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
             422: components["responses"]["Invalid"];
             429: components["responses"]["TooMany"];
             500: components["responses"]["Internal"];

@@ -80,6 +80,13 @@ pub struct Identities {
 }
 
 impl Identities {
+    /// Returns a new private key and its public key, as `age-keygen` prints them.
+    #[allow(deprecated, reason = "backups are encrypted for X25519 keys, which every version of age reads")]
+    pub fn generate() -> (String, String) {
+        let key = age::x25519::Identity::generate();
+        (key.to_string().expose_secret().to_owned(), key.to_public().to_string())
+    }
+
     /// Reads the text of a file such as `age-keygen` writes: a key on each line, beside comments.
     pub fn parse(text: &str) -> Result<Self, NoAgeKey> {
         let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);

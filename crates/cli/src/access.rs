@@ -1,7 +1,7 @@
 //! `holdfast access`: access requests, the grants that follow from them, and their reviews.
 
 mod logs;
-mod policy;
+pub mod policy;
 pub mod proposals;
 pub mod strict;
 

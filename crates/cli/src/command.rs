@@ -10,6 +10,7 @@ use crate::host::{bundle, certificates, cluster, dev, init, keys, root_key, star
 use crate::incidents::{commands as incidents, escalation, mutes, notifications, soc, tickets};
 use crate::security::blocks;
 use crate::security::{alerts, audit, detection, events, pipeline, rules, searches};
+use crate::words;
 use crate::{access, backups::zone, drill, released};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 use std::ffi::OsString;
@@ -45,6 +46,14 @@ enum Command {
     Start(start::Start),
     /// Check a node's configuration, keys, certificates and rules.
     CheckConfig(start::Configuration),
+    /// Show what needs attention in all regions, worst first.
+    Status(crate::host::status::Status),
+    /// Make the company or a tenant as a file describes it.
+    Apply(crate::apply::Apply),
+    /// Print the company or a tenant as a file for `apply`.
+    Describe(crate::apply::Describe),
+    /// Change and roll back the stored rules, pipelines, lists, backups and log level.
+    Settings(Connected<crate::host::settings::Command>),
     /// Show the state of the cluster, and change its nodes and regions.
     Cluster(Connected<cluster::Command>),
     /// Collect the state of a node and its cluster for support, without secrets and tenants' data.
@@ -173,9 +182,10 @@ enum Command {
 /// Parses a command line, which begins with the name of the program.
 pub fn parse(line: Vec<OsString>) -> Result<clap::ArgMatches, clap::Error> {
     let parser = Command::command();
-    let line = released::translate(&parser, line);
+    let line = words::translate(released::translate(&parser, line))?;
     // clap has no headings for subcommands.
     let (mut listing, bold) = (String::new(), *parser.get_styles().get_header());
+    listing += &format!("\n{bold}Start with:{bold:#}\n{}", words::FIRST);
     for command in parser.get_subcommands() {
         if let Some((_, heading)) = HEADINGS.iter().find(|(first, _)| *first == command.get_name()) {
             listing += &format!("\n{bold}{heading}:{bold:#}\n");
@@ -204,6 +214,10 @@ pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
         Command::Start(start) => start.run(),
         Command::CheckConfig(node) if zone::is_configured(&node.config) => zone::check(&node.config),
         Command::CheckConfig(node) => node.check(),
+        Command::Status(status) => block_on(status.run()),
+        Command::Apply(apply) => block_on(apply.run()),
+        Command::Describe(describe) => block_on(describe.run()),
+        Command::Settings(on) => block_on(crate::host::settings::run(&on.remote, on.command)),
         Command::Cluster(on) => block_on(cluster::run(&on.remote, on.command)),
         Command::SupportBundle(bundle) => block_on(bundle.run()),
         Command::Certificates(command) => certificates::run(command),

@@ -10,5 +10,7 @@ pub mod init;
 pub mod keys;
 pub mod recover;
 pub mod root_key;
+pub mod settings;
 pub mod start;
+pub mod status;
 mod trust;

@@ -7,11 +7,12 @@
 //! - `released` translates the spellings of earlier releases, so that no other module knows them.
 //!
 //! Each folder has the commands under one heading of `holdfast --help`; `connection` and `terminal` serve them all.
-//! `topology` has the changes of nodes and regions, for `cluster` and `tenants`; `drill` is one command.
+//! `topology` has the changes of nodes and regions, for `cluster` and `tenants`; `apply` and `drill` are one command each.
 
 mod access;
 mod accounts;
 pub mod allocator;
+mod apply;
 mod backups;
 mod command;
 mod connection;
@@ -28,6 +29,7 @@ mod sample;
 mod security;
 mod terminal;
 mod topology;
+mod words;
 
 pub use command::run;
 pub use host::start;

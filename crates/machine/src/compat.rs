@@ -90,6 +90,8 @@ pub mod since {
     pub const LIVE_VIEWS: Edition = Fourth;
     /// Nodes search for a person, and erasures are verified and repeated by that search.
     pub const SUBJECT_SEARCH: Edition = Fourth;
+    /// The cluster stores its settings, and one proposal can cover several requests.
+    pub const SETTINGS: Edition = Fourth;
 }
 
 impl Edition {

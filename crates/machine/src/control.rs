@@ -23,6 +23,7 @@ pub mod follow_up;
 pub mod gaps;
 pub mod instructions;
 mod load;
+pub mod plan;
 pub mod platform;
 mod proposal;
 pub mod register;
@@ -35,6 +36,7 @@ mod revocations;
 pub mod rotation;
 mod secret_state;
 pub mod secrets;
+mod settings;
 pub mod source;
 mod state;
 mod strict;
@@ -75,7 +77,7 @@ use tokio::sync::watch;
 
 pub use command::ControlCommand;
 pub use proposal::CLOSED_KEPT;
-pub use state::{Control, ControlOutcome};
+pub use state::{Control, ControlOutcome, SettingsVersion};
 
 /// The state machine of the control group.
 pub struct ControlMachine {
@@ -252,6 +254,12 @@ impl ControlMachine {
                 let outcome;
                 (outcome, *more) = access::order(control, view, &order, hlc.wall_ms(), &mut draft);
                 (outcome, draft)
+            }
+            ControlCommand::Settings { version, draft, .. } => {
+                (settings::store(control, view, SettingsVersion { at_ms: hlc.wall_ms(), ..*version }), draft)
+            }
+            ControlCommand::Plan { by, change, mut draft } => {
+                (plan::change(control, view, (by, change), &mut draft, hlc.wall_ms()), draft)
             }
             ControlCommand::Audit(draft) => (ControlOutcome::Noted, draft),
             ControlCommand::Register { tenant, changes, draft } => {

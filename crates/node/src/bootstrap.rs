@@ -1,5 +1,6 @@
 //! Sets up a new cluster: reads its first administrator and session key from a file, and commits them.
 
+use crate::settings::files::Files;
 use anyhow::Context;
 use identity::password::{Cost, PasswordHash};
 use identity::strict::StrictChange;
@@ -34,6 +35,9 @@ pub struct Bootstrap {
     /// Whether the cluster is in strict mode from its first request on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub strict: bool,
+    /// The first stored settings of a safe cluster, which also begins with probes and renewing certificates.
+    #[serde(default, skip_serializing_if = "Files::is_empty")]
+    pub settings: Files,
 }
 
 /// The state that a new cluster begins with.
@@ -41,6 +45,7 @@ pub struct FirstState {
     pub key: SessionKey,
     pub account: Account,
     pub is_strict: bool,
+    pub settings: Files,
 }
 
 /// Reads the first session key and administrator from the file that `holdfast init` wrote.
@@ -67,7 +72,12 @@ pub fn read(path: &Path) -> anyhow::Result<FirstState> {
         disabled: false,
         epoch: 1,
     };
-    Ok(FirstState { key: SessionKey { id: KeyId::FIRST, secret }, account, is_strict: bootstrap.strict })
+    Ok(FirstState {
+        key: SessionKey { id: KeyId::FIRST, secret },
+        account,
+        is_strict: bootstrap.strict,
+        settings: bootstrap.settings,
+    })
 }
 
 /// Creates the first session key and administrator of a new cluster, unless another node has done so.
@@ -93,7 +103,7 @@ pub(crate) async fn set_up(node: Arc<Node>, key: SessionKey, account: Account) {
 }
 
 /// Turns strict mode on, and then sets the cluster up. No request is served before that, since there is no session key.
-pub(crate) async fn set_up_strict(node: Arc<Node>, first: FirstState) {
+pub(crate) async fn set_up_strict(node: Arc<Node>, topology: Arc<topology::Manager>, first: FirstState) {
     while !is_strict_or_set_up(&node) {
         // With an outdated state, this node could turn strict mode on in a cluster that was set up long ago.
         if node.confirmed_now().await.is_some()
@@ -106,7 +116,29 @@ pub(crate) async fn set_up_strict(node: Arc<Node>, first: FirstState) {
             tokio::time::sleep(RETRY_AFTER).await;
         }
     }
+    while !first.settings.is_empty()
+        && let Err(error) = add_safeguards(&node, &topology, &first.settings).await
+    {
+        tracing::warn!(error = format!("{error:#}"), "the safeguards are not on yet; retrying");
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
     set_up(node, first.key, first.account).await;
+}
+
+async fn add_safeguards(node: &Node, topology: &topology::Manager, settings: &Files) -> anyhow::Result<()> {
+    node.confirmed_now().await.context("the control group has no leader")?;
+    if !node.control().keys.is_empty() {
+        return Ok(());
+    }
+    let draft = |action| AuditDraft { tenant: Some("platform".into()), node: node.local.id, ..AuditDraft::new(action) };
+    topology.adopt_as(draft(audit::Action::TopologyAdopt)).await?;
+    if node.control().settings_version() == 0 {
+        node.submit(&crate::settings::first_version(settings, draft(audit::Action::ConfigUpdate))?).await?;
+    }
+    if node.control().probe_tenant.is_none() {
+        node.submit(&ControlCommand::CreateProbeTenant { draft: draft(audit::Action::ControlSetup) }).await?;
+    }
+    Ok(())
 }
 
 fn is_strict_or_set_up(node: &Node) -> bool {

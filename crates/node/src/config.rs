@@ -26,6 +26,9 @@ const STALL_SECONDS_MAX: u32 = 3_600;
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
+    /// The absolute path of the file.
+    #[serde(skip)]
+    pub path: PathBuf,
     /// This node's name in the cluster's description.
     pub node: String,
     /// The path of the cluster's description.
@@ -36,6 +39,9 @@ pub struct Config {
     /// `[detection]` section to the file that `holdfast init` wrote.
     #[serde(default)]
     pub rule_pack: bool,
+    /// The folders and files that stored settings may read, besides `secrets` and `/var/log`.
+    #[serde(default)]
+    pub readable: Vec<PathBuf>,
     /// The addresses that this node listens on, if they differ from those in the cluster's description.
     #[serde(default)]
     pub listen: Listen,
@@ -356,16 +362,31 @@ impl Config {
 
     /// Returns the addresses to listen on. `member` is the node's entry in the cluster's description.
     pub fn sockets(&self, member: &Node) -> Sockets {
+        use std::net::{IpAddr, Ipv6Addr, UdpSocket};
+        let (any_v4, any_v6) = (IpAddr::from(Ipv4Addr::UNSPECIFIED), IpAddr::from(Ipv6Addr::UNSPECIFIED));
+        let can_bind = |ip: Ipv6Addr| UdpSocket::bind((ip, 0)).is_ok();
+        // `holdfast init` writes `[::]` without knowing whether the machine has IPv6.
+        let usable = |socket: SocketAddr| {
+            let lacks_v6 = socket.ip() == any_v6 && !can_bind(Ipv6Addr::LOCALHOST);
+            if lacks_v6 { SocketAddr::new(any_v4, socket.port()) } else { socket }
+        };
+        // A name may be of either family. `[::]` takes both, unless `bindv6only` is set, which refuses this address.
+        let any = || if can_bind(Ipv4Addr::LOCALHOST.to_ipv6_mapped()) { any_v6 } else { any_v4 };
         let or_described = |given: Option<SocketAddr>, described: &Address| {
-            let any = || SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), described.port);
-            given.or_else(|| described.socket()).unwrap_or_else(any)
+            usable(given.or_else(|| described.socket()).unwrap_or_else(|| SocketAddr::new(any(), described.port)))
         };
         Sockets {
             link: or_described(self.listen.link, &member.link),
             api: or_described(self.listen.api, &member.api),
             metrics: or_described(self.listen.metrics, &member.metrics),
-            s3: self.s3.as_ref().map(|s3| s3.listen),
+            s3: self.s3.as_ref().map(|s3| usable(s3.listen)),
         }
+    }
+
+    /// Takes out everything by which a trial would act as its original, whose keys it has.
+    pub(crate) fn make_inert(&mut self) {
+        let DetectionConfig { rules, addresses, .. } = std::mem::take(&mut self.detection);
+        (self.detection, self.backup) = (DetectionConfig { rules, addresses, ..DetectionConfig::default() }, None);
     }
 
     /// Returns the source of the detection rules, if there is one.
@@ -377,6 +398,7 @@ impl Config {
     pub fn load(path: &Path) -> Result<(Self, Cluster), ConfigError> {
         let text = read(path)?;
         let mut config: Self = toml::from_str(&text).map_err(|error| invalid(path, &error))?;
+        config.path = std::path::absolute(path).map_err(|error| invalid(path, &error))?;
         config.resolve(path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new(".")));
         config.check().map_err(|reason| invalid(path, &reason))?;
         let cluster_text = read(&config.cluster)?;
@@ -421,7 +443,7 @@ impl Config {
         }
     }
 
-    fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         let RaftTiming { heartbeat_ms, election_min_ms, election_max_ms } = self.raft;
         if heartbeat_ms < 10 || heartbeat_ms * 5 >= election_min_ms * 3 {
             return Err(format!(

@@ -36,6 +36,8 @@ pub static ROUTES: LazyLock<Routes<Topics>> = LazyLock::new(|| {
         .topic(siem::blocks::routes::router(), |topics| &topics.blocks)
         .topic(backup::schedule::routes::router(), |topics| &topics.backups)
         .topic(cluster::routes::router(), |topics| &topics.overview)
+        .topic(crate::settings::routes::router(), |topics| &topics.settings)
+        .topic(crate::status::routes::router(), |topics| &topics.status)
         .topic(topology::routes::router(), |topics| &topics.topology)
         .topic(keys::routes::router(), |topics| &topics.rotations)
         .topic(controls::registers::routes::router(), |topics| &topics.registers)
@@ -130,6 +132,10 @@ impl api::Gateway for Gateway {
 
     async fn verify(&self, caller: &Caller) -> ApiResult<()> {
         self.node.verified(caller).await.map(drop)
+    }
+
+    async fn begin_step(&self, caller: &Caller, proposal: u64, step: String) -> ApiResult<()> {
+        iam::access::plans::begin_step(&self.node, &self.node.authenticate(caller.clone()).await?, proposal, step).await
     }
 
     async fn own_tenant(&self, caller: &Caller) -> Option<String> {

@@ -19,7 +19,9 @@ mod peers;
 mod proof;
 pub mod rejoin;
 mod relay;
+pub mod settings;
 pub mod start;
+pub mod status;
 #[cfg(test)]
 mod tests;
 mod topics;

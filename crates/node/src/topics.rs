@@ -3,6 +3,9 @@
 use crate::cluster::Overview;
 use crate::holdings::Holders;
 use crate::keys::Rotations;
+use crate::settings::StoredSettings;
+use crate::settings::install::Area;
+use crate::status::Examiner;
 use backup::schedule::Scheduler;
 use backup::schedule::destination::Destination;
 use controls::continuity::Continuity;
@@ -91,6 +94,8 @@ pub struct Topics {
     pub releases: Arc<Releases>,
     pub continuity: Arc<Continuity>,
     pub reports: Arc<Reports>,
+    pub settings: Arc<StoredSettings>,
+    pub status: Arc<Examiner>,
     pub topology: Arc<topology::Manager>,
     /// The handlers of the requests of other nodes.
     pub(crate) calls: Arc<Calls>,
@@ -120,6 +125,8 @@ impl Topics {
         let (backups, ingestion) = (Arc::clone(&self.backups), Arc::clone(&self.ingestion));
         let (incidents, folder) = (Arc::clone(&self.incidents), settings.folder.clone());
         Holders { backups, ingestion, incidents, folder }.register(&mut calls);
+        crate::settings::nodes::register(&mut calls, &self.settings);
+        self.status.register(&mut calls);
         topology::register(&mut calls, &self.topology);
         calls
     }
@@ -148,17 +155,28 @@ impl Topics {
         };
         let (records, processing) = (Arc::new(Records::new(node())), Arc::new(Processing::new(node())));
         records.locate_engine_with(archive::searcher::program);
-        let detection = Arc::new(Detection::new(node(), rules, Arc::clone(&search)));
+        let detection = Arc::new(Detection::new(node(), rules));
         let assessor =
             Arc::new(Assessor::new(node(), Arc::clone(&backups), Arc::clone(&detection), Arc::clone(&incidents)));
+        let (overview, (own, applied, offers, reconfigured)) = (Arc::new(overview), Default::default());
+        let stored = Arc::new(StoredSettings {
+            node: node(),
+            ingestion: Arc::clone(&ingestion),
+            own,
+            applied,
+            offers,
+            reconfigured,
+        });
         Self {
             node: node(),
+            status: Arc::new(Examiner::new(&overview, &stored, &detection, &incidents, &assessor)),
+            settings: stored,
             catalog: Arc::new(Catalog::new(node())),
 
             accounts: Arc::new(Accounts::new(node(), Arc::clone(&workflow), session_ms, password_cost)),
             ingestion,
 
-            overview: Arc::new(overview),
+            overview,
             rotations: Arc::new(Rotations { node: node() }),
             blocks: Arc::new(Blocks::new(node(), settings.rules.clone(), settings.blocks.clone())),
             registers: Arc::new(Registers::new(node())),
@@ -186,32 +204,46 @@ impl Topics {
         }
     }
 
-    /// Returns the leased tasks, and the future that updates them after each reload of the pipeline.
+    /// Returns the leased tasks, and the future that updates them after each change of the pipeline or the settings.
     pub(crate) fn follow_leased_tasks(self: Arc<Self>, settings: Settings) -> (LeasedTasks, impl Future<Output = ()>) {
         let mut reloads = self.incidents.sinks.changes();
         let (sender, tasks) = watch::channel(self.leased_tasks(settings.clone()));
         let following = async move {
-            while reloads.changed().await.is_ok() {
+            loop {
+                tokio::select! {
+                    biased;
+                    Ok(()) = reloads.changed() => {}
+                    () = self.settings.reconfigured.notified() => {}
+                }
                 sender.send_replace(self.leased_tasks(settings.clone()));
             }
         };
         (tasks, following)
     }
 
-    /// Returns the tasks that one node of the region runs at a time.
+    /// Returns the tasks that one node of the region runs at a time. A real node has none before it knows its settings.
     pub(crate) fn leased_tasks(&self, settings: Settings) -> Vec<Arc<dyn LeasedTask>> {
-        let Settings { rules, limits, addresses, .. } = settings;
+        let Settings { rules, limits, addresses, folder, .. } = settings;
+        if folder.is_some() && self.settings.applied.lock().is_none() {
+            return Vec::new();
+        }
         let of = self.node.cluster().detection_shards;
         let shard =
             |number| Shard { number, of, rules: rules.clone(), limits: limits.clone(), addresses: addresses.clone() };
-        let mut tasks = self.incidents.tasks();
-        tasks.extend((0..of).map(|number| Arc::new(shard(number)) as Arc<dyn LeasedTask>));
-        tasks.extend(self.ingestion.tasks());
-        tasks.extend(siem::blocks::task::tasks(&self.blocks));
-        tasks.extend(backup::schedule::task::tasks(&self.backups));
-        tasks.extend(controls::probes::tasks(&self.prober));
-        tasks.extend(controls::status::task::tasks(&self.assessor));
-        tasks.extend(controls::sites::task::tasks(&self.sites));
-        tasks
+        let needs = [
+            (Some(Area::Pipeline), self.incidents.tasks()),
+            (Some(Area::Rules), (0..of).map(|number| Arc::new(shard(number)) as Arc<dyn LeasedTask>).collect()),
+            (Some(Area::Pipeline), self.ingestion.tasks()),
+            (Some(Area::Rules), siem::blocks::task::tasks(&self.blocks)),
+            (Some(Area::Backup), backup::schedule::task::tasks(&self.backups)),
+            (None, controls::probes::tasks(&self.prober)),
+            (None, controls::status::task::tasks(&self.assessor)),
+            (None, controls::sites::task::tasks(&self.sites)),
+        ];
+        if let Some(applied) = &mut *self.settings.applied.lock() {
+            applied.tasks =
+                needs.iter().flat_map(|(area, tasks)| tasks.iter().map(|one| (one.task(), *area))).collect();
+        }
+        needs.into_iter().flat_map(|(_, tasks)| tasks).collect()
     }
 }

@@ -5,7 +5,11 @@
 mod cluster;
 mod keys;
 mod metrics;
+mod settings;
+mod status;
 
 pub use cluster::*;
 pub use keys::*;
 pub use metrics::*;
+pub use settings::*;
+pub use status::*;

@@ -87,6 +87,7 @@ impl Workload {
         setup::accounts(&mut run).await?;
         if run.swarm.has(Feature::Protections) {
             protections::create(&mut run).await?;
+            protections::settings::import(&run).await?;
         }
         let mut workload = Self { run: Arc::new(run), tasks: JoinSet::new(), followers: JoinSet::new() };
         setup::tables(&workload.run).await?;
@@ -145,6 +146,7 @@ impl Workload {
         if run.swarm.has(Feature::Protections) {
             tasks.spawn(protections::administer(Arc::clone(run), Random::new(random.next_u64(), 0)));
             for _ in 0..3 {
+                tasks.spawn(protections::settings::change(Arc::clone(run), Random::new(random.next_u64(), 0)));
                 tasks.spawn(protections::read(Arc::clone(run), Random::new(random.next_u64(), 0)));
             }
         }

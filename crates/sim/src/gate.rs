@@ -33,8 +33,8 @@ pub fn seeds(load: Load, from: u64, count: u64, budget: &Budget) -> anyhow::Resu
     let is_of_queries = load == Load::Model && from >= QUERIES_FROM;
     let is_of_protections = load == Load::Model && (PROTECTIONS_FROM..RECORDINGS_FROM).contains(&from);
     let family = |route: Route| (route.is_of_topology(), route.is_of_recordings(), route.is_of_queries());
-    // Only real processes run SQL.
-    let routes = Route::ALL.iter().copied().filter(|route| *route != Route::Sql);
+    // Only real processes run SQL, and have files.
+    let routes = Route::ALL.iter().copied().filter(|route| ![Route::Sql, Route::NodeFiles].contains(route));
     let routes = routes.filter(|route| *route < Route::CheckFiles || from >= MIXED_FROM);
     let routes = routes.filter(|route| family(*route) == (is_of_topology, is_of_recordings, is_of_queries));
     let routes = routes.filter(|route| route.is_of_protections() == is_of_protections);

@@ -22,6 +22,11 @@ impl Manager {
 
     /// Commits the present nodes as epoch 1, unless that was done. No data moves.
     pub(crate) async fn adopt(&self, who: &Who) -> ApiResult<()> {
+        self.adopt_as(self.node.draft(who, audit::Action::TopologyAdopt)).await
+    }
+
+    /// Adopts the cluster for the actor of `draft`, whose permission the caller has checked.
+    pub async fn adopt_as(&self, draft: AuditDraft) -> ApiResult<()> {
         let seed = self.node.topology();
         if seed.is_adopted() {
             return Ok(());
@@ -39,8 +44,7 @@ impl Manager {
         // A dead node must not prevent its own replacement. The commit needs a majority anyway.
         let mut next = seed.next();
         crate::trust::adopt(self, &mut next).await?;
-        let draft =
-            AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(who, audit::Action::TopologyAdopt) };
+        let draft = AuditDraft { resource: Some(RESOURCE.into()), ..draft };
         let update = Update { effects: vec![EFFECT.to_owned()], ..next.into() };
         if !self.try_commit(update, draft).await? && !self.node.is_adopted() {
             return Err(crate::manager::outdated());

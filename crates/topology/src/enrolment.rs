@@ -61,7 +61,7 @@ async fn join_cluster(
     topic: State<Manager>,
     Anyone(caller): Anyone,
     _: NoQuery,
-    AnonymousJson(request): AnonymousJson<JoinRequest>,
+    api::extract::JsonWithin(request): AnonymousJson<JoinRequest>,
 ) -> ApiResult<Response> {
     json(StatusCode::OK, &enrol(&topic, caller.address, &request).await?)
 }

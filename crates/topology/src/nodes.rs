@@ -72,7 +72,8 @@ pub(crate) fn step_admit(
         }
         let Some(old) = replaced_by(&next, node) else { return Step::finish(next) };
         let is_dead = !facts.survey.is_reachable(old);
-        if is_dead && silence(old) < DEAD_AFTER {
+        // A node whose address is taken cannot be merely restarting.
+        if is_dead && !crate::join::is_displaced(&next, old) && silence(old) < DEAD_AFTER {
             let old = facts.topology.node_name(old);
             return Step::Wait(vec![format!("{old} does not respond, and is removed as dead within a minute")]);
         }
@@ -104,7 +105,13 @@ fn duties(facts: Facts<'_>, node: NodeId) -> Vec<String> {
     let (name, Some(report)) = (facts.topology.node_name(node), facts.survey.0.get(&node)) else { return Vec::new() };
     let led = report.replicas.iter().filter(|(_, replica)| replica.led.is_some());
     let leads = led.map(|(group, _)| format!("{name} still leads group {}", group.name()));
-    leads.chain(report.has_leases.then(|| format!("{name} still runs leased tasks"))).collect()
+    leads
+        .chain(
+            report.has_leases.then(|| {
+                format!("{name} still runs leased tasks (`holdfast status` names those that others cannot run)")
+            }),
+        )
+        .collect()
 }
 
 pub(crate) fn step_drain(facts: Facts<'_>, node: NodeId) -> Step {

@@ -28,7 +28,7 @@ pub const CONTINUITY: &str = include_str!("../../../../cluster/bia.toml");
 const FRAMES_AHEAD: usize = 2;
 
 /// Backups of the region. The settings must be the same on all nodes of a region, since any of them may write.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a section: [backup] with to and recipients")]
 pub struct BackupConfig {
     /// The destination, in another site: a folder, or `s3://BUCKET/PREFIX`.
@@ -55,7 +55,7 @@ pub struct BackupConfig {
     pub keep_days: u32,
 }
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table: { endpoint = \"https://…\", credentials = \"FILE\" }")]
 pub struct BucketConfig {
     /// The URL of the S3 server.
@@ -181,6 +181,8 @@ const fn keep_days() -> u32 {
 
 /// A checked configuration.
 pub struct Destination {
+    /// The version of the stored settings that has brought it; 0 for the node's own file.
+    pub revision: u64,
     pub config: BackupConfig,
     /// The encryption for the recipients.
     pub cipher: Arc<dyn Encrypt>,
@@ -198,6 +200,12 @@ pub struct Destination {
 }
 
 impl Destination {
+    /// Returns whether both have the same settings, wherever the file of their analysis is.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.bia == other.bia
+            && self.config == BackupConfig { continuity: self.config.continuity.clone(), ..other.config.clone() }
+    }
+
     /// Returns the time for which the backups keep today's data. A full backup and its increments are kept as long as
     /// one of them is needed, and removed when the next full one is made.
     pub fn kept_ms(&self) -> u64 {
@@ -235,6 +243,7 @@ impl Destination {
         let zone = zone.context("backup.zone: the key that `holdfast backups test` prints")?;
         let (bia, concerns) = (Bia::parse(&text).context("backup.continuity")?, config.concerns(region, data));
         Ok(Self {
+            revision: 0,
             config: config.clone(),
             cipher,
             zone,
@@ -251,6 +260,7 @@ impl Destination {
         let config = toml::from_str("to = 'memory'\nrecipients = []").expect("the other keys have defaults");
         let bia = Bia::parse(CONTINUITY).expect("a test reads this analysis");
         Self {
+            revision: 0,
             config,
             cipher,
             zone: None,

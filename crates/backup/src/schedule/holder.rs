@@ -163,14 +163,14 @@ struct Job {
 
 pub(super) struct Holder {
     node: Arc<Node>,
-    to: Option<Arc<Destination>>,
+    pub(super) to: Mutex<Option<Arc<Destination>>>,
     /// The last job for each other node and group.
     jobs: Mutex<BTreeMap<(NodeId, GroupId), Job>>,
 }
 
 impl Holder {
     pub(super) fn new(node: Arc<Node>, to: Option<Arc<Destination>>) -> Self {
-        Self { node, to, jobs: Mutex::default() }
+        Self { node, to: Mutex::new(to), jobs: Mutex::default() }
     }
 
     pub(super) fn register(self: &Arc<Self>, calls: &mut Calls) {
@@ -200,7 +200,7 @@ impl Holder {
 
     async fn begin(&self, sender: NodeId, request: Take) -> io::Result<(String, BTreeSet<PartitionId>)> {
         let missing = || io::Error::other("its node.toml has no section [backup]: all nodes of the region need it");
-        let (to, node) = (self.to.clone().ok_or_else(missing)?, Arc::clone(&self.node));
+        let (to, node) = (self.to.lock().clone().ok_or_else(missing)?, Arc::clone(&self.node));
         let Take { group, ticket, before, is_full } = request;
         let take = move |_| Source::of_group(&node, group, serde_json::from_str(&before)?, is_full);
         let source = to.with(&self.node, take).await?;

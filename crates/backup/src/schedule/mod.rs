@@ -30,7 +30,6 @@ use std::sync::{Arc, OnceLock};
 /// The handlers and tasks of the region's backups.
 pub struct Scheduler {
     node: Arc<Node>,
-    to: Option<Arc<Destination>>,
     holder: Arc<Holder>,
     recordings: Arc<Recordings>,
     demand: demand::Slot,
@@ -40,17 +39,22 @@ pub struct Scheduler {
 
 impl Scheduler {
     /// Returns the destination, if the region has one and this node has started.
-    pub fn destination(&self) -> Option<&Arc<Destination>> {
-        self.to.as_ref().filter(|_| self.events.get().is_some())
+    pub fn destination(&self) -> Option<Arc<Destination>> {
+        self.holder.to.lock().clone().filter(|_| self.events.get().is_some())
     }
 
-    pub const fn is_configured(&self) -> bool {
-        self.to.is_some()
+    pub fn is_configured(&self) -> bool {
+        self.holder.to.lock().is_some()
+    }
+
+    /// Replaces the destination. Running tasks keep theirs.
+    pub fn configure(&self, to: Option<Arc<Destination>>) {
+        *self.holder.to.lock() = to;
     }
 
     pub fn new(node: Arc<Node>, to: Option<Arc<Destination>>, recordings: Arc<Recordings>) -> Self {
-        let holder = Arc::new(Holder::new(Arc::clone(&node), to.clone()));
-        Self { node, to, holder, recordings, demand: Default::default(), events: Default::default() }
+        let holder = Arc::new(Holder::new(Arc::clone(&node), to));
+        Self { node, holder, recordings, demand: Default::default(), events: Default::default() }
     }
 
     /// Registers the handlers by which this node writes parts of another node's backups, and takes demands for one.

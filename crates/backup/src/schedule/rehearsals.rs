@@ -53,6 +53,10 @@ impl LeasedTask for Rehearsals {
         TASK.into()
     }
 
+    fn revision(&self) -> u64 {
+        self.to.revision
+    }
+
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
         let node = Arc::clone(&lease.node);
         let mut stored: Option<Seen> = lease.stored(SEEN).await.pop().and_then(|(_, row)| decode(&row).ok());

@@ -21,7 +21,9 @@ impl Scheduler {
         let resource = format!("backups/{}", self.node.region.name);
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
         let Some(to) = self.destination() else {
-            return Err(Problem::conflict("the region has no backup destination: add a section [backup] to node.toml"));
+            return Err(Problem::conflict(
+                "the region has no backup destination: add a section [backup] to its settings",
+            ));
         };
         let draft = AuditDraft { resource: Some(resource), ..self.node.draft(who, audit::Action::ConfigUpdate) };
         let (at_ms, before) = (self.node.now_ms(), Requested::of(&self.node));
@@ -32,7 +34,7 @@ impl Scheduler {
         Ok(Backups { requested_ms: Some(at_ms), ..self.backups_view()? })
     }
 
-    fn backups_view(&self) -> ApiResult<Backups> {
+    pub fn backups_view(&self) -> ApiResult<Backups> {
         let (region, signer) = (self.node.region.name.clone(), self.node.audit_key.verifying_key().to_base64());
         let Some(to) = self.destination() else { return Ok(Backups { region, signer, ..Backups::default() }) };
         let (plan, config, lock) = (Plan::of(&self.node, &to.bia), &to.config, upkeep::lock(&self.node));

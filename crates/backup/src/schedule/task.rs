@@ -48,7 +48,7 @@ const RECIPIENT_EVERY_MS: u64 = 60_000;
 
 /// Returns the leased tasks of a region that is backed up.
 pub fn tasks(topic: &Arc<Scheduler>) -> Vec<Arc<dyn LeasedTask>> {
-    let Some(to) = topic.to.clone() else { return Vec::new() };
+    let Some(to) = topic.holder.to.lock().clone() else { return Vec::new() };
     let reports =
         to.zone.map(|zone| Arc::new(rehearsals::Rehearsals { to: Arc::clone(&to), zone }) as Arc<dyn LeasedTask>);
     let always: [Arc<dyn LeasedTask>; 2] =
@@ -90,6 +90,10 @@ struct Progress {
 impl LeasedTask for BackupTask {
     fn task(&self) -> String {
         TASK.into()
+    }
+
+    fn revision(&self) -> u64 {
+        self.to.revision
     }
 
     fn runtime<'a>(&self, world: &'a World) -> Option<&'a Handle> {

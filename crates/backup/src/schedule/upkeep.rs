@@ -43,6 +43,10 @@ impl LeasedTask for Upkeep {
         TASK.into()
     }
 
+    fn revision(&self) -> u64 {
+        self.0.revision
+    }
+
     fn runtime<'a>(&self, world: &'a World) -> Option<&'a Handle> {
         Some(&world.background)
     }

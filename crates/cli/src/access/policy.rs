@@ -84,7 +84,7 @@ fn toml(policy: &Value) -> anyhow::Result<String> {
     toml::to_string_pretty(&without_null(policy)).context("the policy has no TOML form")
 }
 
-fn without_null(value: &Value) -> Value {
+pub fn without_null(value: &Value) -> Value {
     match value {
         Value::Object(members) => {
             let members = members.iter().filter(|(_, value)| !value.is_null());

@@ -10,6 +10,7 @@ use iam::types::{ProposalDecision, ProposalList, ProposalView};
 use serde_json::Value;
 
 const PATH: &str = "/v1/access/proposals";
+const LISTED_BYTES_MAX: usize = 400;
 
 #[derive(Subcommand)]
 #[command(after_help = "In strict mode, a command that needs a second person fails and opens a proposal. Once an \
@@ -73,7 +74,11 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
 fn list(found: ProposalList) -> String {
     let row = |one: &ProposalView| {
         let stage = if one.waits_for_you { "waits for you" } else { one.stage.as_str() };
-        cells![one.id, one.tenant, one.author, time(one.at_ms), stage, one.effects.join("; ")]
+        let mut effects = one.effects.join("; ");
+        if effects.len() > LISTED_BYTES_MAX {
+            effects = format!("{}… (`show` has all)", &effects[..effects.floor_char_boundary(LISTED_BYTES_MAX)]);
+        }
+        cells![one.id, one.tenant, one.author, time(one.at_ms), stage, effects]
     };
     let header = ["", "tenant", "author", "opened", "stage", "effects"];
     show::table_or("No proposals.", header, found.proposals.iter().map(row))
@@ -85,6 +90,7 @@ async fn describe(client: &Client, response: &Response) -> Result<String> {
     lines.extend(decided_by.map(|login| format!("  decided  by {login}")));
     lines.push(format!("  expires  {}", time(expires_ms)));
     lines.extend(effects.iter().map(|effect| format!("  effect   {effect}")));
+    lines.extend(response.0["diff"].as_str().into_iter().flat_map(str::lines).map(str::to_owned));
     let proposed = &response.0["policy"];
     if !proposed.is_null() {
         // The platform's administrators may stand in for a tenant's approvers, but cannot read its present policy.

@@ -177,9 +177,12 @@ impl Backups {
         let (store, cluster, region, signer) = match self.config()? {
             Some((config, cluster)) => {
                 let (region, _) = cluster.node_named(&config.node).context("the configuration was checked")?;
-                let store = match (&self.from, &config.backup) {
+                let store = match (&self.from, &node::settings::with_stored_backup(config.clone())?.backup) {
                     (Some(from), _) => self.store(from)?,
-                    (None, own) => own.as_ref().context("node.toml has no [backup]: give --location")?.store()?,
+                    (None, own) => own
+                        .as_ref()
+                        .context("node.toml has no [backup], nor has the node's disk stored settings: give --location")?
+                        .store()?,
                 };
                 let key = SigningKey::from_base64(config::read(&config.keys.audit)?.trim())
                     .with_context(|| config.keys.audit.display().to_string())?;

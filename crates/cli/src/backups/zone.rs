@@ -107,7 +107,7 @@ pub(super) async fn run(backups: &Backups, opening: &Opening, every_ms: Option<u
 /// Returns the key that signs reports, and prints its public part.
 fn announce(identities: &Identities) -> SigningKey {
     let key = identities.signing_key();
-    println!("reports count with this line in [backup] of node.toml: zone = \"{}\"", key.verifying_key().to_base64());
+    println!("reports count with this line in [backup]: zone = \"{}\"", key.verifying_key().to_base64());
     key
 }
 

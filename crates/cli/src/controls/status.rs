@@ -7,6 +7,7 @@ use clap::Args;
 use controls::types::{Assessment, CheckKind, CheckView, MeasureClass, MeasureDetail, MeasureState, MeasureView};
 use holdfast_client::encode;
 
+const FIRST_STEPS: usize = 5;
 const STATES: [MeasureState; 6] = [
     MeasureState::Satisfied,
     MeasureState::NoEvidence,
@@ -70,6 +71,7 @@ fn listing(shown: &Assessment) -> String {
     let of = shown.tenant.as_ref().map(|tenant| format!("the tenant {tenant} in ")).unwrap_or_default();
     let mut lines = vec![format!("The measures of {of}the cluster {}, at {}", shown.cluster, time(shown.at_ms))];
     lines.extend(shown.sample.then(|| SAMPLE.to_owned()));
+    lines.extend(first_steps(&shown.measures));
     for section in shown.measures.chunk_by(|one, other| one.section == other.section) {
         lines.extend([String::new(), section[0].section.clone()]);
         for measure in section {
@@ -81,6 +83,15 @@ fn listing(shown: &Assessment) -> String {
         }
     }
     show::lines(lines)
+}
+
+/// Returns the steps that the most measures wait for.
+fn first_steps(measures: &[MeasureView]) -> Vec<String> {
+    let mut steps = Vec::from_iter(measures.iter().filter_map(|measure| measure.next.as_ref()));
+    steps.sort();
+    let mut shared = Vec::from_iter(steps.chunk_by(PartialEq::eq).filter(|same| same.len() > 1));
+    shared.sort_by_key(|same| std::cmp::Reverse(same.len()));
+    shared.iter().take(FIRST_STEPS).map(|same| format!("First, for {} measures: {}", same.len(), same[0])).collect()
 }
 
 /// Returns the class, and whether the measure rests on statements alone, or is enforced only in part.

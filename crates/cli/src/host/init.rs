@@ -8,6 +8,7 @@ mod like;
 mod machines;
 mod options;
 mod plan;
+mod safe;
 
 pub use bootstrap::generate_password;
 pub use join::Join;
@@ -23,7 +24,7 @@ use replica::world::SystemEntropy;
 use std::path::Path;
 
 const KEEP_ROOT_KEYS: &str =
-    "Keep a copy of each node's root.key in a safe place too: without it nobody can read the node's data.";
+    "Keep a copy of each node's root key in a safe place too: without it nobody can read the node's data.";
 
 /// Writes the files of a new cluster and prints what to do next.
 pub fn run(init: &Init) -> anyhow::Result<()> {
@@ -35,6 +36,7 @@ pub fn run(init: &Init) -> anyhow::Result<()> {
         if init.strict {
             print_strict(init, &plan.cluster);
         }
+        print_safeguards(init, &bootstrap);
     }
     Ok(())
 }
@@ -49,8 +51,10 @@ fn write(init: &Init) -> anyhow::Result<(Plan, Bootstrap)> {
         bail!("{}: the folder is not empty: name a new one", init.folder.display());
     }
     let plan = plan::plan(init)?;
-    let bootstrap = bootstrap::generate(&init.admin, init.strict, &SystemEntropy)?;
-    files::write(init, &plan, &bootstrap)?;
+    let mut bootstrap = bootstrap::generate(&init.admin, init.strict, &SystemEntropy)?;
+    let safe = init.safe.then(|| safe::Safe::ask(init)).transpose()?;
+    bootstrap.settings = safe.as_ref().map(safe::Safe::settings).transpose()?.unwrap_or_default();
+    files::write(init, &plan, &bootstrap, safe.as_ref())?;
     Ok((plan, bootstrap))
 }
 
@@ -113,7 +117,36 @@ fn print_strict(init: &Init, cluster: &Cluster) {
         "\nThe cluster is strict.\n\
          The first login asks for a new password:\n  \
          holdfast login {admin} --api https://{} --ca {folder}/ca.pem\n\
-         Then create a second administrator, because many changes need a second person.",
+         Then describe your company to `holdfast apply`, with a second approver: from then on, changes need both.",
         first.api
+    );
+}
+
+/// Prints the remaining steps of a safe cluster, or what another one lacks.
+fn print_safeguards(init: &Init, bootstrap: &Bootstrap) {
+    use safe::{CREDENTIALS, ROOT_KEYS, ZONE};
+    let folder = init.folder.display();
+    if !init.safe {
+        let strict = if init.strict { "" } else { "strict mode, second factors for all, change control, " };
+        println!(
+            "\nOff, without --safe: {strict}probes, renewing certificates, stored settings, backups, test restores,"
+        );
+        println!("and root keys apart from the data. The number of groups stays {}.", init.groups);
+        return;
+    }
+    if init.machines.is_some() {
+        println!(
+            "\nBefore the first start, move each file in {folder}/{ROOT_KEYS} to its machine, as node.toml names it."
+        );
+    }
+    if bootstrap.settings.values().any(|text| text.contains(CREDENTIALS)) {
+        println!(
+            "Put the bucket's credentials into {CREDENTIALS}, in the folders of all nodes and of the backup zone."
+        );
+    }
+    println!(
+        "\n{folder}/settings is a copy of the stored settings, for `holdfast settings push`.\n\
+         {folder}/{ZONE} has the only key that opens the backups: keep a copy, and move it to a machine of its own.\n\
+         There it tests the backups every day:\n  holdfast start --config {folder}/{ZONE}/node.toml"
     );
 }

@@ -23,7 +23,7 @@ pub enum Command {
         /// The alert's id, or the beginning of it.
         id: String,
     },
-    /// Print an exception: a Sigma filter that keeps the rule from raising this alert again. Save it with your rules.
+    /// Print or save an exception: a Sigma filter that keeps the rule from raising this alert again.
     Exception(Exception),
 }
 
@@ -85,7 +85,7 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
         Command::List(list) => remote.print(&client.get(&list.path(now_ms())?).await?, table),
         Command::Show { id } => remote.print(&client.get(&path(&client, &id).await?).await?, describe),
         Command::Exception(exception) => {
-            exception.run(&client, &client.read(&path(&client, &exception.id).await?).await?).await
+            exception.run(remote, &client, &client.read(&path(&client, &exception.id).await?).await?).await
         }
     }
 }

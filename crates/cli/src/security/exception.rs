@@ -1,12 +1,14 @@
 //! Writes an exception from an alert: a Sigma filter for the rules that raised it.
 
-use crate::connection::Client;
+use crate::connection::{Client, Remote};
 use crate::terminal::show::{plain, text};
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use detection::EntityKind;
 use detection::alert::fields_of;
 use holdfast_client::encode;
+use node::settings::files::EXCEPTIONS;
+use node::types::SettingsChange;
 use serde_json::{Map, Value};
 use siem::types::{AlertView, RuleDetail};
 use std::collections::BTreeMap;
@@ -31,16 +33,28 @@ pub struct Exception {
     /// The reason, for people who read the rules.
     #[arg(long, alias = "why")]
     reason: Option<String>,
+    /// Add it to the stored settings, instead of printing it.
+    #[arg(long, requires = "reason")]
+    save: bool,
 }
 
 impl Exception {
-    pub async fn run(&self, client: &Client, alert: &AlertView) -> anyhow::Result<()> {
+    pub async fn run(&self, remote: &Remote, client: &Client, alert: &AlertView) -> anyhow::Result<()> {
         let rule = client.read(&format!("/v1/detection/rules/{}", encode(&alert.rule))).await;
         let rule = rule.context("this node has not loaded the alert's rule")?;
         let entities = if self.entities.is_empty() { group(alert) } else { selections(&self.entities)? };
         ensure!(!entities.is_empty(), "the alert is not grouped: give --entity user:NAME or address:NAME");
-        println!("{}", document(alert, &rule, &entities, self.reason.as_deref()));
-        Ok(())
+        let text = document(alert, &rule, &entities, self.reason.as_deref()) + "\n";
+        if !self.save {
+            print!("{text}");
+            return Ok(());
+        }
+        // The same exception gets the same name, so the command can be repeated after an approval.
+        let path = format!("{EXCEPTIONS}/{}.yml", &blake3::hash(text.as_bytes()).to_hex()[..12]);
+        eprintln!("{path}:\n{text}");
+        let (files, reason) = ([(path, text)].into(), self.reason.clone().unwrap_or_default());
+        crate::host::settings::store(remote, client, SettingsChange { files, reason, ..SettingsChange::default() })
+            .await
     }
 }
 

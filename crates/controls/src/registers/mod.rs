@@ -15,7 +15,7 @@ mod requests;
 mod rights;
 pub mod routes;
 mod rules;
-mod values;
+pub mod values;
 mod view;
 
 #[cfg(fuzzing)]

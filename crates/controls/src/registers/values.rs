@@ -85,6 +85,13 @@ pub fn normal(ctx: &Context<'_>, field: &Field, text: &str) -> Result<String, St
     Ok(items.join(", "))
 }
 
+/// Returns the normal form of a value as far as a client can tell, which knows no names of the cluster.
+pub fn spelled(field: &Field, text: &str) -> String {
+    let ctx = Context { control: &Control::default(), tenant: TenantId::PLATFORM, author: "", now_ms: 0, order: None };
+    let names = || Vec::from_iter(text.split(',').map(str::trim)).join(", ");
+    normal(&ctx, field, text).unwrap_or_else(|_| if field.is_list { names() } else { text.to_owned() })
+}
+
 pub fn flag(text: &str) -> Result<bool, String> {
     match text.trim().to_lowercase().as_str() {
         "yes" | "y" | "true" | "1" | "x" | "on" | "ok" | "pass" | "passed" | "ja" | "wahr" => Ok(true),

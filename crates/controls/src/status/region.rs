@@ -50,7 +50,8 @@ const RULE_OF_RECORDINGS: &str = "mass_download";
 
 impl Assessor {
     pub(super) async fn observe_region(&self) -> ApiResult<()> {
-        let (node, to) = (&*self.node, self.backups.destination());
+        let configured = self.backups.destination();
+        let (node, to) = (&*self.node, configured.as_ref());
         let status = Status::of(node).map_err(|error| internal("the state of backups cannot be read", &error))?;
         let now_ms = node.world.clock.wall_ms();
         let configured = to.ok_or_else(|| NO_BACKUPS.to_owned());

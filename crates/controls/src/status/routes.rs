@@ -65,6 +65,11 @@ async fn explain_measure(
     json(StatusCode::OK, &MeasureDetail { tenant, sample, measure, probes })
 }
 
+/// Returns the state of the measures that a session may see.
+pub async fn own_assessment(topic: &Arc<Assessor>, who: &Who) -> ApiResult<Assessment> {
+    assessed(topic, who, &AssessmentQuery { tenant: None }, "controls").await
+}
+
 async fn assessed(topic: &Arc<Assessor>, who: &Who, query: &AssessmentQuery, resource: &str) -> ApiResult<Assessment> {
     let tenant = scope(&topic.node, who, query.tenant.as_deref(), resource).await?;
     let topic = Arc::clone(topic);

@@ -7,6 +7,7 @@ mod log_review;
 mod log_scan;
 mod log_summary;
 pub mod notifications;
+pub mod plans;
 mod policy;
 mod proposals;
 pub mod reminders;

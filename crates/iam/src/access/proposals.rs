@@ -95,6 +95,7 @@ fn view(control: &Control, proposal: &Proposal, reader: UserId, now_ms: u64) -> 
         effects: proposal.effects.clone(),
         hash: hex::encode(proposal.digest),
         policy: serde_json::from_str(&proposal.document).ok(),
+        diff: proposal.document.starts_with("--- ").then(|| proposal.document.clone()),
         stage: stage.into(),
         decided_by: proposal.decided_by.and_then(login),
         at_ms: proposal.at_ms,

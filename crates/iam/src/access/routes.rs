@@ -29,6 +29,7 @@ pub fn router() -> OpenApiRouter<Arc<Workflow>> {
         .routes(routes!(access_people))
         .routes(routes!(change_access_person))
         .routes(routes!(proposals))
+        .merge(super::plans::router())
         .routes(routes!(proposal, decide_proposal))
         .routes(routes!(strict_mode, change_strict_mode))
 }

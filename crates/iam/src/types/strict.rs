@@ -68,6 +68,9 @@ pub struct ProposalView {
     pub hash: String,
     /// The proposed access policy, while the proposal is open.
     pub policy: Option<super::ConceptView>,
+    /// The proposed change of the settings as a unified diff, while the proposal is open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub diff: Option<String>,
     /// How far it has come: `waiting`, `approved`, `done`, `refused` or `expired`.
     pub stage: String,
     /// The login of the person who approved or refused it.
@@ -97,4 +100,39 @@ pub struct ProposalDecision {
     #[serde(default)]
     #[schema(max_length = 2048)]
     pub why: Option<String>,
+}
+
+/// Requests that one approval is to cover.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(example = json!({"tenant": "acme", "steps": [{"method": "DELETE", "path": "/v1/tenants/acme/tables/old"}]}))]
+pub struct NewPlan {
+    /// The tenant whose approvers decide.
+    pub tenant: String,
+    /// The requests, of 256 KiB in all.
+    pub steps: Vec<PlanStep>,
+    /// Whether a proposal is opened even if the tenant does not control its changes.
+    #[serde(default)]
+    pub always: bool,
+}
+
+/// A request of a plan.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PlanStep {
+    /// The method, such as `PUT`.
+    pub method: String,
+    /// The path with its query.
+    pub path: String,
+    /// The body.
+    #[serde(default, skip_serializing_if = "serde_json::Value::is_null")]
+    #[schema(value_type = Object)]
+    pub body: serde_json::Value,
+}
+
+/// A plan that may be carried out.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct ApprovedPlan {
+    /// The value of the header `Holdfast-Proposal` for its requests; absent if they need no approval.
+    pub proposal: Option<u64>,
 }

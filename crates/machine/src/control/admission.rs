@@ -24,7 +24,7 @@ use std::collections::BTreeSet;
 /// A command that may be executed.
 #[derive(Default)]
 pub(super) struct Admitted {
-    /// The approval that it uses up.
+    /// The proposal whose approval it uses, as that is afterwards.
     approval: Option<Proposal>,
     /// Further audit entries, for the case that it succeeds.
     drafts: Vec<AuditDraft>,
@@ -35,10 +35,10 @@ pub(super) struct Admitted {
 type Refusal = Box<(ControlOutcome, AuditDraft)>;
 
 impl Admitted {
-    /// Closes the approval that the command has used, and returns the entries to record after the command's own.
+    /// Uses the approval up, and returns the entries to record after the command's own.
     pub fn finish(self, control: &mut Control, view: &mut View) -> Vec<AuditDraft> {
         if let Some(approval) = self.approval {
-            proposal::close(control, view, approval, ProposalStage::Done);
+            proposal::put(control, view, approval);
         }
         self.drafts
     }
@@ -61,6 +61,7 @@ pub(super) fn admit(
         draft.tenant = Some(name.clone());
     }
     if matches!(command, ControlCommand::Topology { update, .. } if update.topology.epoch != control.topology.epoch + 1)
+        || matches!(command, ControlCommand::Settings { version, .. } if version.number != control.settings_version() + 1)
     {
         // It has lost a race, and is refused without a proposal.
         return Ok(Admitted::default());
@@ -102,7 +103,7 @@ pub(super) fn admit(
         return noted(audit::Action::AccessSetup);
     }
     if control.second_people(tenant, actor.id, now_ms).is_empty() {
-        return forbidden("this needs a second person, and the tenant has no other approver: appoint one first");
+        return forbidden(proposal::NO_APPROVER);
     }
     let effects: Vec<String> = concerns.into_iter().map(|one| one.text).collect();
     let change = Change { tenant, effects, plan: ids, signers: None };
@@ -138,13 +139,16 @@ fn admit_change(
         None => Admitted::default(),
         Some(change) => {
             strict::note_set_up(control, view, change.tenant);
-            let act = proposed(change, actor.id, now_ms);
+            let mut act = proposed(change, actor.id, now_ms);
+            if let ControlCommand::Settings { diff, .. } = command {
+                act.document.clone_from(diff);
+            }
             if control.deciders(&act, now_ms).is_empty() {
                 let why = match act.signers {
                     Some(_) => {
                         "nobody else may sign a release off: the safeguard `releases` names the group of signers"
                     }
-                    None => "this needs a second person, and the tenant has no other approver: appoint one first",
+                    None => proposal::NO_APPROVER,
                 };
                 return Err(denied(why.into(), &draft));
             }
@@ -177,13 +181,18 @@ fn seek_approval(
     draft: AuditDraft,
 ) -> Result<Admitted, Refusal> {
     let entry = |action, id: u64| AuditDraft { action, resource: Some(format!("proposals/{id}")), ..draft.clone() };
-    let outcome = match proposal::find(control, &act) {
-        Some(known) if known.stage == ProposalStage::Approved => {
-            let fields = vec![format!("blake3:{}", hex::encode(known.digest))];
-            let done = AuditDraft { fields, values: None, ..entry(audit::Action::ProposalDone, known.id) };
-            let signatures = Signatures { by: Some(known.by), approved_by: known.decided_by };
-            return Ok(Admitted { approval: Some(known), drafts: vec![done], signatures });
-        }
+    let known = proposal::find(control, &act);
+    let own = known.clone().filter(|known| known.stage == ProposalStage::Approved);
+    let own = own.map(|own| Proposal { stage: ProposalStage::Done, document: String::new(), ..own });
+    if let Some(used) =
+        draft.request_id.as_deref().and_then(|request| super::plan::covering(control, &act, request)).or(own)
+    {
+        let fields = vec![format!("blake3:{}", hex::encode(used.digest))];
+        let done = AuditDraft { fields, values: None, ..entry(audit::Action::ProposalDone, used.id) };
+        let signatures = Signatures { by: Some(used.by), approved_by: used.decided_by };
+        return Ok(Admitted { approval: Some(used), drafts: vec![done], signatures });
+    }
+    let outcome = match known {
         Some(waiting) => ControlOutcome::Proposed(Box::new(waiting)),
         None => proposal::open(control, view, act),
     };

@@ -99,6 +99,10 @@ impl Change {
             C::Retain { changes, .. } => retention(control, own, changes),
             C::Register { tenant, changes, .. } => return register(control, *tenant, changes),
             C::Gaps { change: super::gaps::GapChange::Closed { effects, .. }, .. } => (own, effects.clone()),
+            C::Settings { version, .. } => {
+                let head = format!("store version {} of the settings", version.number);
+                (TenantId::PLATFORM, [&[head], &version.changes[..]].concat())
+            }
             C::Secrets { order, .. } => return in_words(control, &order.effects),
             C::CreateDrillTenant { .. } => {
                 let effects = vec!["create a tenant with a service account in which drills write".to_owned()];
@@ -155,6 +159,7 @@ pub(super) const fn draft_of(command: &mut ControlCommand) -> Option<&mut AuditD
         | C::Register { draft, .. }
         | C::Topology { draft, .. }
         | C::Secrets { draft, .. }
+        | C::Settings { draft, .. }
         | C::CreateDrillTenant { draft }
         | C::CreateProbeTenant { draft } => Some(draft),
         _ => None,

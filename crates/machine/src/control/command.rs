@@ -180,4 +180,8 @@ pub enum ControlCommand {
     Gaps { change: super::gaps::GapChange, draft: AuditDraft },
     /// Restores the table of this name that was dropped at this time. Since feature version 4.
     RestoreDropped { tenant: TenantId, name: String, dropped_ms: u64, draft: AuditDraft },
+    /// Stores the next version of the settings. Approvers read `diff`. Since feature version 4.
+    Settings { version: Box<super::state::SettingsVersion>, diff: String, draft: AuditDraft },
+    /// Proposes several requests at once, or carries them out. Since feature version 4.
+    Plan { by: UserId, change: super::plan::PlanChange, draft: AuditDraft },
 }

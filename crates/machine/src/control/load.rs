@@ -78,6 +78,7 @@ impl Control {
                 self.insert_entry(tenant, entry);
             }
             Some(b'C') => self.pasts.extend([stored::<((TenantId, TableId), Arc<_>)>(value)?]),
+            Some(b'V') => self.settings.extend([stored::<(u64, Arc<_>)>(value)?]),
             Some(b'D') => self.drill_tenant = Some(stored(value)?),
             Some(b'i') => self.probe_tenant = Some(stored(value)?),
             Some(b'k') => self.keys.push(stored(value)?),

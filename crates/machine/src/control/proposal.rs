@@ -14,6 +14,9 @@ const OPEN_MAX: usize = 64;
 /// The lowest number of closed proposals that are kept of a tenant.
 pub const CLOSED_KEPT: usize = 100;
 
+pub(super) const NO_APPROVER: &str =
+    "this needs a second person, and the tenant has no other approver: appoint one first";
+
 impl Control {
     /// Returns whether a person can approve a proposal now.
     pub fn may_approve(&self, proposal: &Proposal, by: UserId, now_ms: u64) -> bool {
@@ -107,7 +110,7 @@ pub(super) fn clear(control: &mut Control, view: &mut View, tenant: TenantId) {
     }
 }
 
-fn put(control: &mut Control, view: &mut View, proposal: Proposal) {
+pub(super) fn put(control: &mut Control, view: &mut View, proposal: Proposal) {
     view.put(keys::DATA, key(proposal.id), encode(&proposal));
     control.proposals.insert(proposal.id, Arc::new(proposal));
 }

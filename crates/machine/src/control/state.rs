@@ -51,6 +51,8 @@ pub enum ControlOutcome {
 /// A version of the control plane's state, on which decisions about requests are based.
 #[derive(Clone, Debug, Default)]
 pub struct Control {
+    /// The latest versions of the stored settings, by number. Without any, the files of each node count.
+    pub settings: BTreeMap<u64, Arc<SettingsVersion>>,
     pub tenants: BTreeMap<TenantId, Arc<Tenant>>,
     pub tenant_ids: BTreeMap<String, TenantId>,
     pub users: BTreeMap<UserId, Arc<Account>>,
@@ -338,6 +340,20 @@ pub struct Source {
     pub moment_ms: u64,
     /// Whether the records were restored from a backup, rather than copied.
     pub is_restored: bool,
+}
+
+/// A version of the stored settings.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SettingsVersion {
+    pub number: u64,
+    pub at_ms: u64,
+    /// The login of its author.
+    pub by: String,
+    pub reason: String,
+    /// The changed files, in words.
+    pub changes: Vec<String>,
+    /// All files, compressed.
+    pub packed: bytes::Bytes,
 }
 
 /// The part of a table's categories that the entry under its present name lacks.

@@ -46,7 +46,8 @@ impl Overview {
 
     /// Returns the strictest recovery point objective for the loss of a region, among the tenants of both regions.
     fn recovery_point_ms(&self, from: &Region, to: &Region) -> Option<u64> {
-        let bia = self.backups.destination().map_or(&*BUILT_IN, |destination| &destination.bia);
+        let destination = self.backups.destination();
+        let bia = destination.as_ref().map_or(&*BUILT_IN, |destination| &destination.bia);
         let control = self.node.control();
         let tenants = control.tenants.values().filter(|tenant| tenant.id != TenantId::PLATFORM);
         let shared = tenants.filter(|tenant| tenant.allows(from.id) && tenant.allows(to.id));

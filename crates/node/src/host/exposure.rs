@@ -51,17 +51,17 @@ pub(crate) fn find(config: &Config, sockets: Sockets, topology: &Topology) -> Ve
 pub(crate) async fn follow(
     node: Arc<Node>,
     gate: Gate,
-    config: Config,
+    config: watch::Receiver<Config>,
     sockets: Sockets,
     mut topologies: watch::Receiver<Topology>,
 ) {
     loop {
-        let exposures = find(&config, sockets, &topologies.borrow_and_update());
+        let exposures = find(&config.borrow(), sockets, &topologies.borrow_and_update());
         for exposure in &exposures {
             tracing::warn!("{exposure}; strict mode refuses it");
         }
         let changed = async {
-            let differs = |topology: &Topology| find(&config, sockets, topology) != exposures;
+            let differs = |topology: &Topology| find(&config.borrow(), sockets, topology) != exposures;
             let is_over = topologies.wait_for(differs).await.is_err();
             if is_over {
                 // The pipeline has stopped, and the gate still guards the rest.

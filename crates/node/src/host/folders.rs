@@ -69,7 +69,10 @@ pub(crate) fn unknown(data: &Path) -> anyhow::Result<Vec<String>> {
     let mut names = Vec::new();
     for path in contents(data)?.into_iter().filter(|path| path.is_dir()) {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if name != "certificates" && !ALL.contains(&&*name) && !contents(&path)?.is_empty() {
+        if !["certificates", crate::settings::install::FOLDER].contains(&&*name)
+            && !ALL.contains(&&*name)
+            && !contents(&path)?.is_empty()
+        {
             names.push(name.into_owned());
         }
     }

@@ -4,7 +4,7 @@
 
 use crate::config::Sockets;
 use audit::bia::{Bia, Listener, Port, Protocol};
-use backup::schedule::destination::{CONTINUITY, Destination};
+use backup::schedule::destination::CONTINUITY;
 use controls::continuity;
 use model::TenantId;
 use pipeline::resource::Resource;
@@ -74,15 +74,15 @@ pub(crate) async fn run(
     node: Arc<Node>,
     sockets: Sockets,
     topologies: watch::Receiver<Topology>,
-    backup: Option<Arc<Destination>>,
+    backups: Arc<backup::schedule::Scheduler>,
 ) {
     let built_in = || Bia::parse(CONTINUITY).expect("the built-in analysis is tested");
-    let bia = backup.map_or_else(built_in, |destination| destination.bia.clone());
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         if !continuity::is_wanted(&node) {
             continue;
         }
+        let bia = backups.destination().map_or_else(built_in, |destination| destination.bia.clone());
         let real = tokio::task::spawn_blocking(listening).await.unwrap_or_else(|error| Err(io::Error::other(error)));
         let configured = configured(sockets, &topologies.borrow());
         let is_strict = node.control().is_strict(TenantId::PLATFORM);

@@ -22,6 +22,7 @@ pub mod restore;
 mod run;
 mod s3_server;
 mod scrapers;
+mod settings;
 mod stored_topology;
 mod struck_off;
 mod tasks;

@@ -63,6 +63,8 @@ impl Check {
 pub(super) struct Observer {
     pub node: Arc<Node>,
     pub config: Config,
+    /// The configuration with the stored settings.
+    pub effective: watch::Receiver<Config>,
     pub link: Arc<QuicLink>,
     /// The address to which the API is bound.
     pub api: SocketAddr,
@@ -135,7 +137,7 @@ impl Observer {
     }
 
     fn exposure(&self) -> Finding {
-        let exposures = exposure::find(&self.config, self.sockets, &self.topologies.borrow());
+        let exposures = exposure::find(&self.effective.borrow(), self.sockets, &self.topologies.borrow());
         match exposures.len() {
             0 => Ok("each listener and sink has TLS and authentication, or stays on the machine".into()),
             count => Err(format!("listeners or sinks beyond the machine without TLS or authentication: {count}")),

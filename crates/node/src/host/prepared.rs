@@ -85,7 +85,7 @@ impl Prepared {
         super::struck_off::refuse(&config)?;
         let folder_state = FolderState::inspect(&config, &cluster, flags)?;
         if config.is_trial() {
-            super::restore::make_inert(&mut config);
+            config.make_inert();
         }
         // The incarnation counts how often the region started over. The data folder's label overrides the description.
         if let StartMode::Kept(Found::Label(label)) = &folder_state.mode {

@@ -20,7 +20,6 @@ use model::entropy::Entropy;
 use model::time::Clock as _;
 use replica::Node;
 use replica::world::{SystemClock, SystemEntropy};
-use siem::config::DetectionConfig;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -42,13 +41,6 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Returns the description of a folder's restore, until it has been audited.
 pub(crate) fn restored(data: &Path) -> Option<Restored> {
     serde_json::from_slice(&fs::read(data.join(DONE)).ok()?).ok()
-}
-
-/// Takes everything out of a configuration by which a trial would act as its original, whose keys it has.
-pub(crate) fn make_inert(config: &mut Config) {
-    let DetectionConfig { rules, addresses, .. } = std::mem::take(&mut config.detection);
-    config.detection = DetectionConfig { rules, addresses, ..DetectionConfig::default() };
-    config.backup = None;
 }
 
 /// Records at the first start after a restore that the region was restored.

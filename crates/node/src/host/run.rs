@@ -121,7 +121,10 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     }
     let world =
         World { clock, entropy, engine, background, detection, link: Arc::clone(&link) as Arc<dyn transport::Link> };
-    let (rules_sender, rules) = watch::channel(RuleSnapshot::of(std::mem::take(&mut prepared.rules)));
+    let (rules_sender, rules) = watch::channel(RuleSnapshot {
+        source: prepared.source.take().map(Arc::new),
+        ..RuleSnapshot::of(std::mem::take(&mut prepared.rules))
+    });
     let start = start_parameters(&mut prepared, &known, world, &intake, rules, &files, blobs);
     let (stop, stopped) = watch::channel(false);
     let until = |mut stopped: watch::Receiver<bool>| async move {
@@ -198,6 +201,12 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     if let Some(leaked) = leaked {
         topics.accounts.leaked.get_or_init(|| Arc::new(leaked));
     }
+    if is_joining || has_lost_disk {
+        node.confirmed_now().await;
+    }
+    let forecasting =
+        reload::keep_forecasting(rules_sender.clone(), rules_sender.subscribe(), Arc::clone(&topics.search));
+    let (follower, intake) = super::settings::Follower::start(&topics, &config, rules_sender, intake).await?;
     tracing::info!(node = %config.node, api = %sockets.api, metrics = %sockets.metrics, link = %sockets.link, "started");
     let mut tasks = JoinSet::new();
     tasks.spawn_on(archiver::run(Arc::clone(&topics.search)), &node.world.background);
@@ -216,11 +225,12 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         .run(),
     );
     if let Some(first) = prepared.bootstrap {
-        tasks.spawn(bootstrap::set_up_strict(Arc::clone(&node), first));
+        tasks.spawn(bootstrap::set_up_strict(Arc::clone(&node), Arc::clone(&topics.topology), first));
     }
     let observer = Observer {
         node: Arc::clone(&node),
         config: config.clone(),
+        effective: follower.effective.subscribe(),
         link: Arc::clone(&link),
         api: api.local_addr().with_context(api_context)?,
         certificate: Arc::clone(&certificate),
@@ -228,7 +238,13 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         sockets,
         topologies: intake.topologies(),
     };
-    tasks.spawn(exposure::follow(Arc::clone(&node), gate, config.clone(), sockets, intake.topologies()));
+    tasks.spawn(exposure::follow(
+        Arc::clone(&node),
+        gate,
+        follower.effective.subscribe(),
+        sockets,
+        intake.topologies(),
+    ));
     tasks.spawn(FolderState::delete_secrets(config.data.clone(), Arc::clone(&node)));
     let origins = api::Origins::parse(&config.api.origins).map_err(anyhow::Error::msg)?;
     let api = api.listen(LISTEN_BACKLOG).with_context(api_context)?;
@@ -260,15 +276,12 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     tasks.spawn(restore::record_restore(Arc::clone(&node), config.data.clone()));
     tasks.spawn(monitor::run(Arc::clone(&node), Arc::clone(&topics.links), config.data.clone()));
     tasks.spawn(crate::cluster::sampler::run(Arc::clone(&topics.overview), config.data.clone()));
-    if let Some(source) = prepared.source {
-        let forecasting =
-            reload::keep_forecasting(rules_sender.clone(), rules_sender.subscribe(), Arc::clone(&topics.search));
-        tasks.spawn_on(forecasting, &node.world.background);
-        tasks.spawn(reload::watch(source, prepared.refused_rules, rules_sender, Arc::clone(&node)));
-    }
+    tasks.spawn_on(forecasting, &node.world.background);
+    let (reconfigure, new_settings) = tokio::sync::mpsc::channel(1);
+    tasks.spawn(follower.run(reconfigure, prepared.refused_rules));
+    tasks.spawn(Arc::clone(&topics.settings).collect_offers());
     node.metrics.start_seconds.set(node.world.clock.wall_ms() as f64 / 1_000.0);
-    let backup = topics.backups.destination().cloned();
-    tasks.spawn(super::listeners::run(Arc::clone(&node), sockets, intake.topologies(), backup));
+    tasks.spawn(super::listeners::run(Arc::clone(&node), sockets, intake.topologies(), Arc::clone(&topics.backups)));
     let mut pipeline = intake.start(&topics.ingestion, &topics.incidents.sinks).await?;
     folders::try_record(&config.data);
     tasks.spawn(folders::keep_recorded(config.data.clone()));
@@ -280,7 +293,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         error = struck_off::told(&link, &config) => return Err(error),
         // Acknowledged writes are safe on other nodes. This one must acknowledge no more, so it stops at once.
         fault = tasks::fault(&node, &topics.links) => bail!("{fault}; this node stops"),
-        () = pipeline.keep_current(hangup) => false,
+        () = pipeline.keep_current(hangup, new_settings) => false,
     };
     if is_removed {
         topology::leave::due(&node).await;
@@ -346,7 +359,7 @@ fn start_parameters(
             rules,
             limits: config.detection.rollout.clone(),
             blocks: config.detection.blocks.clone(),
-            addresses: intake.addresses.clone(),
+            addresses: Some(intake.addresses()),
             sinks: intake.outbound(),
             backup: prepared.backup.clone(),
             blobs,
@@ -425,7 +438,7 @@ fn check_groups(data: &Path, described: u16, log: &dyn storage::Log) -> anyhow::
 
 /// Opens the archive of events if it is enabled, and hands it to searches and backups.
 fn open_archive(topics: &Topics, config: &Config, files: &Files, has_lost: bool) -> anyhow::Result<()> {
-    let open = || archiver::open(&topics.node, &config.archive, config.rule_source(), &config.data, files, has_lost);
+    let open = || archiver::open(&topics.node, &config.archive, &config.data, files, has_lost);
     let opened = config.archive.enabled.then(open).transpose()?;
     let events = topics.search.opened.get_or_init(|| opened).as_ref();
     let events =

@@ -14,22 +14,28 @@ use opentelemetry_sdk::trace::{self, Sampler, SdkTracerProvider, SpanData};
 use pipeline::gate::{Gate, Passage};
 use pipeline::tls::ClientTls;
 use std::path::Path;
+use std::sync::OnceLock;
 use tracing::Subscriber;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
+use tracing_subscriber::{Registry, reload};
 
 /// The crates whose messages count as those of `node`.
 const CRATES: [&str; 5] = ["replica", "store", "iam", "siem", "backup"];
+
+static LEVELS: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 
 /// Starts logging (JSON lines on standard error) and, if a collector is configured, tracing. Traces to an exposed
 /// collector pass through `gate`.
 pub fn start(config: &Telemetry, node: &str, gate: &Gate) -> anyhow::Result<Option<SdkTracerProvider>> {
     let logs = tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(std::io::stderr);
+    let (levels, handle) = reload::Layer::new(filter(&config.log)?);
+    LEVELS.get_or_init(|| handle);
     // A support bundle leaves out the text of most messages, and identifies them by their line.
-    let logs = logs.with_line_number(true).with_filter(filter(config)?);
+    let logs = logs.with_line_number(true).with_filter(levels);
     let provider = config.otlp.as_deref().map(|endpoint| provider(endpoint, config, node, gate)).transpose()?;
     let traces = provider.as_ref().map(span_layer);
     tracing_subscriber::registry().with(logs).with(traces).try_init().context("logs are started once")?;
@@ -47,8 +53,14 @@ where
         .with_filter(EnvFilter::new(for_all_crates("off,node=debug,api::guard=debug,s3s=off")))
 }
 
-fn filter(config: &Telemetry) -> anyhow::Result<EnvFilter> {
-    let log = &config.log;
+/// Replaces the filter of the logs.
+pub(super) fn set_log(log: &str) {
+    if let Some(Err(error)) = LEVELS.get().map(|levels| filter(log).and_then(|new| Ok(levels.reload(new)?))) {
+        tracing::error!(%error, "the log level stays as it is");
+    }
+}
+
+fn filter(log: &str) -> anyhow::Result<EnvFilter> {
     // The node itself logs the relevant Raft events. The library's messages are for its developers.
     let raft = if log.contains("openraft") { "" } else { ",openraft=off" };
     // The messages of s3s have the names of recordings and the signatures of links.
@@ -58,7 +70,7 @@ fn filter(config: &Telemetry) -> anyhow::Result<EnvFilter> {
 /// Checks the settings. Returns an error for settings that prevent a node from starting, and warnings for settings that
 /// have no effect. Needs a runtime, and sends nothing.
 pub fn check(config: &Telemetry) -> anyhow::Result<Vec<String>> {
-    filter(config)?;
+    filter(&config.log)?;
     config.otlp.as_deref().map(|endpoint| exporter(endpoint, config)).transpose()?;
     let is_unknown = |part: &&str| !part.contains(['=', '[']) && part.parse::<LevelFilter>().is_err();
     let unknown = config.log.split(',').map(str::trim).filter(is_unknown);

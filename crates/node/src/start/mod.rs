@@ -299,7 +299,12 @@ impl Running {
         self.tasks.spawn(controls::reports::countersign::run(Arc::clone(node)));
         let (tasks, following) = Arc::clone(&self.topics).follow_leased_tasks(settings);
         self.tasks.spawn(following);
-        self.tasks.spawn(leases::assign::run_changing(Arc::clone(node), tasks, siem::detection::record::degraded));
+        self.tasks.spawn(leases::assign::run_changing(
+            Arc::clone(node),
+            tasks,
+            self.topics.settings.offers.subscribe(),
+            siem::detection::record::degraded,
+        ));
     }
 
     /// Waits until the node is in every group again, or its region has caught up after starting over.

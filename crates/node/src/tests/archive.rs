@@ -31,7 +31,6 @@ async fn a_full_archive_takes_nothing_more_even_if_that_cannot_be_recorded() {
         jobs: Jobs::default(),
         starts: Semaphore::new(1),
         config: ArchiveConfig { max_bytes: 1, holds: vec![hold], ..ArchiveConfig::default() },
-        rules: None,
         is_awaited: Arc::default(),
     };
     assert!(maintain(&node, &worker, 1_000).await);

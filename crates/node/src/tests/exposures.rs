@@ -17,7 +17,7 @@ const EXPOSURE: &str = "metrics.token: anybody can read /metrics";
 
 fn strict_state() -> FirstState {
     let (key, account) = bootstrap(account("ada", TenantId::PLATFORM, &[Role::PlatformAdmin]));
-    FirstState { key, account, is_strict: true }
+    FirstState { key, account, is_strict: true, settings: Default::default() }
 }
 
 /// Starts the task of a node with one exposure, and returns its gate.
@@ -36,7 +36,7 @@ async fn switch(node: &Node, change: StrictChange) {
 async fn a_new_strict_cluster_is_strict_before_it_has_an_account() {
     let fixture = Fixture::with_options(FixtureOptions::default()).await;
     let (node, gate) = (&fixture.node, expose(&fixture.node));
-    tokio::spawn(set_up_strict(Arc::clone(node), strict_state()));
+    tokio::spawn(set_up_strict(Arc::clone(node), Arc::clone(&fixture.topics.topology), strict_state()));
     let mut changes = node.control.machine.changes();
     while node.control().keys.is_empty() {
         assert_ne!(gate.passage(), Passage::Open);
@@ -54,7 +54,7 @@ async fn the_secrets_of_a_strict_cluster_do_not_change_one_that_is_set_up() {
     let first = Some(account("bob", TenantId::PLATFORM, &[Role::PlatformAdmin]));
     let fixture = Fixture::with_options(FixtureOptions { first, ..FixtureOptions::default() }).await;
     fixture.until(|fixture| !fixture.node.control().keys.is_empty()).await;
-    set_up_strict(Arc::clone(&fixture.node), strict_state()).await;
+    set_up_strict(Arc::clone(&fixture.node), Arc::clone(&fixture.topics.topology), strict_state()).await;
     assert!(!fixture.node.control().is_strict(TenantId::PLATFORM));
     fixture.stop().await;
 }

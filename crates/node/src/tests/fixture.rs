@@ -122,7 +122,7 @@ impl Fixture {
 
     /// Publishes other rules, with an empty forecast.
     pub(crate) fn change_rules(&self, text: &str) {
-        self.rules.send_replace(RuleSnapshot { rules: rules_of(text), forecast: Some(Arc::default()) });
+        self.rules.send_replace(RuleSnapshot { forecast: Some(Arc::default()), ..RuleSnapshot::of(rules_of(text)) });
     }
 
     pub(crate) fn now_ms(&self) -> u64 {

@@ -196,7 +196,7 @@ impl Client {
         let (node, topics) = (Arc::clone(&running.node), Arc::clone(&running.topics));
         let (folder, files, config) = (tempfile::tempdir().unwrap(), encryption::Files::plain(), Default::default());
         let data = folder.path().to_owned();
-        let archive = siem::search::archiver::open(&node, &Default::default(), None, &data, &files, false).unwrap();
+        let archive = siem::search::archiver::open(&node, &Default::default(), &data, &files, false).unwrap();
         topics.search.opened.get_or_init(|| Some(archive));
         let gate = pipeline::gate::Gate::new(pipeline::gate::Passage::Open);
         let intake = Intake::load(&config, (&data, &files), &clock, &gate).unwrap();

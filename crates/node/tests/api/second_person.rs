@@ -61,6 +61,8 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("signs a program off, and gives no right", &["/v1/releases"]),
     ("makes a node write files, which no route returns", &["/v1/backups", "/v1/keys/"]),
     ("gives data to a machine, not a right to an account: see `topology`", &["/v1/join", "/v1/topology/"]),
+    ("sends data to other machines, under the same control as a new node", &["/v1/settings"]),
+    ("opens or closes a proposal, which only another person approves", &["/v1/access/plans"]),
     ("replaces or revokes keys, which no route returns", &["/v1/trust/"]),
     ("acts only in the tenant of the probes", &["/v1/controls/setup", "/v1/controls/probes"]),
     ("decides which granted roles count, and grants none", &["/v1/registers/"]),

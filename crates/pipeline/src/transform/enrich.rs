@@ -151,7 +151,8 @@ impl Transform for Enrich {
 }
 
 /// The countries of addresses: a list with the columns `network` and `country`, ranges, or a database.
-pub struct Addresses(Arc<ListFile>);
+#[derive(Default)]
+pub struct Addresses(arc_swap::ArcSwapOption<ListFile>);
 
 impl Addresses {
     /// Reads the list.
@@ -167,12 +168,20 @@ impl Addresses {
     /// # Errors
     /// The list is bad, and `lists` are not those of a node.
     pub fn open_in(path: &Path, lists: &Lists) -> Result<Self, BadTransform> {
-        lists.open(path, Shape::countries()).map(Self)
+        lists.open(path, Shape::countries()).map(|file| Self(Some(file).into()))
+    }
+
+    pub fn replace(&self, other: Self) {
+        self.0.store(other.0.into_inner());
+    }
+
+    pub fn has_list(&self) -> bool {
+        self.0.load().is_some()
     }
 
     /// Returns the country of an address as written in the list.
     pub fn country(&self, address: &str) -> Option<String> {
-        let country = self.0.list.load_full()?.country(address)?;
+        let country = self.0.load().as_ref()?.list.load_full()?.country(address)?;
         (!NO_COUNTRY.contains(&country.as_str())).then_some(country)
     }
 }

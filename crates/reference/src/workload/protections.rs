@@ -4,6 +4,7 @@
 
 mod officer;
 mod reader;
+pub(super) mod settings;
 mod setup;
 
 pub(super) use officer::administer;
@@ -21,6 +22,7 @@ pub(super) async fn verify(run: &Run) -> Result<(), (Check, String)> {
     officer::complete(run).await.map_err(|why| (Check::Service, why))?;
     for node in run.nodes(run.serving()) {
         run.retry(|| reader::compare(run, node)).await.map_err(|why| (Check::Protections, why))?;
+        run.retry(|| settings::compare(run, node)).await.map_err(|why| (Check::Control, why))?;
         run.protected.model.lock().catch_up(node);
     }
     Ok(())

@@ -119,6 +119,8 @@ pub(super) const ARCHIVE: &str = "initech";
 pub(super) struct Protected {
     pub(super) admin: String,
     pub(super) approver: String,
+    /// The file that each acknowledged version of the settings has added.
+    pub(super) settings: Mutex<std::collections::BTreeMap<u64, String>>,
     pub(super) agent: String,
     pub(super) program: String,
     /// The end of its agreement, in Unix milliseconds.

@@ -31,19 +31,27 @@ const BACKOFF_MAX: Duration = Duration::from_secs(300);
 /// Runs this node's leased tasks, and assigns tasks while this node leads the home group. Runs until the node stops.
 pub async fn run(node: Arc<Node>, leased_tasks: Vec<Arc<dyn LeasedTask>>, alert: Alert) {
     let (_unchanging, leased_tasks) = watch::channel(leased_tasks);
-    run_changing(node, leased_tasks, alert).await;
+    run_changing(node, leased_tasks, watch::channel(Offers::new()).1, alert).await;
 }
 
-/// Like [`run`], for tasks that come and go. A task that keeps its name is not interrupted.
-pub async fn run_changing(node: Arc<Node>, leased_tasks: LeasedTasks, alert: Alert) {
-    tokio::join!(assign_leases(Arc::clone(&node), leased_tasks.clone()), run_assigned(node, leased_tasks, alert));
+/// Like [`run`], for tasks that come and go. A task that keeps its name and revision is not interrupted.
+pub async fn run_changing(node: Arc<Node>, leased_tasks: LeasedTasks, offers: watch::Receiver<Offers>, alert: Alert) {
+    tokio::join!(
+        assign_leases(Arc::clone(&node), leased_tasks.clone(), offers),
+        run_assigned(node, leased_tasks, alert)
+    );
 }
 
 /// The current leased tasks of a node.
 pub type LeasedTasks = watch::Receiver<Vec<Arc<dyn LeasedTask>>>;
 
+/// The tasks that each node has, and whether it has all that they need. A node that is not listed counts as equal to
+/// the leader.
+pub type Offers = BTreeMap<NodeId, BTreeMap<String, bool>>;
+
 /// A spawned job under a lease: the task itself, or the claim or restart that precedes it.
 struct Job {
+    revision: u64,
     epoch: u64,
     handle: AbortHandle,
     since: Instant,
@@ -68,7 +76,7 @@ async fn run_assigned(node: Arc<Node>, mut wanted: LeasedTasks, alert: Alert) {
         match node.home().machine.leases() {
             Ok(leases) => {
                 for work in &leased_tasks {
-                    let task = work.task();
+                    let (task, revision) = (work.task(), work.revision());
                     let lease = leases.get(&task).filter(|lease| lease.holder == node.local.id).copied();
                     // Nothing to do: the job runs under this lease, or there is neither a job nor a lease here.
                     if running.get(&task).map(|job| job.epoch) == lease.map(|lease| lease.epoch) {
@@ -94,7 +102,7 @@ async fn run_assigned(node: Arc<Node>, mut wanted: LeasedTasks, alert: Alert) {
                     };
                     let exits = before.map_or(0, |before| before.exits);
                     let since = Instant::now();
-                    running.insert(task, Job { epoch: lease.epoch, handle, since, is_task, exits });
+                    running.insert(task, Job { revision, epoch: lease.epoch, handle, since, is_task, exits });
                 }
             }
             Err(error) => tracing::error!(%error, "the leases cannot be read"),
@@ -122,7 +130,7 @@ async fn run_assigned(node: Arc<Node>, mut wanted: LeasedTasks, alert: Alert) {
 /// Aborts the jobs of tasks that are gone. A task that comes back claims its lease again.
 fn end_unwanted(running: &mut BTreeMap<String, Job>, wanted: &[Arc<dyn LeasedTask>]) {
     running.retain(|task, job| {
-        let is_wanted = wanted.iter().any(|work| work.task() == *task);
+        let is_wanted = wanted.iter().any(|work| work.task() == *task && work.revision() == job.revision);
         if !is_wanted {
             job.handle.abort();
         }
@@ -181,7 +189,7 @@ async fn claim(node: Arc<Node>, task: String, epoch: u64, boot_id: u64) {
 }
 
 /// Assigns tasks to live nodes while this node leads the home group.
-async fn assign_leases(node: Arc<Node>, wanted: LeasedTasks) {
+async fn assign_leases(node: Arc<Node>, wanted: LeasedTasks, offers: watch::Receiver<Offers>) {
     let mut state: Option<Scheduler> = None;
     loop {
         tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
@@ -197,13 +205,11 @@ async fn assign_leases(node: Arc<Node>, wanted: LeasedTasks) {
             *id == node.local.id || heard_ms.get(id).is_some_and(|ms| Duration::from_millis(*ms) < LIVENESS_TIMEOUT)
         };
         let topology = node.topology();
-        let mut live: BTreeSet<NodeId> = topology.nodes_in(node.region.id).into_iter().filter(is_live).collect();
+        let live: BTreeSet<NodeId> = topology.nodes_in(node.region.id).into_iter().filter(is_live).collect();
         let is_active = |id: &NodeId| topology.state_of(*id) == Some(NodeState::Active);
-        if live.iter().any(is_active) {
-            live.retain(is_active);
-        }
         let Ok(leases) = node.home().machine.leases() else { continue };
         let tasks: BTreeSet<String> = wanted.borrow().iter().map(|work| work.task()).collect();
+        let tasks = candidates(&live, is_active, (&tasks, &offers.borrow()), &leases);
         if let Some((task, to)) = state.next(now, live, &tasks, &leases) {
             let command = Command::Assign { task: task.clone(), to };
             // A failed proposal is repeated in the next round.
@@ -212,6 +218,24 @@ async fn assign_leases(node: Arc<Node>, wanted: LeasedTasks) {
             }
         }
     }
+}
+
+/// Returns the best live nodes for each task: those that can run it, and among them the active ones. The lease of a
+/// task that is gone moves too, or its holder could never be removed.
+fn candidates(
+    live: &BTreeSet<NodeId>,
+    is_active: impl Fn(&NodeId) -> bool,
+    (own, offers): (&BTreeSet<String>, &Offers),
+    leases: &BTreeMap<String, Lease>,
+) -> BTreeMap<String, BTreeSet<NodeId>> {
+    let best = |task: &String| {
+        let fitness = |id| offers.get(id).map_or(own.contains(task).then_some(true), |offer| offer.get(task).copied());
+        let rank = |id| (fitness(id), is_active(id));
+        let top = live.iter().map(rank).max();
+        (task.clone(), live.iter().filter(|id| Some(rank(id)) == top).copied().collect())
+    };
+    let all: BTreeSet<_> = own.iter().chain(offers.values().flat_map(BTreeMap::keys)).chain(leases.keys()).collect();
+    all.into_iter().map(best).collect()
 }
 
 /// The state of a leader that assigns tasks.
@@ -229,7 +253,7 @@ impl Scheduler {
         &mut self,
         now: Instant,
         live: BTreeSet<NodeId>,
-        tasks: &BTreeSet<String>,
+        tasks: &BTreeMap<String, BTreeSet<NodeId>>,
         leases: &BTreeMap<String, Lease>,
     ) -> Option<(String, NodeId)> {
         if live != self.live {
@@ -237,30 +261,28 @@ impl Scheduler {
         }
         let holder = |task: &String| leases.get(task).map(|lease| lease.holder);
         let mut counts: BTreeMap<NodeId, usize> = self.live.iter().map(|id| (*id, 0)).collect();
-        for id in tasks.iter().filter_map(holder) {
+        for id in tasks.keys().filter_map(holder) {
             if let Some(count) = counts.get_mut(&id) {
                 *count += 1;
             }
         }
-        let (idlest, few) = counts.iter().map(|(id, count)| (*id, *count)).min_by_key(|(id, count)| (*count, *id))?;
+        let idlest = |nodes: &BTreeSet<NodeId>| nodes.iter().copied().min_by_key(|id| (counts[id], *id));
         // A newly elected leader may not have heard all live nodes yet.
         let knows_liveness = now.duration_since(self.since) >= LIVENESS_TIMEOUT;
-        let is_free = |task: &&String| match holder(task) {
+        let is_free = |(task, nodes): &(&String, &BTreeSet<NodeId>)| match holder(task) {
             None => true,
-            Some(holder) => knows_liveness && !self.live.contains(&holder),
+            Some(holder) => knows_liveness && !nodes.contains(&holder),
         };
-        if let Some(task) = tasks.iter().find(is_free) {
-            return Some((task.clone(), idlest));
+        if let Some((task, nodes)) = tasks.iter().find(is_free) {
+            return Some((task.clone(), idlest(nodes)?));
         }
         if now.duration_since(self.changed_at) < REBALANCE_DELAY || !knows_liveness {
             return None;
         }
         let (busiest, many) = counts.iter().map(|(id, count)| (*id, *count)).max_by_key(|(id, count)| (*count, *id))?;
         // With a difference of one, a move would only swap the two loads.
-        if many < few + 2 {
-            return None;
-        }
-        tasks.iter().find(|task| holder(task) == Some(busiest)).map(|task| (task.clone(), idlest))
+        let mut held = tasks.iter().filter(|(task, _)| holder(task) == Some(busiest));
+        held.find_map(|(task, nodes)| Some((task.clone(), idlest(nodes).filter(|to| counts[to] + 2 <= many)?)))
     }
 }
 
@@ -281,12 +303,32 @@ mod tests {
     }
 
     #[test]
+    fn a_task_goes_to_the_nodes_that_can_run_it_even_if_they_are_drained() {
+        let offer = |id, tasks: &[(&str, bool)]| {
+            (NodeId::new(id), tasks.iter().map(|(task, fits)| (task.to_string(), *fits)).collect())
+        };
+        let offers = [
+            offer(1, &[("detect", false)]),
+            offer(2, &[("detect", true)]),
+            offer(3, &[("backup", true), ("detect", true)]),
+        ];
+        let found = candidates(
+            &ids(&[1, 2, 3]),
+            |id| id.get() != 3,
+            (&BTreeSet::new(), &offers.into()),
+            &leases(&[("gone", 3)]),
+        );
+        assert_eq!(["backup", "detect", "gone"].map(|task| found[task].clone()), [ids(&[3]), ids(&[2]), ids(&[1, 2])]);
+    }
+
+    #[test]
     fn duties_go_to_those_that_live_and_move_only_once_things_are_settled() {
         let begin = Instant::now();
         let tasks: BTreeSet<String> = ["a", "b", "c", "d"].map(str::to_owned).into();
         let state = || Scheduler { since: begin, live: BTreeSet::new(), changed_at: begin };
         let at = |ms| begin + Duration::from_millis(ms);
         let next = |state: &mut Scheduler, ms, live: &[u64], held: &[(&str, u64)]| {
+            let tasks = candidates(&ids(live), |_| true, (&tasks, &Offers::new()), &leases(held));
             state.next(at(ms), ids(live), &tasks, &leases(held)).map(|(task, to)| (task, to.get()))
         };
         assert_eq!(next(&mut state(), 0, &[1], &[]), Some(("a".into(), 1)), "what nobody has is given at once");

@@ -206,6 +206,10 @@ fn estimated_size(operation: &RecordOperation) -> usize {
 pub trait LeasedTask: Send + Sync + 'static {
     /// Returns the task's name. It is the same on every node and contains no zero bytes.
     fn task(&self) -> String;
+    /// Returns a number that changes when the task has to start again with other settings.
+    fn revision(&self) -> u64 {
+        0
+    }
     /// Returns the runtime of a task that needs too much processor time to share the threads of requests.
     fn runtime<'a>(&self, _: &'a World) -> Option<&'a Handle> {
         None

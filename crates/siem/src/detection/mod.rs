@@ -18,7 +18,6 @@ pub mod shard;
 mod status;
 
 use crate::rules::snapshot::RuleSnapshot;
-use crate::search::Search;
 use replica::Node;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -27,11 +26,10 @@ use tokio::sync::watch;
 pub struct Detection {
     node: Arc<Node>,
     rules: watch::Receiver<RuleSnapshot>,
-    search: Arc<Search>,
 }
 
 impl Detection {
-    pub fn new(node: Arc<Node>, rules: watch::Receiver<RuleSnapshot>, search: Arc<Search>) -> Self {
-        Self { node, rules, search }
+    pub fn new(node: Arc<Node>, rules: watch::Receiver<RuleSnapshot>) -> Self {
+        Self { node, rules }
     }
 }

@@ -122,7 +122,7 @@ pub async fn watch(source: RuleSource, mut known: Vec<RuleError>, rules: watch::
                     tracing::info!(count, refused = errors.len(), milliseconds, "the rules were reloaded");
                     log_errors(&set, &errors);
                     known = errors;
-                    rules.send_replace(RuleSnapshot::of(set));
+                    rules.send_modify(|now| (now.rules, now.forecast) = (Arc::new(set), None));
                 }
                 refused
             }

@@ -63,7 +63,7 @@ impl Detection {
         let one = find(&all, id).filter(|one| tenant.is_none() || own.is_some() || is_shared(one.header));
         let one = one.ok_or(Problem::not_found("rule"))?;
         let header = one.header;
-        let source = self.search.archive().and_then(|worker| worker.rules.as_ref());
+        let source = loaded.source.as_ref();
         // Would-be alerts may name several tenants, so that only the platform sees them.
         let would_raise = if tenant.is_none() { self.would_raise(&header.reference.id)? } else { Vec::new() };
         Ok(RuleDetail {

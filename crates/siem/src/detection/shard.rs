@@ -13,6 +13,7 @@ use super::record::{alert_transaction, effect_transaction, match_transaction};
 use super::reprocess::Reprocessor;
 use super::rollout::Rollouts;
 use super::rollout::change::Kind;
+use super::rollout::memo::{MEMO, Memo};
 use super::rollout::part::Promotion;
 use super::segments::{LOOSE, SEGMENT, Segments};
 use super::status::{STATUS, Status, StatusPublisher};
@@ -36,7 +37,7 @@ use replica::audit_log::record::draft;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask, certainly};
 use replica::world::World;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -146,6 +147,8 @@ struct Runner {
     segments: Segments,
     cursor: Cursor,
     rollouts: Rollouts,
+    /// The memo as it is stored.
+    memo: Option<Memo>,
     late: Reprocessor,
     gauges: Gauges,
     publisher: StatusPublisher,
@@ -164,17 +167,26 @@ struct Runner {
 
 impl Runner {
     /// Restores the state of the last report. Also returns the shard's share of the rules.
-    async fn restore(mut lease: LeaseHandle, shard: &Shard, all: &RuleSet) -> Result<(Self, Arc<RuleSet>), LeaseLost> {
+    async fn restore(
+        mut lease: LeaseHandle,
+        shard: &Shard,
+        snapshot: &RuleSnapshot,
+    ) -> Result<(Self, Arc<RuleSet>), LeaseLost> {
         let has_match_records = streams::has_match_records(&lease.node);
-        let own = shard.own(all, has_match_records);
-        let rollouts = Rollouts::new(Arc::clone(&own), shard.limits.clone());
+        let (all, share) = (&*snapshot.rules, |rules: &RuleSet| shard.own(rules, has_match_records));
+        let memo: Option<Memo> = lease.stored(MEMO).await.pop().and_then(|(_, row)| decode(&row).ok());
+        let (own, earlier) =
+            (share(all), if let Some(memo) = &memo { memo.active(snapshot, share).await } else { None });
+        let mut rollouts = Rollouts::new(earlier.unwrap_or_else(|| Arc::clone(&own)), shard.limits.clone());
+        rollouts.version = memo.as_ref().map_or(0, |memo| memo.version);
         let (detector, segments, cursor) = restore(&mut lease, rollouts.active()).await?;
         let (late, unreadable) = Reprocessor::restore(&lease).await;
         if unreadable > 0 {
             lease.degraded(format!("{unreadable} spans of late events cannot be read")).await;
         }
         let gauges = Gauges::new(Arc::clone(&lease.node), shard.number);
-        let runner = Self {
+        let mut runner = Self {
+            memo: memo.clone(),
             follower: Follower::new(Arc::clone(&lease.node)),
             lease,
             addresses: shard.addresses.clone(),
@@ -193,7 +205,39 @@ impl Runner {
             reported_matches: 0,
             is_dirty: false,
         };
+        runner.propose(runner.lease.node.world.clock.wall_ms(), &own, snapshot);
+        if let Some(memo) = memo {
+            if !memo.held.is_empty() {
+                runner.rollouts.resume(&memo.held);
+            }
+            // Files may have changed while the nodes were down, or differ between them.
+            if snapshot.stored.is_none() && memo.known != runner.known {
+                let draft =
+                    draft(&runner.lease.node, audit::Action::ConfigUpdate, format!("rules/{}", runner.lease.task()));
+                certainly(&runner.lease.node, &Command::Audit(draft)).await;
+                runner.record_disabled(&memo.detecting - &(&all.detecting() | &own.detecting())).await;
+            }
+        }
         Ok((runner, own))
+    }
+
+    fn propose(&mut self, now_ms: u64, own: &Arc<RuleSet>, snapshot: &RuleSnapshot) {
+        if let Some(stored) = &snapshot.stored {
+            self.rollouts.limits = stored.limits.clone();
+        }
+        self.rollouts.propose(now_ms, Arc::clone(own), snapshot.forecast.as_deref());
+        self.rollouts.version = snapshot.version();
+        self.publisher.invalidate();
+    }
+
+    /// Returns the row of the memo if that has changed.
+    fn take_memo(&mut self) -> Option<Row> {
+        let (version, held, known) = (self.rollouts.version, self.rollouts.held_back(), self.known);
+        if self.memo.as_ref().is_some_and(|old| (old.version, &old.held, old.known) == (version, &held, known)) {
+            return None;
+        }
+        let memo = self.memo.insert(Memo { version, held, known, detecting: self.rollouts.active().detecting() });
+        Some((MEMO.to_vec(), Some(encode(memo))))
     }
 
     /// Continues after the last report until the lease is lost. Each iteration reads events, advances the time once per
@@ -201,8 +245,9 @@ impl Runner {
     async fn run(lease: LeaseHandle, shard: &Shard) -> Result<std::convert::Infallible, LeaseLost> {
         let mut rules = shard.rules.clone();
         // `all` are the rules that the node has loaded, and `own` is this shard's share of them.
-        let mut all = Arc::clone(&rules.borrow_and_update().rules);
-        let (mut runner, mut own) = Self::restore(lease, shard, &all).await?;
+        let first = rules.borrow_and_update().clone();
+        let (mut runner, mut own) = Self::restore(lease, shard, &first).await?;
+        let mut all = first.rules;
         let mut ticked_ms = 0;
         let mut effects = Vec::new();
         loop {
@@ -242,10 +287,9 @@ impl Runner {
                 if !Arc::ptr_eq(&snapshot.rules, &all) {
                     runner.known = snapshot.rules.identity();
                     own = shard.own(&snapshot.rules, runner.has_match_records);
-                    all = snapshot.rules;
+                    all = Arc::clone(&snapshot.rules);
                 }
-                runner.rollouts.propose(now_ms, Arc::clone(&own), snapshot.forecast.as_deref());
-                runner.publisher.invalidate();
+                runner.propose(now_ms, &own, &snapshot);
             }
             runner.change_rules(now_ms, &mut effects).await?;
             let (addresses, active) = (runner.addresses.clone(), runner.rollouts.active());
@@ -318,7 +362,7 @@ impl Runner {
             let draft = AuditDraft { refused: change.refusal(), values: Some((None, values)), ..draft };
             certainly(&self.lease.node, &Command::Audit(draft)).await;
             if matches!(change.kind, Kind::Active | Kind::Immediate) {
-                self.record_disabled().await;
+                self.record_disabled(&self.detector.rules().detecting() - &self.rollouts.active().detecting()).await;
             }
         }
         self.rollouts.apply(&mut self.detector);
@@ -326,9 +370,8 @@ impl Runner {
     }
 
     /// Writes an audit log entry for each rule that detected until now and will not any more.
-    async fn record_disabled(&self) {
-        let before = self.detector.rules().detecting();
-        for rule in before.difference(&self.rollouts.active().detecting()).take(DISABLED_RECORDED_MAX) {
+    async fn record_disabled(&self, rules: BTreeSet<Arc<str>>) {
+        for rule in rules.iter().take(DISABLED_RECORDED_MAX) {
             let draft = draft(&self.lease.node, audit::Action::RuleDisable, format!("rules/{rule}"));
             certainly(&self.lease.node, &Command::Audit(draft)).await;
         }
@@ -442,7 +485,7 @@ impl Runner {
         let rows = self.segments.store(self.detector.take_rows(), node.edition() >= since::SEGMENTS).into_iter();
         let rows = rows.chain([(CURSOR.to_vec(), Some(encode(&self.cursor)))]);
         let rows = rows.chain(self.late.take_rows()).chain(self.examples.take_row());
-        let rows = rows.chain(self.publisher.take_row()).collect();
+        let rows = rows.chain(self.publisher.take_row()).chain(self.take_memo()).collect();
         self.lease.report(rows, writes).await?;
         (self.reported_ms, self.is_dirty) = (now_ms, false);
         self.reported_matches = self.detector.counts().matches;

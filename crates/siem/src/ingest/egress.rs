@@ -23,6 +23,7 @@ const PAGE_MEMBERS: [&str; 8] =
 const NOT_RUNNING: &str = "the node is not running";
 
 /// The checks in front of a node's sinks. Sinks are opened before the node exists, and wait for [`Egress::open`].
+#[derive(Clone)]
 pub struct Egress {
     /// The node owns the tasks that own the sinks, so this is weak.
     node: watch::Sender<Option<Weak<Node>>>,

@@ -28,7 +28,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::Signal;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 /// The interval between two looks at the files. A change counts once two looks in a row have seen the same.
@@ -44,6 +44,9 @@ const TOPOLOGY: &str = "topology";
 /// The text of the topology's file, or the reason why it cannot be read.
 type Text = Result<String, String>;
 
+/// New settings for a running pipeline, and the channel for their outcome.
+pub type Reconfigure = (DetectionConfig, oneshot::Sender<anyhow::Result<()>>);
+
 /// A pipeline that has its lists and sinks, and does not run yet.
 pub struct Intake {
     loader: Arc<Loader>,
@@ -54,8 +57,6 @@ pub struct Intake {
     loaded: Arc<Loaded>,
     fault: Option<String>,
     topologies: watch::Sender<Topology>,
-    /// The list that locates addresses, if one is configured.
-    pub addresses: Option<Arc<Addresses>>,
 }
 
 impl Intake {
@@ -66,9 +67,16 @@ impl Intake {
         clock: &Arc<dyn Clock>,
         gate: &Gate,
     ) -> anyhow::Result<Self> {
-        let loader = Arc::new(Loader::new(config, (data, files), clock, gate)?);
-        let addresses = config.addresses.as_deref().map(|path| Addresses::open_in(path, &loader.own_lists));
-        let addresses = addresses.transpose()?.map(Arc::new);
+        let loader = Loader::new(config, (data, files), clock, gate)?;
+        Ok(Self::with_loader(Arc::new(loader), topology::folder(data), files.clone()))
+    }
+
+    /// Like [`Self::load`], for settings that replace the first ones before anything runs.
+    pub fn reload(self, config: &DetectionConfig) -> anyhow::Result<Self> {
+        Ok(Self::with_loader(Arc::new(self.loader.with(config)?), self.folder, self.files))
+    }
+
+    fn with_loader(loader: Arc<Loader>, folder: PathBuf, files: Files) -> Self {
         let (text, kept, nothing) = (loader.text(), loader.kept_text(), loader.nothing());
         let of_file = text.clone().map_err(anyhow::Error::msg).and_then(|text| {
             check_is_whole(&text, kept.as_deref().unwrap_or_default())?;
@@ -77,8 +85,12 @@ impl Intake {
         let fault = of_file.as_ref().err().map(|error| format!("{error:#}"));
         let loaded = of_file.ok().or_else(|| loader.load(&kept?, &nothing, false).ok()).unwrap_or(nothing);
         let (topologies, loaded) = (watch::Sender::new(loaded.topology.clone()), Arc::new(loaded));
-        let (folder, files) = (topology::folder(data), files.clone());
-        Ok(Self { loader, folder, files, text, loaded, fault, topologies, addresses })
+        Self { loader, folder, files, text, loaded, fault, topologies }
+    }
+
+    /// Returns the list that locates addresses, which follows the settings.
+    pub fn addresses(&self) -> Arc<Addresses> {
+        Arc::clone(&self.loader.addresses)
     }
 
     /// Returns the sinks for notifications about alerts and incidents.
@@ -93,11 +105,11 @@ impl Intake {
 
     /// Starts the pipeline, and keeps `outlets` at its sinks. Fails only if its folder cannot be used.
     pub async fn start(self, ingestion: &Arc<Ingestion>, outlets: &Outlets) -> anyhow::Result<RunningIntake> {
-        let Self { loader, folder, files, text, loaded, fault, topologies, addresses } = self;
+        let Self { loader, folder, files, text, loaded, fault, topologies } = self;
         let node = &ingestion.node;
         loader.egress.open(node);
         let log = Arc::new(RegionLog::new(node, &ingestion.sources));
-        let (stream, reader) = audit_source::open(addresses);
+        let (stream, reader) = audit_source::open(Some(Arc::clone(&loader.addresses)));
         let dead_letters = dead_letters_folder(&folder);
         let host = Host {
             clock: Arc::clone(&node.world.clock),
@@ -169,24 +181,37 @@ impl RunningIntake {
         self.pipeline.stop().await
     }
 
-    /// Follows the files, and never returns.
-    pub async fn keep_current(&mut self, mut hangup: Signal) {
-        let (node, config) = (Arc::clone(&self.ingestion.node), &self.loader.config);
-        let has_files = config.pipeline.is_some() || config.addresses.is_some();
+    /// Follows the files and the settings, and never returns.
+    pub async fn keep_current(&mut self, mut hangup: Signal, mut settings: mpsc::Receiver<Reconfigure>) {
+        let node = Arc::clone(&self.ingestion.node);
         let mut epochs = node.known.changes();
         loop {
             self.pause_while_removed().await;
             self.report().await;
-            let is_watching = has_files || self.fault.is_some();
+            let config = &self.loader.config;
+            let is_watching = config.pipeline.is_some() || config.addresses.is_some() || self.fault.is_some();
             let is_hangup = tokio::select! {
                 biased;
                 Some(()) = hangup.recv() => true,
+                Some((config, done)) = settings.recv() => {
+                    let _ = done.send(self.reconfigure(config).await);
+                    continue;
+                }
                 () = tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)), if is_watching => false,
                 Ok(()) = epochs.changed() => continue,
                 else => std::future::pending().await,
             };
             self.look(is_hangup).await;
         }
+    }
+
+    async fn reconfigure(&mut self, config: DetectionConfig) -> anyhow::Result<()> {
+        self.loader = Arc::new(self.blocking(move |loader| loader.with(&config)).await??);
+        let text = self.blocking(Loader::text).await?;
+        self.fault = self.reload(text.clone(), false).await.err().map(|error| format!("{error:#}"));
+        (self.seen, self.tried, self.retry) = (text.clone(), text, (Instant::now() + RETRY_MIN, RETRY_MIN));
+        self.publish_faults();
+        Ok(())
     }
 
     /// Takes no events from outside while this node is being removed, so that its buffers become empty and stay so.

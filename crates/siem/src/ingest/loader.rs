@@ -16,6 +16,7 @@ use pipeline::plan::Plan;
 use pipeline::runtime::Sinks;
 use pipeline::sink::{Sink, SinkConfig};
 use pipeline::topology::{AUDIT, SinkEntry, Topology};
+use pipeline::transform::enrich::Addresses;
 use pipeline::transform::enrich::{ListFile, Lists};
 use replica::ledger::SinkSummary;
 use std::path::Path;
@@ -36,7 +37,10 @@ pub(super) struct Loaded {
     pub(super) reads_audit: bool,
 }
 
+#[derive(Clone)]
 pub(super) struct Loader {
+    /// The list that locates addresses.
+    pub(super) addresses: Arc<Addresses>,
     pub(super) config: DetectionConfig,
     pub(super) gate: Gate,
     pub(super) egress: Egress,
@@ -58,10 +62,19 @@ impl Loader {
     ) -> anyhow::Result<Self> {
         let (egress, copies) =
             (Egress::default(), LastGood::new(topology::folder(data).join("last-good"), files.clone()));
+        let (addresses, own_lists, gate, clock) = (Arc::default(), Lists::default(), gate.clone(), Arc::clone(clock));
+        Self { addresses, config: DetectionConfig::default(), gate, egress, own_lists, clock, copies, webhook: None }
+            .with(config)
+    }
+
+    /// Returns the loader for other settings, and switches to their list of addresses.
+    pub(super) fn with(&self, config: &DetectionConfig) -> anyhow::Result<Self> {
         let recipient = config.webhook.as_ref().and_then(|webhook| webhook.recipient.clone());
-        let webhook = topology::webhook(config, clock)?.map(|sink| egress.check(sink, recipient));
-        let (config, own_lists) = (config.clone(), Lists::kept_in(copies.clone()));
-        Ok(Self { config, gate: gate.clone(), egress, own_lists, clock: Arc::clone(clock), copies, webhook })
+        let webhook = topology::webhook(config, &self.clock)?.map(|sink| self.egress.check(sink, recipient));
+        let own_lists = Lists::kept_in(self.copies.clone());
+        let addresses = config.addresses.as_deref().map(|path| Addresses::open_in(path, &own_lists)).transpose()?;
+        self.addresses.replace(addresses.unwrap_or_default());
+        Ok(Self { config: config.clone(), own_lists, webhook, ..self.clone() })
     }
 
     /// Returns the topology without components, and without a text that another could be compared with.

@@ -267,7 +267,7 @@ fn parse_audit_entry(addresses: Option<&Addresses>, mut leaf: Vec<u8>) -> (Optio
         address: Option<Cow<'a, str>>,
     }
     // Without a list of addresses only the time is needed, so the JSON is not parsed.
-    if let Some(time_ms) = leading_time(&leaf).filter(|_| addresses.is_none()) {
+    if let Some(time_ms) = leading_time(&leaf).filter(|_| !addresses.is_some_and(Addresses::has_list)) {
         return (Some(time_ms), leaf.into());
     }
     let Ok(read) = serde_json::from_slice::<Leaf<'_>>(&leaf) else { return (None, leaf.into()) };

@@ -157,18 +157,25 @@ runbooks!(
 pub struct RuleSource {
     with_pack: bool,
     folder: Option<PathBuf>,
+    /// Further files beside those of the pack, each with its name.
+    exceptions: Vec<(String, String)>,
 }
 
 impl RuleSource {
     /// Returns the sources that a configuration names, or `None` if there are none and nothing is detected.
     pub fn new(with_pack: bool, folder: Option<PathBuf>) -> Option<Self> {
-        let source = Self { with_pack, folder };
+        let source = Self { with_pack, folder, exceptions: Vec::new() };
         (source.with_pack || source.folder.is_some()).then_some(source)
     }
 
     /// Returns the pack that comes with Holdfast as the only source.
     pub fn pack() -> Self {
-        Self { with_pack: true, folder: None }
+        Self { with_pack: true, folder: None, exceptions: Vec::new() }
+    }
+
+    #[must_use]
+    pub fn with_exceptions(self, exceptions: Vec<(String, String)>) -> Self {
+        Self { exceptions, ..self }
     }
 
     /// Returns the folder, or the `packs.toml`, that is watched for changes.
@@ -187,12 +194,18 @@ impl RuleSource {
     /// Returns the rules, and the errors of those left out. Fails, with file and line, if `packs.toml` is faulty.
     pub fn load(&self) -> Result<(RuleSet, Vec<RuleError>), RuleError> {
         let own = |(name, text): &(&str, &str)| ((*name).to_owned(), (*text).to_owned());
-        let pack = if self.with_pack { PACK.iter().map(own).collect() } else { Vec::new() };
+        let pack = PACK.iter().filter(|_| self.with_pack).map(own).chain(self.exceptions.clone()).collect();
         match &self.folder {
             Some(folder) => packs::load_with(pack, folder),
             None => Ok(load_texts(pack)),
         }
     }
+}
+
+/// Returns the name and the text of the pack's file that has a rule.
+pub fn built_in_file(rule: &str) -> Option<(&'static str, &'static str)> {
+    let file = RuleSource::pack().load().ok()?.0.header(rule)?.file.clone();
+    PACK.iter().copied().find(|(name, _)| **name == *file)
 }
 
 /// Reads a small file that a rule names, beside the rule or in the folder of all rules. Never reads a file outside that
@@ -247,7 +260,7 @@ mod tests {
         let read = |with_pack, name: &str| {
             let rule = OWN.replace("name: own\n", &format!("name: own\nreferences: [{name}]\n"));
             std::fs::write(folder.join("own.yml"), rule).unwrap();
-            let source = RuleSource { with_pack, folder: Some(folder.clone()) };
+            let source = RuleSource::new(with_pack, Some(folder.clone())).unwrap();
             let (rules, errors) = source.load().unwrap();
             assert!(errors.is_empty(), "{errors:?}");
             source.runbook(rules.header("own").unwrap())
@@ -263,7 +276,7 @@ mod tests {
     #[test]
     fn a_folder_extends_the_pack_replaces_its_files_or_stands_alone() {
         let folder = tempfile::tempdir().unwrap();
-        let source = |with_pack| RuleSource { with_pack, folder: Some(folder.path().to_owned()) };
+        let source = |with_pack| RuleSource::new(with_pack, Some(folder.path().to_owned())).unwrap();
         let pack = ids(&RuleSource::pack());
         std::fs::write(folder.path().join("own.yml"), OWN).unwrap();
         assert_eq!(ids(&source(false)), BTreeSet::from(["own".to_owned()]));

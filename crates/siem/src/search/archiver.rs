@@ -11,7 +11,6 @@ use crate::ingest::event_log::Taken;
 use crate::ingest::follower::Follower;
 use crate::ingest::streams;
 use crate::rules::snapshot::Forecasts;
-use crate::rules::source::RuleSource;
 use anyhow::Context;
 use archive::forecast::Bounds;
 use archive::job::Jobs;
@@ -49,7 +48,6 @@ const FORECAST_MS: u64 = 24 * 3_600_000;
 pub fn open(
     node: &Node,
     config: &ArchiveConfig,
-    rules: Option<RuleSource>,
     data: &Path,
     files: &Files,
     has_lost: bool,
@@ -68,7 +66,6 @@ pub fn open(
         jobs: Jobs::default(),
         starts: Semaphore::new(STARTS_MAX),
         config: config.clone(),
-        rules,
     })
 }
 

@@ -3,7 +3,6 @@
 use super::Search;
 use super::jobs::empty_result_note;
 use super::scope::{ALL, Scope};
-use super::worker::ArchiveWorker;
 use crate::types::{EventHunt, JobView};
 use api::ApiResult;
 use api::problem::Problem;
@@ -64,8 +63,8 @@ impl Search {
                 (rules.out_of_shadow(), Options { tenant, ..Options::default() }, scope.audit.clone())
             }
             // The platform's rules evaluate every audit log, as in live detection.
-            None if is_platform => (own_rules(self.worker()?).await?, Options::default(), Tenants::All.into()),
-            None => (own_rules(self.worker()?).await?.for_tenant(&scope.name), Options::default(), scope.audit.clone()),
+            None if is_platform => (own_rules(self).await?, Options::default(), Tenants::All.into()),
+            None => (own_rules(self).await?.for_tenant(&scope.name), Options::default(), scope.audit.clone()),
         };
         if rules.rules().is_empty() {
             return Err(Problem::invalid("rules", "there is no rule among them"));
@@ -98,8 +97,8 @@ fn digest(request: &EventHunt, rules: &RuleSet) -> Option<Value> {
 }
 
 /// Loads the node's own rules. Faulty rules were already reported when the node loaded them.
-async fn own_rules(worker: &ArchiveWorker) -> ApiResult<RuleSet> {
-    let Some(source) = worker.rules.clone() else {
+async fn own_rules(search: &Search) -> ApiResult<RuleSet> {
+    let Some(source) = search.rules.borrow().source.clone() else {
         return Err(Problem::invalid("rules", "this node has no rules of its own: send some"));
     };
     let loaded = tokio::task::spawn_blocking(move || source.load()).await;

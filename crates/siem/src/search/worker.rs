@@ -1,7 +1,6 @@
 //! A node's archive with its settings.
 
 use crate::config::ArchiveConfig;
-use crate::rules::source::RuleSource;
 use archive::job::Jobs;
 use archive::retain::{Hold, Policy};
 use archive::{Archive, Span};
@@ -20,8 +19,6 @@ pub struct ArchiveWorker {
     /// Acquired while a search program is started. A query is being parsed then and does not count as a job yet.
     pub starts: Semaphore,
     pub config: ArchiveConfig,
-    /// The source of the node's own rules, for hunts.
-    pub rules: Option<RuleSource>,
     /// Whether the archive is new and may still be copied from another node.
     pub is_awaited: Arc<AtomicBool>,
 }

@@ -34,7 +34,7 @@ pub struct Retention {
     node: Arc<Node>,
     consumers: Arc<dyn Consumers>,
     /// The time for which the region's backups keep data, if it has any.
-    backups_kept_ms: Option<u64>,
+    pub backups_kept_ms: parking_lot::Mutex<Option<u64>>,
     buckets: Arc<dyn Buckets>,
 }
 
@@ -45,7 +45,7 @@ impl Retention {
         backups_kept_ms: Option<u64>,
         buckets: Arc<dyn Buckets>,
     ) -> Self {
-        Self { node, consumers, backups_kept_ms, buckets }
+        Self { node, consumers, backups_kept_ms: backups_kept_ms.into(), buckets }
     }
 }
 

@@ -40,6 +40,7 @@ pub async fn opens_whole(age: Age) {
     verify_audit_logs(&bed, &ada);
     visit_in_both(&ann).await;
     converge(&bed, &ada).await;
+    crate::settings::import(&bed, &bed.client("eu-1").with(&ada)).await;
     becomes_encrypted(&mut bed, &ann[0]).await;
     bed.assert_no_panic();
 }

@@ -68,6 +68,7 @@ async fn is_whole(bed: &Bed, age: Age, has_archive: bool) {
     keeps_its_constraints(&ann).await;
     takes_deletions_back(bed, &mut expected.accounts, &tokens).await;
     converge(bed, &tokens["ada"]).await;
+    crate::settings::import(bed, &bed.client("eu-1").with(&tokens["ada"])).await;
     verify_audit_logs(bed, &tokens["sam"]);
     bed.assert_no_panic();
 }

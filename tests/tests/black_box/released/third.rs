@@ -61,6 +61,7 @@ pub async fn opens_whole_and_comes_back() {
     let tokens = is_whole(&bed, &mut expected).await;
     changes::make(&bed, &mut expected, &tokens).await;
     converge(&bed, &tokens["ada"]).await;
+    crate::settings::import(&bed, &bed.client("eu-1").with(&tokens["ada"])).await;
     // The region that starts first after a restore needs the newest control plane.
     for node in ["us-1", "eu-1"] {
         back_up(&bed, &bed.client(node).with(&tokens["ada"]));

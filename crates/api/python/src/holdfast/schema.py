@@ -21,12 +21,13 @@ MatchState: TypeAlias = Literal["included", "undecided", "removed"]
 MeasureClass: TypeAlias = Literal["enforced", "evidenced", "organisational"]
 MeasureState: TypeAlias = Literal["satisfied", "no-evidence", "failed", "waiting", "not-applicable", "risk-accepted"]
 Priority: TypeAlias = Literal["low", "medium", "high", "critical"]
-ReaderDoubt: TypeAlias = Literal["no-keys", "keys-erased", "name-reused"]
+ReaderDoubt: TypeAlias = Literal["no-keys", "keys-erased", "name-reused", "purged"]
 RestoreState: TypeAlias = Literal["present", "restored", "incomplete", "withheld", "replaced"]
 RetentionMode: TypeAlias = Literal["governance", "compliance"]
 SearchLanguage: TypeAlias = Literal["words", "sql"]
 Severity: TypeAlias = Literal["informational", "low", "medium", "high", "critical"]
 SiteDeviceState: TypeAlias = Literal["ok", "waiting", "silent", "out-of-range"]
+StatusLevel: TypeAlias = Literal["critical", "unknown", "warning", "ok"]
 SubjectRight: TypeAlias = Literal["access", "rectification", "erasure", "restriction", "portability"]
 SubjectStep: TypeAlias = Literal["find", "remove", "add", "export", "restrict", "lift", "erase", "close"]
 TicketState: TypeAlias = Literal["open", "in_progress", "waiting", "done"]
@@ -311,6 +312,13 @@ class ApplyPolicy(TypedDict):
     """The document, in TOML."""
     why: NotRequired[str | None]
     """The reason for the change."""
+
+
+class ApprovedPlan(TypedDict):
+    """A plan that may be carried out."""
+
+    proposal: NotRequired[int | None]
+    """The value of the header `Holdfast-Proposal` for its requests; absent if they need no approval."""
 
 
 class ArchiveTenant(TypedDict):
@@ -2505,6 +2513,17 @@ class NewPasskey(TypedDict):
     """A name that tells it from the user's other passkeys."""
 
 
+class NewPlan(TypedDict):
+    """Requests that one approval is to cover."""
+
+    always: NotRequired[bool]
+    """Whether a proposal is opened even if the tenant does not control its changes."""
+    steps: list[PlanStep]
+    """The requests, of 256 KiB in all."""
+    tenant: str
+    """The tenant whose approvers decide."""
+
+
 class NewProgram(TypedDict):
     """A service account to create."""
 
@@ -2771,6 +2790,17 @@ class NodeMetrics(TypedDict):
     """The mean number of requests in a second."""
 
 
+class NodeSettings(TypedDict):
+    """The settings of one node."""
+
+    faults: list[str]
+    """The parts that it cannot run, with the reasons."""
+    node: str
+    """The name of the node."""
+    version: NotRequired[int | None]
+    """The version that it has taken up; absent if it does not respond."""
+
+
 class NodeStatus(TypedDict):
     """A node, queried for this response."""
 
@@ -2998,6 +3028,17 @@ class PipelineStatus(TypedDict):
     """The node."""
 
 
+class PlanStep(TypedDict):
+    """A request of a plan."""
+
+    body: NotRequired[dict[str, Any]]
+    """The body."""
+    method: str
+    """The method, such as `PUT`."""
+    path: str
+    """The path with its query."""
+
+
 class PolicyView(TypedDict):
     """The escalation policy: a document that defines people, teams, schedules and policies."""
 
@@ -3135,6 +3176,8 @@ class ProposalView(TypedDict):
     """The login of its author."""
     decided_by: NotRequired[str | None]
     """The login of the person who approved or refused it."""
+    diff: NotRequired[str | None]
+    """The proposed change of the settings as a unified diff, while the proposal is open."""
     effects: list[str]
     """The effects that need approval."""
     expires_ms: int
@@ -3717,7 +3760,7 @@ class RemainsView(TypedDict):
     """Data of a person that an erasure does not remove, or not yet."""
 
     count: int
-    """The number of items."""
+    """The number of items; 0 if they could not be counted."""
     until_ms: NotRequired[int | None]
     """The time at which the last of them goes, in Unix milliseconds, if that is known."""
     what: str
@@ -4089,6 +4132,67 @@ class SetStatus(TypedDict):
     """The reason."""
 
 
+class SettingsChange(TypedDict):
+    """A change of the settings. Files that it does not name stay."""
+
+    base: NotRequired[int | None]
+    """The version that must be in force."""
+    delete: NotRequired[list[str]]
+    """The paths of the files to delete."""
+    dry_run: NotRequired[bool]
+    """Whether the change is only checked."""
+    files: NotRequired[dict[str, str]]
+    """The text of new and changed files by their paths."""
+    reason: NotRequired[str]
+    """The reason, for the list of versions and for approvers."""
+
+
+class SettingsChanged(TypedDict):
+    """The result of a change."""
+
+    changes: list[str]
+    """The changed files, in words."""
+    diff: str
+    """The change as a unified diff. A long one is cut off, and says so."""
+    unchecked: list[str]
+    """The nodes that did not respond, and so have not checked the change."""
+    version: int
+    """The version in force."""
+
+
+class SettingsFiles(TypedDict):
+    """The files of a version."""
+
+    files: dict[str, str]
+    """The text of each file by its path."""
+
+
+class SettingsStatus(TypedDict):
+    """The versions of the settings, and the one that each node runs."""
+
+    nodes: list[NodeSettings]
+    """All nodes."""
+    version: int
+    """The version in force; 0 if the files of each node count."""
+    versions: list[SettingsVersionView]
+    """The versions that are kept, newest first."""
+
+
+class SettingsVersionView(TypedDict):
+    """A version of the settings."""
+
+    at_ms: int
+    """The time at which it was stored, in Unix milliseconds."""
+    by: str
+    """The login of its author."""
+    changes: list[str]
+    """The changed files, in words."""
+    reason: str
+    """The author's reason."""
+    version: int
+    """The number."""
+
+
 class ShardReport(TypedDict):
     """A report of the node that runs a shard, written at most every ten seconds. Counters restart when another node
     takes over the shard.
@@ -4411,6 +4515,34 @@ class StartClock(TypedDict):
     """The reason."""
 
 
+class StatusFinding(TypedDict):
+    """The state of one area in some places."""
+
+    area: str
+    """One of `nodes`, `replication`, `backups`, `paging`, `detection`, `settings`, `certificates`, `disks`,
+    `changes` and `measures`.
+    """
+    level: StatusLevel
+    """The gravity."""
+    next: NotRequired[str | None]
+    """The next step, unless all is well."""
+    places: list[str]
+    """The regions or nodes; none for the whole cluster."""
+    text: str
+    """The finding in words."""
+
+
+class StatusReport(TypedDict):
+    """The findings about all regions."""
+
+    cluster: str
+    """The name of the cluster."""
+    findings: list[StatusFinding]
+    """The findings, worst first."""
+    level: StatusLevel
+    """The worst level of any finding."""
+
+
 class StopClock(TypedDict):
     """A reporting deadline to cancel because no report is needed."""
 
@@ -4592,6 +4724,8 @@ class SubjectRequest(TypedDict):
     """Whether the step is still searching. Send it again until this is absent; nothing has changed before."""
     steps: list[str]
     """The steps so far, in words."""
+    unconfirmed_regions: NotRequired[list[str]]
+    """The regions that have not confirmed a step `restrict`. They serve the records until they learn of it."""
 
 
 class SubjectRequestList(TypedDict):

@@ -19,6 +19,7 @@ pub(super) fn generate(login: &str, strict: bool, entropy: &dyn Entropy) -> anyh
         totp_bytes: hex::encode(bytes),
         session_key: Secret::generate(entropy).to_base64().to_string(),
         strict,
+        settings: Default::default(),
     })
 }
 

@@ -3,6 +3,7 @@
 use super::machines::Member;
 use super::options::Init;
 use super::plan::Plan;
+use super::safe::{ROOT_KEYS, Safe, ZONE};
 use anyhow::{Context, bail};
 use detection::packs;
 use keyring::{Secret, SigningKey};
@@ -20,10 +21,12 @@ use transport::{Authority, Identity};
 const ALERTS: &str = include_str!("../../../../../deploy/alerts.yml");
 /// The file with the token that Prometheus sends to the nodes.
 pub(super) const METRICS_TOKEN: &str = "metrics.token";
+pub(super) const ROOT_KEY: &str = "root.key";
 
 /// The inputs that the files of all nodes share.
 struct Writer<'a> {
     init: &'a Init,
+    safe: Option<&'a Safe>,
     cluster: &'a Cluster,
     authority: Authority,
     /// The token for `/metrics`. A strict cluster needs one, unless all its nodes listen on this machine only.
@@ -32,14 +35,19 @@ struct Writer<'a> {
 }
 
 /// Writes all files to the cluster's folder.
-pub(super) fn write(init: &Init, plan: &Plan, bootstrap: &Bootstrap) -> anyhow::Result<()> {
+pub(super) fn write(init: &Init, plan: &Plan, bootstrap: &Bootstrap, safe: Option<&Safe>) -> anyhow::Result<()> {
     let (folder, cluster) = (&init.folder, &plan.cluster);
     let now_ms = SystemClock::new().wall_ms();
     let authority = Authority::create(&cluster.name, now_ms, &SystemEntropy)?;
     let metrics_token = (init.strict && init.machines.is_some()).then(|| Secret::generate(&SystemEntropy));
-    let writer = Writer { init, cluster, authority, metrics_token, now_ms };
+    let writer = Writer { init, safe, cluster, authority, metrics_token, now_ms };
     // Checked before anything is written, because the folder of rules may not be suitable for copying.
     let rules = writer.rules()?;
+    if let Some(taken) =
+        plan.members.iter().filter_map(|member| writer.root_key(member)).find(|(here, _)| here.exists())
+    {
+        bail!("{} exists, and may open another cluster: name another folder with --root-keys", taken.0.display());
+    }
     std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
     write_text(&folder.join("cluster.toml"), &cluster.to_toml())?;
     write_text(&folder.join("ca.pem"), writer.authority.certificate_pem())?;
@@ -50,12 +58,22 @@ pub(super) fn write(init: &Init, plan: &Plan, bootstrap: &Bootstrap) -> anyhow::
     let secrets = toml::to_string(bootstrap)?;
     write_secret(&folder.join("bootstrap.toml"), &secrets)?;
     // The members are in the order of the description's nodes.
-    let mut members = plan.members.iter();
+    let (mut members, mut signers) = (plan.members.iter(), String::new());
     for region in &cluster.regions {
         let audit_key = SigningKey::generate(&SystemEntropy);
+        let _ =
+            writeln!(signers, "\"{}/{}\" = \"{}\"", cluster.name, region.name, audit_key.verifying_key().to_base64());
         for (node, member) in region.nodes.iter().zip(&mut members) {
             writer.node(node, member, &audit_key, &rules)?;
         }
+    }
+    if let Some(safe) = safe {
+        bootstrap
+            .settings
+            .iter()
+            .try_for_each(|(name, text)| write_secret(&folder.join("settings").join(name), text))?;
+        write_secret(&folder.join(ZONE).join("backup.key"), &format!("{}\n", safe.private_key))?;
+        write_text(&folder.join(ZONE).join("node.toml"), &safe.zone(&signers))?;
     }
     if let (Some(_), Some(first)) = (&init.machines, plan.members.first()) {
         // One node sets the cluster up. Its folder is copied to its machine, so the secrets must be in it.
@@ -65,6 +83,16 @@ pub(super) fn write(init: &Init, plan: &Plan, bootstrap: &Bootstrap) -> anyhow::
 }
 
 impl Writer<'_> {
+    /// Returns the path to which a safe node's root key is written, and the one at which the node reads it.
+    fn root_key(&self, member: &Member) -> Option<(PathBuf, PathBuf)> {
+        let name = format!("{}.key", member.name);
+        let there = self.safe?.root_keys.join(&name);
+        Some((
+            if self.init.machines.is_some() { self.init.folder.join(ROOT_KEYS).join(name) } else { there.clone() },
+            there,
+        ))
+    }
+
     /// Returns the `[detection]` section of node.toml; an empty text without `--rules`.
     fn rules(&self) -> anyhow::Result<String> {
         let Some(rules) = &self.init.rules else {
@@ -110,7 +138,8 @@ impl Writer<'_> {
         write_secret(&folder.join("api.key"), &api.key_pem)?;
         write_secret(&folder.join("audit.key"), &audit_key.to_base64())?;
         // Each node has its own, so that a stolen one opens no other disk.
-        write_secret(&folder.join("root.key"), &Secret::generate(&SystemEntropy).to_base64())?;
+        let (here, there) = self.root_key(member).unwrap_or_else(|| (folder.join(ROOT_KEY), ROOT_KEY.into()));
+        write_secret(&here, &Secret::generate(&SystemEntropy).to_base64())?;
         // Nodes on this machine use the shared files. A folder that is copied to another machine needs its own copies.
         let shared = if self.init.machines.is_some() {
             write_text(&folder.join("cluster.toml"), &self.cluster.to_toml())?;
@@ -128,13 +157,23 @@ impl Writer<'_> {
             Some(_) => format!("\n[metrics]\n# Scrapers send it over HTTPS.\ntoken = \"{METRICS_TOKEN}\"\n"),
             None => String::new(),
         };
-        write_text(&folder.join("node.toml"), &config("init", member, shared, has_pack, "", &(metrics + rules)))
+        write_text(
+            &folder.join("node.toml"),
+            &config("init", member, (shared, &there), has_pack && self.safe.is_none(), "", &(metrics + rules)),
+        )
     }
 }
 
 /// Returns the text of node.toml. `shared` is the relative path to cluster.toml and ca.pem; `s3` has further keys of
 /// that section, and `more` the last sections.
-pub(super) fn config(command: &str, member: &Member, shared: &str, has_pack: bool, s3: &str, more: &str) -> String {
+pub(super) fn config(
+    command: &str,
+    member: &Member,
+    (shared, root_key): (&str, &Path),
+    has_pack: bool,
+    s3: &str,
+    more: &str,
+) -> String {
     let pack = if has_pack { "# Detect by the rules that come with the program.\nrule_pack = true\n" } else { "" };
     let mut listen = String::new();
     for (name, address) in ["link", "api", "metrics"].iter().zip(member.listen) {
@@ -151,7 +190,7 @@ pub(super) fn config(command: &str, member: &Member, shared: &str, has_pack: boo
          [s3]\nlisten = \"{}\"\n{s3}\n\
          [tls]\nauthority = \"{shared}ca.pem\"\ncertificate = \"node.pem\"\nkey = \"node.key\"\n\
          api_certificate = \"api.pem\"\napi_key = \"api.key\"\n\n\
-         [keys]\naudit = \"audit.key\"\n# Encrypts this node's data. Without it nobody can read the data.\nroot = \"root.key\"\n{more}",
+         [keys]\naudit = \"audit.key\"\n# Encrypts this node's data. Without it nobody can read the data.\nroot = {root_key:?}\n{more}",
         member.name,
         member.data.display().to_string(),
         member.s3()
@@ -199,6 +238,7 @@ pub(super) fn write_text(path: &Path, text: &str) -> anyhow::Result<()> {
 /// Writes a new file that only its owner may read.
 fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
     use std::io::Write as _;
+    path.parent().map_or(Ok(()), std::fs::create_dir_all).with_context(|| path.display().to_string())?;
     let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     file.and_then(|mut file| file.write_all(text.as_bytes())).with_context(|| path.display().to_string())
 }

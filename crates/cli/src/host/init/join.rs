@@ -15,6 +15,7 @@ use model::cluster::Cluster;
 use node::config::Config;
 use node::host::data_folder::{self, StartFlags};
 use node::host::prepared::Prepared;
+use node::settings::files::SECRETS;
 use replica::world::SystemEntropy;
 use std::io::Read as _;
 use std::net::Ipv4Addr;
@@ -38,7 +39,7 @@ const ATTEMPTS_MAX: usize = 3;
 /// The arguments of `holdfast join`.
 #[derive(Args)]
 #[command(after_help = "`holdfast cluster add-node` prints the token.\n\nExamples:\n  \
-    holdfast join TOKEN --folder try/nodes/eu-2 --like try/nodes/eu-1/node.toml\n  \
+    holdfast join TOKEN --folder try/nodes/eu-2\n  \
     holdfast join --token-file token --folder /etc/holdfast/nodes/eu-4 --host 10.1.0.14 --like eu-1/node.toml")]
 pub struct Join {
     /// The token; - reads it from standard input.
@@ -72,6 +73,9 @@ pub struct Join {
     /// The node.toml of another node of the region, whose settings are copied: backups, rules, the pipeline.
     #[arg(long, value_name = "FILE")]
     like: Option<PathBuf>,
+    /// The file for the new root key, best on another disk than the data. Default: root.key in the folder.
+    #[arg(long, value_name = "FILE")]
+    root_key: Option<PathBuf>,
     /// The address at which to reach the node that issued the token, instead of the one in the token.
     #[arg(long, value_name = "HOST:PORT")]
     via: Option<Address>,
@@ -172,7 +176,8 @@ impl Join {
         // The founder of a region generates the region's key.
         let founded = || SigningKey::generate(&SystemEntropy).to_base64().to_string();
         self.secret("audit.key", || Ok(response.audit_key.clone().unwrap_or_else(founded)))?;
-        self.secret("root.key", || Ok(Secret::generate(&SystemEntropy).to_base64().to_string()))?;
+        let root_key = self.root_key.as_ref().map(std::path::absolute).transpose()?.unwrap_or(files::ROOT_KEY.into());
+        self.secret(&root_key.to_string_lossy(), || Ok(Secret::generate(&SystemEntropy).to_base64().to_string()))?;
         let data = match &self.data {
             Some(data) => std::path::absolute(data)?,
             None if std::path::absolute(folder)?.starts_with("/etc") => Path::new(DATA).join(&response.name),
@@ -185,8 +190,11 @@ impl Join {
         let member = Member { name: response.name, zone: None, endpoints, names: Vec::new(), listen, s3_port, data };
         let has_pack = like.as_ref().is_none_or(Like::has_rule_pack);
         let s3 = like.as_ref().map(Like::s3_limits).unwrap_or_default();
-        let sections = like.map(|like| like.copy_to(folder)).transpose()?.unwrap_or_default();
-        let (path, text) = (folder.join(CONFIG), files::config("join", &member, "", has_pack, &s3, &sections));
+        let token = format!("{SECRETS}/{}", files::METRICS_TOKEN);
+        let metrics = folder.join(&token).exists().then(|| format!("\n[metrics]\ntoken = \"{token}\"\n"));
+        let sections = like.map(|like| like.copy_to(folder)).transpose()?.or(metrics).unwrap_or_default();
+        let (path, text) =
+            (folder.join(CONFIG), files::config("join", &member, ("", &root_key), has_pack, &s3, &sections));
         replace_secret(&path, text).with_context(|| path.display().to_string())
     }
 
@@ -205,10 +213,19 @@ impl Join {
         } else {
             println!("Node {name} has joined region {} of cluster '{}'.", region.name, cluster.name);
             println!("Its addresses: link {}, api {}, metrics {}.", node.link, node.api, node.metrics);
-            println!("Keep a copy of its root.key in a safe place. Start it with:\n  holdfast start --config {shown}");
+            println!("Keep a copy of its root key in a safe place. Start it with:\n  holdfast start --config {shown}");
+        }
+        if region.nodes.len() == 1 {
+            eprintln!(
+                "holdfast: {0} is a new region, and inherits the destination of backups. If its data must not go there, \
+                 first push [regions.{0}.backup] to the stored settings, or without those edit [backup] in {shown}",
+                region.name
+            );
         }
         if self.like.is_none() {
-            eprintln!("holdfast: backups, rules and the pipeline must be equal in a region: copy them into {shown}");
+            eprintln!(
+                "holdfast: stored settings come by themselves, and their secrets belong into {SECRETS}/ beside {shown}; `holdfast status` says what the node lacks"
+            );
         }
         let prepared = Prepared::read(config, cluster, StartFlags::default());
         if let Err(error) = prepared.and_then(|mut prepared| prepared.try_out()) {

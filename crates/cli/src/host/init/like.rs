@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use toml::{Table, Value};
 
 /// The keys that differ from node to node.
-const OWN: [&str; 6] = ["node", "cluster", "data", "listen", "tls", "keys"];
+const OWN: [&str; 7] = ["readable", "node", "cluster", "data", "listen", "tls", "keys"];
 
 pub(super) struct Like {
     folder: PathBuf,
@@ -62,6 +62,11 @@ fn carry_over(key: &str, value: &mut Value, from: &Path, to: &Path) -> Result<()
         std::fs::copy(&source, &target).with_context(|| source.display().to_string())?;
     } else if is_inside && source.is_dir() && key == "rules" {
         copy(&source, &target)?;
+    } else if is_inside && !source.exists() && ["rules", "pipeline"].contains(&key) {
+        anyhow::bail!(
+            "--like: {} is missing: put it there, or store the settings with `holdfast settings import`",
+            source.display()
+        );
     } else if source.exists() || key == "to" {
         *text = source.display().to_string();
     }

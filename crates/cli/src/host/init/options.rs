@@ -25,7 +25,7 @@ Several machines are described in a file:
 Examples:
   holdfast init try --regions eu --nodes 1
   holdfast init try --regions eu,us --nodes 3,1
-  holdfast init acme --name acme --environment production --machines machines.toml --strict";
+  holdfast init acme --name acme --environment production --machines machines.toml --safe";
 
 /// The arguments of `holdfast init`.
 #[derive(Args)]
@@ -49,8 +49,8 @@ pub struct Init {
     /// The first port. Each node needs four. 0 picks free ports on this machine.
     #[arg(long, default_value_t = 7400)]
     pub(super) base_port: u16,
-    /// The number of Raft groups in each region.
-    #[arg(long, default_value_t = 2)]
+    /// The number of Raft groups in each region; 5 with --safe.
+    #[arg(long, default_value_t = 2, default_value_if("safe", "true", "5"))]
     pub(super) groups: u16,
     /// The number of detection shards in each region. The region's nodes share them out.
     #[arg(long, default_value_t = 2)]
@@ -72,8 +72,24 @@ pub struct Init {
     pub(super) no_rules: bool,
     /// Begin in strict mode: access needs a second person, people need a second factor, and listeners and sinks need
     /// TLS and authentication.
-    #[arg(long)]
+    #[arg(long, default_value_if("safe", "true", "true"))]
     pub(super) strict: bool,
+    /// Begin with every safeguard on: strict mode, change control, probes, renewing certificates, stored settings, and
+    /// backups with test restores. Asks for what the following options do not say.
+    #[arg(long, conflicts_with_all = ["rules", "no_rules"])]
+    pub(super) safe: bool,
+    /// The folder in which each machine has its root key, on another disk than its data.
+    #[arg(long, value_name = "FOLDER", requires = "safe")]
+    pub(super) root_keys: Option<String>,
+    /// The destination of backups, at another site: a folder on each machine, or s3://BUCKET/PREFIX.
+    #[arg(long, value_name = "LOCATION", requires = "safe")]
+    pub(super) backup_to: Option<String>,
+    /// The URL of the S3 server that has that bucket.
+    #[arg(long, value_name = "URL", requires = "safe")]
+    pub(super) backup_endpoint: Option<String>,
+    /// The region of that bucket.
+    #[arg(long, value_name = "REGION", requires = "safe")]
+    pub(super) backup_region: Option<String>,
     /// Print the result as JSON.
     #[arg(long)]
     pub(super) json: bool,
@@ -97,6 +113,11 @@ impl Init {
             rules: None,
             no_rules: false,
             strict: false,
+            safe: false,
+            root_keys: None,
+            backup_to: None,
+            backup_endpoint: None,
+            backup_region: None,
             json: false,
         }
     }

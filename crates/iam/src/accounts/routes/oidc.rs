@@ -31,7 +31,7 @@ async fn oidc_options(
     topic: State<Accounts>,
     Anyone(caller): Anyone,
     _: NoQuery,
-    AnonymousJson(request): AnonymousJson<OidcStart>,
+    api::extract::JsonWithin(request): AnonymousJson<OidcStart>,
 ) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.oidc_options(&caller, request).await?)
 }
@@ -45,7 +45,7 @@ async fn oidc_login(
     topic: State<Accounts>,
     Anyone(caller): Anyone,
     _: NoQuery,
-    AnonymousJson(request): AnonymousJson<OidcLogin>,
+    api::extract::JsonWithin(request): AnonymousJson<OidcLogin>,
 ) -> ApiResult<Response> {
     json(StatusCode::CREATED, &topic.oidc_login(&caller, request).await?)
 }

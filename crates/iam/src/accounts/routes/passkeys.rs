@@ -38,7 +38,7 @@ async fn passkey_login(
     topic: State<Accounts>,
     Anyone(caller): Anyone,
     _: NoQuery,
-    AnonymousJson(request): AnonymousJson<PasskeyLogin>,
+    api::extract::JsonWithin(request): AnonymousJson<PasskeyLogin>,
 ) -> ApiResult<Response> {
     json(StatusCode::CREATED, &topic.passkey_login(&caller, request).await?)
 }

@@ -37,7 +37,7 @@ async fn login(
     topic: State<Accounts>,
     Anyone(caller): Anyone,
     _: NoQuery,
-    AnonymousJson(request): AnonymousJson<Login>,
+    api::extract::JsonWithin(request): AnonymousJson<Login>,
 ) -> ApiResult<Response> {
     json(StatusCode::CREATED, &topic.login(&caller, request).await?)
 }

@@ -66,3 +66,19 @@ async fn only_the_approved_evidence_of_a_destruction_is_recorded() {
     globex.ok("carol", DESTRUCTIONS, statement("certificate 1")).await;
     assert!(node.topology().former_nodes[&gone].is_unreadable());
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_the_approved_settings_are_stored_and_no_plan_covers_them() {
+    let globex = Globex::start().await;
+    put(&globex, "carol", "safeguard/changes", json!({})).await;
+    globex.client.add_user("paula", "platform", Grant::whole(Role::PlatformAdmin)).await;
+    let (request, settings) =
+        ("PATCH /v1/settings", |level| json!({"files": {"settings.toml": format!("log = '{level}'")}}));
+    assert_refused(&globex.send("ada", request, settings("warn")).await, 403, "forbidden");
+    let proposal = globex.propose("carol", request, settings("warn")).await;
+    accepted(&globex.vote("paula", proposal, true).await);
+    globex.propose("carol", request, settings("error")).await;
+    assert_eq!(globex.ok("carol", request, settings("warn")).await["version"], 1);
+    let plan = json!({"tenant": "platform", "steps": [{"method": "PATCH", "path": "/v1/settings"}]});
+    assert_refused(&globex.send("carol", "POST /v1/access/plans", plan).await, 422, "steps");
+}

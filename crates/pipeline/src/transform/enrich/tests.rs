@@ -204,11 +204,11 @@ fn a_list_of_addresses_says_where_they_are_or_is_not_taken() {
         ["network,land\n198.51.100.0/24,FR\n", "network,country\n", "network,country\n192.0.2.1,\n", &long, "", "x"]
     {
         write(wrong);
-        assert!(!reloads(&list.0) && Addresses::open(&path).is_err(), "{wrong}");
+        assert!(!reloads(&list.0.load_full().unwrap()) && Addresses::open(&path).is_err(), "{wrong}");
         assert_eq!(of("198.51.100.7").as_deref(), Some("DE"));
     }
     write("network,country\n198.51.100.0/24,FRA\n");
-    assert!(reloads(&list.0));
+    assert!(reloads(&list.0.load_full().unwrap()));
     assert_eq!(of("198.51.100.7").as_deref(), Some("FRA"));
     let toml = folder.path().join("addresses.toml");
     std::fs::write(&toml, "[[row]]\nnetwork = '192.0.2.0/24'\ncountry = 276\n").unwrap();

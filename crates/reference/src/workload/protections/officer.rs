@@ -16,6 +16,7 @@ pub async fn administer(run: Arc<Run>, mut random: Random) {
         match random.below(12) {
             0 => turn(&run, node, Rule::Strict).await,
             1 | 2 => turn(&run, node, Rule::Limit).await,
+            3 if random.percent(50) => swap_by_plan(&run, node).await,
             3 => drop(submit(&run, node, change(TABLES[0], json!({"swap_with": TABLES[1]})), true).await),
             4 | 5 => {
                 let names = if random.percent(60) { json!({"card": "pan"}) } else { json!({"pan": "card"}) };
@@ -111,6 +112,26 @@ async fn submit(run: &Run, node: Node, call: Call, is_guarded: bool) -> Outcome 
         }
     }
     outcome
+}
+
+/// Swaps the tables as the step of a plan, whose approval must count only once.
+async fn swap_by_plan(run: &Run, node: Node) {
+    let (tenant, body) = (&run.protected, json!({"swap_with": TABLES[1]}));
+    let step =
+        json!({"method": "PATCH", "path": format!("/v1/tenants/{PROTECTED}/tables/{}", TABLES[0]), "body": body});
+    let plan = Route::ProposePlan.call(&[]).bearer(&tenant.admin).json(json!({"tenant": PROTECTED, "steps": [step]}));
+    let Outcome::Refused(response) = run.send(node, &plan).await else { return };
+    let Some(number) = response.body["proposal"].as_u64().map(|number| number.to_string()) else { return };
+    run.send(node, &Route::Decide.call(&[&number]).bearer(&tenant.approver).json(json!({"approve": true}))).await;
+    let swap = Route::ChangeTable
+        .call(&[PROTECTED, TABLES[0]])
+        .bearer(&tenant.admin)
+        .header("holdfast-proposal", &number)
+        .json(body);
+    if let [Outcome::Done(_), Outcome::Done(_)] = [run.send(node, &swap).await, run.send(node, &swap).await] {
+        run.violation(Check::Protections, &format!("a step of the plan {number} was taken twice"));
+    }
+    run.send(node, &Route::EndPlan.call(&[&number]).bearer(&tenant.admin)).await;
 }
 
 /// Tries to erase a record if it is restricted. A node that is behind must refuse too.

@@ -8,6 +8,7 @@
 //! detector's state is not stored, so it starts empty on the next leaseholder.
 
 pub(crate) mod change;
+pub(super) mod memo;
 pub(super) mod part;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use detection::engine::{Detector, Effect};
 use detection::rollout::{self, Input, RolloutLimits, SetId};
 use detection::rules::{Difference, RuleSet};
 use detection::{Owner, RawEvent};
+use memo::HeldBack;
 use part::Promotion;
 use part::{Differences, Part};
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,7 +52,9 @@ impl Secondary {
 }
 
 pub(crate) struct Rollouts {
-    limits: RolloutLimits,
+    pub limits: RolloutLimits,
+    /// The version of the settings that has the requested rules.
+    pub version: u64,
     /// The shard's share of the rules that the node has loaded.
     requested: Arc<RuleSet>,
     /// The active rules: the requested ones, except that parts in shadow and failed parts keep their previous rules.
@@ -67,10 +71,11 @@ pub(crate) struct Rollouts {
 }
 
 impl Rollouts {
-    /// Starts with the given active rules, since the previous ones are not available.
+    /// Starts with the given active rules.
     pub fn new(requested: Arc<RuleSet>, limits: RolloutLimits) -> Self {
         Self {
             limits,
+            version: 0,
             active: Arc::clone(&requested),
             active_id: requested.fingerprint(),
             requested,
@@ -82,9 +87,9 @@ impl Rollouts {
         }
     }
 
-    /// Makes rules active without a trial, as a new leaseholder does.
+    /// Makes rules active without a trial.
     pub fn replace(&mut self, rules: Arc<RuleSet>, detector: &mut Detector) {
-        *self = Self { needs_apply: true, ..Self::new(rules, self.limits.clone()) };
+        *self = Self { needs_apply: true, version: self.version, ..Self::new(rules, self.limits.clone()) };
         self.apply(detector);
     }
 
@@ -115,6 +120,7 @@ impl Rollouts {
 
     /// Compares new rules with the active ones: ends the parts that they make obsolete, and starts the new parts.
     fn start_rollouts(&mut self, now_ms: u64, new: Arc<RuleSet>) {
+        let held = self.held_back();
         let mut differences = Differences::new(self.active.differences(&new));
         let mut changes = Vec::new();
         self.parts.retain_mut(|part| match differences.reconcile(part) {
@@ -135,12 +141,39 @@ impl Rollouts {
         let ids: BTreeSet<Arc<str>> = staged.iter().flat_map(|difference| difference.ids.clone()).collect();
         let before = Arc::new(if ids.is_empty() { RuleSet::default() } else { self.active.part(&ids) });
         for difference in staged {
-            let part = Part::new(now_ms, difference, &before, self.limits.clone());
+            let mut part = Part::new(now_ms, difference, &before, self.limits.clone());
+            let earlier = held.iter().find(|one| !one.ids.is_disjoint(&part.ids));
+            part.before_version = earlier.map_or(self.version, |one| one.before_version);
             changes.push(part.change(Kind::Shadow, None));
             self.parts.push(part);
         }
         self.requested = new;
         self.record(changes);
+    }
+
+    pub(crate) fn held_back(&self) -> Vec<HeldBack> {
+        let held = |Part { ids, before_version, now, failure, .. }: &Part| HeldBack {
+            ids: ids.clone(),
+            before_version: *before_version,
+            now: *now,
+            failure: failure.clone(),
+        };
+        self.parts.iter().filter(|part| part.is_held_back()).map(held).collect()
+    }
+
+    /// Gives the parts that were just proposed again what the previous leaseholder knew of them.
+    pub(crate) fn resume(&mut self, held: &[HeldBack]) {
+        for part in &mut self.parts {
+            let Some(known) = held.iter().find(|one| !one.ids.is_disjoint(&part.ids)) else { continue };
+            part.before_version = known.before_version;
+            if let Some(failure) = known.failure.clone().filter(|_| known.now == part.now) {
+                part.fail_again(failure);
+            }
+        }
+        self.changes.retain(|change| change.kind != Kind::Shadow);
+        self.record(
+            self.parts.iter().filter(|part| part.is_in_shadow()).map(|part| part.change(Kind::Shadow, None)).collect(),
+        );
     }
 
     pub fn status(&self, now_ms: u64) -> Status {

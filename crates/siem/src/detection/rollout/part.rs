@@ -26,6 +26,8 @@ pub(super) struct Part {
     pub(super) now: SetId,
     /// The previous rules, including those of other parts that changed at the same time.
     pub(super) before: Arc<RuleSet>,
+    /// The version of the settings that has those.
+    pub(super) before_version: u64,
     rollout: Rollout,
     limits: RolloutLimits,
     /// The reason why the rollout failed. It is not repeated until the part changes.
@@ -42,7 +44,20 @@ impl Part {
         let mut rollout = Rollout::new(was, limits.clone());
         rollout.step(now_ms, Input::Propose { set: now, refused: 0 }, &mut Vec::new());
         let (before, failure) = (Arc::clone(before), None);
-        Self { ids, raises, meanings, was, now, before, rollout, limits, failure, is_applied: false, is_over: false }
+        Self {
+            ids,
+            raises,
+            meanings,
+            was,
+            now,
+            before,
+            before_version: 0,
+            rollout,
+            limits,
+            failure,
+            is_applied: false,
+            is_over: false,
+        }
     }
 
     pub fn step(&mut self, now_ms: u64, input: Input) -> Option<(Kind, Option<Fault>)> {
@@ -59,6 +74,11 @@ impl Part {
         self.is_over = matches!(change.0, Kind::Settled);
         self.failure = change.1.as_ref().map(fault_text);
         Some(change)
+    }
+
+    /// Ends the trial of a part that has failed under an earlier leaseholder.
+    pub(super) fn fail_again(&mut self, failure: String) {
+        (self.rollout, self.failure) = (Rollout::new(self.was, self.limits.clone()), Some(failure));
     }
 
     pub fn change(&self, kind: Kind, why: Option<Fault>) -> Change {

@@ -30,6 +30,11 @@ impl Incidents {
         Ok(RefusedList { notices, total, waiting: self.waiting_notices(filter.sink.as_deref())?, next })
     }
 
+    /// Returns the sinks whose rejected notifications wait for a decision.
+    pub fn rejecting_sinks(&self) -> ApiResult<std::collections::BTreeSet<String>> {
+        Ok(letters(&self.node, None)?.into_iter().map(|one| one.sink.to_string()).collect())
+    }
+
     /// Marks rejected notifications, so that the outbox sends them again.
     pub async fn replay_notices(&self, who: &Who, chosen: ChosenNotices) -> ApiResult<NoticesDone> {
         self.change_rejected(who, chosen, |rejected| rejected.for_replay().put()).await
@@ -50,7 +55,7 @@ impl Incidents {
     }
 
     /// Lists notifications that wait for their sink in this region.
-    fn waiting_notices(&self, sink: Option<&str>) -> ApiResult<Vec<WaitingNotice>> {
+    pub fn waiting_notices(&self, sink: Option<&str>) -> ApiResult<Vec<WaitingNotice>> {
         let mut waiting = Vec::new();
         for one in self.sinks.current().iter().filter(|one| sink.is_none_or(|sink| sink == one.name())) {
             let found = task::waiting(&self.node, one.name());

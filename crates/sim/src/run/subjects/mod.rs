@@ -30,9 +30,15 @@ const RESTRICTION: &str = "/v1/subject-requests/restriction";
 const OPERATIONS: u64 = 25;
 const FAULT_TIME: Duration = Duration::from_secs(3);
 
+const fn has_moves(options: &Options) -> bool {
+    options.seed.is_multiple_of(3)
+}
+
 pub(super) fn shape(options: &Options) -> Shape {
     let nodes = if options.seed.is_multiple_of(10) { crate::setup::NODES } else { 1 };
-    Shape { regions: 2, nodes, has_backups: true, ..super::model::shape(&options.swarm()) }
+    let usual = super::model::shape(&options.swarm());
+    let groups = if has_moves(options) { 2 } else { usual.groups };
+    Shape { regions: 2, nodes, groups, has_backups: true, ..usual }
 }
 
 pub(super) async fn play(options: Options, world: &mut World, report: &mut Report) -> Result<(), String> {
@@ -50,7 +56,7 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
         (report.operations, report.acknowledged) =
             (report.operations + 2 * OPERATIONS, report.acknowledged + one + other);
         settle(world, Instant::now() + HEAL_WITHIN, || unsettled(world)).await?;
-        if options.seed.is_multiple_of(3) {
+        if has_moves(&options) {
             relocate(&paula, &regions, &mut random).await?;
             settle(world, Instant::now() + HEAL_WITHIN, || unsettled(world)).await?;
         }

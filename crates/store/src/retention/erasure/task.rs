@@ -464,7 +464,7 @@ impl Work<'_> {
     /// may still have the data.
     async fn report_erased(&self, values: u64) -> Result<(), ErasureError> {
         let now_ms = self.node.world.clock.wall_ms();
-        let backups_until_ms = self.topic.backups_kept_ms.map(|kept_ms| now_ms + kept_ms);
+        let backups_until_ms = self.topic.backups_kept_ms.lock().map(|kept_ms| now_ms + kept_ms);
         let erased = Erased { at_ms: now_ms, values, backups_until_ms };
         self.report(ErasureChange::Erased(self.id, self.node.region.id, erased)).await
     }

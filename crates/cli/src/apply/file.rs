@@ -1,0 +1,97 @@
+//! The file of `holdfast apply`. A section or key that it lacks is left as it is.
+
+use anyhow::{Context as _, Result};
+use iam::types::ConceptView;
+use recordings::types::{BucketRetention, BucketVersioning};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::Path;
+use store::types::{FieldSpec, Quota};
+use toml::de::DeTable;
+
+pub(super) const PLATFORM: &str = "platform";
+
+pub(super) type Section<T> = Option<BTreeMap<String, T>>;
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Description {
+    pub tenant: String,
+    /// Whether the entries of its registers are marked as made up.
+    pub sample: Option<bool>,
+    pub regions: Option<Vec<String>>,
+    pub continuity_class: Option<u8>,
+    pub quota: Option<Quota>,
+    pub people: Section<Person>,
+    pub tables: Section<Table>,
+    pub buckets: Section<Bucket>,
+    /// The periods of a tenant's tables and buckets, or of the platform's logs.
+    pub retention: Section<String>,
+    pub access: Option<ConceptView>,
+    /// The entries by kind and id: `title`, `owner`, `expires` and the fields of the kind.
+    pub registers: Section<BTreeMap<String, toml::Table>>,
+    pub escalation: Option<toml::Table>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Person {
+    pub name: String,
+    pub email: Option<String>,
+    pub superior: Option<String>,
+    /// The roles that are assigned directly, for all tables.
+    pub roles: Option<Vec<String>>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Table {
+    pub fields: Vec<FieldSpec>,
+    pub indexes: Option<Vec<Vec<String>>>,
+    pub unique_indexes: Option<Vec<Vec<String>>>,
+    pub strong: Option<bool>,
+    pub history_days: Option<u16>,
+    pub expires_at: Option<String>,
+    pub combine_reads: Option<bool>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Bucket {
+    pub versioning: Option<BucketVersioning>,
+    pub object_lock: Option<bool>,
+    pub default_retention: Option<BucketRetention>,
+    pub remote_copies: Option<u8>,
+}
+
+pub(super) struct File {
+    name: String,
+    text: String,
+    pub wanted: Description,
+}
+
+impl File {
+    pub fn read(path: &Path) -> Result<Self> {
+        let (name, text) = (path.display().to_string(), node::config::read(path)?);
+        Ok(Self { wanted: toml::from_str(&text).with_context(|| name.clone())?, name, text })
+    }
+
+    /// Returns `FILE:LINE: KEYS`, with the line of as many of the keys as the file has.
+    pub fn place(&self, keys: &[impl AsRef<str>]) -> String {
+        let (keys, root) = (Vec::from_iter(keys.iter().map(AsRef::as_ref)), DeTable::parse(&self.text).ok());
+        let (mut table, mut start) = (root.as_ref().map(|root| root.get_ref()), 0);
+        for key in &keys {
+            let Some((found, value)) = table.and_then(|table| table.iter().find(|(known, _)| known.get_ref() == key))
+            else {
+                break;
+            };
+            (table, start) = (value.get_ref().as_table(), found.span().start);
+        }
+        format!("{}:{}: {}", self.name, self.text[..start].matches('\n').count() + 1, keys.join("."))
+    }
+}
+
+/// Returns the items of a section.
+pub(super) fn items<T>(section: &Section<T>) -> impl Iterator<Item = (&String, &T)> {
+    section.iter().flatten()
+}

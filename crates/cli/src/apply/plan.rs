@@ -1,0 +1,433 @@
+//! The requests that lead from what exists to what a file describes.
+//!
+//! A second approver ends a tenant's set-up. So everything that would then need an approval comes before that step.
+
+use super::file::{Description, File, PLATFORM, Person, Section, items};
+use super::present::{ESCALATION, OPERATOR, OWN, Present};
+use super::tables::{self, differing};
+use crate::access::policy::{self, without_null};
+use crate::host::init::generate_password;
+use crate::terminal::show;
+use anyhow::{Context as _, Result, bail, ensure};
+use controls::registers::kinds::Kind;
+use controls::registers::values::spelled;
+use holdfast_client::encode;
+use iam::types::PlanStep;
+use replica::world::SystemEntropy;
+use serde_json::Value::Null;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The registers that come before the access policy, and those that end the plan, each after what it refers to.
+const EARLY: [&str; 5] = ["nda", "recipient", "categories", "agreement", "application"];
+const LATE: [&str; 2] = ["safeguard", "plan"];
+
+pub(super) struct Step {
+    /// The keys of the file that ask for it.
+    pub keys: Vec<String>,
+    /// The change in words.
+    pub lines: Vec<String>,
+    pub request: PlanStep,
+    /// A header with a precondition.
+    pub condition: Option<(&'static str, String)>,
+}
+
+#[derive(Default)]
+pub(super) struct Plan {
+    pub steps: Vec<Step>,
+    /// The differences that stay, and the sections that others apply.
+    pub notes: Vec<String>,
+    /// Whether it creates the tenant.
+    pub is_new: bool,
+}
+
+struct Planner<'a> {
+    file: &'a File,
+    wanted: &'a Description,
+    present: &'a Present,
+    /// The path of the tenant.
+    path: String,
+    deletes: bool,
+    plan: Plan,
+    /// The steps that remove something. They come last, once nothing refers to that.
+    removals: Vec<Step>,
+}
+
+impl Plan {
+    pub fn new(file: &File, present: &Present, deletes: bool) -> Result<Self> {
+        let (wanted, plan) = (&file.wanted, Self { is_new: !present.exists, ..Self::default() });
+        let path = format!("/v1/tenants/{}", encode(&wanted.tenant));
+        let mut planner = Planner { file, wanted, present, path, deletes, plan, removals: Vec::new() };
+        planner.tenant()?;
+        planner.people(false)?;
+        planner.buckets();
+        planner.tables();
+        planner.retention()?;
+        planner.escalation()?;
+        planner.registers(true)?;
+        planner.people(true)?;
+        planner.access();
+        planner.registers(false)?;
+        let Planner { mut plan, removals, .. } = planner;
+        plan.steps.extend(removals.into_iter().rev());
+        for who in BTreeSet::from_iter(present.unread.iter().map(|(_, who)| who)) {
+            let sections = present.unread.iter().filter(|(_, other)| other == who).map(|(section, _)| section);
+            plan.notes.push(format!("Not compared, and left to {who}: {}.", show::list(sections)));
+        }
+        Ok(plan)
+    }
+}
+
+fn step(sign: char, keys: &[&str], (method, path): (&str, &str), body: &Value) -> Step {
+    let request = PlanStep { method: method.into(), path: path.into(), body: without_null(body) };
+    let details = if method == "PATCH" { policy::differences(&Null, body) } else { Vec::new() };
+    let lines = [format!("{sign} {}", keys.join("."))]
+        .into_iter()
+        .chain(details.iter().map(|line| format!("    {}", &line[2..])));
+    Step { keys: keys.iter().map(ToString::to_string).collect(), lines: lines.collect(), request, condition: None }
+}
+
+impl Planner<'_> {
+    fn create(&mut self, keys: &[&str], request: (&str, &str), body: &Value) {
+        self.plan.steps.push(step('+', keys, request, body));
+    }
+
+    fn patch(&mut self, keys: &[&str], path: &str, members: serde_json::Map<String, Value>) {
+        self.plan.steps.extend((!members.is_empty()).then(|| step('~', keys, ("PATCH", path), &members.into())));
+    }
+
+    /// Adds a request that replaces a whole object, if its two forms differ.
+    fn replace(
+        &mut self,
+        keys: &[&str],
+        request: (&str, &str),
+        body: &Value,
+        [old, new]: [&Value; 2],
+    ) -> Option<&mut Step> {
+        let (mut made, differences) =
+            (step(if old.is_null() { '+' } else { '~' }, keys, request, body), policy::differences(old, new));
+        (old.is_null() || !differences.is_empty()).then_some(())?;
+        made.lines.truncate(1);
+        made.lines.extend(differences.iter().filter(|_| !old.is_null()).map(|line| format!("    {line}")));
+        self.plan.steps.push(made);
+        self.plan.steps.last_mut()
+    }
+
+    /// Returns whether something that the file lacks is to go, and otherwise says that it stays.
+    fn may_remove(&mut self, what: &str) -> bool {
+        self.plan.notes.extend((!self.deletes).then(|| format!("Not in the file, and kept without --delete: {what}")));
+        self.deletes
+    }
+
+    fn remove(&mut self, keys: &[&str], request: (&str, &str), body: &Value) {
+        if self.may_remove(&keys.join(".")) {
+            self.removals.push(step('-', keys, request, body));
+        }
+    }
+
+    fn tenant(&mut self) -> Result<()> {
+        let (Description { tenant, regions, continuity_class, quota, .. }, is) = (self.wanted, &self.present.is);
+        let foreign =
+            if tenant == PLATFORM { &["tables", "buckets", "quota", "continuity_class"][..] } else { &["escalation"] };
+        if let Some(key) = foreign.iter().find(|key| !json!(self.wanted)[**key].is_null()) {
+            bail!(
+                "{}: this belongs into the file of {}",
+                self.file.place(&[key]),
+                if tenant == PLATFORM { "a customer" } else { "the platform" }
+            );
+        }
+        if self.plan.is_new {
+            self.create(
+                &["tenant"],
+                ("POST", "/v1/tenants"),
+                &json!({"name": tenant, "allowed_regions": regions, "continuity_class": continuity_class}),
+            );
+        }
+        // A move has a plan of its own, with losses to accept, and may take days.
+        if let Some((new, old)) = regions
+            .as_ref()
+            .zip(is.regions.as_ref())
+            .filter(|(new, old)| BTreeSet::from_iter(*new) != BTreeSet::from_iter(*old))
+        {
+            let command = if tenant == PLATFORM {
+                "cluster add-node".into()
+            } else {
+                format!("tenants move {tenant} --regions {}", new.join(","))
+            };
+            bail!(
+                "{}: it is in {}: write that, or first run `holdfast {command}`",
+                self.file.place(&["regions"]),
+                old.join(", ")
+            );
+        }
+        if let Some((_, old)) = continuity_class.zip(is.continuity_class).filter(|(new, old)| new != old) {
+            bail!("{}: it is {old}, and cannot be changed", self.file.place(&["continuity_class"]));
+        }
+        match differing(&json!({"quota": is.quota}), &json!({"quota": quota})) {
+            changes if self.present.is_operator || changes.is_empty() => {
+                self.patch(&["quota"], &self.path.clone(), changes)
+            }
+            _ => self.plan.notes.push(format!("The quota differs, and is left to {OPERATOR}.")),
+        }
+        Ok(())
+    }
+
+    /// Plans the people who depend on a new administrator, or all others.
+    fn people(&mut self, is_late: bool) -> Result<()> {
+        let (Some(wanted), Some(known)) = (&self.wanted.people, &self.present.is.people) else { return Ok(()) };
+        let is_admin = |person: &Person| {
+            person.roles.iter().flatten().any(|role| role == "tenant-admin" || role == "platform-admin")
+        };
+        let is_new_admin =
+            |login: &String| wanted.get(login).is_some_and(is_admin) && !known.get(login).is_some_and(is_admin);
+        if !self.present.is_own {
+            if is_late && self.present.users.is_empty() {
+                let first = wanted.iter().find(|(_, person)| is_admin(person));
+                let (login, person) = first
+                    .with_context(|| format!("{}: give one the role tenant-admin", self.file.place(&["people"])))?;
+                self.create_person(login, person);
+            }
+            self.plan
+                .notes
+                .extend(is_late.then(|| format!("All people but the first administrator are left to {OWN}.")));
+            return Ok(());
+        }
+        for (login, person) in wanted.iter().filter(|(login, _)| is_new_admin(login) == is_late) {
+            self.person(login, person);
+        }
+        for (login, Person { superior, .. }) in wanted {
+            let exists = |login: &String| wanted.contains_key(login) || known.contains_key(login);
+            ensure!(
+                superior.iter().all(exists),
+                "{}: there is no such person",
+                self.file.place(&["people", login, "superior"])
+            );
+            let is_disabled = self.present.users.iter().any(|user| user.login == *login && user.disabled);
+            if superior.iter().chain([login]).any(is_new_admin) == is_late && !is_disabled {
+                let changes = differing(&json!(known.get(login)), &json!({"superior": superior}));
+                self.patch(&["people", login], &format!("/v1/access/people/{}", encode(login)), changes);
+            }
+        }
+        for login in
+            known.keys().filter(|login| is_late && !wanted.contains_key(*login) && **login != self.present.login)
+        {
+            self.remove(
+                &["people", login],
+                ("PATCH", &format!("/v1/users/{}", encode(login))),
+                &json!({"disabled": true}),
+            );
+        }
+        Ok(())
+    }
+
+    fn create_person(&mut self, login: &str, person: &Person) {
+        let grants = Vec::from_iter(person.roles.iter().flatten().map(|role| json!({"role": role})));
+        let (tenant, password) =
+            (Some(&self.wanted.tenant).filter(|name| *name != PLATFORM), generate_password(login, &SystemEntropy));
+        let body =
+            json!({"login": login, "person": person.name, "tenant": tenant, "grants": grants, "password": password});
+        self.create(&["people", login], ("POST", "/v1/users"), &body);
+    }
+
+    fn person(&mut self, login: &str, person: &Person) {
+        let (keys, path) = (["people", login], format!("/v1/users/{}", encode(login)));
+        let Some(user) = self.present.users.iter().find(|user| user.login == login) else {
+            self.create_person(login, person);
+            return self.patch(&keys, &path, differing(&Null, &json!({"email": person.email})));
+        };
+        // An outdated file must not bring a leaver back.
+        if user.disabled {
+            return self
+                .plan
+                .notes
+                .push(format!("{login} stays disabled, unless you run `holdfast users enable {login}`."));
+        }
+        let mut grants = user.grants.clone();
+        if let Some(roles) = &person.roles {
+            grants.retain(|one| {
+                one.tables.is_some()
+                    || roles.contains(&one.role)
+                    || !self.may_remove(&format!("the role {} of {login}", one.role))
+            });
+            let lacking =
+                roles.iter().filter(|role| !user.grants.iter().any(|one| one.role == **role && one.tables.is_none()));
+            grants.extend(lacking.map(|role| iam::types::Grant { role: role.clone(), tables: None }));
+        }
+        self.patch(
+            &keys,
+            &path,
+            differing(&json!(user), &json!({"person": person.name, "email": person.email, "grants": grants})),
+        );
+    }
+
+    fn buckets(&mut self) {
+        let (Some(known), path) = (&self.present.is.buckets, format!("{}/buckets", self.path)) else { return };
+        for (name, bucket) in items(&self.wanted.buckets) {
+            match known.get(name) {
+                Some(old) => {
+                    self.patch(&["buckets", name], &format!("{path}/{name}"), differing(&json!(old), &json!(bucket)))
+                }
+                None => self.create(&["buckets", name], ("POST", &path), &named(name, json!(bucket))),
+            }
+        }
+        for name in beyond(known, &self.wanted.buckets) {
+            self.remove(&["buckets", name], ("DELETE", &format!("{path}/{name}")), &Null);
+        }
+    }
+
+    fn tables(&mut self) {
+        let (Some(wanted), Some(known), path) =
+            (&self.wanted.tables, &self.present.is.tables, format!("{}/tables", self.path))
+        else {
+            return;
+        };
+        for (name, table) in tables::in_order(wanted) {
+            let Some([mut changes, removals]) = known.get(name).map(|old| tables::changes(old, table)) else {
+                self.create(&["tables", name], ("POST", &path), &named(name, json!(table)));
+                continue;
+            };
+            changes.extend(removals.into_iter().filter(|(what, list)| {
+                self.may_remove(&format!("the {} {list} of {name}", what.rsplit('_').next().unwrap_or(what)))
+            }));
+            self.patch(&["tables", name], &format!("{path}/{name}"), changes);
+        }
+        for (name, _) in tables::in_order(known).into_iter().filter(|(name, _)| !wanted.contains_key(*name)) {
+            self.remove(&["tables", name], ("DELETE", &format!("{path}/{name}")), &Null);
+        }
+    }
+
+    fn retention(&mut self) -> Result<()> {
+        let (known, tenant, request) = (&self.present.is.retention, &self.wanted.tenant, ("PATCH", "/v1/retention"));
+        for (name, period) in items(&self.wanted.retention) {
+            let ms = model::duration::parse(period).with_context(|| self.file.place(&["retention", name]))?;
+            let Some(old) = known.as_ref().map(|known| known.get(name)) else { continue };
+            if self.plan.is_new {
+                self.plan.notes.push(format!("The retention of {name} waits for its table: repeat this after {OWN}."));
+                continue;
+            }
+            let body = match tenant.as_str() {
+                PLATFORM => json!({"logs": {name: ms / 1_000}}),
+                _ => json!({"tables": [{"tenant": tenant, "table": name, "seconds": ms / 1_000}]}),
+            };
+            let forms = [json!({"deleted after": old}), json!({"deleted after": model::duration::format(ms)})];
+            self.replace(&["retention", name], request, &body, forms.each_ref());
+        }
+        for name in known.iter().filter(|_| tenant != PLATFORM).flat_map(|known| beyond(known, &self.wanted.retention))
+        {
+            self.remove(&["retention", name], request, &json!({"tables": [{"tenant": tenant, "table": name}]}));
+        }
+        Ok(())
+    }
+
+    fn escalation(&mut self) -> Result<()> {
+        let is_read = self.present.unread.iter().all(|(section, _)| *section != "escalation");
+        let Some(wanted) = self.wanted.escalation.as_ref().filter(|_| is_read) else { return Ok(()) };
+        let (body, forms) =
+            (json!({"text": toml::to_string(wanted)?}), [json!(self.present.is.escalation), json!(wanted)]);
+        let condition =
+            self.present.escalation_tag.clone().map_or(("if-none-match", "*".into()), |tag| ("if-match", tag));
+        if let Some(step) = self.replace(&["escalation"], ("PUT", ESCALATION), &body, forms.each_ref()) {
+            step.condition = Some(condition);
+        }
+        Ok(())
+    }
+
+    fn access(&mut self) {
+        let (Some(wanted), Some(known)) = (&self.wanted.access, &self.present.is.access) else { return };
+        let [mut old, mut new] = [known, wanted].map(|policy| without_null(&json!(policy)));
+        (old["version"], new["version"]) = (self.present.policy_version.into(), self.present.policy_version.into());
+        let is_absent = |value: &Value| value.is_null() || *value == json!([]);
+        for (part, value) in old.as_object().into_iter().flatten().filter(|(_, value)| !is_absent(value)) {
+            if value.is_array() && is_absent(&new[part]) && !self.may_remove(&format!("access.{part}")) {
+                new[part] = value.clone();
+            }
+            for (name, item) in value.as_object().into_iter().flatten() {
+                if !is_absent(item) && is_absent(&new[part][name]) && !self.may_remove(&format!("access.{part}.{name}"))
+                {
+                    new[part][name] = item.clone();
+                }
+            }
+        }
+        self.replace(&["access"], ("PUT", policy::PATH), &new, [&old, &new]);
+    }
+
+    fn registers(&mut self, is_early: bool) -> Result<()> {
+        let (Some(all), none) = (&self.present.is.registers, BTreeMap::new()) else { return Ok(()) };
+        let mut kinds = Vec::from_iter(
+            items(&self.wanted.registers).filter(|(kind, _)| EARLY.contains(&kind.as_str()) == is_early),
+        );
+        kinds.sort_by_key(|(kind, _)| (EARLY.iter().chain(&LATE).position(|known| known == kind), *kind != "site"));
+        for (kind, entries) in kinds {
+            let names = || show::list(self.present.kinds.iter().map(|one| &one.name));
+            let form = self.present.kinds.iter().find(|one| one.name == *kind);
+            let form = form.with_context(|| {
+                format!("{}: a file describes these registers: {}", self.file.place(&["registers", kind]), names())
+            })?;
+            let (known, path) =
+                (all.get(kind).unwrap_or(&none), |id: &str| format!("/v1/registers/{kind}/{}", encode(id)));
+            for (id, entry) in entries {
+                let keys = ["registers", kind, id];
+                let old = known.get(id).map(|old| entry_body(form, old)).transpose()?.unwrap_or_default();
+                let mut new = entry_body(form, entry).with_context(|| self.file.place(&keys))?;
+                for member in ["title", "owner", "expires_ms"] {
+                    new[member] = new.get(member).unwrap_or(&old[member]).clone();
+                }
+                for (name, value) in old["fields"].as_object().into_iter().flatten() {
+                    if new["fields"][name].is_null() && !self.may_remove(&format!("{}.{name}", keys.join("."))) {
+                        new["fields"][name] = value.clone();
+                    }
+                }
+                let mut body = new.clone();
+                body["sample"] = self.wanted.sample.into();
+                self.replace(&keys, ("PUT", &path(id)), &body, [&old, &new]);
+            }
+            for id in known.keys().filter(|id| !entries.contains_key(*id)) {
+                self.remove(&["registers", kind, id], ("DELETE", &path(id)), &Null);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn named(name: &str, mut body: Value) -> Value {
+    body["name"] = name.into();
+    body
+}
+
+fn beyond<'a, T>(known: &'a BTreeMap<String, T>, wanted: &'a Section<T>) -> impl Iterator<Item = &'a String> {
+    known.keys().filter(|name| wanted.as_ref().is_some_and(|wanted| !wanted.contains_key(*name)))
+}
+
+/// Returns an entry as the API takes it, in one spelling. A field that is named like `title` stands under `fields`.
+fn entry_body(kind: &Kind, entry: &toml::Table) -> Result<Value> {
+    fn text(value: &toml::Value) -> String {
+        match value {
+            toml::Value::String(text) => Vec::from_iter(text.split_whitespace()).join(" "),
+            toml::Value::Boolean(is_so) => if *is_so { "yes" } else { "no" }.into(),
+            toml::Value::Array(list) => Vec::from_iter(list.iter().map(text)).join(","),
+            toml::Value::Datetime(time) => time.to_string(),
+            other => other.to_string(),
+        }
+    }
+    let mut body = json!({"fields": {}});
+    for (name, value) in entry {
+        let form = kind.field(name);
+        match (name.as_str(), value.as_table(), form) {
+            ("title" | "owner", ..) => body[name] = text(value).into(),
+            ("expires", ..) => {
+                body["expires_ms"] =
+                    controls::registers::dates::parse(&text(value), None).map_err(anyhow::Error::msg)?.into()
+            }
+            ("fields", Some(inner), _) => {
+                inner.iter().for_each(|(name, value)| body["fields"][name] = text(value).into())
+            }
+            (_, _, Some(form)) => body["fields"][name] = spelled(form, &text(value)).into(),
+            (_, _, None) if kind.name != "categories" => bail!(
+                "there is no field {name}: see `holdfast registers kinds`; evidence is given with `holdfast registers attest`"
+            ),
+            _ => body["fields"][name] = text(value).into(),
+        }
+    }
+    body["fields"].as_object_mut().into_iter().for_each(|fields| fields.retain(|_, value| value != ""));
+    Ok(body)
+}

@@ -1,0 +1,57 @@
+//! The difference between a table and its description.
+
+use super::file::Table;
+use crate::access::policy::without_null;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use store::types::FieldSpec;
+
+/// Returns the members that `wanted` has and `present` has otherwise.
+pub(super) fn differing(present: &Value, wanted: &Value) -> Map<String, Value> {
+    let (present, wanted) = (without_null(present), without_null(wanted));
+    wanted.as_object().cloned().into_iter().flatten().filter(|(name, value)| present[name] != *value).collect()
+}
+
+/// Returns the members of the request that changes a table: those that remove nothing, and the others.
+pub(super) fn changes(present: &Table, wanted: &Table) -> [Map<String, Value>; 2] {
+    let named =
+        |table: &Table, field: &FieldSpec| table.fields.iter().find(|one| one.name == field.name).map(with_defaults);
+    let fields = wanted.fields.iter().filter(|field| named(present, field) != Some(with_defaults(field)));
+    let (changed, added): (Vec<_>, Vec<_>) = fields.partition(|field| named(present, field).is_some());
+    let retired = present.fields.iter().filter(|field| named(wanted, field).is_none()).map(|field| &field.name);
+    let beyond = |all: &Option<Vec<Vec<String>>>, known: &Option<Vec<Vec<String>>>| {
+        Vec::from_iter(
+            all.iter().flatten().filter(|index| known.as_ref().is_some_and(|known| !known.contains(index))).cloned(),
+        )
+    };
+    let mut growing = differing(&json!(present), &json!(wanted));
+    growing.retain(|_, value| !value.is_array());
+    let lists = |all: Value| all.as_object().cloned().into_iter().flatten().filter(|(_, list)| *list != json!([]));
+    growing.extend(lists(json!({
+        "add_fields": added,
+        "change_fields": changed,
+        "add_indexes": beyond(&wanted.indexes, &present.indexes),
+        "add_unique_indexes": beyond(&wanted.unique_indexes, &present.unique_indexes),
+    })));
+    let dropped = [beyond(&present.indexes, &wanted.indexes), beyond(&present.unique_indexes, &wanted.unique_indexes)];
+    [growing, lists(json!({"retire_fields": Vec::from_iter(retired), "drop_indexes": dropped.concat()})).collect()]
+}
+
+fn with_defaults(field: &FieldSpec) -> Value {
+    let mut all = json!({"merge": "lww", "required": false});
+    differing(&all, &json!(field)).into_iter().for_each(|(name, value)| all[name] = value);
+    all
+}
+
+/// Orders tables so that each follows those that it refers to.
+pub(super) fn in_order(all: &BTreeMap<String, Table>) -> Vec<(&String, &Table)> {
+    let (mut left, mut ordered) = (Vec::from_iter(all), Vec::new());
+    while !left.is_empty() {
+        let waits = |name: &String, target: &String| target != name && left.iter().any(|(other, _)| *other == target);
+        let next = left.iter().position(|(name, table)| {
+            !table.fields.iter().flat_map(|field| &field.references).any(|target| waits(name, target))
+        });
+        ordered.push(left.remove(next.unwrap_or(0)));
+    }
+    ordered
+}

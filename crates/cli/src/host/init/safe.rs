@@ -1,0 +1,89 @@
+//! `holdfast init --safe`: the answers that it needs, its first settings, and the folder of its backup zone.
+
+use super::options::Init;
+use crate::terminal::prompt;
+use anyhow::{Context as _, Result, ensure};
+use backup::cipher::Identities;
+use node::settings::files::{Files, ROOT};
+use std::io::IsTerminal as _;
+use std::path::{PathBuf, absolute};
+use toml::Value;
+
+pub(super) const ZONE: &str = "backup-zone";
+pub(super) const ROOT_KEYS: &str = "root-keys";
+pub(super) const CREDENTIALS: &str = "secrets/backup.credentials";
+
+pub(super) struct Safe {
+    /// The folder of the root keys, on the nodes' machines.
+    pub root_keys: PathBuf,
+    to: String,
+    /// The line `bucket = …`, if the destination is one.
+    pub bucket: String,
+    pub private_key: String,
+    public_key: String,
+}
+
+impl Safe {
+    pub fn ask(init: &Init) -> Result<Self> {
+        let root_keys = absolute(answer(
+            init.root_keys.as_deref(),
+            "--root-keys",
+            "the folder of the root keys, on another disk than the data",
+        )?)?;
+        let mut to = answer(
+            init.backup_to.as_deref(),
+            "--backup-to",
+            "the destination of backups at another site, as a folder or s3://BUCKET/PREFIX",
+        )?;
+        let mut bucket = String::new();
+        if to.starts_with("s3://") {
+            let endpoint = answer(init.backup_endpoint.as_deref(), "--backup-endpoint", "the URL of the S3 server")?;
+            ensure!(endpoint.starts_with("https://"), "--backup-endpoint: write https://…");
+            let region = answer(
+                init.backup_region.as_deref(),
+                "--backup-region",
+                "the region of the bucket, such as us-east-1",
+            )?;
+            bucket = format!(
+                "bucket = {{ endpoint = {}, region = {}, credentials = \"{CREDENTIALS}\" }}\n",
+                Value::from(endpoint),
+                Value::from(region)
+            );
+        } else {
+            ensure!(!to.contains("://"), "--backup-to: a folder, or s3://BUCKET/PREFIX");
+            to = absolute(&to)?.display().to_string();
+            if init.machines.is_none() {
+                std::fs::create_dir_all(&to).with_context(|| to.clone())?;
+            }
+        }
+        let (private_key, public_key) = Identities::generate();
+        Ok(Self { root_keys, to, bucket, private_key, public_key })
+    }
+
+    pub fn settings(&self) -> Result<Files> {
+        let (Self { bucket, public_key, .. }, to) = (self, Value::from(self.to.as_str()));
+        let zone = Identities::parse(&self.private_key)?.signing_key().verifying_key().to_base64();
+        let text = format!(
+            "log = \"info\"\n\n[backup]\nto = {to}\n{bucket}recipients = [\"{public_key}\"]\nzone = \"{zone}\"\n\
+             # The entry of the register of recipients that runs the destination.\nrecipient = \"vault\"\n"
+        );
+        Ok([(ROOT.to_owned(), text)].into())
+    }
+
+    /// Returns the configuration of the backup zone. `signers` has a line for each region.
+    pub fn zone(&self, signers: &str) -> String {
+        let (from, bucket) = (Value::from(self.to.as_str()), &self.bucket);
+        format!(
+            "zone = \"backup\"\nidentity = \"backup.key\"\ndata = \"data\"\nfrom = {from}\n{bucket}\n[regions]\n{signers}"
+        )
+    }
+}
+
+fn answer(given: Option<&str>, option: &str, what: &str) -> Result<String> {
+    let text = match given {
+        None if std::io::stdin().is_terminal() => prompt::line(&format!("Enter {what}:"))?,
+        given => given.unwrap_or_default().to_owned(),
+    };
+    ensure!(!text.is_empty(), "--safe needs {option}: {what}");
+    Ok(text)
+}

@@ -1,0 +1,97 @@
+//! Routes for plans: proposals that cover several requests.
+
+use super::Workflow;
+use crate::types::{ApprovedPlan, NewPlan, PlanStep};
+use api::extract::{Json, NoQuery, Path, State};
+use api::openapi::parameters::ProposalDoc;
+use api::response::json;
+use api::types::Who;
+use api::{ApiResult, Problem};
+use axum::response::{IntoResponse as _, Response};
+use http::StatusCode;
+use identity::Action;
+use identity::strict::ProposalStage;
+use machine::compat::since;
+use machine::control::plan::PlanChange;
+use machine::control::{ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+use replica::Node;
+use replica::audit_log::record::described;
+use replica::control::OLD_NODES;
+use replica::problems::failed_in_control;
+use serde_json::json;
+use std::sync::Arc;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+const STEPS_BYTES_MAX: usize = 256 << 10;
+/// The routes whose requests say all that they do. A rollback of settings, for one, does not.
+const PLANNED: [&str; 7] = ["tenants", "users", "access/", "registers/", "retention", "bia", "escalation/"];
+
+pub(super) fn router() -> OpenApiRouter<Arc<Workflow>> {
+    OpenApiRouter::new().routes(routes!(propose_plan)).routes(routes!(end_plan))
+}
+
+/// Propose several requests at once
+///
+/// Under change control this is refused with `approval-required` until its proposal is approved. Then send each request
+/// once, with the header `Holdfast-Proposal`. Each still needs the permission of its route.
+#[utoipa::path(post, path = "/v1/access/plans", tag = "access", request_body = NewPlan,
+    responses((status = 200, body = ApprovedPlan)))]
+async fn propose_plan(topic: State<Workflow>, who: Who, _: NoQuery, plan: Json<NewPlan>) -> ApiResult<Response> {
+    let (node, NewPlan { tenant: name, steps, always }) = (&*topic.node, plan.value);
+    node.permit(&who, Action::UserManage, who.session.tenant(), "proposals").await?;
+    let is_managed = |id: &_| node.capability(&who.session).permits(Action::UserManage, *id).is_ok();
+    let tenant =
+        node.control().tenant(&name).map(|one| one.id).filter(is_managed).ok_or(Problem::not_found("tenant"))?;
+    let steps = steps.into_iter().map(step_text).collect::<ApiResult<Vec<String>>>()?;
+    if !always && !node.control().controls_changes(tenant) {
+        node.viewed(&who, "proposals").await?;
+        return json(StatusCode::OK, &ApprovedPlan { proposal: None });
+    } else if !(1..=STEPS_BYTES_MAX).contains(&steps.iter().map(String::len).sum()) {
+        return Err(Problem::invalid("steps", format!("1 to {STEPS_BYTES_MAX} bytes: split the plan")));
+    }
+    let draft = AuditDraft { tenant: Some(name), ..node.draft(&who, audit::Action::ProposalOpen) };
+    let draft = described(draft, "proposals".into(), &json!({"effects": steps}));
+    match submit(node, &who, PlanChange::Propose(tenant, steps), draft).await? {
+        ControlOutcome::Proposed(plan) if plan.stage == ProposalStage::Approved => {
+            json(StatusCode::OK, &ApprovedPlan { proposal: Some(plan.id) })
+        }
+        ControlOutcome::Proposed(plan) => Err(Problem::ApprovalRequired { proposal: plan.id }),
+        _ => Err(Problem::Internal),
+    }
+}
+
+fn step_text(PlanStep { method, path, body }: PlanStep) -> ApiResult<String> {
+    let is_planned = path.strip_prefix("/v1/").is_some_and(|rest| PLANNED.iter().any(|start| rest.starts_with(start)));
+    if !is_planned || path.contains(' ') || !["POST", "PUT", "PATCH", "DELETE"].contains(&method.as_str()) {
+        return Err(Problem::invalid("steps", format!("each is a change below /v1/ of: {}", PLANNED.join(", "))));
+    }
+    Ok(api::plan::step_text(&method, &path, body))
+}
+
+/// Close a plan that you have carried out
+#[utoipa::path(delete, path = "/v1/access/plans/{number}", tag = "access", params(ProposalDoc),
+    responses((status = 204, description = "Its proposal is done.")))]
+async fn end_plan(topic: State<Workflow>, who: Who, Path(id): Path<u64>, _: NoQuery) -> ApiResult<Response> {
+    topic.node.permit(&who, Action::UserManage, who.session.tenant(), "proposals").await?;
+    submit(&topic.node, &who, PlanChange::End(id), topic.node.draft(&who, audit::Action::ProposalDone)).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// Lets this request use the approval of a plan.
+pub async fn begin_step(node: &Node, who: &Who, proposal: u64, step: String) -> ApiResult<()> {
+    node.permit(who, Action::UserManage, who.session.tenant(), "proposals").await?;
+    submit(node, who, PlanChange::Begin(proposal, step), node.draft(who, audit::Action::View)).await.map(drop)
+}
+
+async fn submit(node: &Node, who: &Who, change: PlanChange, draft: AuditDraft) -> ApiResult<ControlOutcome> {
+    if node.control().edition < since::SETTINGS {
+        return Err(Problem::conflict(OLD_NODES));
+    }
+    let command = ControlCommand::Plan { by: who.session.user(), change, draft };
+    match node.propose_control(&command).await.map_err(failed_in_control)? {
+        ControlOutcome::Forbidden(reason) => Err(Problem::forbidden(reason)),
+        outcome => Ok(outcome),
+    }
+}

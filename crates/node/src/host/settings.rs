@@ -1,0 +1,201 @@
+//! Switches the running node to each version of the stored settings.
+//!
+//! An area that this node cannot run keeps its last good settings, leaves its tasks to other nodes, and is retried.
+
+use super::telemetry;
+use crate::config::Config;
+use crate::settings::files::unpack;
+use crate::settings::install::{self, Area, Faults, Installed, Rules};
+use crate::topics::Topics;
+use anyhow::{Context as _, Result};
+use detection::rules::RuleSet;
+use detection::sigma::RuleError;
+use machine::command::Command;
+use machine::draft::AuditDraft;
+use replica::Node;
+use replica::leases::handle::certainly;
+use siem::config::DetectionConfig;
+use siem::detection::reload;
+use siem::ingest::intake::{Intake, Reconfigure};
+use siem::rules::snapshot::{RuleSnapshot, StoredRules};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::spawn_blocking;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) struct Follower {
+    topics: Arc<Topics>,
+    own: Config,
+    /// The configuration with the pipeline and the backups in force.
+    pub(super) effective: watch::Sender<Config>,
+    rules: watch::Sender<RuleSnapshot>,
+    /// The way to the pipeline, once that runs.
+    pipeline: Option<mpsc::Sender<Reconfigure>>,
+    version: u64,
+    latest: Option<Arc<Installed>>,
+    /// The version whose files each area reads.
+    in_use: BTreeMap<Area, Arc<Installed>>,
+    faults: Faults,
+}
+
+impl Follower {
+    /// Takes up the settings before any task or source runs. Returns the pipeline to start.
+    pub(super) async fn start(
+        topics: &Arc<Topics>,
+        own: &Config,
+        rules: watch::Sender<RuleSnapshot>,
+        mut intake: Intake,
+    ) -> Result<(Self, Intake)> {
+        install::clean(own);
+        topics.settings.own.get_or_init(|| own.clone());
+        let (effective, (pipeline, latest, in_use, faults)) = (watch::Sender::new(own.clone()), Default::default());
+        let mut follower = Self {
+            topics: Arc::clone(topics),
+            own: own.clone(),
+            effective,
+            rules,
+            pipeline,
+            version: 0,
+            latest,
+            in_use,
+            faults,
+        };
+        if topics.node.control().settings_version() > 0 {
+            // The node's own files may be long outdated, so they are no fallback.
+            let detection = DetectionConfig {
+                dead_letters_bytes_max: own.detection.dead_letters_bytes_max,
+                ..DetectionConfig::default()
+            };
+            follower.effective.send_modify(|config| (config.detection, config.backup) = (detection, None));
+            topics.backups.configure(None);
+            follower.apply().await;
+            intake = intake.reload(&follower.effective.borrow().detection)?;
+        }
+        follower.publish();
+        Ok((follower, intake))
+    }
+
+    /// Follows the node's own rules until settings are stored, and then those. Runs until the node stops.
+    pub(super) async fn run(mut self, pipeline: mpsc::Sender<Reconfigure>, refused_rules: Vec<RuleError>) {
+        let (node, mut recorded) = (Arc::clone(&self.topics.node), Faults::new());
+        let (mut changes, mut reloads) = (node.control.machine.changes(), self.rules.subscribe());
+        let mut watching = tokio::task::JoinSet::new();
+        if let Some(source) = self.own.rule_source().filter(|_| self.version == 0) {
+            watching.spawn(reload::watch(source, refused_rules, self.rules.clone(), Arc::clone(&node)));
+        }
+        self.pipeline = Some(pipeline);
+        loop {
+            self.publish();
+            for (_, why) in self.faults.iter().filter(|(area, why)| recorded.get(area) != Some(why)) {
+                record(&node, self.version, why).await;
+            }
+            recorded.clone_from(&self.faults);
+            // A snapshot of the control plane announces no change, so this also looks by the clock.
+            let changed = async { drop(changes.wait_for(|_| node.control().settings_version() != self.version).await) };
+            tokio::select! {
+                biased;
+                Ok(()) = reloads.changed() => continue,
+                _ = tokio::time::timeout(RETRY_INTERVAL, changed) => {}
+            }
+            if node.control().settings_version() != self.version || !self.faults.is_empty() {
+                watching.shutdown().await;
+                self.apply().await;
+                self.topics.settings.reconfigured.notify_one();
+            }
+        }
+    }
+
+    fn publish(&self) {
+        let mut applied = self.topics.settings.applied.lock();
+        let applied = applied.get_or_insert_default();
+        (applied.version, applied.faults) = (self.version, self.faults.clone());
+        applied.has_rules = !reload::is_empty(&self.rules.borrow().rules);
+    }
+
+    /// Applies all areas of a new version, or the faulty ones of the present one.
+    async fn apply(&mut self) {
+        let version = self.topics.node.control().settings_version();
+        if version != self.version || self.latest.is_none() {
+            let (node, own) = (Arc::clone(&self.topics.node), self.own.clone());
+            let written =
+                spawn_blocking(move || write(&node, &own, version)).await.unwrap_or_else(|error| Err(error.into()));
+            let why = written.as_ref().err().map(|error| format!("{error:#}")).unwrap_or_default();
+            (self.version, self.latest, self.faults) =
+                (version, written.ok().map(Arc::new), Area::ALL.map(|area| (area, why.clone())).into());
+        }
+        let Some(latest) = self.latest.clone() else { return };
+        telemetry::set_log(latest.log());
+        for area in std::mem::take(&mut self.faults).into_keys() {
+            let switched = match area {
+                Area::Rules => self.switch_rules(Arc::clone(&latest)).await,
+                Area::Pipeline => self.switch_pipeline(Arc::clone(&latest)).await,
+                Area::Backup => self.switch_backup(Arc::clone(&latest)).await,
+            };
+            match switched {
+                Ok(()) => drop(self.in_use.insert(area, Arc::clone(&latest))),
+                Err(error) => drop(self.faults.insert(area, latest.explain(&error))),
+            }
+        }
+    }
+
+    async fn switch_rules(&self, to: Arc<Installed>) -> Result<()> {
+        let Rules { set, source, config, .. } = spawn_blocking(move || to.rules()).await??;
+        // The node holds the rules, so they must not hold it.
+        let (node, own) = (Arc::downgrade(&self.topics.node), self.own.clone());
+        let load = Box::new(move |version| earlier_rules(&node.upgrade()?, &own, version));
+        let stored = Some(Arc::new(StoredRules { version: self.version, limits: config.rollout, load }));
+        self.rules.send_replace(RuleSnapshot { source: source.map(Arc::new), stored, ..RuleSnapshot::of(set) });
+        self.topics.blocks.configure(config.blocks);
+        Ok(())
+    }
+
+    async fn switch_pipeline(&self, to: Arc<Installed>) -> Result<()> {
+        let config = spawn_blocking(move || to.pipeline()).await??;
+        self.effective.send_modify(|effective| effective.detection = config.clone());
+        let (Some(pipeline), (done, outcome)) = (&self.pipeline, oneshot::channel()) else { return Ok(()) };
+        pipeline.send((config, done)).await.ok().context("the pipeline has stopped")?;
+        outcome.await?
+    }
+
+    async fn switch_backup(&self, to: Arc<Installed>) -> Result<()> {
+        let mut destination = spawn_blocking(move || to.note_backup().and_then(|()| to.backup())).await??;
+        destination.iter_mut().for_each(|to| to.revision = self.version);
+        let (destination, backups) = (destination.map(Arc::new), &self.topics.backups);
+        // Another destination ends a backup that is being written.
+        if !destination.as_ref().zip(backups.destination()).is_some_and(|(new, old)| new.is_same(&old)) {
+            *self.topics.retention.backups_kept_ms.lock() = destination.as_ref().map(|to| to.kept_ms());
+            self.effective.send_modify(|effective| effective.backup = destination.as_ref().map(|to| to.config.clone()));
+            backups.configure(destination.clone());
+        }
+        spawn_blocking(move || install::reach(destination.as_deref())).await?
+    }
+}
+
+fn write(node: &Arc<Node>, own: &Config, version: u64) -> Result<Installed> {
+    Installed::write(node, own, unpack(&node.control().settings.get(&version).context("the version is gone")?.packed)?)
+}
+
+fn earlier_rules(node: &Arc<Node>, own: &Config, version: u64) -> Option<RuleSet> {
+    match version {
+        0 => own.rule_source()?.load().ok().map(|(set, _)| set),
+        _ => write(node, own, version).ok()?.rules().ok().map(|rules| rules.set),
+    }
+}
+
+/// Audits a fault as a refused file of the pipeline, which raises an alert.
+async fn record(node: &Node, version: u64, why: &str) {
+    tracing::error!(version, why, "this node cannot run a part of the stored settings");
+    let (tenant, resource) =
+        (Some("platform".into()), Some(format!("pipeline/{}/settings/{version}", node.local.name)));
+    let draft = AuditDraft {
+        tenant,
+        resource,
+        refused: Some(why.into()),
+        node: node.local.id,
+        ..AuditDraft::new(audit::Action::ConfigUpdate)
+    };
+    certainly(node, &Command::Audit(draft)).await;
+}

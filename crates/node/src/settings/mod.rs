@@ -1,0 +1,41 @@
+//! The settings that the cluster stores: a versioned folder of text files, with `settings.toml` at its top.
+//!
+//! Each node writes a version to its disk (`install`), and the usual loaders read it there. `host::settings` switches
+//! the running node over. While no version is stored, the files of each node count (`own`).
+
+pub mod collect;
+pub(crate) mod document;
+pub mod files;
+pub(crate) mod install;
+pub(crate) mod nodes;
+pub(crate) mod own;
+mod references;
+mod requests;
+pub mod routes;
+#[cfg(test)]
+mod tests;
+
+pub use install::with_stored_backup;
+pub(crate) use requests::first_version;
+
+use crate::config::Config;
+use parking_lot::Mutex;
+use replica::Node;
+use replica::leases::assign::Offers;
+use siem::ingest::Ingestion;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::{Notify, watch};
+
+/// The handlers of the stored settings.
+pub struct StoredSettings {
+    pub(crate) node: Arc<Node>,
+    pub(crate) ingestion: Arc<Ingestion>,
+    /// The node's own file. A simulated node has none.
+    pub(crate) own: OnceLock<Config>,
+    /// The state of this node, once it has taken up its settings.
+    pub(crate) applied: Mutex<Option<nodes::Applied>>,
+    /// The tasks of the region's nodes, while this node assigns them.
+    pub(crate) offers: watch::Sender<Offers>,
+    /// Wakes the list of leased tasks, which depends on the settings.
+    pub(crate) reconfigured: Notify,
+}

@@ -1,0 +1,134 @@
+//! The requests about settings that nodes send each other.
+
+use super::StoredSettings;
+use super::files::unpack;
+use super::install::{Area, Faults, Installed};
+use super::own::{self, Parts};
+use bytes::Bytes;
+use futures::future::join_all;
+use replica::Node;
+use replica::call::{Call, Calls};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use transport::Peer;
+
+const OFFERS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The settings that a node runs.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Applied {
+    pub version: u64,
+    pub faults: Faults,
+    /// Its leased tasks, each with the area that it needs.
+    pub tasks: BTreeMap<String, Option<Area>>,
+    pub has_rules: bool,
+}
+
+impl Applied {
+    /// Returns for each task whether the node has all that it needs.
+    pub fn offers(&self) -> BTreeMap<String, bool> {
+        let works = |area: Area| !self.faults.contains_key(&area) && (area != Area::Rules || self.has_rules);
+        self.tasks.iter().map(|(task, area)| (task.clone(), area.is_none_or(works))).collect()
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Report;
+
+impl Call for Report {
+    const NAME: &'static str = "settings.report";
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Applied;
+}
+
+/// Asks for the faults that a version would add to those that a node has.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Check(pub Bytes);
+
+impl Call for Check {
+    const NAME: &'static str = "settings.check";
+    const TIMEOUT: Duration = Duration::from_secs(15);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Vec<String>;
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct OwnFiles;
+
+impl Call for OwnFiles {
+    const NAME: &'static str = "settings.files";
+    const TIMEOUT: Duration = Duration::from_secs(15);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Result<Parts, String>;
+}
+
+pub(crate) fn register(calls: &mut Calls, topic: &Arc<StoredSettings>) {
+    calls.on(topic, |topic, _: Peer, Report| async move { topic.report() });
+    calls.on(topic, |topic, _: Peer, Check(packed)| async move {
+        let (Some(own), node) = (topic.own.get().cloned(), Arc::clone(&topic.node)) else { return Some(Vec::new()) };
+        let known = topic.report()?.faults;
+        let check = move || match unpack(&packed).and_then(|files| Installed::write(&node, &own, files)) {
+            Ok(version) => version
+                .check()
+                .into_iter()
+                .filter(|(area, why)| known.get(area) != Some(why))
+                .map(|(_, why)| why)
+                .collect(),
+            Err(error) => vec![format!("{error:#}")],
+        };
+        topic.node.world.background.spawn_blocking(check).await.ok()
+    });
+    calls.on(topic, |topic, _: Peer, OwnFiles| async move {
+        let own = topic.own.get()?.clone();
+        topic
+            .node
+            .world
+            .background
+            .spawn_blocking(move || own::parts(&own).map_err(|error| format!("{error:#}")))
+            .await
+            .ok()
+    });
+}
+
+/// Sends a request to all nodes at once. Returns the names of each one's region and itself, with its response.
+pub(crate) async fn ask_all<C: Call>(node: &Node, request: &C) -> Vec<(String, String, Option<C::Response>)> {
+    let (cluster, mut asked) = (node.cluster(), Vec::new());
+    for (region, one) in cluster.nodes() {
+        asked.push(async { (region.name.clone(), one.name.clone(), node.call(one.id, request).await.ok()) });
+    }
+    join_all(asked).await
+}
+
+impl StoredSettings {
+    pub(crate) fn report(&self) -> Option<Applied> {
+        let (mut applied, faults) = (self.applied.lock().clone()?, self.ingestion.faults());
+        if !faults.is_empty() {
+            applied.faults.entry(Area::Pipeline).or_insert_with(|| faults.join("; "));
+        }
+        Some(applied)
+    }
+
+    /// Learns which tasks the region's nodes can run, while this node assigns them. Runs until the node stops.
+    pub(crate) async fn collect_offers(self: Arc<Self>) {
+        let node = &*self.node;
+        loop {
+            let members = if node.home().group.is_leader() { node.region_nodes() } else { Vec::new() };
+            self.offers.send_modify(|offers| offers.retain(|id, _| members.iter().any(|one| one.id == *id)));
+            let (offers, mut asked) = (&self.offers, Vec::new());
+            for one in &members {
+                asked.push(async move {
+                    if let Ok(applied) = node.call(one.id, &Report).await
+                        && !applied.tasks.is_empty()
+                    {
+                        offers.send_modify(|offers| drop(offers.insert(one.id, applied.offers())));
+                    }
+                });
+            }
+            join_all(asked).await;
+            tokio::time::sleep(node.world.until_beat(OFFERS_INTERVAL)).await;
+        }
+    }
+}

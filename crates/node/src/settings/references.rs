@@ -1,0 +1,132 @@
+//! Finds and replaces the paths in settings and pipelines. All else stays as it is written, so errors keep their lines.
+
+use super::document::{flatten, nest};
+use anyhow::{Context as _, Result};
+use std::ops::Range;
+use std::path::{Component, Path, PathBuf};
+use toml::de::{DeTable, DeValue};
+use toml::{Spanned, Value};
+
+/// The keys that name a secret or a certificate.
+const SECRET_KEYS: [&str; 18] = [
+    "authority",
+    "authorization",
+    "ca",
+    "certificate",
+    "client_ca",
+    "client_secret",
+    "credentials",
+    "file",
+    "key",
+    "key_id",
+    "key_secret",
+    "password",
+    "proxy_login",
+    "routing_key",
+    "secret",
+    "session_token",
+    "token",
+    "url_file",
+];
+
+/// The meaning of a text.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reference {
+    Rules,
+    Pipeline,
+    /// A list or the impact analysis: stored if its path is relative, and otherwise a file of the node.
+    List,
+    /// A file of the node that is read: a secret or a log.
+    Input,
+    /// A folder of the node that is written.
+    Output,
+    /// A secret that is written out.
+    Literal,
+    /// Any other text of a component that opens files.
+    Other,
+}
+
+fn classify(keys: &[&str], text: &str) -> Option<Reference> {
+    let is_secret = |header: &str| {
+        ["authorization", "token", "api-key", "apikey", "secret"]
+            .iter()
+            .any(|word| header.to_lowercase().contains(word))
+    };
+    Some(match keys {
+        ["detection", "rules"] => Reference::Rules,
+        ["detection", "pipeline"] => Reference::Pipeline,
+        ["detection", "addresses"] | ["backup", "continuity"] | ["transforms", _, "list"] => Reference::List,
+        ["transforms", _, "hash_key"] | ["sources", _, "paths"] => Reference::Input,
+        ["backup", "to"] | ["sinks", _, "folder"] if !text.contains("://") => Reference::Output,
+        ["sinks", _, "headers", name] if is_secret(name) => Reference::Literal,
+        ["sinks", _, "headers", _] => Reference::Other,
+        ["detection" | "backup" | "sources" | "sinks", .., key] if SECRET_KEYS.contains(key) => Reference::Input,
+        ["detection" | "backup" | "sources" | "sinks", ..] => Reference::Other,
+        _ => return None,
+    })
+}
+
+/// Returns the new path of a reference, or `None` to leave it.
+pub(super) type Replace<'a> = &'a mut dyn FnMut(Reference, &str) -> Result<Option<PathBuf>>;
+
+pub(super) fn replace_in_text(text: &str, replace: Replace<'_>) -> Result<String> {
+    let mut new = text.to_owned();
+    for (keys, span, old) in strings(text)?.into_iter().rev() {
+        let Some(reference) = classify(&Vec::from_iter(keys.iter().map(String::as_str)), &old) else { continue };
+        if let Some(path) =
+            replace(reference, &old).with_context(|| keys.join("."))?.filter(|path| path.as_os_str() != &*old)
+        {
+            new.replace_range(span, &Value::from(path.display().to_string()).to_string());
+        }
+    }
+    Ok(new)
+}
+
+/// Does the same for one key of the settings.
+pub(super) fn replace_in_value(key: &str, value: &Value, replace: Replace<'_>) -> Result<Value> {
+    let text = replace_in_text(&toml::to_string(&nest([(key.to_owned(), value.clone())]))?, replace)?;
+    flatten(toml::from_str(&text)?).remove(key).context("the key was just written")
+}
+
+/// A text in a file, with the keys that lead to it and its place.
+type Found = (Vec<String>, Range<usize>, String);
+
+/// Returns all texts of a file, in order.
+pub(super) fn strings(text: &str) -> Result<Vec<Found>> {
+    fn walk(keys: &[String], value: &Spanned<DeValue<'_>>, found: &mut Vec<Found>) {
+        match value.get_ref() {
+            DeValue::String(text) => found.push((keys.to_vec(), value.span(), text.to_string())),
+            DeValue::Array(items) => items.iter().for_each(|item| walk(keys, item, found)),
+            DeValue::Table(table) => {
+                table.iter().for_each(|(key, inner)| walk(&[keys, &[key.get_ref().to_string()]].concat(), inner, found))
+            }
+            _ => {}
+        }
+    }
+    let mut found = Vec::new();
+    walk(&[], &Spanned::new(0..0, DeValue::Table(DeTable::parse(text)?.into_inner())), &mut found);
+    found.sort_by_key(|(_, span, _)| span.start);
+    Ok(found)
+}
+
+/// Joins paths, and resolves `.` and `..` by their spelling.
+pub(super) fn joined(folder: &Path, path: impl AsRef<Path>) -> PathBuf {
+    let mut whole = PathBuf::new();
+    for part in folder.join(path).components() {
+        match part {
+            Component::CurDir => {}
+            Component::ParentDir if whole.file_name().is_some() => drop(whole.pop()),
+            other => whole.push(other),
+        }
+    }
+    whole
+}
+
+pub(super) fn parent(path: &Path) -> &Path {
+    path.parent().unwrap_or(Path::new(""))
+}
+
+/// Returns the folder that `detection.rules` names, perhaps by its `packs.toml`.
+pub(super) fn rules_folder(path: &Path) -> &Path {
+    if path.extension().is_some_and(|extension| extension == "toml") { parent(path) } else { path }
+}

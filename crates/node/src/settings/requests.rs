@@ -1,0 +1,202 @@
+//! The handlers: reading the settings, and checking and storing a new version.
+
+use super::document::{Document, RULES};
+use super::files::{self, EXCEPTIONS, Files};
+use super::nodes::{Check, OwnFiles, Report, ask_all};
+use super::references::{joined, rules_folder};
+use super::{StoredSettings, own};
+use crate::types::{NodeSettings, SettingsChange, SettingsChanged, SettingsStatus, SettingsVersionView};
+use api::types::Who;
+use api::{ApiResult, Problem};
+use bytes::Bytes;
+use identity::Action;
+use machine::compat::since;
+use machine::control::{ControlCommand, ControlOutcome, SettingsVersion};
+use machine::draft::AuditDraft;
+use model::TenantId;
+use replica::audit_log::record::described;
+use replica::control::OLD_NODES;
+use replica::problems::internal;
+use replica::wait::aside;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+const RESOURCE: &str = "settings";
+const REASON_BYTES_MAX: usize = 1_000;
+
+impl StoredSettings {
+    pub(super) async fn status(&self, who: &Who) -> ApiResult<SettingsStatus> {
+        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.viewed(who, RESOURCE).await?;
+        let nodes = ask_all(&self.node, &Report).await.into_iter().map(|(_, node, applied)| NodeSettings {
+            node,
+            version: applied.as_ref().map(|one| one.version),
+            faults: applied.unwrap_or_default().faults.into_values().collect(),
+        });
+        let view = |one: &Arc<SettingsVersion>| {
+            let SettingsVersion { number, at_ms, by, reason, changes, .. } = SettingsVersion::clone(one);
+            SettingsVersionView { version: number, at_ms, by, reason, changes }
+        };
+        let control = self.node.control();
+        Ok(SettingsStatus {
+            version: control.settings_version(),
+            versions: control.settings.values().rev().map(view).collect(),
+            nodes: nodes.collect(),
+        })
+    }
+
+    pub(super) async fn version(&self, who: &Who, number: u64) -> ApiResult<Files> {
+        let resource = format!("{RESOURCE}/{number}");
+        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, &resource).await?;
+        self.node.viewed(who, &resource).await?;
+        self.files(number).await?.ok_or(Problem::not_found("version of the settings"))
+    }
+
+    async fn files(&self, number: u64) -> ApiResult<Option<Files>> {
+        let Some(version) = self.node.control().settings.get(&number).cloned() else { return Ok(None) };
+        aside(move || files::unpack(&version.packed))
+            .await?
+            .map(Some)
+            .map_err(|error| internal("the settings cannot be read", &error))
+    }
+
+    /// Returns the settings in the nodes' own files.
+    pub(super) async fn of_nodes(&self, who: &Who, winners: &[&str]) -> ApiResult<Files> {
+        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.viewed(who, &format!("{RESOURCE}/nodes")).await?;
+        self.require_upgraded()?;
+        if winners.iter().any(|name| self.node.cluster().node_named(name).is_none()) {
+            return Err(Problem::invalid("from", "the cluster has no such node"));
+        }
+        let mut regions = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for (region, node, parts) in ask_all(&self.node, &OwnFiles).await {
+            let parts = parts.unwrap_or_else(|| Err("it does not respond: start or remove it".into()));
+            let parts = parts.map_err(|why| Problem::conflict(format!("the files of {node} cannot be read: {why}")))?;
+            regions.entry(region).or_default().insert(node, parts);
+        }
+        own::merge(&regions, winners).map_err(|error| Problem::conflict(format!("{error:#}")))
+    }
+
+    fn require_upgraded(&self) -> ApiResult<()> {
+        if self.node.control().edition >= since::SETTINGS { Ok(()) } else { Err(Problem::conflict(OLD_NODES)) }
+    }
+
+    /// Administrators change all files, and the platform's analysts the rules and exceptions.
+    pub(super) async fn permit_changes(&self, who: &Who) -> ApiResult<()> {
+        let is_analyst = self.node.capability(&who.session).permits(Action::IncidentManage, TenantId::PLATFORM).is_ok();
+        let action = if is_analyst { Action::IncidentManage } else { Action::ClusterManage };
+        self.node.permit(who, action, TenantId::PLATFORM, RESOURCE).await.map(drop)
+    }
+
+    pub(super) async fn change(&self, who: &Who, change: SettingsChange) -> ApiResult<SettingsChanged> {
+        let (node, SettingsChange { base, files, delete, reason, dry_run }) = (&*self.node, change);
+        if reason.len() > REASON_BYTES_MAX {
+            return Err(Problem::invalid("reason", format!("at most {REASON_BYTES_MAX} bytes")));
+        }
+        // On a node that lags, a change back would look like none.
+        node.confirmed_now()
+            .await
+            .ok_or_else(|| replica::problems::failed_in_control(replica::raft::batch::ProposeFailed::NoLeader))?;
+        self.require_upgraded()?;
+        let number = node.control().settings_version();
+        let outdated = || Problem::conflict("the settings have changed meanwhile: repeat the command");
+        base.is_none_or(|base| base == number).then_some(()).ok_or_else(outdated)?;
+        let old = self.files(number).await?.unwrap_or_default();
+        let mut new = old.clone();
+        delete.iter().for_each(|path| drop(new.remove(path)));
+        new.extend(files);
+        let before = Document::of(&old).ok();
+        if !files::changed(&old, &new).into_iter().all(|path| is_rule(before.as_ref(), Path::new(path))) {
+            node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        }
+        let invalid = |error: anyhow::Error| Problem::invalid("files", format!("{error:#}"));
+        self.check_names(&Document::of(&new).map_err(invalid)?, before.as_ref())?;
+        let (packed, (changes, diff)) =
+            aside(move || Ok((files::pack(&new)?, files::describe(&old, &new)))).await?.map_err(invalid)?;
+        node.viewed(who, RESOURCE).await?;
+        let unchecked = if changes.is_empty() { Vec::new() } else { self.check_on_nodes(&packed).await? };
+        let result = SettingsChanged { version: number, changes: changes.clone(), diff: diff.clone(), unchecked };
+        if dry_run || changes.is_empty() {
+            return Ok(result);
+        }
+        let version = SettingsVersion {
+            number: number + 1,
+            at_ms: 0,
+            by: who.session.account().login.to_string(),
+            reason,
+            changes,
+            packed,
+        };
+        match node.submit(&command(version, diff, node.draft(who, audit::Action::ConfigUpdate))).await? {
+            ControlOutcome::Noted => Ok(SettingsChanged { version: number + 1, ..result }),
+            _ => Err(outdated()),
+        }
+    }
+
+    /// Refuses a new section of a region or node that neither exists nor is invited, since it would silently do nothing.
+    fn check_names(&self, new: &Document, old: Option<&Document>) -> ApiResult<()> {
+        let topology = self.node.topology();
+        let members = topology.cluster.nodes().map(|(region, node)| (&region.name, &node.name));
+        let (mut regions, mut nodes): (Vec<_>, Vec<_>) =
+            members.chain(topology.tokens.values().map(|one| (&one.region, &one.name))).unzip();
+        regions.extend(old.iter().flat_map(|old| old.regions.keys()));
+        nodes.extend(old.iter().flat_map(|old| old.nodes.keys()));
+        match new
+            .regions
+            .keys()
+            .find(|name| !regions.contains(name))
+            .or(new.nodes.keys().find(|name| !nodes.contains(name)))
+        {
+            Some(name) => {
+                Err(Problem::invalid("files", format!("{}: the cluster has no region or node {name}", files::ROOT)))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the nodes that do not respond.
+    async fn check_on_nodes(&self, packed: &Bytes) -> ApiResult<Vec<String>> {
+        let (mut silent, mut faults) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
+        for (_, node, found) in ask_all(&self.node, &Check(packed.clone())).await {
+            match found {
+                Some(found) => found.into_iter().for_each(|why| faults.entry(why).or_default().push(node.clone())),
+                None if node == self.node.local.name => {
+                    return Err(Problem::conflict("this node could not check the settings in time: try again"));
+                }
+                None => silent.push(node),
+            }
+        }
+        let faults: Vec<String> =
+            faults.iter().map(|(why, nodes)| format!("{why} (on {})", nodes.join(", "))).collect();
+        if faults.is_empty() { Ok(silent) } else { Err(Problem::invalid("files", faults.join("; "))) }
+    }
+}
+
+/// A pipeline or a list may lie among the rules too, so the ending counts.
+fn is_rule(document: Option<&Document>, path: &Path) -> bool {
+    let folders = document.into_iter().flat_map(|one| one.texts(RULES)).chain([EXCEPTIONS]);
+    let has_ending = path.extension().is_some_and(|ending| ["yml", "yaml", "md"].iter().any(|known| ending == *known));
+    (has_ending || path.ends_with(detection::packs::PACKS_FILE))
+        && folders.map(|one| joined(Path::new(""), one)).any(|folder| path.starts_with(rules_folder(&folder)))
+}
+
+fn command(version: SettingsVersion, diff: String, draft: AuditDraft) -> ControlCommand {
+    let values = serde_json::json!({"changes": version.changes, "reason": version.reason, "diff": diff, "blake3": blake3::hash(&version.packed).to_hex().as_str()});
+    ControlCommand::Settings {
+        draft: described(draft, format!("{RESOURCE}/{}", version.number), &values),
+        version: version.into(),
+        diff,
+    }
+}
+
+/// Returns the command that gives a new cluster its settings.
+pub(crate) fn first_version(files: &Files, draft: AuditDraft) -> anyhow::Result<ControlCommand> {
+    Document::of(files)?;
+    let ((changes, diff), packed) = (files::describe(&Files::new(), files), files::pack(files)?);
+    Ok(command(
+        SettingsVersion { number: 1, at_ms: 0, by: String::new(), reason: "holdfast init".into(), changes, packed },
+        diff,
+        draft,
+    ))
+}

@@ -1,0 +1,45 @@
+use super::references::{Reference, replace_in_text};
+use super::*;
+use std::fs;
+
+#[test]
+fn paths_are_replaced_and_all_else_stays() {
+    let text =
+        "[sinks.a] # pages\nheaders = { File = 'x', b = { file = 'y' } }\n[transforms.t]\nkey = 'x'\nlist = \"z\"\n";
+    let new =
+        replace_in_text(text, &mut |kind, path| Ok((kind != Reference::Other).then(|| format!("/{path}").into())));
+    assert_eq!(new.unwrap(), text.replace("'y'", "\"/y\"").replace('z', "/z"));
+}
+
+#[test]
+fn a_folder_gives_only_the_files_that_its_settings_lead_to() {
+    let folder = tempfile::tempdir().unwrap();
+    let pipeline = "[transforms.t]\nlist = '../people.csv'\n[sinks.s]\nsecret = 'pager.secret'\n";
+    let settings = "\u{feff}[detection]\r\nrules = './rules/'\r\n[regions.us.detection]\r\npipeline = 'us/p.toml'\r\n";
+    let others =
+        ["rules/a/b.yml", "rules/.git/c.yml", "rules/b.yml~", "people.csv", "pager.secret", "exceptions/e.yml"];
+    for (name, text) in
+        others.map(|name| (name, "")).into_iter().chain([("us/p.toml", pipeline), ("settings.toml", settings)])
+    {
+        fs::create_dir_all(folder.path().join(name).parent().unwrap()).unwrap();
+        fs::write(folder.path().join(name), text).unwrap();
+    }
+    let found = Vec::from_iter(collect::folder(folder.path()).unwrap().into_keys());
+    assert_eq!(found, ["exceptions/e.yml", "people.csv", "rules/a/b.yml", "settings.toml", "us/p.toml"]);
+}
+
+#[test]
+fn mistakes_are_named() {
+    for (name, text, expected) in [
+        ("settings.toml", "\n[regions.eu.backup]\nto = 'x'", "line 2"),
+        ("settings.toml", "log = 'verbose'", "not a level"),
+        ("settings.toml", "[nodes.eu-1]\nrule_pack = false", "whole region"),
+        ("../node.toml", "", "inside the folder"),
+        ("secrets/pager", "", "stay on the nodes"),
+        ("rules/a.md", "AGE-SECRET-KEY-1", "stay on the nodes"),
+    ] {
+        let files = [(name.to_owned(), text.to_owned())].into();
+        let error = files::pack(&files).and_then(|_| document::Document::of(&files).map(drop)).unwrap_err();
+        assert!(format!("{error:#}").contains(expected), "{error:#}");
+    }
+}

@@ -1,0 +1,129 @@
+//! The findings about one node: its certificates, its disk and its settings.
+
+use super::Examiner;
+use super::finding::Findings;
+use crate::settings::nodes::Applied;
+use crate::settings::own;
+use crate::types::StatusFinding;
+use crate::types::StatusLevel::{self, Critical, Unknown, Warning};
+use model::duration::DAY_MS;
+use prometheus::core::Collector as _;
+use replica::call::Call;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+pub(super) const AREAS: [&str; 3] = ["certificates", "disks", "settings"];
+/// The days of a certificate, and the free percent of a disk, below which they are critical and get a warning.
+const DAYS_MIN: [u64; 2] = [3, 14];
+const PERCENT_MIN: [u64; 2] = [5, 15];
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Examine;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Machine {
+    pub findings: Vec<StatusFinding>,
+    pub applied: Applied,
+    /// The hashes of the keys in its own files that count.
+    hashes: BTreeMap<String, [u8; 32]>,
+}
+
+impl Call for Examine {
+    const NAME: &'static str = "status.machine";
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Machine;
+}
+
+impl Examiner {
+    pub(super) async fn machine(&self) -> Option<Machine> {
+        let (node, applied, own) = (&*self.node, self.settings.report()?, self.settings.own.get()?.clone());
+        let (mut found, is_stored) = (Findings::about(Some(&node.local.name)), applied.version > 0);
+        let families = node.metrics.certificates.collect();
+        let ends_ms = families
+            .iter()
+            .flat_map(|family| family.get_metric())
+            .map(|one| one.get_gauge().get_value() as u64 * 1_000);
+        let next = "holdfast cluster certificates";
+        match ends_ms.min().map(|ms| ms.saturating_sub(node.now_ms()) / DAY_MS) {
+            None => found.add(Unknown, "certificates", "not read yet", next),
+            Some(days) if days < DAYS_MIN[1] => {
+                found.add(level(days, DAYS_MIN), "certificates", format!("one expires in {days} days"), next)
+            }
+            Some(_) => found.otherwise_well("certificates", format!("valid for {} days or more", DAYS_MIN[1])),
+        }
+        let [free, size] = ["free", "size"].map(|what| node.metrics.disk_bytes.with_label_values(&[what]).get() as u64);
+        match (100 * free).checked_div(size) {
+            None => found.add(Unknown, "disks", "not measured yet", "holdfast status"),
+            Some(percent) if percent < PERCENT_MIN[1] => found.add(
+                level(percent, PERCENT_MIN),
+                "disks",
+                format!("{percent} % are free"),
+                "enlarge the disk, or see holdfast retention show",
+            ),
+            Some(_) => found.otherwise_well("disks", format!("{} % or more are free", PERCENT_MIN[1])),
+        }
+        for why in applied.faults.values() {
+            found.add(
+                Critical,
+                "settings",
+                why,
+                if is_stored {
+                    "mend that on the node, or holdfast settings rollback"
+                } else {
+                    "mend the node's files"
+                },
+            );
+        }
+        let hashes = node.world.background.spawn_blocking(move || own::hashes(&own, is_stored)).await.ok()?;
+        let hashes =
+            hashes.inspect_err(|error| found.add(Warning, "settings", format!("{error:#}"), "holdfast check-config"));
+        Some(Machine { findings: found.all, applied, hashes: hashes.unwrap_or_default() })
+    }
+}
+
+const fn level(value: u64, [critical, _]: [u64; 2]) -> StatusLevel {
+    if value < critical { Critical } else { Warning }
+}
+
+/// Compares the settings of a region's nodes with each other, and with the stored `version`.
+pub(super) fn compare(found: &mut Findings, nodes: &[(&str, &Machine)], version: u64) {
+    let those = |is_so: &dyn Fn(&Machine) -> bool| {
+        Vec::from_iter(nodes.iter().filter(|(_, one)| is_so(one)).map(|(name, _)| *name)).join(", ")
+    };
+    let Some((first, model)) = nodes.first() else { return };
+    let next = if version == 0 {
+        "make the files equal, or holdfast settings import"
+    } else {
+        "make node.toml equal in that, and restart"
+    };
+    for key in nodes.iter().flat_map(|(_, one)| one.hashes.keys()).collect::<BTreeSet<_>>() {
+        let others = those(&|one| one.hashes.get(key) != model.hashes.get(key));
+        if !others.is_empty() {
+            found.add(Warning, "settings", format!("{key} differs between {first} and {others}"), next);
+        }
+    }
+    let able = |one: &Machine| {
+        BTreeSet::from_iter(one.applied.offers().into_iter().filter_map(|(task, fits)| fits.then_some(task)))
+    };
+    let all: BTreeSet<String> = nodes.iter().flat_map(|(_, one)| able(one)).collect();
+    for (name, one) in nodes {
+        let left = Vec::from_iter(&all - &able(one)).join(", ");
+        if one.applied.version < version {
+            found.add(
+                Warning,
+                "settings",
+                format!("{name} still runs version {}", one.applied.version),
+                "holdfast settings status",
+            );
+        } else if !left.is_empty() {
+            found.add(
+                Warning,
+                "settings",
+                format!("{name} cannot run these tasks, and leaves them to others: {left}"),
+                "holdfast settings status",
+            );
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! The state of the whole cluster at a glance. Each node examines its machine, and one of each region the region.
+//!
+//! An area is well only in the places that have said so.
+
+mod finding;
+mod machine;
+mod region;
+pub mod routes;
+
+use crate::cluster::Overview;
+use crate::settings::StoredSettings;
+use controls::status::Assessor;
+use replica::Node;
+use replica::call::Calls;
+use siem::detection::Detection;
+use siem::incidents::Incidents;
+use std::sync::Arc;
+use transport::Peer;
+
+pub struct Examiner {
+    node: Arc<Node>,
+    overview: Arc<Overview>,
+    settings: Arc<StoredSettings>,
+    detection: Arc<Detection>,
+    incidents: Arc<Incidents>,
+    assessor: Arc<Assessor>,
+}
+
+impl Examiner {
+    pub(crate) fn new(
+        overview: &Arc<Overview>,
+        settings: &Arc<StoredSettings>,
+        detection: &Arc<Detection>,
+        incidents: &Arc<Incidents>,
+        assessor: &Arc<Assessor>,
+    ) -> Self {
+        Self {
+            node: Arc::clone(&overview.node),
+            overview: Arc::clone(overview),
+            settings: Arc::clone(settings),
+            detection: Arc::clone(detection),
+            incidents: Arc::clone(incidents),
+            assessor: Arc::clone(assessor),
+        }
+    }
+
+    pub(crate) fn register(self: &Arc<Self>, calls: &mut Calls) {
+        calls.on(self, |topic, _: Peer, machine::Examine| async move { topic.machine().await });
+        calls.on(self, |topic, _: Peer, region::Examine| async move { Some(topic.region().await) });
+    }
+}

@@ -1,0 +1,151 @@
+//! The findings about this node's region.
+
+use super::Examiner;
+use super::finding::Findings;
+use crate::types::StatusLevel::{Critical, Unknown, Warning};
+use crate::types::{StatusFinding, Stuck};
+use api::ApiResult;
+use model::duration::{DAY_MS, MINUTE_MS};
+use replica::call::Call;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+pub(super) const AREAS: [&str; 4] = ["replication", "backups", "paging", "detection"];
+/// The time for which a notification or an event may wait.
+const WAITING_MS_MAX: u64 = MINUTE_MS;
+const TEST_RESTORE_DAYS_MAX: u64 = 8;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Examine;
+
+impl Call for Examine {
+    const NAME: &'static str = "status.region";
+    const TIMEOUT: Duration = Duration::from_secs(12);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Vec<StatusFinding>;
+}
+
+impl Examiner {
+    pub(super) async fn region(&self) -> Vec<StatusFinding> {
+        let found = &mut Findings::about(Some(&self.node.region.name));
+        let mut results = vec![self.replication(found).await];
+        // Without a leader, this node's copy of the region's state may be of any age.
+        if self.node.home().group.is_led() {
+            results.extend([self.backups(found), self.paging(found), self.detection(found).await]);
+        }
+        for (at, area) in AREAS.into_iter().enumerate() {
+            match results.get(at) {
+                Some(Ok(well)) => found.otherwise_well(area, well),
+                Some(Err(problem)) => found.add(Unknown, area, problem, "holdfast cluster status"),
+                None => found.add(Unknown, area, "the region has no leader", "holdfast cluster status"),
+            }
+        }
+        std::mem::take(&mut found.all)
+    }
+
+    async fn replication(&self, found: &mut Findings) -> ApiResult<&'static str> {
+        let (status, mut everywhere) = (self.overview.whole_status().await?, Findings::about(None));
+        for Stuck { what, why, .. } in status.stuck {
+            let (text, next) = (format!("{what}: {why}"), "holdfast cluster status");
+            match what.split(' ').next() {
+                Some("node" | "region") => {
+                    everywhere.add(Critical, "nodes", text, "read the node's log; holdfast cluster nodes")
+                }
+                Some("change") => everywhere.add(Critical, "changes", text, "holdfast cluster wait"),
+                // They have areas of their own.
+                Some("backups" | "pipeline") => {}
+                _ => found.add(Critical, "replication", text, next),
+            }
+        }
+        for link in status.region_links.iter().filter(|link| link.to == status.region && link.state != "live") {
+            found.add(
+                Warning,
+                "replication",
+                format!("the link from {} is {}", link.from, link.state),
+                "holdfast cluster status",
+            );
+        }
+        found.all.append(&mut everywhere.all);
+        Ok("all groups have leaders, and all links are live")
+    }
+
+    fn backups(&self, found: &mut Findings) -> ApiResult<&'static str> {
+        let (backups, now_ms) = (self.overview.backups.backups_view()?, self.node.now_ms());
+        let mut add = |level, text: &str, next| found.add(level, "backups", text, next);
+        if backups.to.is_none() {
+            add(Warning, "the region is not backed up", "add [backup] to the settings");
+            return Ok("");
+        }
+        let (next, files) = ("holdfast backups status", backups.recordings.as_ref());
+        backups
+            .failed
+            .iter()
+            .chain(files.and_then(|files| files.failed.as_ref()))
+            .for_each(|why| add(Critical, why, next));
+        backups.concerns.iter().for_each(|concern| add(Warning, concern, next));
+        if files.is_some_and(|files| files.missing > 0) {
+            add(Warning, "they lack the files of some recordings", next);
+        }
+        if backups.last.is_none() {
+            add(Warning, "none was made yet", "holdfast backups create");
+        } else if backups
+            .test_restores
+            .and_then(|tests| tests.succeeded_ms)
+            .is_none_or(|ms| ms + TEST_RESTORE_DAYS_MAX * DAY_MS < now_ms)
+        {
+            add(
+                Warning,
+                &format!("no test restore has succeeded in {TEST_RESTORE_DAYS_MAX} days"),
+                "start the backup zone, or holdfast backups test",
+            );
+        }
+        Ok("the last backup and a recent test restore have succeeded")
+    }
+
+    fn paging(&self, found: &mut Findings) -> ApiResult<&'static str> {
+        if let Err(why) = self.incidents.check_escalation()? {
+            found.add(Warning, "paging", why, "holdfast escalation policy --help");
+        }
+        for late in self
+            .incidents
+            .waiting_notices(None)?
+            .iter()
+            .filter(|one| one.since_ms + WAITING_MS_MAX < self.node.now_ms())
+        {
+            found.add(
+                Critical,
+                "paging",
+                format!("the sink {} does not take its notifications", late.sink),
+                "holdfast notifications list",
+            );
+        }
+        for sink in self.incidents.rejecting_sinks()? {
+            found.add(
+                Critical,
+                "paging",
+                format!("the sink {sink} has rejected notifications"),
+                "holdfast notifications list",
+            );
+        }
+        Ok("each contact has a sink, and no notification is late")
+    }
+
+    async fn detection(&self, found: &mut Findings) -> ApiResult<&'static str> {
+        let status = self.detection.whole_status().await?;
+        let mut add = |level, text: String| found.add(level, "detection", text, "holdfast detection status");
+        if status.rules.rules == 0 {
+            add(Warning, "there are no rules".into());
+        }
+        for shard in &status.shards {
+            if shard.streams.iter().any(|stream| stream.behind_ms > Some(WAITING_MS_MAX)) {
+                add(Critical, format!("shard {} is more than a minute behind", shard.shard));
+            }
+            match shard.report.as_ref().filter(|_| shard.node.is_some()).map(|report| &report.rejected) {
+                None => add(Unknown, format!("shard {} has not reported yet", shard.shard)),
+                Some(Some(rejected)) => add(Warning, format!("new rules have failed their trial: {}", rejected.why)),
+                Some(None) => {}
+            }
+        }
+        Ok("all shards keep up")
+    }
+}

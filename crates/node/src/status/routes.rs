@@ -1,0 +1,112 @@
+//! The route that asks all nodes and regions, and adds the findings about the cluster.
+
+use super::finding::{Findings, merge};
+use super::machine::{self, Machine};
+use super::{Examiner, region};
+use crate::settings::nodes::ask_all;
+use crate::types::StatusLevel::{self, Unknown, Warning};
+use crate::types::{StatusFinding, StatusReport};
+use api::ApiResult;
+use api::extract::{NoQuery, State};
+use api::response::json;
+use api::types::Who;
+use axum::response::Response;
+use controls::status::routes::own_assessment;
+use controls::types::MeasureState;
+use futures::future::{join, join_all};
+use http::StatusCode;
+use identity::Action;
+use model::TenantId;
+use model::cluster::Region;
+use std::sync::Arc;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+const SILENT: &str = "no response";
+const START: &str = "start the node, or finish the upgrade";
+
+pub fn router() -> OpenApiRouter<Arc<Examiner>> {
+    OpenApiRouter::new().routes(routes!(status_report))
+}
+
+/// Get the state of all regions at a glance
+///
+/// Anything that could not be asked is `unknown`.
+#[utoipa::path(get, path = "/v1/status", tag = "cluster", responses((status = 200, body = StatusReport)))]
+async fn status_report(topic: State<Examiner>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    let (node, mut found) = (&*topic.node, Findings::about(None));
+    node.permit(&who, Action::ClusterRead, TenantId::PLATFORM, "status").await?;
+    let (cluster, machines) = (node.cluster(), ask_all(node, &machine::Examine).await);
+    let mut asked = Vec::new();
+    for region in &cluster.regions {
+        let own = machines.iter().filter(|(of, ..)| *of == region.name);
+        asked.push(
+            topic.ask_region(region, own.filter_map(|(_, name, one)| Some((name.as_str(), one.as_ref()?))).collect()),
+        );
+    }
+    let (regions, assessment) = join(join_all(asked), own_assessment(&topic.assessor, &who)).await;
+    found.all.extend(regions.into_iter().flatten());
+    for (_, name, machine) in &machines {
+        let mut silent = Findings::about(Some(name));
+        machine::AREAS.iter().for_each(|area| silent.add(Unknown, area, SILENT, START));
+        found.all.extend(machine.as_ref().map_or(silent.all, |one| one.findings.clone()));
+    }
+    if machines.iter().all(|(.., one)| one.is_some()) {
+        found.otherwise_well("nodes", format!("all {} respond", machines.len()));
+    }
+    match node.control().settings_version() {
+        0 => found.otherwise_well("settings", "the nodes' own files agree in each region"),
+        version => found.otherwise_well("settings", format!("all nodes run version {version}")),
+    }
+    topic.changes(&mut found);
+    let next = "holdfast controls status";
+    match assessment {
+        Ok(all) => match [MeasureState::Failed, MeasureState::NoEvidence, MeasureState::Waiting]
+            .map(|state| all.measures.iter().filter(|one| one.state == state).count())
+        {
+            [0, 0, 0] => found.otherwise_well("measures", "none fails or lacks evidence"),
+            [failed, lacking, waiting] => {
+                found.add(Warning, "measures", format!("{failed} fail, and {} lack evidence", lacking + waiting), next)
+            }
+        },
+        Err(problem) => found.add(Unknown, "measures", problem, next),
+    }
+    let findings = merge(found.all);
+    json(
+        StatusCode::OK,
+        &StatusReport {
+            cluster: cluster.name.clone(),
+            level: findings.first().map_or(Unknown, |worst| worst.level),
+            findings,
+        },
+    )
+}
+
+impl Examiner {
+    async fn ask_region(&self, region: &Region, nodes: Vec<(&str, &Machine)>) -> Vec<StatusFinding> {
+        let mut found = Findings::about(Some(&region.name));
+        // A node that lacks some settings would report its region as lacking them.
+        let best = nodes.iter().max_by_key(|(_, one)| one.applied.offers().values().filter(|fits| **fits).count());
+        if let Some(best) = best.and_then(|(name, _)| region.nodes.iter().find(|one| one.name == *name))
+            && let Ok(findings) = self.node.call(best.id, &region::Examine).await
+        {
+            found.all = findings;
+        } else {
+            region::AREAS.iter().for_each(|area| found.add(Unknown, area, SILENT, START));
+        }
+        machine::compare(&mut found, &nodes, self.node.control().settings_version());
+        found.all
+    }
+
+    fn changes(&self, found: &mut Findings) {
+        let (control, now_ms) = (self.node.control(), self.node.now_ms());
+        let open = control.proposals.values().filter(|one| one.tenant == TenantId::PLATFORM && one.is_open(now_ms));
+        let erasures = control.erasures.values().filter(|one| one.ended_ms.is_none());
+        let counts = [("open proposals", open.count()), ("running erasures", erasures.count())];
+        let counts = counts.into_iter().filter(|(_, count)| *count > 0).map(|(what, count)| format!("{what}: {count}"));
+        for text in control.topology.running.iter().map(|running| format!("running: {}", running.title)).chain(counts) {
+            found.add(StatusLevel::Ok, "changes", text, "");
+        }
+        found.otherwise_well("changes", "none is running");
+    }
+}

@@ -1,0 +1,50 @@
+//! The row from which the next leaseholder learns which rules were active. Rules in shadow then begin their trial
+//! again, and failed ones stay off. That needs stored settings, because only they have the previous rules.
+
+use crate::rules::snapshot::RuleSnapshot;
+use detection::rollout::SetId;
+use detection::rules::RuleSet;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+pub(crate) const MEMO: &[u8] = b"m";
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Memo {
+    /// The version of the settings whose rules were requested.
+    pub version: u64,
+    pub held: Vec<HeldBack>,
+    /// The identity of the rules of all shards.
+    pub known: SetId,
+    /// The ids of the rules that raised alerts.
+    pub detecting: BTreeSet<Arc<str>>,
+}
+
+/// A part whose previous rules are active.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct HeldBack {
+    pub ids: BTreeSet<Arc<str>>,
+    pub before_version: u64,
+    pub now: SetId,
+    pub failure: Option<String>,
+}
+
+impl Memo {
+    /// Returns the rules that were active, unless they are the `present` ones. `share` takes the shard's part of a set.
+    pub async fn active(
+        &self,
+        present: &RuleSnapshot,
+        share: impl Fn(&RuleSet) -> Arc<RuleSet>,
+    ) -> Option<Arc<RuleSet>> {
+        let stored = present.stored.clone().filter(|now| now.version != self.version || !self.held.is_empty())?;
+        let versions: BTreeSet<u64> = self.held.iter().map(|one| one.before_version).chain([self.version]).collect();
+        let load =
+            move || Vec::from_iter(versions.into_iter().filter_map(|version| Some((version, (stored.load)(version)?))));
+        let loaded = tokio::task::spawn_blocking(load).await.ok()?;
+        let sets: BTreeMap<u64, Arc<RuleSet>> = loaded.iter().map(|(version, all)| (*version, share(all))).collect();
+        let held = self.held.iter().filter_map(|one| Some((&**sets.get(&one.before_version)?, one.ids.clone())));
+        let requested = sets.get(&self.version).cloned().unwrap_or_else(|| share(&present.rules));
+        Some(Arc::new(requested.with(&held.collect::<Vec<_>>())))
+    }
+}
