@@ -62,13 +62,16 @@ impl Upkeep {
         }
     }
 
-    /// Notes when the replica has caught up after its start. `goal` is a leader's commit index, with its time.
+    /// Notes when the replica has caught up after its start. `goal` is a leader's commit index, with its expiry.
     fn note_progress(&self, pulse: Pulse, goal: &mut Option<(u64, Instant)>) {
         if self.inbound.has_caught_up.load(Ordering::Relaxed) {
             return;
         }
-        if goal.is_none_or(|(_, since)| since.elapsed() > LAG_MAX) {
-            *goal = self.inbound.committed().map(|index| (index, Instant::now()));
+        let now = Instant::now();
+        if goal.is_none_or(|(_, expires)| now > expires) {
+            // The first append may have waited for the connection, so its index is outdated until the next heartbeat.
+            let first = (u64::MAX, now + Duration::from_millis(self.options.timing.heartbeat_ms * 3 / 2));
+            *goal = self.inbound.committed().map(|index| if goal.is_some() { (index, now + LAG_MAX) } else { first });
         }
         let Some(applied) = self.raft.metrics().borrow_watched().last_applied else { return };
         // An entry of the present term follows all that earlier leaders have committed.
