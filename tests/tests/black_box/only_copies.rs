@@ -268,6 +268,8 @@ async fn an_erasure_deletes_the_writes_of_a_region_that_is_forgotten_meanwhile()
         site.write("us-1", name).await;
         site.has("eu-1", name).await;
     }
+    // A read alone is served from the other region.
+    until("eu has copied both recordings", async || (site.recordings("eu-1").len() == 2).then_some(())).await;
     site.admin
         .ask(reqwest::Method::PATCH, "/v1/retention")
         .json(&json!({"logs": {"changes": 1, "deletions": 1}}))

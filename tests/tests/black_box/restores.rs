@@ -172,7 +172,10 @@ async fn three_regions_come_back_with_nothing_missing_twice_in_a_row() {
         admin = administrator(&bed, &mut codes).await;
         people.admin.clone_from(&admin);
         for region in acme {
-            region.get(&record("acme", "erased-later")).await.is(404);
+            // A region refuses a tenant's requests until it has caught up with the tenant's other regions.
+            let served =
+                async || Some(region.get(&record("acme", "erased-later")).await).filter(|one| one.status != 503);
+            until("the region serves acme", served).await.is(404);
         }
         assert_eq!(people.state(&bed).await, expected, "round {round}");
         assert_eq!(admin[0].get("/v1/retention").await.is(200).json()["holds"][0]["tenant"], "local");

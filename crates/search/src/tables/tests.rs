@@ -162,7 +162,7 @@ fn a_refusal_says_what_to_write() {
         ("SELECT * ILIKE 'k%' FROM calls", "name the columns"),
         ("SELECT count(*) OVER (ORDER BY at::date RANGE 1 PRECEDING) FROM calls", "INTERVAL"),
         ("SELECT to_char(now() - at, '%H:%M') FROM calls", "x::text"),
-        ("SELECT \"calls.secs + Int64(1)\" FROM (SELECT secs + 1 FROM calls)", "with AS"),
+        ("SELECT \"calls.secs + Int64(2)\" FROM (SELECT secs + 1 FROM calls)", "with AS"),
         ("SELECT $1", "has no value"),
         ("SELECT * FROM calls-restored", "double quotes"),
         ("SELECT key FROM calls WHERE at > '2026-12-18 9'", "09:00:00"),
