@@ -2,8 +2,8 @@
 
 use crate::coding::{decompress, is_compressed};
 use crate::gateway::Arrival;
-use crate::guard::NoPeer;
 use crate::limit::{ANONYMOUS_BODY_BYTES_MAX, BODY_BYTES_MAX, PAGE_ITEMS_DEFAULT};
+use crate::peer::NoPeer;
 use crate::problem::Problem;
 use crate::types::{Caller, Precondition, RecordAt, Traffic, Who};
 use axum::extract::{FromRequest, FromRequestParts, Path as AxumPath, Request};

@@ -6,7 +6,7 @@ use crate::cors::Origins;
 use crate::gateway::{Arrival, Gateway};
 use crate::headers::{RECIPIENT, RECIPIENT_BYTES_MAX};
 use crate::limit::REQUEST_TIME_MAX;
-use crate::peer::Peer;
+use crate::peer::{NoPeer, Peer};
 use crate::problem::{Problem, Unavailable};
 use crate::relay::{self, Relayed};
 use crate::types::{Caller, TraceParent, Traffic};
@@ -33,15 +33,6 @@ pub(crate) struct Guard {
     pub(crate) gateway: Arc<dyn Gateway>,
     /// The origins of web pages that may call the API.
     pub(crate) origins: Origins,
-}
-
-/// The extension that the server sets instead of [`Peer`] if a trusted proxy's request is not served as a client's.
-#[derive(Clone)]
-pub(crate) enum NoPeer {
-    /// The proxy names no client, as in its health checks. Only routes that need a caller fail with the problem.
-    Unnamed(Problem),
-    /// Every route fails with the problem.
-    Refused(Problem),
 }
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("holdfast-request");

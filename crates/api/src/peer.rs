@@ -1,7 +1,17 @@
 //! The address from which a request came.
 
+use crate::problem::Problem;
 use std::net::IpAddr;
 
 /// The client's address, set by the server: that of the connection's peer, or the one that a trusted proxy reports.
 #[derive(Clone, Copy, Debug)]
 pub struct Peer(pub IpAddr);
+
+/// The extension that the server sets instead of [`Peer`] if a trusted proxy's request is not served as a client's.
+#[derive(Clone)]
+pub(crate) enum NoPeer {
+    /// The proxy names no client, as in its health checks. Only routes that need a caller fail with the problem.
+    Unnamed(Problem),
+    /// Every route fails with the problem.
+    Refused(Problem),
+}

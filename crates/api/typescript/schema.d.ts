@@ -8224,10 +8224,14 @@ export interface components {
             };
             /** @description The rules on single events that this rule is made of. Exceptions are written for these. */
             made_of: components["schemas"]["RuleSource"][];
+            /** @description The folder of the stored settings that has its pack, if `packs.toml` names that. Only for the platform. */
+            pack_folder?: string | null;
             /** @description The name of the file beside the rule that contains instructions for responders. */
             runbook?: string | null;
             /** @description The content of that file, if the responding node has it. */
             runbook_text?: string | null;
+            /** @description The other rules that alert from the same events, so that an exception silences them too. Only for the platform. */
+            shares_events_with?: string[];
             /** @description The first alerts that the rule would have raised in shadow mode, at most five. */
             would_raise: components["schemas"]["WouldRaise"][];
         };

@@ -11,6 +11,7 @@ pub mod catalog;
 pub mod chain;
 pub mod cipher;
 pub mod defects;
+mod forwarding;
 pub mod manifest;
 pub mod rehearsal;
 pub mod restore;

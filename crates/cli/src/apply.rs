@@ -2,6 +2,7 @@
 //!
 //! `present` reads what exists in the form of the `file`, and `plan` turns the difference into ordinary requests.
 
+mod check;
 mod file;
 mod plan;
 mod present;

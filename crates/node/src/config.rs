@@ -28,7 +28,7 @@ const STALL_SECONDS_MAX: u32 = 3_600;
 pub struct Config {
     /// The absolute path of the file.
     #[serde(skip)]
-    pub path: PathBuf,
+    pub(crate) path: PathBuf,
     /// This node's name in the cluster's description.
     pub node: String,
     /// The path of the cluster's description.

@@ -160,6 +160,7 @@ impl Topics {
             Arc::new(Assessor::new(node(), Arc::clone(&backups), Arc::clone(&detection), Arc::clone(&incidents)));
         let (overview, (own, applied, offers, reconfigured)) = (Arc::new(overview), Default::default());
         let stored = Arc::new(StoredSettings {
+            is_simulated: settings.folder.is_none(),
             node: node(),
             ingestion: Arc::clone(&ingestion),
             own,

@@ -8,7 +8,7 @@ use api::types::Who;
 use api::{ApiResult, Problem};
 use identity::Action;
 use machine::draft::AuditDraft;
-use model::address::{Address, Host};
+use model::address::Address;
 use model::cluster::{Node as NodeConfig, PROTECTED_ZONE, Region};
 use model::schema::check_name;
 use model::topology::{Change, JoinToken, Member, NodeState, RegionState};
@@ -83,16 +83,6 @@ pub(crate) fn register(next: &mut Topology, token: &JoinToken, addresses: Addres
     next.cluster.check().map(|()| id).map_err(|error| error.to_string())
 }
 
-/// Returns the host of a node whose replacement has taken its address. No such name resolves.
-fn nowhere(node: NodeId) -> Host {
-    Host::Name(format!("replaced-{}.invalid", node.get()))
-}
-
-/// Returns whether other nodes reach a node's replacement where they reached that node.
-pub(crate) fn is_displaced(topology: &Topology, node: NodeId) -> bool {
-    topology.cluster.node(node).is_some_and(|(_, old)| old.link.host == nowhere(node))
-}
-
 /// Takes the addresses that its replacement wants from a node, and returns whether there were any.
 ///
 /// So no two nodes ever share an address, which nodes of every version check.
@@ -104,7 +94,7 @@ fn vacate(next: &mut Topology, old: NodeId, wanted: &Addresses) -> bool {
         [(&mut node.link, &wanted.link), (&mut node.api, &wanted.api), (&mut node.metrics, &wanted.metrics)]
     {
         if *own == *taken {
-            own.host = nowhere(old);
+            own.host = crate::nodes::nowhere(old);
             is_vacated = true;
         }
     }

@@ -2,6 +2,7 @@
 
 use crate::place::{active_nodes, refill, refill_control};
 use crate::plan::{Facts, Plan, Refusal, Step, region_waits};
+use model::address::Host;
 use model::topology::{COPIES, Change, FormerNode, NodeState, Running};
 use model::{GroupId, NodeId, RegionId, Topology};
 use std::time::Duration;
@@ -73,7 +74,7 @@ pub(crate) fn step_admit(
         let Some(old) = replaced_by(&next, node) else { return Step::finish(next) };
         let is_dead = !facts.survey.is_reachable(old);
         // A node whose address is taken cannot be merely restarting.
-        if is_dead && !crate::join::is_displaced(&next, old) && silence(old) < DEAD_AFTER {
+        if is_dead && !is_displaced(&next, old) && silence(old) < DEAD_AFTER {
             let old = facts.topology.node_name(old);
             return Step::Wait(vec![format!("{old} does not respond, and is removed as dead within a minute")]);
         }
@@ -112,6 +113,16 @@ fn duties(facts: Facts<'_>, node: NodeId) -> Vec<String> {
             }),
         )
         .collect()
+}
+
+/// Returns the host of a node whose replacement has taken its address. No such name resolves.
+pub(crate) fn nowhere(node: NodeId) -> Host {
+    Host::Name(format!("replaced-{}.invalid", node.get()))
+}
+
+/// Returns whether other nodes reach a node's replacement where they reached that node.
+fn is_displaced(topology: &Topology, node: NodeId) -> bool {
+    topology.cluster.node(node).is_some_and(|(_, old)| old.link.host == nowhere(node))
 }
 
 pub(crate) fn step_drain(facts: Facts<'_>, node: NodeId) -> Step {

@@ -76,7 +76,6 @@ async fn a_safe_cluster_takes_its_company_from_a_file_and_then_needs_two_people(
     let (bed, admin) = safe_cluster(outside.path().to_str().unwrap()).await;
     assert_eq!(bed.cluster.groups, 5);
     assert!(admin.get("/v1/trust").await.is(200).json()["authorities"].to_string().contains("\"online\":true"));
-    until("a backup is made", async || admin.get("/v1/backups").await.json()["last"]["number"].as_u64()).await;
     let mut zone = tokio::process::Command::new(crate::bed::program());
     let _zone =
         zone.args(["start", "--config", &bed.path("backup-zone/node.toml")]).kill_on_drop(true).spawn().unwrap();
@@ -135,6 +134,24 @@ async fn a_customer_s_file_changes_by_one_proposal_and_deletes_only_on_request()
     done(&apply(&admin, &["--delete"]));
     assert!(!has_seconds().await);
     is_settled(&bed, &admin, &file);
+
+    append(
+        &file,
+        "[tables.c]\nfields = [{ name = 't', kind = 'time', default = 2026-01-01T00:00:00Z }]\nunique_indexes = [['t']]\n",
+    );
+    append(&file, "[people.yves]\nname = 'Yves'\nroles = [\"tenant-admin\"] #\n");
+    for edits in [&[][..], &[("unique_indexes", "indexes"), ("roles = [\"tenant-admin\"] #", "")]] {
+        edits.iter().for_each(|(old, new)| edit(&file, old, new));
+        fails(&apply(&admin, &["--delete"]), "proposals approve");
+        approve(&bed, &zoe).await;
+        done(&apply(&admin, &["--delete"]));
+    }
+    assert!(done(&run(&bed, &admin, &["describe"])).contains("name = \"Yves\"\n\n"));
+    for (right, wrong) in [("[['t']]", "[['x']]"), ("\"agent\"", "\"agnet\""), ("calls = \"365d", "cals = \"365d")] {
+        edit(&file, right, wrong);
+        fails(&apply(&admin, &["--plan"]), "there is no");
+        edit(&file, wrong, right);
+    }
 
     let line = fs::read_to_string(&file).unwrap().lines().count() + 1;
     append(&file, "[registers.nda.other]\ncolour = 'red'\n");

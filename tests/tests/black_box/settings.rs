@@ -153,13 +153,14 @@ async fn a_pipeline_is_checked_by_all_nodes_and_one_that_lacks_its_secret_says_s
 #[tokio::test]
 async fn a_rule_in_shadow_and_a_rejected_one_stay_off_after_a_crash_and_an_analyst_saves_an_exception() {
     let with_rule = |bed: &Bed| {
-        append(&bed.path("nodes/eu-1/own/marked.yml"), &rule("old"));
+        append(&bed.path("nodes/eu-1/own/pack/marked.yml"), &rule("old"));
+        append(&bed.path("nodes/eu-1/own/packs.toml"), "[[pack]]\nname = 'own'\nfolders = ['pack']\n");
         append(&bed.config("eu-1"), "\n[detection]\nrules = 'own'\nrollout = { alerts_free = 3 }\n");
     };
     let mut site = Site::on(Bed::start_changed(&["--regions", "eu", "--nodes", "1"], with_rule).await, &["eu"]).await;
     import(&site.bed, &site.admin).await;
     site.shards_report("steady", true).await;
-    let file = site.bed.path("git/rules/marked.yml");
+    let file = site.bed.path("git/rules/pack/marked.yml");
     edit(&file, "condition: one", "condition: two");
     fails(&site.push(&[]), "marked.yml:");
     fs::write(&file, rule("new")).unwrap();
@@ -188,6 +189,8 @@ async fn a_rule_in_shadow_and_a_rejected_one_stay_off_after_a_crash_and_an_analy
         &analyst,
         &["alerts", "exception", id, "--entity", "user:user-f", "--reason", "ours", "--save"],
     ));
+    site.shards_report("\"phase\":\"shadow\"", true).await;
+    done(&run(&site.bed, &analyst, &["rules", "promote", "marked", "--reason", "ours"]));
     site.shards_report("\"phase\":\"shadow\"", false).await;
     assert_eq!(site.alerts_after(&[("old", "user-f"), ("old", "user-g")]).await.len(), 4);
     analyst
@@ -196,13 +199,14 @@ async fn a_rule_in_shadow_and_a_rejected_one_stay_off_after_a_crash_and_an_analy
         .send()
         .await
         .is(403);
-    assert!(done(&site.push(&[])).contains("unless you give --delete: exceptions/"));
+    assert!(done(&site.push(&[])).contains("unless you give --delete: rules/pack/exception-"));
 }
 
 #[tokio::test]
 async fn backups_move_without_a_restart_and_a_restore_brings_the_latest_settings() {
     let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
     import(&site.bed, &site.admin).await;
+    back_up(&site.bed, &site.admin);
     let vault = site.bed.path("vault");
     edit(&site.bed.path("git/settings.toml"), "/backups", "/vault");
     fails(&site.push(&[]), "backup.to");
@@ -214,6 +218,7 @@ async fn backups_move_without_a_restart_and_a_restore_brings_the_latest_settings
     back_up(&site.bed, &site.admin);
 
     destroy(&mut site.bed, "eu-1");
+    fails(&restore(&site.bed, "eu-1", &[]), &format!("went on at {vault}"));
     done(&restore(&site.bed, "eu-1", &["--location", &vault, "--at", &before]));
     site.bed.restart("eu-1").await;
     let (first, mut codes) = (&site.bed.first, people::Codes::new(&site.bed.first.totp));
@@ -222,4 +227,8 @@ async fn backups_move_without_a_restart_and_a_restore_brings_the_latest_settings
     site.admin.get("/v1/detection/rules/marked").await.is(200);
     back_up(&site.bed, &site.admin);
     assert_eq!(files(Path::new(&site.bed.path("backups"))), old, "node.toml counts no more");
+
+    fs::rename(&vault, site.bed.path("unmounted")).unwrap();
+    fails(&site.run("status"), "CRITICAL backups");
+    assert!(said(&site.push(&[("rules/note.md", "a change that needs no backups")])).contains("version 4 is stored"));
 }

@@ -2,7 +2,7 @@
 //!
 //! A trusted proxy that names no client is never taken for the client: all its clients would share one address.
 
-use crate::guard::NoPeer;
+use crate::peer::NoPeer;
 use crate::peer::Peer;
 use crate::problem::Problem;
 use crate::proxy::header::Header;

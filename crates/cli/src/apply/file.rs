@@ -1,4 +1,4 @@
-//! The file of `holdfast apply`. A section or key that it lacks is left as it is.
+//! The file of `holdfast apply`. A section that it lacks is left as it is.
 
 use anyhow::{Context as _, Result};
 use iam::types::ConceptView;
@@ -72,8 +72,14 @@ pub(super) struct File {
 
 impl File {
     pub fn read(path: &Path) -> Result<Self> {
-        let (name, text) = (path.display().to_string(), node::config::read(path)?);
-        Ok(Self { wanted: toml::from_str(&text).with_context(|| name.clone())?, name, text })
+        let (name, text) = (path.display().to_string(), crate::host::init::read_text(path)?);
+        let mut file = Self { wanted: toml::from_str(&text).with_context(|| name.clone())?, name, text };
+        let mut tables = file.wanted.tables.take();
+        for (name, table) in tables.iter_mut().flatten() {
+            table.fields.iter_mut().try_for_each(normalise).with_context(|| file.place(&["tables", name, "fields"]))?;
+        }
+        file.wanted.tables = tables;
+        Ok(file)
     }
 
     /// Returns `FILE:LINE: KEYS`, with the line of as many of the keys as the file has.
@@ -89,6 +95,27 @@ impl File {
         }
         format!("{}:{}: {}", self.name, self.text[..start].matches('\n').count() + 1, keys.join("."))
     }
+}
+
+/// Writes the values in a field's rules as the API returns them.
+fn normalise(field: &mut FieldSpec) -> Result<()> {
+    let mut spec = serde_json::json!(field);
+    for (name, rule) in spec.as_object_mut().into_iter().flatten().filter(|(_, rule)| !rule.is_null()) {
+        let values = match (name.as_str(), rule) {
+            ("enum", serde_json::Value::Array(all)) => &mut all[..],
+            ("default" | "minimum" | "maximum", one) => std::slice::from_mut(one),
+            _ => continue,
+        };
+        for value in values {
+            // Serde has no type for the dates of TOML, which arrive as objects.
+            let date =
+                serde_json::from_value::<toml::value::Datetime>(value.clone()).ok().map(|date| date.to_string().into());
+            let typed = model::Value::from_json(field.kind, date.as_ref().unwrap_or(value));
+            *value = typed.with_context(|| format!("the {name} of {}", field.name))?.to_json();
+        }
+    }
+    *field = serde_json::from_value(spec)?;
+    Ok(())
 }
 
 /// Returns the items of a section.

@@ -8,7 +8,7 @@ use super::tables::{self, differing};
 use crate::access::policy::{self, without_null};
 use crate::host::init::generate_password;
 use crate::terminal::show;
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 use controls::registers::kinds::Kind;
 use controls::registers::values::spelled;
 use holdfast_client::encode;
@@ -58,6 +58,7 @@ impl Plan {
         let (wanted, plan) = (&file.wanted, Self { is_new: !present.exists, ..Self::default() });
         let path = format!("/v1/tenants/{}", encode(&wanted.tenant));
         let mut planner = Planner { file, wanted, present, path, deletes, plan, removals: Vec::new() };
+        super::check::names(file, present)?;
         planner.tenant()?;
         planner.people(false)?;
         planner.buckets();
@@ -196,12 +197,6 @@ impl Planner<'_> {
             self.person(login, person);
         }
         for (login, Person { superior, .. }) in wanted {
-            let exists = |login: &String| wanted.contains_key(login) || known.contains_key(login);
-            ensure!(
-                superior.iter().all(exists),
-                "{}: there is no such person",
-                self.file.place(&["people", login, "superior"])
-            );
             let is_disabled = self.present.users.iter().any(|user| user.login == *login && user.disabled);
             if superior.iter().chain([login]).any(is_new_admin) == is_late && !is_disabled {
                 let changes = differing(&json!(known.get(login)), &json!({"superior": superior}));
@@ -243,7 +238,8 @@ impl Planner<'_> {
                 .push(format!("{login} stays disabled, unless you run `holdfast users enable {login}`."));
         }
         let mut grants = user.grants.clone();
-        if let Some(roles) = &person.roles {
+        // The caller must not lock themselves out by leaving their roles unsaid.
+        if let Some(roles) = person.roles.clone().or((login != self.present.login).then(Vec::new)) {
             grants.retain(|one| {
                 one.tables.is_some()
                     || roles.contains(&one.role)
@@ -282,14 +278,20 @@ impl Planner<'_> {
             return;
         };
         for (name, table) in tables::in_order(wanted) {
-            let Some([mut changes, removals]) = known.get(name).map(|old| tables::changes(old, table)) else {
+            let Some([mut changes, mut removals]) =
+                known.get(name).map(|old| tables::changes(old, table, self.deletes))
+            else {
                 self.create(&["tables", name], ("POST", &path), &named(name, json!(table)));
                 continue;
             };
-            changes.extend(removals.into_iter().filter(|(what, list)| {
+            let (keys, path) = (["tables", name], format!("{path}/{name}"));
+            removals.retain(|what, list| {
                 self.may_remove(&format!("the {} {list} of {name}", what.rsplit('_').next().unwrap_or(what)))
-            }));
-            self.patch(&["tables", name], &format!("{path}/{name}"), changes);
+            });
+            // An index may come back as one of the other kind, so it goes in a request of its own.
+            self.patch(&keys, &path, removals.remove_entry("drop_indexes").into_iter().collect());
+            changes.extend(removals);
+            self.patch(&keys, &path, changes);
         }
         for (name, _) in tables::in_order(known).into_iter().filter(|(name, _)| !wanted.contains_key(*name)) {
             self.remove(&["tables", name], ("DELETE", &format!("{path}/{name}")), &Null);

@@ -25,6 +25,7 @@ const RECORDS: [&str; 7] =
 pub(super) struct Present {
     pub is: Description,
     pub exists: bool,
+    pub is_strict: bool,
     pub login: String,
     /// Whether the caller belongs to the tenant, and whether to the platform.
     pub is_own: bool,
@@ -76,7 +77,9 @@ impl Present {
         ];
         let document = wanted.map(|wanted| serde_json::json!(wanted));
         for (section, applies, is_allowed, who) in sections {
-            if applies && document.as_ref().is_none_or(|all| !all[section].is_null()) {
+            // Other sections name these.
+            let is_needed = manages && ["people", "tables", "buckets"].contains(&section);
+            if applies && (is_needed || document.as_ref().is_none_or(|all| !all[section].is_null())) {
                 match if is_allowed {
                     present.section(client, &path, section, wanted).await.map(Some)
                 } else {
@@ -144,6 +147,10 @@ impl Present {
     }
 
     async fn people(&mut self, client: &Client) -> Result<()> {
+        if self.exists {
+            self.is_strict =
+                client.get(&format!("/v1/tenants/{}/strict", encode(&self.is.tenant))).await?.0["strict"] == true;
+        }
         self.users = client.read::<UserList>("/v1/users").await?.users;
         self.users.retain(|user| user.tenant.as_deref().unwrap_or(PLATFORM) == self.is.tenant);
         let known =

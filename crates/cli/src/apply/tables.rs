@@ -13,7 +13,7 @@ pub(super) fn differing(present: &Value, wanted: &Value) -> Map<String, Value> {
 }
 
 /// Returns the members of the request that changes a table: those that remove nothing, and the others.
-pub(super) fn changes(present: &Table, wanted: &Table) -> [Map<String, Value>; 2] {
+pub(super) fn changes(present: &Table, wanted: &Table, deletes: bool) -> [Map<String, Value>; 2] {
     let named =
         |table: &Table, field: &FieldSpec| table.fields.iter().find(|one| one.name == field.name).map(with_defaults);
     let fields = wanted.fields.iter().filter(|field| named(present, field) != Some(with_defaults(field)));
@@ -21,16 +21,18 @@ pub(super) fn changes(present: &Table, wanted: &Table) -> [Map<String, Value>; 2
     let retired = present.fields.iter().filter(|field| named(wanted, field).is_none()).map(|field| &field.name);
     let beyond = |all: &Option<Vec<Vec<String>>>, known: &Option<Vec<Vec<String>>>| {
         Vec::from_iter(
-            all.iter().flatten().filter(|index| known.as_ref().is_some_and(|known| !known.contains(index))).cloned(),
+            all.iter().flatten().filter(|index| known.as_ref().is_none_or(|known| !known.contains(index))).cloned(),
         )
     };
+    // A unique index that stays serves as a plain one too.
+    let plain = if deletes { wanted.indexes.clone() } else { Some(beyond(&wanted.indexes, &present.unique_indexes)) };
     let mut growing = differing(&json!(present), &json!(wanted));
     growing.retain(|_, value| !value.is_array());
     let lists = |all: Value| all.as_object().cloned().into_iter().flatten().filter(|(_, list)| *list != json!([]));
     growing.extend(lists(json!({
         "add_fields": added,
         "change_fields": changed,
-        "add_indexes": beyond(&wanted.indexes, &present.indexes),
+        "add_indexes": beyond(&plain, &present.indexes),
         "add_unique_indexes": beyond(&wanted.unique_indexes, &present.unique_indexes),
     })));
     let dropped = [beyond(&present.indexes, &wanted.indexes), beyond(&present.unique_indexes, &wanted.unique_indexes)];

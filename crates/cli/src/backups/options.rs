@@ -196,6 +196,12 @@ impl Backups {
                 (store, cluster.to_owned(), region.to_owned(), signer.context("--signer")?)
             }
         };
-        Ok(Catalog { store, cluster, region, signer })
+        let catalog = Catalog { store, cluster, region, signer };
+        if let Some(next) = catalog.forwarded_to() {
+            let moved = format!("the backups at {} end where the region went on at {next}", catalog.store.location());
+            anyhow::ensure!(self.from.is_some(), "{moved}: choose with --location");
+            eprintln!("holdfast: {moved}");
+        }
+        Ok(catalog)
     }
 }

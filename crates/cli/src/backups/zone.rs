@@ -19,6 +19,7 @@ use tokio::task::block_in_place;
 const EVERY_MS_MIN: u64 = 60_000;
 /// The longest pause after a failure.
 const RETRY_AFTER_MS: u64 = 3_600_000;
+const FIRST_BACKUP_SECONDS_MAX: u32 = 600;
 
 /// Opens the backups of all regions. It is called in each round, so that changed credentials take effect.
 type Sources<'a> = &'a dyn Fn() -> Result<Vec<Source>>;
@@ -96,6 +97,14 @@ pub async fn serve(path: &Path) -> Result<()> {
     // Removes the files of an interrupted round.
     let _ = std::fs::remove_dir_all(&scratch);
     std::fs::create_dir_all(&scratch).with_context(|| scratch.display().to_string())?;
+    // A zone that starts with its cluster would report the lack of a first backup as a failure.
+    for _ in 0..FIRST_BACKUP_SECONDS_MAX {
+        let is_empty = |source: &Source| matches!(source.catalog.numbers(0), Ok(None));
+        if !block_in_place(|| zone.sources().map(|all| all.iter().any(is_empty)))? {
+            break;
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
     rounds(&|| zone.sources(), &*read_identities(&zone.identity)?, &scratch, Some(every_ms)).await
 }
 
@@ -107,7 +116,10 @@ pub(super) async fn run(backups: &Backups, opening: &Opening, every_ms: Option<u
 /// Returns the key that signs reports, and prints its public part.
 fn announce(identities: &Identities) -> SigningKey {
     let key = identities.signing_key();
-    println!("reports count with this line in [backup]: zone = \"{}\"", key.verifying_key().to_base64());
+    println!(
+        "reports count with this line in [backup] of the settings or node.toml: zone = \"{}\"",
+        key.verifying_key().to_base64()
+    );
     key
 }
 

@@ -12,6 +12,7 @@ mod safe;
 
 pub use bootstrap::generate_password;
 pub use join::Join;
+pub use machines::read_text;
 pub use options::Init;
 
 use anyhow::bail;

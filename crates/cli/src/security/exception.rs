@@ -36,6 +36,8 @@ pub struct Exception {
     /// Add it to the stored settings, instead of printing it.
     #[arg(long, requires = "reason")]
     save: bool,
+    #[command(flatten)]
+    confirmation: crate::terminal::prompt::Confirmation,
 }
 
 impl Exception {
@@ -45,12 +47,21 @@ impl Exception {
         let entities = if self.entities.is_empty() { group(alert) } else { selections(&self.entities)? };
         ensure!(!entities.is_empty(), "the alert is not grouped: give --entity user:NAME or address:NAME");
         let text = document(alert, &rule, &entities, self.reason.as_deref()) + "\n";
+        if !rule.shares_events_with.is_empty() {
+            let others = plain(&rule.shares_events_with.join(", "));
+            eprintln!("These rules read the same events, so the exception counts for them too: {others}");
+            self.save.then(|| self.confirmation.require("Save it for all of them?")).transpose()?;
+        }
         if !self.save {
             print!("{text}");
             return Ok(());
         }
         // The same exception gets the same name, so the command can be repeated after an approval.
-        let path = format!("{EXCEPTIONS}/{}.yml", &blake3::hash(text.as_bytes()).to_hex()[..12]);
+        let path = format!(
+            "{}/exception-{}.yml",
+            rule.pack_folder.as_deref().unwrap_or(EXCEPTIONS),
+            &blake3::hash(text.as_bytes()).to_hex()[..12]
+        );
         eprintln!("{path}:\n{text}");
         let (files, reason) = ([(path, text)].into(), self.reason.clone().unwrap_or_default());
         crate::host::settings::store(remote, client, SettingsChange { files, reason, ..SettingsChange::default() })

@@ -75,6 +75,7 @@ fn step_text(PlanStep { method, path, body }: PlanStep) -> ApiResult<String> {
     responses((status = 204, description = "Its proposal is done.")))]
 async fn end_plan(topic: State<Workflow>, who: Who, Path(id): Path<u64>, _: NoQuery) -> ApiResult<Response> {
     topic.node.permit(&who, Action::UserManage, who.session.tenant(), "proposals").await?;
+    topic.proposal(&who, id).await?;
     submit(&topic.node, &who, PlanChange::End(id), topic.node.draft(&who, audit::Action::ProposalDone)).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

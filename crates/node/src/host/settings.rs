@@ -142,11 +142,12 @@ impl Follower {
     }
 
     async fn switch_rules(&self, to: Arc<Installed>) -> Result<()> {
+        let folder = to.folder.path().to_owned();
         let Rules { set, source, config, .. } = spawn_blocking(move || to.rules()).await??;
         // The node holds the rules, so they must not hold it.
         let (node, own) = (Arc::downgrade(&self.topics.node), self.own.clone());
         let load = Box::new(move |version| earlier_rules(&node.upgrade()?, &own, version));
-        let stored = Some(Arc::new(StoredRules { version: self.version, limits: config.rollout, load }));
+        let stored = Some(Arc::new(StoredRules { version: self.version, folder, limits: config.rollout, load }));
         self.rules.send_replace(RuleSnapshot { source: source.map(Arc::new), stored, ..RuleSnapshot::of(set) });
         self.topics.blocks.configure(config.blocks);
         Ok(())
@@ -164,6 +165,17 @@ impl Follower {
         let mut destination = spawn_blocking(move || to.note_backup().and_then(|()| to.backup())).await??;
         destination.iter_mut().for_each(|to| to.revision = self.version);
         let (destination, backups) = (destination.map(Arc::new), &self.topics.backups);
+        if let Some((new, old)) =
+            destination.as_ref().zip(backups.destination()).filter(|(new, old)| new.config.to != old.config.to)
+        {
+            let (node, to) = (&self.topics.node, new.config.to.clone());
+            let key = Arc::clone(&node.audit_key);
+            let noted =
+                tokio::time::timeout(RETRY_INTERVAL, old.with(node, move |all| all.forward_to(&to, &key))).await;
+            if !matches!(noted, Ok(Ok(()))) {
+                tracing::warn!(?noted, "the former destination of backups has no note of the new one");
+            }
+        }
         // Another destination ends a backup that is being written.
         if !destination.as_ref().zip(backups.destination()).is_some_and(|(new, old)| new.is_same(&old)) {
             *self.topics.retention.backups_kept_ms.lock() = destination.as_ref().map(|to| to.kept_ms());

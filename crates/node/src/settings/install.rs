@@ -56,7 +56,7 @@ impl Area {
 pub(crate) struct Installed {
     node: Arc<Node>,
     own: Config,
-    folder: TempDir,
+    pub folder: TempDir,
     files: Files,
     keys: Keys,
 }

@@ -3,6 +3,7 @@
 //! Each node writes a version to its disk (`install`), and the usual loaders read it there. `host::settings` switches
 //! the running node over. While no version is stored, the files of each node count (`own`).
 
+pub(crate) mod applied;
 pub mod collect;
 pub(crate) mod document;
 pub mod files;
@@ -30,10 +31,11 @@ use tokio::sync::{Notify, watch};
 pub struct StoredSettings {
     pub(crate) node: Arc<Node>,
     pub(crate) ingestion: Arc<Ingestion>,
-    /// The node's own file. A simulated node has none.
+    pub(crate) is_simulated: bool,
+    /// The node's own file, once it has started. A simulated node has none.
     pub(crate) own: OnceLock<Config>,
     /// The state of this node, once it has taken up its settings.
-    pub(crate) applied: Mutex<Option<nodes::Applied>>,
+    pub(crate) applied: Mutex<Option<applied::Applied>>,
     /// The tasks of the region's nodes, while this node assigns them.
     pub(crate) offers: watch::Sender<Offers>,
     /// Wakes the list of leased tasks, which depends on the settings.

@@ -1,38 +1,20 @@
 //! The requests about settings that nodes send each other.
 
 use super::StoredSettings;
+use super::applied::Applied;
 use super::files::unpack;
-use super::install::{Area, Faults, Installed};
+use super::install::{Area, Installed};
 use super::own::{self, Parts};
 use bytes::Bytes;
 use futures::future::join_all;
 use replica::Node;
 use replica::call::{Call, Calls};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use transport::Peer;
 
 const OFFERS_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The settings that a node runs.
-#[derive(Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Applied {
-    pub version: u64,
-    pub faults: Faults,
-    /// Its leased tasks, each with the area that it needs.
-    pub tasks: BTreeMap<String, Option<Area>>,
-    pub has_rules: bool,
-}
-
-impl Applied {
-    /// Returns for each task whether the node has all that it needs.
-    pub fn offers(&self) -> BTreeMap<String, bool> {
-        let works = |area: Area| !self.faults.contains_key(&area) && (area != Area::Rules || self.has_rules);
-        self.tasks.iter().map(|(task, area)| (task.clone(), area.is_none_or(works))).collect()
-    }
-}
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Report;
@@ -68,16 +50,20 @@ impl Call for OwnFiles {
 pub(crate) fn register(calls: &mut Calls, topic: &Arc<StoredSettings>) {
     calls.on(topic, |topic, _: Peer, Report| async move { topic.report() });
     calls.on(topic, |topic, _: Peer, Check(packed)| async move {
+        // A real node that is still starting has not checked anything.
+        (topic.is_simulated || topic.own.get().is_some()).then_some(())?;
         let (Some(own), node) = (topic.own.get().cloned(), Arc::clone(&topic.node)) else { return Some(Vec::new()) };
-        let known = topic.report()?.faults;
-        let check = move || match unpack(&packed).and_then(|files| Installed::write(&node, &own, files)) {
-            Ok(version) => version
-                .check()
-                .into_iter()
-                .filter(|(area, why)| known.get(area) != Some(why))
-                .map(|(_, why)| why)
-                .collect(),
-            Err(error) => vec![format!("{error:#}")],
+        let check = move || {
+            let faults = |packed: &[u8]| anyhow::Ok(Installed::write(&node, &own, unpack(packed)?)?.check());
+            let mut found = match faults(&packed) {
+                Ok(found) => found,
+                Err(error) => return vec![format!("{error:#}")],
+            };
+            if let Some((_, present)) = node.control().settings.last_key_value().filter(|_| !found.is_empty()) {
+                let known = faults(&present.packed).unwrap_or_default();
+                found.retain(|area, why| known.get(area) != Some(why));
+            }
+            found.into_values().collect()
         };
         topic.node.world.background.spawn_blocking(check).await.ok()
     });

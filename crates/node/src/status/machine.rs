@@ -2,7 +2,7 @@
 
 use super::Examiner;
 use super::finding::Findings;
-use crate::settings::nodes::Applied;
+use crate::settings::applied::Applied;
 use crate::settings::own;
 use crate::types::StatusFinding;
 use crate::types::StatusLevel::{self, Critical, Unknown, Warning};

@@ -11,11 +11,9 @@ use crate::cluster::Overview;
 use crate::settings::StoredSettings;
 use controls::status::Assessor;
 use replica::Node;
-use replica::call::Calls;
 use siem::detection::Detection;
 use siem::incidents::Incidents;
 use std::sync::Arc;
-use transport::Peer;
 
 pub struct Examiner {
     node: Arc<Node>,
@@ -42,10 +40,5 @@ impl Examiner {
             incidents: Arc::clone(incidents),
             assessor: Arc::clone(assessor),
         }
-    }
-
-    pub(crate) fn register(self: &Arc<Self>, calls: &mut Calls) {
-        calls.on(self, |topic, _: Peer, machine::Examine| async move { topic.machine().await });
-        calls.on(self, |topic, _: Peer, region::Examine| async move { Some(topic.region().await) });
     }
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 pub(super) const AREAS: [&str; 4] = ["replication", "backups", "paging", "detection"];
 /// The time for which a notification or an event may wait.
 const WAITING_MS_MAX: u64 = MINUTE_MS;
+const DESTINATION_TIMEOUT: Duration = Duration::from_secs(5);
 const TEST_RESTORE_DAYS_MAX: u64 = 8;
 
 #[derive(Serialize, Deserialize)]
@@ -31,7 +32,7 @@ impl Examiner {
         let mut results = vec![self.replication(found).await];
         // Without a leader, this node's copy of the region's state may be of any age.
         if self.node.home().group.is_led() {
-            results.extend([self.backups(found), self.paging(found), self.detection(found).await]);
+            results.extend([self.backups(found).await, self.paging(found), self.detection(found).await]);
         }
         for (at, area) in AREAS.into_iter().enumerate() {
             match results.get(at) {
@@ -69,7 +70,7 @@ impl Examiner {
         Ok("all groups have leaders, and all links are live")
     }
 
-    fn backups(&self, found: &mut Findings) -> ApiResult<&'static str> {
+    async fn backups(&self, found: &mut Findings) -> ApiResult<&'static str> {
         let (backups, now_ms) = (self.overview.backups.backups_view()?, self.node.now_ms());
         let mut add = |level, text: &str, next| found.add(level, "backups", text, next);
         if backups.to.is_none() {
@@ -82,6 +83,16 @@ impl Examiner {
             .iter()
             .chain(files.and_then(|files| files.failed.as_ref()))
             .for_each(|why| add(Critical, why, next));
+        if let Some((to, number)) =
+            self.overview.backups.destination().zip(backups.last.as_ref().map(|last| last.number))
+        {
+            let read = to.with(&self.node, move |all| all.manifest(number).map_err(std::io::Error::other));
+            match tokio::time::timeout(DESTINATION_TIMEOUT, read).await {
+                Ok(Ok(_)) => {}
+                Ok(Err(error)) => add(Critical, &format!("the last backup cannot be read: {error}"), next),
+                Err(_) => add(Unknown, "their destination does not respond", next),
+            }
+        }
         backups.concerns.iter().for_each(|concern| add(Warning, concern, next));
         if files.is_some_and(|files| files.missing > 0) {
             add(Warning, "they lack the files of some recordings", next);
@@ -96,7 +107,7 @@ impl Examiner {
             add(
                 Warning,
                 &format!("no test restore has succeeded in {TEST_RESTORE_DAYS_MAX} days"),
-                "start the backup zone, or holdfast backups test",
+                "start the backup zone, or read its output",
             );
         }
         Ok("the last backup and a recent test restore have succeeded")

@@ -18,7 +18,9 @@ use http::StatusCode;
 use identity::Action;
 use model::TenantId;
 use model::cluster::Region;
+use replica::call::Calls;
 use std::sync::Arc;
+use transport::Peer;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -83,6 +85,11 @@ async fn status_report(topic: State<Examiner>, who: Who, _: NoQuery) -> ApiResul
 }
 
 impl Examiner {
+    pub(crate) fn register(self: &Arc<Self>, calls: &mut Calls) {
+        calls.on(self, |topic, _: Peer, machine::Examine| async move { topic.machine().await });
+        calls.on(self, |topic, _: Peer, region::Examine| async move { Some(topic.region().await) });
+    }
+
     async fn ask_region(&self, region: &Region, nodes: Vec<(&str, &Machine)>) -> Vec<StatusFinding> {
         let mut found = Findings::about(Some(&region.name));
         // A node that lacks some settings would report its region as lacking them.

@@ -66,12 +66,24 @@ impl Detection {
         let source = loaded.source.as_ref();
         // Would-be alerts may name several tenants, so that only the platform sees them.
         let would_raise = if tenant.is_none() { self.would_raise(&header.reference.id)? } else { Vec::new() };
+        let own = rules.made_of(&header.reference.id);
+        let shares = |other: &&Arc<str>| {
+            **other != header.reference.id
+                && rules.made_of(other).iter().any(|one| own.iter().any(|part| std::ptr::eq(*part, *one)))
+        };
+        let others = if tenant.is_none() { rules.detecting() } else { Default::default() };
+        let name = |id: &Arc<str>| rules.header(id).and_then(|other| other.name.as_ref()).unwrap_or(id).to_string();
+        let stored = loaded.stored.as_ref().filter(|_| tenant.is_none());
+        let pack_folder =
+            stored.and_then(|stored| std::path::Path::new(&*header.file).strip_prefix(&stored.folder).ok()?.parent());
         Ok(RuleDetail {
+            shares_events_with: others.iter().filter(shares).map(name).collect(),
+            pack_folder: pack_folder.map(|folder| folder.display().to_string()),
             rule: rule_view(one, loaded.rules.identity(), &self.shard_statuses()?),
             description: header.description.as_deref().map(str::to_owned),
             runbook: header.runbook.as_deref().map(str::to_owned),
             runbook_text: source.and_then(|source| source.runbook(header)),
-            made_of: rules.made_of(&header.reference.id).into_iter().map(made_of).collect(),
+            made_of: own.into_iter().map(made_of).collect(),
             would_raise,
             entity_fields: EXCEPTED
                 .into_iter()

@@ -24,6 +24,8 @@ pub struct RuleSnapshot {
 
 pub struct StoredRules {
     pub version: u64,
+    /// The copy of that version on this node.
+    pub folder: std::path::PathBuf,
     pub limits: RolloutLimits,
     /// Loads the rules of another version, unless that is gone. Blocks.
     pub load: Box<dyn Fn(u64) -> Option<RuleSet> + Send + Sync>,

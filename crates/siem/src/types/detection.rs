@@ -248,6 +248,12 @@ pub struct RuleDetail {
     pub runbook_text: Option<String>,
     /// The rules on single events that this rule is made of. Exceptions are written for these.
     pub made_of: Vec<RuleSource>,
+    /// The other rules that alert from the same events, so that an exception silences them too. Only for the platform.
+    #[serde(default)]
+    pub shares_events_with: Vec<String>,
+    /// The folder of the stored settings that has its pack, if `packs.toml` names that. Only for the platform.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pack_folder: Option<String>,
     /// The first alerts that the rule would have raised in shadow mode, at most five.
     pub would_raise: Vec<WouldRaise>,
     /// The fields of events that can name a `user`, an `address`, a `host` or a `badge`, for writing an exception.

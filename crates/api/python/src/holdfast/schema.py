@@ -3943,10 +3943,16 @@ class RuleDetail(RuleView):
     """The fields of events that can name a `user`, an `address`, a `host` or a `badge`, for writing an exception."""
     made_of: list[RuleSource]
     """The rules on single events that this rule is made of. Exceptions are written for these."""
+    pack_folder: NotRequired[str | None]
+    """The folder of the stored settings that has its pack, if `packs.toml` names that. Only for the platform."""
     runbook: NotRequired[str | None]
     """The name of the file beside the rule that contains instructions for responders."""
     runbook_text: NotRequired[str | None]
     """The content of that file, if the responding node has it."""
+    shares_events_with: NotRequired[list[str]]
+    """The other rules that alert from the same events, so that an exception silences them too. Only for the
+    platform.
+    """
     would_raise: list[WouldRaise]
     """The first alerts that the rule would have raised in shadow mode, at most five."""
 

@@ -215,6 +215,9 @@ impl Join {
             println!("Its addresses: link {}, api {}, metrics {}.", node.link, node.api, node.metrics);
             println!("Keep a copy of its root key in a safe place. Start it with:\n  holdfast start --config {shown}");
         }
+        if self.root_key.is_none() {
+            eprintln!("holdfast: the root key is in the node's folder; keep it on another disk than the data");
+        }
         if region.nodes.len() == 1 {
             eprintln!(
                 "holdfast: {0} is a new region, and inherits the destination of backups. If its data must not go there, \

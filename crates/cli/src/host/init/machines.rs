@@ -75,12 +75,18 @@ struct Machine {
 /// Reads the file. Returns the regions in order, each with its nodes.
 pub(super) fn read(path: &Path, base_port: u16) -> anyhow::Result<Vec<(String, Vec<Member>)>> {
     let wrong = |why: String| anyhow::anyhow!("{}: {why}", path.display());
+    parse(&read_text(path)?, base_port).map_err(wrong)
+}
+
+/// Reads a description that somebody has written.
+pub fn read_text(path: &Path) -> anyhow::Result<String> {
+    let wrong = |why: String| anyhow::anyhow!("{}: {why}", path.display());
     let size_bytes = std::fs::metadata(path).map_err(|error| wrong(error.to_string()))?.len();
     if size_bytes > FILE_BYTES_MAX {
         return Err(wrong(format!("{size_bytes} bytes; a description has at most {FILE_BYTES_MAX}")));
     }
     let bytes = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
-    parse(&text(bytes).map_err(wrong)?, base_port).map_err(wrong)
+    text(bytes).map_err(wrong)
 }
 
 /// Decodes a text file as editors save it: UTF-8 with or without a byte order mark, or UTF-16 with one.

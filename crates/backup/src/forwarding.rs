@@ -1,0 +1,32 @@
+//! The note that a region leaves at a destination which it no longer writes to. A node that has lost its disk may know
+//! only that one, and would restore outdated backups from it.
+
+use crate::{Catalog, signed};
+use keyring::SigningKey;
+use std::io;
+
+const PURPOSE: &[u8] = b"holdfast backups moved 1\n";
+
+impl Catalog {
+    /// The note is named after the last backup, so one that is written here later makes it void.
+    fn forwarding(&self) -> io::Result<String> {
+        let last = self.numbers(0).map_err(io::Error::other)?.map_or(0, |numbers| *numbers.end());
+        Ok(format!("{}/{}.moved/after-{last}", self.cluster, self.region))
+    }
+
+    /// Notes where the next backups go. Every node of the region tries this.
+    pub fn forward_to(&self, location: &str, key: &SigningKey) -> io::Result<()> {
+        match signed::write(&*self.store, &self.forwarding()?, PURPOSE, &serde_json::to_string(location)?, key) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            written => written,
+        }
+    }
+
+    /// Returns the destination of the backups after the last one here, if the region has noted one.
+    pub fn forwarded_to(&self) -> Option<String> {
+        signed::read(&*self.store, &self.forwarding().ok()?, (PURPOSE, &self.signer), |json| {
+            serde_json::from_str(json).ok()
+        })
+        .ok()
+    }
+}
