@@ -14,6 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from breaks import Breaks
 from stage import REGIONS, Cluster, Person, SampleError, eventually, run
 
 HERE = Path(__file__).resolve().parent
@@ -213,7 +214,7 @@ class Company:
         print(f"stop the sample with: xargs kill < {folder / 'pids'}; rm -r {cluster.vault}")
 
 
-def set_up(cluster: Cluster, drills: list[Path]) -> bool:
+def set_up(cluster: Cluster, drills: list[Path], *, violate: bool) -> bool:
     """Run all steps, and return whether each measure is satisfied."""
     print(f"SAMPLE: a made-up company, in a new safe cluster of two regions in {cluster.folder}")
     cluster.start("--first", "--bootstrap", cluster.folder / "bootstrap.toml")
@@ -223,6 +224,9 @@ def set_up(cluster: Cluster, drills: list[Path]) -> bool:
         began = time.monotonic()
         print(f"{step()} ({time.monotonic() - began:.0f} s)", flush=True)
     is_complete = company.settle()
+    if violate and is_complete:
+        print(f"set up: {company.count()}")
+        Breaks(cluster, company.people).run()
     if cluster.is_kept:
         company.hand_over()
     print(company.count())
@@ -238,6 +242,7 @@ def main() -> int:
         "--drill", type=Path, action="append", required=True, help="the reports of leader-kill and of region-kill"
     )
     parser.add_argument("--keep", action="store_true", help="leave the cluster running")
+    parser.add_argument("--violate", action="store_true", help="then break measures, and expect them to fail")
     options = parser.parse_args()
     for program in (options.holdfast, "setpriv"):
         if shutil.which(program) is None:
@@ -248,7 +253,7 @@ def main() -> int:
     program = Path(shutil.which(options.holdfast) or "").resolve()
     cluster = Cluster(program, options.folder.resolve(), "sample-it", is_kept=options.keep)
     try:
-        is_complete = set_up(cluster, options.drill)
+        is_complete = set_up(cluster, options.drill, violate=options.violate)
     except BaseException:
         cluster.remove()
         raise
@@ -262,6 +267,6 @@ if __name__ == "__main__":
     try:
         sys.exit(main())
     except SampleError as error:
-        sys.exit(f"the sample company was not set up: {error}")
+        sys.exit(f"the sample has failed: {error}")
     except KeyboardInterrupt:
         sys.exit("interrupted")

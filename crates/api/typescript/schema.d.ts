@@ -6215,6 +6215,8 @@ export interface components {
             gdpr: string[];
             /** @description The id, such as `tom-4.7.2`. */
             id: string;
+            /** @description Whether it is satisfied only as far as `lowered` says. Totals count these apart. */
+            in_part?: boolean;
             /** @description Controls of ISO/IEC 27001:2022 Annex A. */
             iso: string[];
             /** @description The part that is not enforced although it was planned to be, and the reason. */

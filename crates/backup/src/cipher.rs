@@ -59,6 +59,12 @@ impl Recipients {
     }
 }
 
+/// Returns whether a text has the private key of one of these public keys.
+pub fn has_private_key(text: &str, recipients: &[String]) -> bool {
+    let mut keys = text.split_whitespace().filter_map(|word| word.parse::<age::x25519::Identity>().ok());
+    keys.any(|key| recipients.contains(&key.to_public().to_string()))
+}
+
 impl Encrypt for Recipients {
     fn encrypt(&self, to: Box<dyn Upload>) -> io::Result<Box<dyn Upload>> {
         // age obscures I/O errors that occur while it writes the header, so the header goes into a buffer.

@@ -44,11 +44,12 @@ test("measures are listed, filtered and exported for a tenant, and a sample is m
 test("only a satisfied measure is green, and no attestation is", async ({ open, world }) => {
   // A new cluster has few of the states, so the page gets each of them in place of the real ones.
   const real = await world.sam.request<Assessment>("GET", "/v1/controls");
-  const states = ["satisfied", "failed", "no-evidence", "risk-accepted", "not-applicable", "waiting"];
+  const states = ["satisfied", "failed", "no-evidence", "risk-accepted", "not-applicable", "waiting", "satisfied"];
   const check = { name: "one", holds: "It holds.", state: "passed", detail: MARKUP, at_ms: real.at_ms, sample: false };
   const measures = states.map((state, index) => ({
     ...real.measures[index],
     state,
+    in_part: index === 6,
     checks: ["probe", "attestation"].map((kind) => ({ ...check, kind })),
     exception: state === "risk-accepted" ? { reason: MARKUP, author: "ann", approver: "bob", until_ms: 2e12 } : null,
   }));
@@ -57,6 +58,7 @@ test("only a satisfied measure is green, and no attestation is", async ({ open, 
   await page.getByRole("link", { name: "Measures" }).click();
   const green = page.getByRole("main").locator("[data-tone=good]");
   await expect(green).toHaveText(["1 satisfied", "satisfied"]);
+  await expect(page.getByRole("link", { name: "1 in part" })).toBeVisible();
 
   await page.getByRole("link", { name: "1 risk accepted" }).click();
   await expect(rows(page)).toHaveCount(1);

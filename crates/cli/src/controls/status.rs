@@ -59,7 +59,11 @@ pub async fn explain(remote: &Remote, Explain { id, tenant }: Explain) -> Result
 
 /// Returns the line with the number of measures in each state.
 pub fn counts(all: &Assessment) -> String {
-    let counts = STATES.map(|state| format!("{} {}", count(all, state), text(&state)));
+    let in_part = all.measures.iter().filter(|measure| measure.in_part).count();
+    let counts = STATES.map(|state| match state {
+        MeasureState::Satisfied => format!("{} satisfied, {in_part} in part", count(all, state) - in_part),
+        _ => format!("{} {}", count(all, state), text(&state)),
+    });
     format!("{} measures: {}{}", all.measures.len(), counts.join(", "), when(all.sample, " (SAMPLE)"))
 }
 
@@ -75,7 +79,8 @@ fn listing(shown: &Assessment) -> String {
     for section in shown.measures.chunk_by(|one, other| one.section == other.section) {
         lines.extend([String::new(), section[0].section.clone()]);
         for measure in section {
-            let (id, state, class) = (&measure.id, text(&measure.state), class(measure));
+            let (id, class) = (&measure.id, class(measure));
+            let state = if measure.in_part { "in part".to_owned() } else { text(&measure.state) };
             let sample = when(measure.checks.iter().any(|check| check.sample), " [SAMPLE]");
             lines.push(format!("  {id:<10} {state:<14} {class:<25} {}{sample}", measure.title));
             lines.extend(reason(measure).map(|reason| format!("{:13}why:  {reason}", "")));
@@ -181,7 +186,7 @@ mod tests {
         );
         assert_eq!(
             counts(&assessment()),
-            "1 measures: 0 satisfied, 1 no-evidence, 0 failed, 0 waiting, 0 not-applicable, 0 risk-accepted (SAMPLE)"
+            "1 measures: 0 satisfied, 0 in part, 1 no-evidence, 0 failed, 0 waiting, 0 not-applicable, 0 risk-accepted (SAMPLE)"
         );
     }
 

@@ -11,6 +11,7 @@ use model::duration::DAY_MS;
 use model::register::safeguard;
 use model::{RegionId, Tenant, TenantId, UserId};
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 /// The times for which the review of a log, and of a grant, can be due before it is missed. Reminders wait as long.
 const LOG_GRACE_MS: u64 = 3 * DAY_MS;
@@ -68,6 +69,12 @@ pub(crate) const ALL: &[Condition] = &[
         test: Test::TenantAndPlatform(everybody_in_a_group),
     },
     Condition {
+        name: "narrow-networks",
+        holds: "No enabled service account has a network wider than /8, or than /16 of public IPv6.",
+        next: "Narrow the networks that `holdfast service-accounts list` shows.",
+        test: Test::TenantAndPlatform(narrow_networks),
+    },
+    Condition {
         name: "personal-accounts",
         holds: "No enabled account of a person has a login that names a function.",
         next: "Replace accounts such as `acme-admin` in `holdfast users list` with personal ones, and delete them.",
@@ -113,6 +120,16 @@ fn strict(control: &Control, tenant: TenantId) -> Finding {
     }
 }
 
+fn narrow_networks(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
+    let is_wide = |network: &model::Network| match network.parts() {
+        (IpAddr::V4(_), prefix) => prefix < 8,
+        (IpAddr::V6(address), prefix) => prefix < 16 && !address.is_unique_local(),
+    };
+    let enabled = facts.control.accounts_in(tenant.id).filter(|account| !account.disabled);
+    let services = enabled.filter_map(|account| facts.control.profiles.get(&account.id)?.program.as_ref());
+    none_of(services.filter(|one| one.networks.iter().any(is_wide)).count(), "service accounts with too wide a network")
+}
+
 fn devices_required(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     match facts.control.safeguard(tenant.id, safeguard::DEVICES) {
         Some(_) => Finding::passed("the safeguard `devices` is on"),
@@ -135,7 +152,12 @@ fn access_policy(control: &Control, tenant: TenantId, now_ms: u64) -> Finding {
 }
 
 fn needs(control: &Control, tenant: TenantId, attestation: &str) -> Finding {
+    // Any text counts as an attestation, so one that was meant as a denial gives access.
+    let denials = ["no", "none", "false", "n/a", "-", "missing", "pending", "unknown", "unsigned", "not signed"];
+    let given = people(control, tenant).filter_map(|one| control.profiles.get(&one.id)?.attested.get(attestation));
+    let denied = given.filter(|one| denials.iter().any(|word| one.how.trim().eq_ignore_ascii_case(word))).count();
     match control.access.concepts.get(&tenant) {
+        _ if denied > 0 => Finding::failed(format!("attestations '{attestation}' whose text denies them: {denied}")),
         None => Finding::missing("there is no access policy"),
         Some(policy) if policy.needs.contains(attestation) => {
             Finding::passed(format!("the access policy needs '{attestation}'"))

@@ -22,8 +22,9 @@ const STATES: [MeasureState; 6] = [
 ];
 const UNASSESSED: &str = "Nothing was assessed: the assessments had not begun, or were interrupted.";
 /// The terms of the report.
-const LEGEND: [(&str, &str); 5] = [
+const LEGEND: [(&str, &str); 6] = [
     ("Satisfied:", "all checks of the measure have passed, recently enough. Silence never counts as a pass."),
+    ("In part:", "the checks have passed, but cover only a part of the measure. The lowerings name the rest."),
     ("Enforced:", "the platform refuses violations, or does the thing itself. It tries or observes that regularly."),
     ("Evidenced:", "the platform records and compares the reports of others. It does not enforce the measure."),
     ("Organisational:", "people carry the measure out, and attest it. The platform keeps owner, date and deadline."),
@@ -57,10 +58,12 @@ fn summary(page: &mut Html, dossier: &Dossier) {
     let (from, until, at) = (minute(period_ms.start), minute(period_ms.end), minute(assessment.at_ms));
     page.element("p class=note", &format!("Period: {from} to {until}. States are those of {at}. All times are UTC."));
     page.markup("<div class=counts>\n");
-    for state in STATES {
-        let count = assessment.measures.iter().filter(|measure| measure.state == state).count();
-        page.markup("<div class=").markup(if count == 0 { "neutral" } else { tone(state) }).markup(">");
-        page.element("b", &count.to_string()).text(words::state(state)).markup("</div>\n");
+    let mut tiles = STATES.map(|state| (words::state(state), tone(state))).to_vec();
+    tiles.insert(1, (words::IN_PART, "open"));
+    for (verdict, tone) in tiles {
+        let count = assessment.measures.iter().filter(|measure| words::verdict(measure) == verdict).count();
+        page.markup("<div class=").markup(if count == 0 { "neutral" } else { tone }).markup(">");
+        page.element("b", &count.to_string()).text(verdict).markup("</div>\n");
     }
     let (all, gaps, missed) = (assessment.measures.len(), gap_rows(dossier).len(), dossier.missed_reviews.len());
     let gaps = if dossier.is_recorded { gaps.to_string() } else { "not recorded".to_owned() };
@@ -174,7 +177,8 @@ fn validity(entry: &Entry, now_ms: u64) -> String {
 
 fn measure(page: &mut Html, measure: &MeasureView) {
     page.markup("<article><header>").element("h4", &titled(measure));
-    page.markup("<span class=").markup(tone(measure.state)).markup(">").text(words::state(measure.state));
+    let tone = if measure.in_part { "open" } else { tone(measure.state) };
+    page.markup("<span class=").markup(tone).markup(">").text(words::verdict(measure));
     let mut facts = vec![words::class(measure).to_owned(), format!("owner: {}", measure.owner)];
     for (standard, ids) in [("ISO 27001", &measure.iso), ("GDPR", &measure.gdpr)] {
         facts.extend((!ids.is_empty()).then(|| format!("{standard}: {}", ids.join(", "))));

@@ -50,14 +50,15 @@ fn row(assessment: &Assessment, id: String, theme: &str) -> Vec<String> {
         Some(MeasureState::NotApplicable) => "no",
         Some(_) => "yes",
     };
+    let is_in_part = worst == Some(MeasureState::Satisfied) && measures.iter().any(|measure| measure.in_part);
     let each = |line: fn(&MeasureView) -> String| measures.iter().copied().map(line).collect::<Vec<_>>().join("\n");
     let owners: BTreeSet<&str> = measures.iter().map(|measure| measure.owner.as_str()).collect();
     vec![
         id,
         theme.to_owned(),
         applicable.to_owned(),
-        worst.map_or("not covered", words::state).to_owned(),
-        each(|measure| format!("{} ({}): {}", measure.id, words::class(measure), words::state(measure.state))),
+        if is_in_part { words::IN_PART } else { worst.map_or("not covered", words::state) }.to_owned(),
+        each(|measure| format!("{} ({}): {}", measure.id, words::class(measure), words::verdict(measure))),
         if measures.is_empty() { UNCOVERED.to_owned() } else { each(justification) },
         Vec::from_iter(owners).join(", "),
         words::scope(assessment),
@@ -102,5 +103,7 @@ mod tests {
         assert_eq!(covered[4], "tom-1.5 (attested): risk accepted\ntom-1.5 (attested): satisfied");
         assert!(covered[5].contains("Exception until 1970-01-02, approved by Doors"), "{}", covered[5]);
         assert_eq!(row(&assessment, "A.7.3".into(), "physical")[2..6], ["not decided", "not covered", "", UNCOVERED]);
+        assessment.measures[0] = MeasureView { in_part: true, ..assessment.measures[1].clone() };
+        assert_eq!(row(&assessment, "A.7.2".into(), "physical")[3], "satisfied in part");
     }
 }

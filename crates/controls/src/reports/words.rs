@@ -17,6 +17,12 @@ pub(super) const fn state(state: MeasureState) -> &'static str {
     }
 }
 
+pub(super) const IN_PART: &str = "satisfied in part";
+
+pub(super) const fn verdict(measure: &MeasureView) -> &'static str {
+    if measure.in_part { IN_PART } else { state(measure.state) }
+}
+
 pub(super) const fn result(state: CheckState) -> &'static str {
     match state {
         CheckState::Passed => "passed",

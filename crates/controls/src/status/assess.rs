@@ -76,6 +76,7 @@ fn measure_view(round: &Round<'_>, planned: &Planned, outcomes: &[Outcome], tena
         iso: measure.iso.clone(),
         gdpr: measure.gdpr.clone(),
         state,
+        in_part: state == MeasureState::Satisfied && measure.lowered.is_some(),
         next,
         exception,
         checks,

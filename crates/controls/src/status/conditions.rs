@@ -28,6 +28,12 @@ pub(crate) const ALL: &[Condition] = &[
         test: Test::Tenant(retention_periods),
     },
     Condition {
+        name: "agreed-retention",
+        holds: "No table keeps its records longer than a period that the tenant's agreement states.",
+        next: "Run `holdfast retention change TENANT/TABLE=PERIOD` with the period of the agreement.",
+        test: Test::Tenant(agreed_retention),
+    },
+    Condition {
         name: "access-log-review",
         holds: "In each region of a tenant, an auditor has signed a review of the access log within the last quarter.",
         next: "An auditor of the tenant or of the platform runs `holdfast access logs access-log` in each region, and \
@@ -72,6 +78,16 @@ fn retention_periods(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
             Finding::passed("the agreement states the retention")
         }
         count => Finding::missing(format!("tables without a retention period: {count}")),
+    }
+}
+
+fn agreed_retention(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
+    let agreed = facts.control.agreement(tenant.id).map(|one| model::duration::parse(one.field("retention")));
+    let Some(Ok(agreed_ms)) = agreed else { return Finding::passed("no agreement states a period as a number") };
+    let periods = tenant.tables.iter().map(|table| facts.control.retention.tables.get(&(tenant.id, table.id)));
+    match periods.filter(|kept_ms| kept_ms.is_none_or(|ms| *ms > agreed_ms)).count() {
+        0 => Finding::passed("no table keeps records longer than agreed"),
+        count => Finding::failed(format!("tables that keep records longer than agreed: {count}")),
     }
 }
 

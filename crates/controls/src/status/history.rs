@@ -124,6 +124,10 @@ impl Marks {
     }
 }
 
+/// The checks that the stored history of an earlier version lacks. That is no gap in its time.
+const ADDED_CHECKS: [&str; 3] =
+    ["condition.agreed-retention", "condition.narrow-networks", "observed.no-backup-key@86400"];
+
 impl ScopeMarks<'_> {
     /// Returns the result of a check.
     pub fn check(self, slot: usize) -> CheckState {
@@ -138,7 +142,10 @@ impl ScopeMarks<'_> {
         if let Some(Mark::Exception(state)) = self.own.0[slot].or(self.shared.0[slot]) {
             return state;
         }
-        let worst = planned.items.iter().map(|slot| self.check(*slot)).max();
+        let existed = |slot: &&usize| {
+            self.shared.0[**slot].or(self.own.0[**slot]).is_some() || !ADDED_CHECKS.contains(&KEYS[**slot])
+        };
+        let worst = planned.items.iter().filter(existed).map(|slot| self.check(*slot)).max();
         outcome::state(planned.measure, worst.unwrap_or(CheckState::Missing))
     }
 }
@@ -156,6 +163,14 @@ pub(super) fn assessed_slot() -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_added_check_makes_no_gap_in_the_past() {
+        let mut marks = Marks(vec![Some(Mark::Check(CheckState::Passed)); KEYS.len()]);
+        ADDED_CHECKS.iter().for_each(|key| marks.0[SLOTS[key]] = None);
+        let past = ScopeMarks { shared: &marks, own: &marks };
+        assert!((0..PLAN.measures.len()).all(|place| past.state(place) == MeasureState::Satisfied));
+    }
 
     #[test]
     fn rows_and_their_keys_are_read_back() {

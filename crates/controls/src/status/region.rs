@@ -31,22 +31,10 @@ const FAILING_MS_MAX: u64 = 5 * MINUTE_MS;
 const BACKUP_AGE_MS_MAX: u64 = 3 * HOUR_MS;
 /// The greatest age of a test restore, after which `backup.overdue` is written too.
 const RESTORE_AGE_MS_MAX: u64 = 8 * DAY_MS;
-/// The longest wait for the destination of backups. Without its response, the earlier observations grow old.
+/// The longest wait for the destination of backups.
 const DESTINATION_WAIT: Duration = Duration::from_secs(15);
 const AGE_HEADER: &[u8] = b"age-encryption.org/v1\n";
 const NO_BACKUPS: &str = "the region has no destination for backups";
-/// The rules for break-ins, disclosure, loss, disasters and broken measures.
-const RULES: [&str; 7] = [
-    "api_brute_force_succeeded",
-    "cross_tenant_probe",
-    "bulk_export",
-    "tenant_deleted",
-    "backup_overdue",
-    "replication_silence",
-    "measure_broken",
-];
-/// The rule that a cluster needs too once a customer has a bucket. Rules from before recordings lack it.
-const RULE_OF_RECORDINGS: &str = "mass_download";
 
 impl Assessor {
     pub(super) async fn observe_region(&self) -> ApiResult<()> {
@@ -58,22 +46,22 @@ impl Assessor {
         let overdue = self.incidents.overdue_reports(now_ms).await?;
         let detection = self.detection_progress().await?;
         let groups = groups::all(node).await;
-        let mut found = vec![
+        let read = match to {
+            Some(to) => read_destination(node, to, status.number, now_ms).await,
+            None => Err(NO_BACKUPS.to_owned()),
+        };
+        let found = [
             ("quorum", quorum(node, &groups)),
             ("replication", replication(node, &groups)),
             ("detection", detection),
-            ("detection-rules", self.incidents.check_rules(&needed_rules(node))),
-            ("escalation", self.incidents.check_escalation()?),
+            ("detection-rules", self.incidents.check_rules(has_recordings(node)).await?),
+            ("escalation", self.incidents.check_paging()?),
             ("reporting-deadlines", deadlines(overdue)),
-            ("backup-schedule", configured.clone().and_then(|_| schedule(&status, now_ms))),
+            ("backup-schedule", read.clone().and_then(|_| schedule(&status, now_ms))),
             ("backup-destination", configured.and_then(|to| destination(to))),
+            ("backup-encryption", read.clone().and_then(|(encryption, _)| encryption)),
+            ("test-restore", read.and_then(|(_, restore)| restore)),
         ];
-        let (encryption, restore) = match to {
-            Some(to) => read_destination(node, to, status.number, now_ms).await.unzip(),
-            None => (Some(Err(NO_BACKUPS.to_owned())), Some(Err(NO_BACKUPS.to_owned()))),
-        };
-        found.extend(encryption.map(|finding| ("backup-encryption", finding)));
-        found.extend(restore.map(|finding| ("test-restore", finding)));
         for (name, finding) in found {
             node.observe(name, &node.region.name, finding).await?;
         }
@@ -97,11 +85,10 @@ impl Assessor {
     }
 }
 
-fn needed_rules(node: &Node) -> Vec<&'static str> {
+fn has_recordings(node: &Node) -> bool {
     let control = node.control();
     let mut buckets = control.table_details.iter().filter(|(_, details)| details.bucket.is_some());
-    let has_recordings = buckets.any(|((tenant, _), _)| Some(*tenant) != control.probe_tenant);
-    RULES.into_iter().chain(has_recordings.then_some(RULE_OF_RECORDINGS)).collect()
+    buckets.any(|((tenant, _), _)| Some(*tenant) != control.probe_tenant)
 }
 
 fn quorum(node: &Node, groups: &[(GroupId, Option<GroupHealth>)]) -> Found {
@@ -150,7 +137,12 @@ fn destination(to: &Destination) -> Found {
 }
 
 /// Returns the findings about the encryption of a backup and about test restores, unless the destination fails.
-async fn read_destination(node: &Node, to: &Arc<Destination>, number: u64, now_ms: u64) -> Option<(Found, Found)> {
+async fn read_destination(
+    node: &Node,
+    to: &Arc<Destination>,
+    number: u64,
+    now_ms: u64,
+) -> Result<(Found, Found), String> {
     let zone = to.zone;
     let read = move |all: Catalog| -> io::Result<(Found, Found)> {
         let restore = match (zone, Rehearsal::names(&*all.store, &all.cluster, &all.region)?.pop()) {
@@ -160,17 +152,25 @@ async fn read_destination(node: &Node, to: &Arc<Destination>, number: u64, now_m
         };
         Ok((encryption(&all, number)?, restore))
     };
-    let read = tokio::time::timeout(DESTINATION_WAIT, to.with(node, read)).await.ok()?;
-    read.inspect_err(|error| tracing::warn!(%error, "the backups could not be observed; retrying")).ok()
+    // One failed request is no broken measure.
+    for _ in 0..2 {
+        match tokio::time::timeout(DESTINATION_WAIT, to.with(node, read)).await.unwrap_or_else(|late| Err(late.into()))
+        {
+            Ok(found) => return Ok(found),
+            Err(error) => tracing::warn!(%error, "the backups cannot be read at their destination"),
+        }
+    }
+    Err("the last backup cannot be read at its destination".into())
 }
 
-/// Reads the beginning of each file of a backup at its destination.
+/// Reads the beginning of each file of a backup, and of the full one that it rests on.
 fn encryption(all: &Catalog, number: u64) -> io::Result<Found> {
     if number == 0 {
         return Ok(Err("no backup has been made".into()));
     }
     let manifest = all.manifest(number).map_err(io::Error::other)?;
-    for segment in manifest.segments() {
+    let full = (!manifest.is_full()).then(|| all.manifest(manifest.full)).transpose().map_err(io::Error::other)?;
+    for segment in full.iter().chain([&manifest]).flat_map(backup::Manifest::segments) {
         let mut header = Vec::new();
         all.store.open(&segment.file, None)?.take(AGE_HEADER.len() as u64).read_to_end(&mut header)?;
         if header != AGE_HEADER {

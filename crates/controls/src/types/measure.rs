@@ -120,6 +120,9 @@ pub struct MeasureView {
     pub gdpr: Vec<String>,
     /// The state.
     pub state: MeasureState,
+    /// Whether it is satisfied only as far as `lowered` says. Totals count these apart.
+    #[serde(default)]
+    pub in_part: bool,
     /// The next step, unless it is satisfied.
     pub next: Option<String>,
     /// The exception that is in force.

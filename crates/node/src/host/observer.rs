@@ -10,6 +10,7 @@ use crate::keys::data_keys::blocking;
 use pipeline::topology::Topology;
 use replica::Node;
 use replica::observation::REFRESH_MS;
+use std::fs;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use transport::QuicLink;
 
+const KEY_BYTES_MAX: u64 = 64 << 10;
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a census that has found plain files. A census opens every file of the data folder.
 const CENSUS_PAUSE: Duration = Duration::from_secs(15 * 60);
@@ -32,11 +34,19 @@ enum Check {
     LinkTls,
     Certificates,
     Algorithms,
+    BackupKey,
 }
 
 impl Check {
-    const ALL: [Self; 6] =
-        [Self::Encryption, Self::Exposure, Self::ApiTls, Self::LinkTls, Self::Certificates, Self::Algorithms];
+    const ALL: [Self; 7] = [
+        Self::Encryption,
+        Self::Exposure,
+        Self::ApiTls,
+        Self::LinkTls,
+        Self::Certificates,
+        Self::Algorithms,
+        Self::BackupKey,
+    ];
 
     /// Returns the name of the observation in the catalogue.
     const fn name(self) -> &'static str {
@@ -47,13 +57,14 @@ impl Check {
             Self::LinkTls => "link-tls",
             Self::Certificates => "certificates",
             Self::Algorithms => "algorithms",
+            Self::BackupKey => "no-backup-key",
         }
     }
 
-    /// Returns the time for which it rests after it has passed. Only certificates change without a restart.
+    /// Returns the time for which it rests after it has passed. Only certificates and key files change without a restart.
     const fn rest(self) -> Duration {
         match self {
-            Self::Certificates => Duration::ZERO,
+            Self::Certificates | Self::BackupKey => Duration::ZERO,
             _ => Duration::from_millis(REFRESH_MS),
         }
     }
@@ -122,6 +133,7 @@ impl Observer {
             }
             Check::Certificates => certificates::finding(&self.config, &self.certificate, &self.node),
             Check::Algorithms => self.algorithms()?,
+            Check::BackupKey => self.backup_key().await?,
         };
         let is_passed = finding.is_ok();
         self.node.observe(check.name(), &self.node.local.name, finding).await?;
@@ -134,6 +146,22 @@ impl Observer {
         }
         let data = self.config.data.clone();
         Ok(blocking(move || census::take(&data)).await??)
+    }
+
+    async fn backup_key(&self) -> anyhow::Result<Finding> {
+        let recipients = self.effective.borrow().backup.as_ref().map(|one| one.recipients.clone()).unwrap_or_default();
+        let folders = [".", "secrets"].map(|name| self.config.path.with_file_name(name));
+        let search = move || {
+            // A file that the node cannot read gives it no key.
+            let paths = folders.iter().flat_map(fs::read_dir).flatten().flatten().map(|entry| entry.path());
+            let small =
+                paths.filter(|path| path.metadata().is_ok_and(|one| one.is_file() && one.len() <= KEY_BYTES_MAX));
+            small.flat_map(fs::read_to_string).any(|text| backup::cipher::has_private_key(&text, &recipients))
+        };
+        Ok(match blocking(search).await? {
+            true => Err("the node has a private key of the backups".into()),
+            false => Ok("no private key of the backups is beside the configuration".into()),
+        })
     }
 
     fn exposure(&self) -> Finding {

@@ -20,6 +20,7 @@ mod tasks;
 mod tickets;
 mod view;
 
+use crate::rules::canary::Canaries;
 use crate::rules::snapshot::RuleSnapshot;
 use crate::search::Search;
 use cache::Cache;
@@ -36,6 +37,7 @@ pub struct Incidents {
     search: Arc<Search>,
     pub sinks: Outlets,
     pub cache: Arc<Cache>,
+    canaries: tokio::sync::Mutex<Canaries>,
 }
 
 impl Incidents {
@@ -45,6 +47,13 @@ impl Incidents {
         search: Arc<Search>,
         sinks: Vec<Arc<dyn Sink>>,
     ) -> Self {
-        Self { cache: Arc::new(Cache::new(Arc::clone(&node))), node, rules, search, sinks: Outlets::new(sinks) }
+        Self {
+            cache: Arc::new(Cache::new(Arc::clone(&node))),
+            node,
+            rules,
+            search,
+            sinks: Outlets::new(sinks),
+            canaries: tokio::sync::Mutex::default(),
+        }
     }
 }

@@ -2263,6 +2263,8 @@ class MeasureView(_MeasureView):
     """Articles of the GDPR."""
     id: str
     """The id, such as `tom-4.7.2`."""
+    in_part: NotRequired[bool]
+    """Whether it is satisfied only as far as `lowered` says. Totals count these apart."""
     iso: list[str]
     """Controls of ISO/IEC 27001:2022 Annex A."""
     lowered: NotRequired[str | None]

@@ -6,14 +6,17 @@ import { Badge } from "../../ui/parts";
 export type Measure = Schema<"MeasureView">;
 export type Check = Schema<"CheckView">;
 
-export const STATES: Record<Schema<"MeasureState">, { label: string; tone: string }> = {
+export const STATES: Record<Schema<"MeasureState"> | "in-part", { label: string; tone: string }> = {
   satisfied: { label: "satisfied", tone: "good" },
+  "in-part": { label: "in part", tone: "warn" },
   failed: { label: "failed", tone: "bad" },
   "no-evidence": { label: "no evidence", tone: "warn" },
   "risk-accepted": { label: "risk accepted", tone: "high" },
   "not-applicable": { label: "not applicable", tone: "neutral" },
   waiting: { label: "waiting", tone: "neutral" },
 };
+
+export const stateOf = (measure: Measure) => (measure.in_part ? "in-part" : measure.state);
 
 export const KINDS: Record<Schema<"CheckKind">, string> = {
   probe: "violation tried",

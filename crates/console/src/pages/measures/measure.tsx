@@ -6,7 +6,7 @@ import { useLoad } from "../../lib/load";
 import { Markdown } from "../../ui/markdown";
 import { Badge, Disclosure, Facts, Loaded } from "../../ui/parts";
 import { Ago, Time } from "../../ui/time";
-import { type Check, classOf, isAttestation, KINDS, type Measure, Result, STATES } from "./labels";
+import { type Check, classOf, isAttestation, KINDS, type Measure, Result, STATES, stateOf } from "./labels";
 
 export function MeasureRow({ measure, tenant }: { measure: Measure; tenant?: string }) {
   const { id, checks, exception } = measure;
@@ -44,7 +44,7 @@ export function MeasureRow({ measure, tenant }: { measure: Measure; tenant?: str
 }
 
 function Summary({ measure }: { measure: Measure }) {
-  const { label, tone } = STATES[measure.state];
+  const { label, tone } = STATES[stateOf(measure)];
   const attestations = measure.checks.filter(isAttestation).length;
   return (
     <>

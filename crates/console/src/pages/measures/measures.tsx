@@ -9,7 +9,7 @@ import { Button, Filter, Form, Input, Submit } from "../../ui/form";
 import { Card, Empty, Heading, Loaded } from "../../ui/parts";
 import { Time } from "../../ui/time";
 import { showExportDialog } from "./export-dialog";
-import { type Measure, STATES } from "./labels";
+import { type Measure, STATES, stateOf } from "./labels";
 import { MeasureRow } from "./measure";
 
 const CLASSES: Record<Schema<"MeasureClass"> | "", string> = {
@@ -75,7 +75,7 @@ function Counts({ measures, current }: { measures: Measure[]; current?: string }
         <b>{measures.length}</b> measures
       </a>
       {Object.entries(STATES).map(([state, { label, tone }]) => {
-        const { length } = measures.filter((measure) => measure.state === state);
+        const { length } = measures.filter((measure) => stateOf(measure) === state);
         return (
           <a key={state} href={here({ state })} data-tone={length ? tone : "neutral"} aria-current={state === current}>
             <b>{length}</b> {label}
@@ -92,7 +92,7 @@ function Sections({ measures, params, tenant }: { measures: Measure[]; params: P
   const inSection = (measures: Measure[], title: string) => measures.filter(({ section }) => section === title);
   function section(title: string) {
     const all = inSection(measures, title);
-    const satisfied = all.filter(({ state }) => state === "satisfied").length;
+    const satisfied = all.filter((measure) => stateOf(measure) === "satisfied").length;
     const share = `${satisfied} of ${count(all.length, "measure")} satisfied`;
     return (
       <Card key={title} title={title} tools={<span class="muted">{share}</span>}>
@@ -108,7 +108,7 @@ function Sections({ measures, params, tenant }: { measures: Measure[]; params: P
 }
 
 function matches(measure: Measure, params: Params): boolean {
-  if (params.state && params.state !== measure.state) return false;
+  if (params.state && params.state !== stateOf(measure)) return false;
   if (params.class && params.class !== measure.class) return false;
   const { id, section, title, text, carried_by, lowered, owner, iso, gdpr, checks } = measure;
   const findings = checks.flatMap(({ name, detail }) => [name, detail]);

@@ -35,6 +35,10 @@ impl Incidents {
         Ok(letters(&self.node, None)?.into_iter().map(|one| one.sink.to_string()).collect())
     }
 
+    pub(crate) fn has_rejected_pages(&self) -> ApiResult<bool> {
+        Ok(letters(&self.node, None)?.iter().any(|one| one.topic == pipeline::sink::Topic::Page))
+    }
+
     /// Marks rejected notifications, so that the outbox sends them again.
     pub async fn replay_notices(&self, who: &Who, chosen: ChosenNotices) -> ApiResult<NoticesDone> {
         self.change_rejected(who, chosen, |rejected| rejected.for_replay().put()).await
