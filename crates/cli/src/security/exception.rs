@@ -36,8 +36,9 @@ pub struct Exception {
     /// Add it to the stored settings, instead of printing it.
     #[arg(long, requires = "reason")]
     save: bool,
-    #[command(flatten)]
-    confirmation: crate::terminal::prompt::Confirmation,
+    /// Save it although it also counts for other rules that read the same events.
+    #[arg(long, requires = "save")]
+    shared: bool,
 }
 
 impl Exception {
@@ -50,7 +51,7 @@ impl Exception {
         if !rule.shares_events_with.is_empty() {
             let others = plain(&rule.shares_events_with.join(", "));
             eprintln!("These rules read the same events, so the exception counts for them too: {others}");
-            self.save.then(|| self.confirmation.require("Save it for all of them?")).transpose()?;
+            ensure!(!self.save || self.shared, "nothing was changed: give --shared to save it for all of them");
         }
         if !self.save {
             print!("{text}");
