@@ -224,6 +224,7 @@ impl Runner {
     fn propose(&mut self, now_ms: u64, own: &Arc<RuleSet>, snapshot: &RuleSnapshot) {
         if let Some(stored) = &snapshot.stored {
             self.rollouts.limits = stored.limits.clone();
+            self.rollouts.begin_with(own);
         }
         self.rollouts.propose(now_ms, Arc::clone(own), snapshot.forecast.as_deref());
         self.rollouts.version = snapshot.version();

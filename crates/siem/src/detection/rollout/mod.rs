@@ -107,6 +107,18 @@ impl Rollouts {
         }
     }
 
+    /// Makes the first stored rules active at once. A new cluster's shards can start before its settings are stored,
+    /// and would detect nothing during a trial.
+    pub fn begin_with(&mut self, first: &Arc<RuleSet>) {
+        if self.version == 0
+            && self.requested.identity() == RuleSet::default().identity()
+            && first.identity() != self.requested.identity()
+        {
+            self.requested = Arc::clone(first);
+            self.record(vec![Change::of(Kind::Immediate, first.fingerprint(), &BTreeSet::new(), None)]);
+        }
+    }
+
     /// Takes the rules that this node has loaded, and their forecast if it is available.
     pub fn propose(&mut self, now_ms: u64, new: Arc<RuleSet>, forecast: Option<&Forecasts>) {
         self.flush_events(now_ms);

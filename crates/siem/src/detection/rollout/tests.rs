@@ -411,3 +411,14 @@ proptest! {
         prop_assert_eq!((shard.rollouts.phase(), shard.rollouts.secondary.is_none()), ("steady", true));
     }
 }
+
+#[test]
+fn only_the_first_stored_rules_need_no_trial() {
+    let (mut shard, first) = (Shard::new(Arc::default(), limits(600_000)), rules(3));
+    for new in [&first, &rules(2)] {
+        shard.rollouts.begin_with(new);
+        shard.propose(1_000, new);
+        shard.settle();
+        assert!(shard.works_with(&first));
+    }
+}
