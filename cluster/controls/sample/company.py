@@ -3,7 +3,9 @@
 """Creates a cluster on this machine, sets the sample company up in it, and prints the count of the measures."""
 
 import argparse
+import base64
 import hashlib
+import json
 import secrets
 import shutil
 import signal
@@ -22,6 +24,16 @@ PLATFORM, CUSTOMER, REPORTS = HERE / "platform", HERE / "customer", HERE / "repo
 # Nodes read the events of sites, and renew their observations, once a minute.
 OBSERVED_WITHIN_SECONDS = 150
 
+# The measures that one shared machine cannot meet, or that depend on how its owner has set it up.
+EXCEPTIONS = {
+    "3.0.d": "the nodes share a machine, so no firewall is between them",
+    "5.6": "the machine runs other programs too",
+    "8.0.a": "each region has one node",
+    "9.c": "the backups are in a folder, which has no object lock",
+    "9.g": "the backup zone runs on the machine of the nodes",
+    "12.3": "the kernel settings are not the company's to change",
+}
+CHECKS = ["--attest", "identity=Sample passport", "--attest", "nda=Sample NDA"]
 PAGER = """
 [detection.webhook]
 url = "{pager}"
@@ -48,7 +60,7 @@ class Company:
     def steps(self) -> list[Callable[[], str]]:
         """Return the steps in order. Each returns a line about its result."""
         papers = [self.pager, self.staff, self.registers, self.customer, self.release, self.continuity]
-        return [*papers, self.backups, self.keys, self.probes, self.reviews]
+        return [*papers, self.backups, self.keys, self.exceptions, self.probes, self.reviews]
 
     def apply(self, admin: Person, file: str) -> None:
         """Apply a file, and let the new people log in."""
@@ -59,9 +71,8 @@ class Company:
 
     def attest(self, admin: Person, file: str, folder: Path) -> None:
         """State that the people of a file were checked, and give the evidence for its registers."""
-        checks = ["--attest", "identity=Sample passport", "--attest", "nda=Sample NDA"]
         for login in tomllib.loads((HERE / file).read_text())["people"].keys() - {admin.login}:
-            admin("access", "users", "change", login, *checks)
+            admin("access", "users", "change", login, *CHECKS)
         for evidence in sorted(folder.glob("evidence/*.csv")):
             admin("registers", "import", evidence.stem, evidence, "--sample")
 
@@ -73,6 +84,14 @@ class Company:
         self.people[f"{company}-lead"]("access", "approve", number)
         self.people[f"{company}-cto"]("access", "approve", number)
         self.people[f"{company}-owner"]("access", "grant", number)
+
+    def appoint(self, company: str) -> None:
+        """Replace the first administrator's direct roles with a grant. Only a second one can vouch for the first."""
+        self.grant(f"{company}-deputy", "admins", "operations")
+        self.people[f"{company}-deputy"](
+            "access", "users", "change", f"{company}-it", "--superior", f"{company}-lead", *CHECKS
+        )
+        self.grant(f"{company}-it", "admins", "operations")
 
     def pager(self) -> str:
         """Give each node the secret of the paging service, and add that to the stored settings."""
@@ -93,6 +112,7 @@ class Company:
         for person in self.people.values():
             for policy in policies:
                 person("registers", "acknowledge", "policy", policy)
+        self.appoint("sample")
         self.grant("sample-auditor", "audit", "audit")
         self.grant("sample-analyst", "security", "security")
         self.grant("sample-engineer", "halls", "maintenance")
@@ -114,9 +134,8 @@ class Company:
         self.apply(admin, "customer.toml")
         self.attest(admin, "customer.toml", CUSTOMER)
         admin("registers", "attest", "agreement", "dpa", "review", "--text", "Sample review")
-        cto, clerk = self.people["customer-cto"], self.people["customer-clerk"]
-        # The platform sets the retention, once the table is there.
-        self.it.with_approval(cto, "apply", HERE / "customer.toml")
+        self.appoint("customer")
+        clerk = self.people["customer-clerk"]
         self.grant("customer-clerk", "support", "billing")
         clerk("records", "import", "customer/calls", CUSTOMER / "calls.csv", "--key", "key")
         export = ("--fields", "number,seconds", "--output", self.cluster.folder / "export.csv")
@@ -127,7 +146,22 @@ class Company:
         """Have the program that the nodes run signed off."""
         program = self.cluster.program
         version = run(program, "--version").split()[1]
-        tests = ("--qa", REPORTS / "qa.xml", "--staging", REPORTS / "staging.xml")
+        key = self.cluster.folder / "tester.key"
+        key.write_bytes(base64.b64encode(secrets.token_bytes(32)))
+
+        def signed(stage: str, report: Path) -> Path:
+            copy = self.cluster.folder / report.name
+            copy.write_text(
+                run(program, "releases", "sign", report, "--stage", stage, "--program", program, "--key", key)
+            )
+            return copy
+
+        tests = [f"--{stage}={signed(stage, REPORTS / f'{stage}.xml')}" for stage in ("qa", "staging")]
+        self.drills = [signed("drill", drill) for drill in self.drills]
+        public = json.loads(self.drills[0].read_text().rsplit("holdfast-signature:")[-1])["key"]
+        self.it.with_approval(
+            self.people["sample-cto"], "registers", "put", "tester", "ci", f"key={public}", "--sample"
+        )
         drills = [f"--drill={drill}" for drill in self.drills]
         signer = self.people["sample-engineer"]
         self.it.with_approval(signer, "releases", "propose", version, "--program", program, *tests, *drills, "--sample")
@@ -165,6 +199,14 @@ class Company:
         self.it.with_approval(self.people["sample-cto"], "keys", "destroy")
         return "each node destroyed the keys that open deleted data"
 
+    def exceptions(self) -> str:
+        """Accept the risks of running on one machine."""
+        end = time.strftime("%Y-%m-%d", time.gmtime(time.time() + 30 * 86_400))
+        for measure, reason in EXCEPTIONS.items():
+            entry = (f"tom-{measure}", "--expires", end, "decision=risk-accepted", f"reason=Sample: {reason}")
+            self.it.with_approval(self.people["sample-cto"], "registers", "put", "exception", *entry, "--sample")
+        return f"{len(EXCEPTIONS)} measures need machines of their own, and have an approved exception"
+
     def probes(self) -> str:
         """Run the probes now, instead of waiting for their next round."""
         results = [self.it.json("controls", "probe", region=region)["results"] for region in REGIONS][-1]
@@ -196,7 +238,9 @@ class Company:
         """Wait for the nodes' observations, list the unsatisfied measures, and return whether there are none."""
         with suppress(SampleError):
             eventually(lambda: self.it("controls", "status", "--check"), OBSERVED_WITHIN_SECONDS)
-        rest = [one for one in self.it.json("controls", "status")["measures"] if one["state"] != "satisfied"]
+        rest = [
+            one for one in self.it.json("controls", "status")["measures"] if one["state"] in {"failed", "no-evidence"}
+        ]
         for one in rest:
             faults = [f"{check['name']}: {check['detail']}" for check in one["checks"] if check["state"] != "passed"]
             print(f"{one['id']} {one['state']}: {'; '.join(faults)}")
@@ -215,7 +259,7 @@ class Company:
 
 
 def set_up(cluster: Cluster, drills: list[Path], *, violate: bool) -> bool:
-    """Run all steps, and return whether each measure is satisfied."""
+    """Run all steps, and return whether each measure is satisfied or excepted."""
     print(f"SAMPLE: a made-up company, in a new safe cluster of two regions in {cluster.folder}")
     cluster.start("--first", "--bootstrap", cluster.folder / "bootstrap.toml")
     company = Company(cluster, drills)
@@ -234,7 +278,7 @@ def set_up(cluster: Cluster, drills: list[Path], *, violate: bool) -> bool:
 
 
 def main() -> int:
-    """Return 0 if each measure is satisfied."""
+    """Return 0 if each measure is satisfied or excepted."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", type=Path, help="the folder for the cluster; it must be empty or not exist")
     parser.add_argument("--holdfast", default="holdfast", metavar="PROGRAM", help="default: the one in PATH")

@@ -59,9 +59,9 @@ class Cluster:
     def __init__(self, program: Path, folder: Path, admin: str, *, is_kept: bool) -> None:
         """Write the cluster's files into a folder that is empty or missing."""
         self.program, self.folder, self.is_kept = program, folder, is_kept
-        # Backups count only on another file system than the data. Memory stands in for the other site's disk.
+        # Backups and root keys count only on another file system than the data. Memory stands in for those disks.
         self.vault = Path(tempfile.mkdtemp(prefix="holdfast-sample-", dir="/dev/shm"))
-        safe: list[Word] = ["--safe", "--root-keys", folder / "keys", "--backup-to", self.vault]
+        safe: list[Word] = ["--safe", "--root-keys", self.vault / "keys", "--backup-to", self.vault]
         shape = ["--regions", ",".join(REGIONS), "--nodes", "1", "--base-port", "0", "--environment", "development"]
         self.made = json.loads(
             run(program, "init", folder, "--name", "sample", "--admin", admin, *safe, "--json", *shape)

@@ -54,6 +54,14 @@ pub enum ClientError {
 }
 
 impl Proxies {
+    /// Returns whether a network is wider than /16, or /48 of IPv6, and so has clients that could name any address.
+    pub fn are_wide(&self) -> bool {
+        self.0
+            .iter()
+            .map(|(network, _)| network.parts())
+            .any(|(address, prefix)| prefix < if address.is_ipv4() { 16 } else { 48 })
+    }
+
     /// Returns whether a connection from this address must begin with the PROXY protocol.
     pub fn sends_protocol(&self, address: IpAddr) -> bool {
         self.mechanism(address.to_canonical()) == Some(Mechanism::Protocol)

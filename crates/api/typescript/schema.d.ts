@@ -3698,6 +3698,8 @@ export interface components {
              * @example support
              */
             purpose: string;
+            /** @description The service account that a new request is for. Only its owner can name it. */
+            service_account?: string | null;
             /**
              * Format: int64
              * @description The time at which the access ends.
@@ -4935,6 +4937,8 @@ export interface components {
             lost_writes: number;
             /** @description Whether there was such a run, and each met the drill's own targets and checks. */
             passed: boolean;
+            /** @description The SHA-256 of the program, as that tester has signed it. */
+            program?: string | null;
             /**
              * Format: int64
              * @description The time in which acknowledged writes were lost, in milliseconds.
@@ -4954,6 +4958,8 @@ export interface components {
             scenario: string;
             /** @description The SHA-256 of the report, in hexadecimal. */
             sha256: string;
+            /** @description The registered tester that has signed the report. */
+            tester?: string | null;
         };
         /** @description A drill beside its targets. */
         DrillView: {
@@ -9416,6 +9422,8 @@ export interface components {
         };
         /** @description The time after which a table's records are deleted. */
         TableRetention: {
+            /** @description Whether the table has no period of its own, and this is that of the tenant's agreement. A change ignores it. */
+            agreed?: boolean;
             /**
              * Format: int64
              * @description The number of days after the last change of a record; none keeps records until somebody deletes them.
@@ -10046,6 +10054,8 @@ export interface components {
             email?: string | null;
             /** @description The roles of the user. */
             grants: components["schemas"]["Grant"][];
+            /** @description The roles that the account has as a member of groups. */
+            group_roles?: string[];
             /** @description Whether the person has left, so that the account has ended permanently. */
             left: boolean;
             /** @description The login, unique in the cluster. */

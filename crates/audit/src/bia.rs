@@ -24,6 +24,6 @@ pub use entries::{
     ThreatType, Zone,
 };
 pub use error::{ASSETS_MAX, BiaError, Rule, TEXT_SIZE_BYTES_MAX};
-pub use firewall::firewall;
+pub use firewall::{CLOSED_PORT, firewall, open_ports};
 pub use lint::lint;
 pub use terms::{Class, Disruption, Impact, Impacts, Minimum, Property, Target};

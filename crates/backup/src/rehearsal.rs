@@ -19,6 +19,21 @@ pub struct Rehearsal {
     /// The time at which it ended by the zone's clock, in milliseconds since 1970.
     pub at_ms: u64,
     pub outcome: Outcome,
+    #[serde(default)]
+    pub zone: Place,
+}
+
+/// The zone's own statement of where it runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place {
+    pub site: Option<String>,
+    /// See [`machine`].
+    pub machine: Option<String>,
+}
+
+/// Returns an id of the running kernel, which its containers share.
+pub fn machine() -> Option<String> {
+    Some(blake3::hash(&std::fs::read("/proc/sys/kernel/random/boot_id").ok()?).to_hex()[..32].to_owned())
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,6 +104,7 @@ mod tests {
         let store = Folder::open(home.path()).unwrap();
         let [zone, other] = [1, 2].map(|byte| SigningKey::from_seed(Secret::from_bytes([byte; 32])));
         let report = |at_ms| Rehearsal {
+            zone: Place::default(),
             cluster: "main".into(),
             region: "eu".into(),
             at_ms,

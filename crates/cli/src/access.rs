@@ -140,6 +140,9 @@ pub struct Request {
     /// The duration of the grant.
     #[arg(long = "for", value_name = "DURATION", value_parser = parse_span, default_value = "90d")]
     span_ms: u64,
+    /// The service account that needs the access. You must be its owner.
+    #[arg(long, value_name = "NAME")]
+    service_account: Option<String>,
 }
 
 #[derive(Args)]
@@ -156,8 +159,16 @@ pub struct Decision {
 
 impl Request {
     fn body(self, emergency: bool, draft: bool) -> AccessWish {
-        let (Self { group, purpose, reason, span_ms }, now_ms) = (self, now_ms());
-        AccessWish { group, purpose, why: reason, until_ms: now_ms.saturating_add(span_ms), emergency, draft }
+        let (Self { group, purpose, reason, span_ms, service_account }, now_ms) = (self, now_ms());
+        AccessWish {
+            group,
+            purpose,
+            why: reason,
+            until_ms: now_ms.saturating_add(span_ms),
+            emergency,
+            draft,
+            service_account,
+        }
     }
 }
 

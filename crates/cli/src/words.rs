@@ -5,7 +5,7 @@ use std::ffi::OsString;
 
 pub const FIRST: &str = concat!(
     "  holdfast dev                  Try it, with sample data\n",
-    "  holdfast init FOLDER --safe   Create a cluster with every safeguard on\n",
+    "  holdfast init FOLDER --safe   Create a cluster with its safeguards on\n",
     "  holdfast login NAME           Log in\n",
     "  holdfast apply FILE           Set up the company or a customer\n",
     "  holdfast status               See what needs attention\n",

@@ -125,3 +125,6 @@ pub fn measure(id: &str) -> Option<&'static Measure> {
 pub(crate) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     model::duration::parse(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
 }
+
+/// The observations whose findings would help an intruder. Tenants get only their results.
+pub(crate) const CONFIDENTIAL: [&str; 2] = ["kernel", "machine-ports"];

@@ -35,6 +35,8 @@ pub struct Facts<'a> {
     pub control: &'a Control,
     /// The time, in Unix milliseconds.
     pub now_ms: u64,
+    /// The tenants whose tables differ from the business impact analysis, once a check has needed them.
+    pub unanalysed: std::cell::OnceCell<Option<std::collections::BTreeSet<String>>>,
 }
 
 /// The result of a check, with the reason in words.

@@ -13,6 +13,7 @@ pub mod processing;
 pub mod registers;
 pub mod releases;
 pub mod reports;
+pub mod signed_report;
 pub mod sites;
 pub mod status;
 pub mod subjects;

@@ -24,4 +24,4 @@ pub use files::Files;
 pub use head::{Head, Layout, StoreKey};
 pub use key_file::KeyError;
 pub use records::Records;
-pub use root::{RootKey, RootSource};
+pub use root::{NoRootKey, RootKey, RootSource};

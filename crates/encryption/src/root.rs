@@ -82,15 +82,19 @@ impl RootSource {
     /// # Errors
     /// There is none, or other users of this machine may read it.
     pub fn read(&self) -> Result<RootKey, NoRootKey> {
-        let text = match self {
+        let secret = Secret::from_base64(&self.text()?).map_err(|_| NoRootKey::NotAKey { place: self.to_string() })?;
+        Ok(RootKey::new(secret))
+    }
+
+    /// Returns the content of the file, or the output of the command.
+    pub fn text(&self) -> Result<String, NoRootKey> {
+        Ok(match self {
             Self::File(path) => read_file(path)?,
             Self::Command(command) => {
                 let failed = |reason| NoRootKey::Command { command: self.to_string(), reason };
                 run_command(command).map_err(failed)?
             }
-        };
-        let secret = Secret::from_base64(&text).map_err(|_| NoRootKey::NotAKey { place: self.to_string() })?;
-        Ok(RootKey::new(secret))
+        })
     }
 }
 

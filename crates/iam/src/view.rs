@@ -83,6 +83,7 @@ pub(crate) fn user_view(node: &Node, account: &Account) -> UserView {
         mfa: profile.has_second_factor(account),
         disabled: account.disabled,
         password_expires_ms: control.password_expires_ms(account),
+        group_roles: roles.iter().filter(|role| role.access.is_some()).map(|role| role.name.to_owned()).collect(),
         email: profile.email.clone(),
         sso_name: profile.sso_name.clone(),
         left: profile.has_left,

@@ -174,6 +174,12 @@ impl Account {
     pub fn roles(&self) -> BTreeSet<Role> {
         self.grants.iter().map(|grant| grant.role).collect()
     }
+    /// Returns whether the name of its person says that several people use it.
+    pub fn names_several(&self) -> bool {
+        let several = ["shared", "shift", "agents", "everybody", "everyone", "helpdesk", "hotline"];
+        self.person.to_lowercase().split(|letter: char| !letter.is_alphabetic()).any(|word| several.contains(&word))
+    }
+
     /// Whether strict mode or one of its roles needs a second factor.
     pub fn needs_second_factor(&self) -> bool {
         self.is_factor_required || self.grants.iter().any(|grant| grant.role.needs_second_factor())

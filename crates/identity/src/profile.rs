@@ -59,6 +59,13 @@ impl Profile {
         account.totp.is_some() || !self.passkeys.is_empty()
     }
 
+    /// Returns the words by which two enabled accounts of one person are found. A directory tells its own people apart.
+    pub fn identity(&self, account: &Account) -> Option<BTreeSet<String>> {
+        let words = account.person.split(|letter: char| !letter.is_alphanumeric()).filter(|word| !word.is_empty());
+        (!account.disabled && self.program.is_none() && self.scim.is_none())
+            .then(|| words.map(str::to_lowercase).collect())
+    }
+
     /// Returns the names of the attestations that have not expired.
     pub fn attested_at(&self, now_ms: u64) -> BTreeSet<&str> {
         self.attested.keys().map(String::as_str).filter(|name| self.is_attested(name, now_ms)).collect()

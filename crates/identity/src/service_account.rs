@@ -90,3 +90,11 @@ pub(crate) fn admit(
     };
     Ok(Session::from_verified(claims, account))
 }
+
+/// Returns whether a network is so large that it binds a secret to nothing.
+pub fn is_wide(network: &Network) -> bool {
+    match network.parts() {
+        (IpAddr::V4(_), prefix) => prefix < 8,
+        (IpAddr::V6(address), prefix) => prefix < 16 && !address.is_unique_local(),
+    }
+}

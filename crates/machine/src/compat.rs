@@ -92,6 +92,8 @@ pub mod since {
     pub const SUBJECT_SEARCH: Edition = Fourth;
     /// The cluster stores its settings, and one proposal can cover several requests.
     pub const SETTINGS: Edition = Fourth;
+    /// The safeguards of a safe cluster bind, and the sessions of a deleted tenant end for good.
+    pub const SAFE_SETUP: Edition = Fourth;
 }
 
 impl Edition {

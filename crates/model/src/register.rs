@@ -37,6 +37,10 @@ pub mod kind {
     pub const RESTRICTION: &str = "restriction";
     /// A refusal that is turned on; the id is one of [`super::safeguard`].
     pub const SAFEGUARD: &str = "safeguard";
+    /// The records that a grant may read without a recipient; the id is its group, or a login.
+    pub const BUDGET: &str = "budget";
+    /// A system that signs reports of tests and drills.
+    pub const TESTER: &str = "tester";
 }
 
 /// The refusals that an entry of the kind [`kind::SAFEGUARD`] turns on.
@@ -53,6 +57,16 @@ pub mod safeguard {
     pub const RECOVERY_POINT: &str = "recovery-point";
     /// Of the platform: the members of the field `group` sign releases off, and nodes start no other program.
     pub const RELEASES: &str = "releases";
+    /// Of the platform: keys rotate, pagers and firewalls are tested, reports are signed, and cut-off regions stop.
+    pub const BASELINE: &str = "baseline";
+    /// Of the platform: reads beyond the budget of their grant are exports.
+    pub const BUDGETS: &str = "budgets";
+    /// Of the platform: administrators and service accounts get their roles by requests too.
+    pub const GRANTS: &str = "grants";
+    /// Of the platform: a tenant's agreement bounds its retention, and decides who keeps its backups.
+    pub const RETENTION: &str = "retention";
+    /// Those with which a safe cluster begins. Nodes before feature version 4 ignore them.
+    pub const SAFE: [&str; 4] = [BASELINE, BUDGETS, GRANTS, RETENTION];
 }
 
 /// The part of an entry that people write, and that approvals and acknowledgements cover.

@@ -295,11 +295,13 @@ impl S3 {
 }
 
 /// This node's copies of recordings.
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [recordings]")]
 pub struct Recordings {
     /// The room that recordings leave free on their disk. The default follows from the disk's size.
     pub reserve_mib: Option<u32>,
+    /// The Unix socket of a ClamAV daemon, which every upload has to pass.
+    pub scanner: Option<PathBuf>,
 }
 
 /// The memory of the storage engine.

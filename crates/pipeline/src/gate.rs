@@ -74,6 +74,14 @@ impl Sink for GatedSink {
     fn admit(&self, tenant: &str) -> Result<(), String> {
         self.sink.admit(tenant)
     }
+    async fn test(&self, page: &Notification) -> Result<(), Refused> {
+        if self.gate.admits().await {
+            self.sink.test(page).await
+        } else {
+            Err(Refused::Later("strict mode refuses this sink".into()))
+        }
+    }
+
     async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
         if self.gate.admits().await {
             return self.sink.deliver(notifications).await;

@@ -107,6 +107,10 @@ impl Sink for TransformedSink {
     fn can_page(&self) -> bool {
         self.sink.can_page()
     }
+    async fn test(&self, page: &Notification) -> Result<(), Refused> {
+        self.sink.test(page).await
+    }
+
     async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
         // A reload may leave out what the outbox has queued. The original must not go out then: it is not redacted.
         let transformed: Vec<Notification> = notifications.iter().map_while(|item| self.transform(item)).collect();

@@ -41,6 +41,10 @@ impl Sink for Switch {
     fn admit(&self, tenant: &str) -> Result<(), String> {
         self.current().admit(tenant)
     }
+    async fn test(&self, page: &Notification) -> Result<(), Refused> {
+        self.current().test(page).await
+    }
+
     async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
         let sink = self.current();
         sink.deliver(notifications).await

@@ -35,6 +35,8 @@ pub struct Recordings {
     pub node: Arc<Node>,
     pub copies: Arc<copies::Copies>,
     pub repair: Arc<repair::Repair>,
+    /// The socket of the scanner that uploads have to pass.
+    pub scanner: std::sync::OnceLock<std::path::PathBuf>,
     replaced: lifecycle::collect::Replaced,
 }
 
@@ -43,7 +45,7 @@ impl Recordings {
     pub fn new(node: Arc<Node>, files: Option<Arc<dyn blobs::files::Files>>) -> Self {
         let copies = Arc::new(copies::Copies::new(Arc::clone(&node), files));
         let repair = Arc::new(repair::Repair::new(Arc::clone(&node), Arc::clone(&copies)));
-        Self { node, copies, repair, replaced: Default::default() }
+        Self { node, copies, repair, scanner: Default::default(), replaced: Default::default() }
     }
 
     /// Registers the handlers of other nodes' requests.

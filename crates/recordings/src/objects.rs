@@ -14,6 +14,7 @@ mod multipart;
 mod put;
 mod restore;
 mod restriction;
+mod scan;
 
 pub use buckets::Bucket;
 pub use delete::Deleted;

@@ -8,3 +8,7 @@ pub const ADDRESS_IGNORED: Defect = Defect::named("address-ignored");
 pub const TENANT_IGNORED: Defect = Defect::named("tenant-ignored");
 /// Every session counts as if it had begun with a second factor.
 pub const FACTOR_IGNORED: Defect = Defect::named("factor-ignored");
+/// A role that is limited to some fields sees all.
+pub const FIELDS_IGNORED: Defect = Defect::named("fields-ignored");
+/// Entries of the audit log lack their session's user.
+pub const ACTOR_UNRECORDED: Defect = Defect::named("actor-unrecorded");

@@ -53,6 +53,11 @@ impl Node {
         self.keep_json(OBSERVATIONS, key, Condition::Nothing, &observation, draft).await
     }
 
+    /// Returns the latest observation of a check, unless it cannot be read.
+    pub fn observation(&self, name: &str, subject: &str) -> Option<Observation> {
+        Some(self.json_record(OBSERVATIONS, &format!("{name}/{subject}")).ok()??.1)
+    }
+
     /// Returns the latest observation of each check and subject.
     pub fn observations(&self) -> ApiResult<Vec<Observation>> {
         Ok(self.json_records(OBSERVATIONS, "")?.into_iter().map(|(_, _, observation)| observation).collect())

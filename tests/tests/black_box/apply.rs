@@ -113,6 +113,7 @@ async fn a_customer_s_file_changes_by_one_proposal_and_deletes_only_on_request()
     let zoe = created(&bed, &apply(&admin, &["--json"]), "zoe").await;
     approve(&bed, &zoe).await;
     done(&apply(&admin, &[]));
+    append(&file, "[retention]\ncalls = \"300d\"\n");
     fails(&apply(&operator, &[]), "proposals approve");
     approve(&bed, &zoe).await;
     done(&apply(&operator, &[]));
@@ -139,6 +140,7 @@ async fn a_customer_s_file_changes_by_one_proposal_and_deletes_only_on_request()
         &file,
         "[tables.c]\nfields = [{ name = 't', kind = 'time', default = 2026-01-01T00:00:00Z }]\nunique_indexes = [['t']]\n",
     );
+    done(&run(&bed, &operator, &["registers", "close", "safeguard", "grants"]));
     append(&file, "[people.yves]\nname = 'Yves'\nroles = [\"tenant-admin\"] #\n");
     for edits in [&[][..], &[("unique_indexes", "indexes"), ("roles = [\"tenant-admin\"] #", "")]] {
         edits.iter().for_each(|(old, new)| edit(&file, old, new));
@@ -147,7 +149,7 @@ async fn a_customer_s_file_changes_by_one_proposal_and_deletes_only_on_request()
         done(&apply(&admin, &["--delete"]));
     }
     assert!(done(&run(&bed, &admin, &["describe"])).contains("name = \"Yves\"\n\n"));
-    for (right, wrong) in [("[['t']]", "[['x']]"), ("\"agent\"", "\"agnet\""), ("calls = \"365d", "cals = \"365d")] {
+    for (right, wrong) in [("[['t']]", "[['x']]"), ("\"agent\"", "\"agnet\""), ("calls = \"300d", "cals = \"300d")] {
         edit(&file, right, wrong);
         fails(&apply(&admin, &["--plan"]), "there is no");
         edit(&file, wrong, right);

@@ -69,6 +69,8 @@ async fn persons_and_tenants_leave_every_region_and_the_audit_log_holds() {
     assert_eq!(agent.get(&record("acme", "c-2")).await.status.as_u16(), 401);
     assert!(!admin.get("/v1/tenants").await.is(200).text.contains("acme"));
     admin.post(&format!("{tenant}/restore"), json!({})).await.is(200);
+    agent.get("/v1/me").await.problem(401, "session-revoked");
+    let agent = people::login(&bed.client("eu-1"), "acme-ann", people::CHOSEN, None).await;
     agent.get(&record("acme", "c-2")).await.is(200);
     admin.ask(Method::PATCH, "/v1/retention").json(&json!({"logs": {"deleted-tenants": 1}})).send().await.is(200);
     let begun = admin.ask(Method::DELETE, tenant).send().await.is(202).json();

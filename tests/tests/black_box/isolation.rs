@@ -125,9 +125,10 @@ async fn another_tenants_names_are_not_there() {
     let status = bolt.admin.post("/v1/users", user).await.status.as_u16();
     assert!([403, 404].contains(&status), "{status}");
 
-    let kept = acme.agent.get(&path).await.is(200).json();
+    let agent = people::login(&bed.client("eu-1"), "acme-ann", people::CHOSEN, None).await;
+    let kept = agent.get(&path).await.is(200).json();
     assert_eq!(kept["fields"], json!({"name": SECRET}));
-    let tables = acme.admin.get("/v1/tenants/acme/tables").await.is(200).json();
+    let tables = agent.get("/v1/tenants/acme/tables").await.is(200).json();
     assert_eq!(tables["tables"].as_array().map(Vec::len), Some(1), "{tables}");
     // Every attempt is in the audit log.
     let denied = admin.get("/v1/audit/entries?action=denied&actor=bolt-ann").await.is(200).json();

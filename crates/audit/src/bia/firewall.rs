@@ -13,6 +13,15 @@ const ESSENTIALS: &str = "    ct state established,related accept\n    icmpv6 ty
     nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert, mld-listener-query, mld-listener-report, \
     mld2-listener-report } accept\n";
 
+/// The port at which nodes test each other's firewalls: that of the discard service.
+pub const CLOSED_PORT: u16 = 9;
+
+/// Returns the ports of a node's machine to which a flow leads.
+pub fn open_ports(bia: &Bia, node: &Node) -> Vec<Port> {
+    let inbound = bia.flows.iter().filter(|flow| flow.status == Status::Existing && flow.is_inbound());
+    inbound.filter_map(|flow| flow.port_at(node)).collect()
+}
+
 /// Returns the rule set of a node, for `nft -f`. Loading it again replaces it, and leaves other tables alone.
 pub fn firewall(bia: &Bia, cluster: &Cluster, node: &Node) -> String {
     let (mut input, mut output) = (String::new(), String::new());
@@ -32,6 +41,11 @@ pub fn firewall(bia: &Bia, cluster: &Cluster, node: &Node) -> String {
                 output.extend(peers().filter_map(|to| rule(flow, "daddr", &host(&to.link.host), flow.port_at(to))));
             }
         }
+    }
+    for (family, address) in peers().map(|peer| host(&peer.link.host)) {
+        let test =
+            |protocol| format!("    {family} daddr {address} {protocol} dport {CLOSED_PORT} accept comment \"test\"\n");
+        output.extend(["tcp", "udp"].map(test));
     }
     let chains = [
         chain("input", &format!("    iif \"lo\" accept\n{ESSENTIALS}{input}")),

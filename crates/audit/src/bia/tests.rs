@@ -180,6 +180,10 @@ fn the_firewall_passes_existing_flows_and_drops_the_rest() {
         "ip daddr 10.40.0.0/16 tcp dport 443",
         "ip daddr 10.40.0.0/16 udp dport 53",
         "ip daddr 10.40.0.0/16 udp dport 123",
+        "ip6 daddr 2001:db8::2 tcp dport 9",
+        "ip6 daddr 2001:db8::2 udp dport 9",
+        "ip daddr \"n3.example\" tcp dport 9",
+        "ip daddr \"n3.example\" udp dport 9",
     ];
     assert_eq!(passed.collect::<Vec<_>>(), expected);
     assert_eq!(rules.matches("policy drop;").count(), 3);

@@ -1,7 +1,7 @@
 //! The work of a backup zone: checks every file that is needed, restores the last backup for a test, and reports it.
 
 use super::{Source, scratch};
-use crate::rehearsal::{Outcome, Rehearsal};
+use crate::rehearsal::{Outcome, Place, Rehearsal};
 use crate::segment::{self, Segment};
 use crate::{Catalog, Manifest, ManifestError};
 use anyhow::{Context as _, ensure};
@@ -19,10 +19,16 @@ const COPY_MS_MAX: u64 = DAY_MS;
 ///
 /// # Errors
 /// The report cannot be stored. All other failures are in the report.
-pub fn rehearse(source: &Source, below: &Path, key: &SigningKey, clock: &dyn Clock) -> anyhow::Result<Rehearsal> {
+pub fn rehearse(
+    source: &Source,
+    below: &Path,
+    key: &SigningKey,
+    zone: Place,
+    clock: &dyn Clock,
+) -> anyhow::Result<Rehearsal> {
     let outcome = restore(source, below, key, clock).unwrap_or_else(|error| Outcome::Failed(format!("{error:#}")));
     let (cluster, region) = (source.catalog.cluster.clone(), source.catalog.region.clone());
-    let report = Rehearsal { cluster, region, at_ms: clock.wall_ms(), outcome };
+    let report = Rehearsal { cluster, region, at_ms: clock.wall_ms(), outcome, zone };
     report.store(&*source.catalog.store, key).context("the report for the region cannot be stored")?;
     Ok(report)
 }

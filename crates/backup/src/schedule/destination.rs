@@ -155,7 +155,7 @@ impl BackupConfig {
     }
 
     /// Returns why an intruder with the nodes' credentials could destroy backups that are still needed, if so.
-    pub(crate) fn lock_concern(&self, lock: Option<Lock>) -> Option<String> {
+    pub fn lock_concern(&self, lock: Option<Lock>) -> Option<String> {
         // The oldest point in time needs the full backup before it.
         let needed = self.keep_days.saturating_add(self.full_every_days);
         match lock {
@@ -191,6 +191,7 @@ pub struct Destination {
     pub bia: Bia,
     /// The warnings that follow from the configuration.
     pub concerns: Vec<String>,
+    data: PathBuf,
     /// Wakes this node's task, if it has the lease, for a backup that was requested here.
     pub(crate) requested: Notify,
     /// The bucket with its connections, and the access that it was opened with.
@@ -200,6 +201,15 @@ pub struct Destination {
 }
 
 impl Destination {
+    /// Returns the warnings about the folder to which the region writes now. Mounts and links change while a node runs.
+    pub fn present_concerns(&self, node: &Node) -> Vec<String> {
+        let to = format!("{}/{}/{}", self.config.to, node.cluster().name, node.region.name);
+        if self.simulated.is_some() || !Path::new(&to).is_dir() {
+            return self.concerns.clone();
+        }
+        BackupConfig { to, ..self.config.clone() }.concerns(&node.region.name, &self.data)
+    }
+
     /// Returns whether both have the same settings, wherever the file of their analysis is.
     pub fn is_same(&self, other: &Self) -> bool {
         self.bia == other.bia
@@ -249,6 +259,7 @@ impl Destination {
             zone,
             bia,
             concerns,
+            data: data.to_owned(),
             requested: Notify::new(),
             bucket: Mutex::default(),
             simulated: None,
@@ -266,6 +277,7 @@ impl Destination {
             zone: None,
             bia,
             concerns: Vec::new(),
+            data: PathBuf::new(),
             requested: Notify::new(),
             bucket: Mutex::default(),
             simulated: Some(store),

@@ -6,6 +6,7 @@ use super::destination::Destination;
 use crate::{Catalog, Manifest, ManifestError};
 use parking_lot::Mutex;
 use replica::Node;
+use replica::observation::REFRESH_MS;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
@@ -19,6 +20,10 @@ const PAUSE_PER_FILE: Duration = Duration::from_millis(10);
 
 /// The number of inspections in a row that fail before an alert.
 const FAILURES_MAX: u32 = 10;
+/// The backups whose content one inspection reads for the measures, and their size. The backup zone reads all.
+const SCRUBBED_MAX: u64 = 32;
+const SCRUBBED_BYTES_MAX: u64 = 4 << 20;
+const OBSERVATION: &str = "backup-chain";
 
 pub(super) struct Inspector<'a> {
     node: &'a Node,
@@ -37,6 +42,8 @@ struct Expected {
     read: Option<(u64, String)>,
     /// The number of each file's backup, by the hash of its name.
     files: BTreeMap<[u8; 16], u64>,
+    /// The number of the last backup whose content was read.
+    scrubbed: u64,
 }
 
 impl<'a> Inspector<'a> {
@@ -73,6 +80,17 @@ impl<'a> Inspector<'a> {
                 }
             } else {
                 failures = 0;
+                // A new chain follows within seconds, but brings no lost restore point back.
+                let (node, region) = (self.node, &self.node.region.name);
+                if node
+                    .observation(OBSERVATION, region)
+                    .is_none_or(|one| one.is_passed || one.at_ms + REFRESH_MS < node.now_ms())
+                    && !self.is_broken(&last)
+                {
+                    let _ = node
+                        .observe(OBSERVATION, region, Ok("no file of the chain was found missing or damaged".into()))
+                        .await;
+                }
             }
         }
     }
@@ -84,8 +102,10 @@ impl<'a> Inspector<'a> {
             return Ok(());
         }
         let (mut expected, manifest) = (std::mem::take(&mut *self.expected.lock()), last.clone());
+        let is_observed = self.node.is_observed();
         let compare = move |all: Catalog| {
-            Ok((expected.compare(&all, &manifest).and_then(|()| check_successors(&all, &manifest)), expected))
+            let compared = expected.compare(&all, &manifest).and_then(|()| check_successors(&all, &manifest));
+            Ok((compared.and_then(|()| if is_observed { expected.scrub(&all, &manifest) } else { Ok(()) }), expected))
         };
         let (compared, expected) = self.to.with(self.node, compare).await?;
         *self.expected.lock() = expected;
@@ -102,6 +122,8 @@ impl<'a> Inspector<'a> {
             tracing::error!("{reason}");
             self.node.metrics.backup_failures.inc();
             record(self.node, audit::Action::BackupOverdue, None, Some(reason)).await?;
+            let finding = Err("files were lost or damaged within the last hour".into());
+            self.node.observe(OBSERVATION, &self.node.region.name, finding).await.map_err(io::Error::other)?;
             self.broken.store(full, Ordering::Relaxed);
         }
         Ok(())
@@ -155,6 +177,23 @@ impl Expected {
             return Err(ManifestError::Nothing(format!(
                 "{count} of its files are missing, the first of backup {number}"
             )));
+        }
+        Ok(())
+    }
+
+    /// Compares the small files of the next backups with their hashes, and begins again after the last.
+    fn scrub(&mut self, all: &Catalog, last: &Manifest) -> Result<(), ManifestError> {
+        let first = last.full.max(self.scrubbed + 1);
+        let mut read_bytes = 0;
+        for (number, manifest) in all.manifests(first..=last.number.min(first + SCRUBBED_MAX - 1)) {
+            let manifest = manifest?;
+            let small: Vec<_> = manifest.segments().filter(|one| one.size_bytes <= SCRUBBED_BYTES_MAX).collect();
+            crate::segment::check(&*all.store, &small).collect::<io::Result<()>>()?;
+            read_bytes += small.iter().map(|one| one.size_bytes).sum::<u64>();
+            self.scrubbed = if number == last.number { 0 } else { number };
+            if read_bytes > SCRUBBED_BYTES_MAX {
+                break;
+            }
         }
         Ok(())
     }

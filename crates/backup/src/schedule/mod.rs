@@ -9,14 +9,14 @@ mod holder;
 mod inspection;
 pub mod part;
 mod plan;
-mod recipient;
+pub mod recipient;
 mod rehearsals;
 mod remote;
 mod requests;
 pub mod routes;
 pub mod status;
 pub mod task;
-mod upkeep;
+pub mod upkeep;
 pub mod write;
 
 use destination::Destination;

@@ -6,18 +6,20 @@
 use super::destination::BackupConfig;
 use machine::control::Control;
 use model::register::safeguard;
-use model::{Tenant, TenantId};
+use model::{RegionId, Tenant, TenantId};
 use replica::Node;
 use replica::ledger::{Amount, BACKUP};
 use std::io;
 
+const OBSERVATION: &str = "backup-recipient";
+const FINDING: &str = "the backups go to ";
 const UNNAMED: &str = "the backups name no recipient: set backup.recipient";
 
 /// Fails if the platform demands registered recipients, and that of the backups is none.
 pub(super) fn require(node: &Node, config: &BackupConfig) -> io::Result<()> {
     let control = node.control();
     match control.safeguard(TenantId::PLATFORM, safeguard::RECIPIENTS) {
-        Some(_) => check(node, &control, config, TenantId::PLATFORM).map_err(io::Error::other),
+        Some(_) => check(node, &control, config.recipient.as_deref(), TenantId::PLATFORM).map_err(io::Error::other),
         None => Ok(()),
     }
 }
@@ -31,36 +33,47 @@ pub(super) fn count(node: &Node, config: &BackupConfig, bytes: u64) {
 /// Checks the recipient for the platform and for every tenant of the region, warns, and stores the observation.
 pub(super) async fn observe(node: &Node, config: &BackupConfig) {
     let control = node.control();
-    let is_bound = |tenant: &Tenant| {
-        let is_customer = Some(tenant.id) != control.probe_tenant && !control.is_deleted(tenant.id);
-        is_customer && tenant.allows(node.region.id) && control.needs_instructions(tenant.id)
-    };
-    let of_tenant = |tenant: &Tenant| {
-        let reason = check(node, &control, config, tenant.id).err()?;
-        Some(format!("tenant {}: {reason}", tenant.name))
-    };
-    let of_platform = check(node, &control, config, TenantId::PLATFORM);
-    let of_tenants = control.tenants.values().filter(|tenant| is_bound(tenant)).find_map(|tenant| of_tenant(tenant));
+
+    let of_platform = check(node, &control, config.recipient.as_deref(), TenantId::PLATFORM);
+    let of_tenants = objection(node, node.region.id, config.recipient.as_deref());
     let is_checked = config.recipient.is_some() || control.needs_recipient(TenantId::PLATFORM);
-    if let Some(reason) = of_platform.clone().err().filter(|_| is_checked).or_else(|| of_tenants.clone()) {
+    if let Some(reason) = of_platform.clone().err().filter(|_| is_checked).or(of_tenants) {
         node.warn_of_transfer(audit::Action::TransferRefuse, format!("backups/{}", node.region.name), reason);
     }
     let recipient = config.recipient.as_deref().unwrap_or_default();
-    // Tenants read observations, so only the audit log says whose agreement it is.
+    // The observation counts for all tenants, so no agreement decides it.
     let finding = of_platform.and_then(|()| match own_site(node, &control, config) {
         Some(site) => Err(format!("the backups are at {site}, which belongs to the region itself")),
-        None if of_tenants.is_some() => Err(format!("a tenant's agreement does not allow the recipient {recipient}")),
-        None => Ok(format!("the backups go to {recipient}")),
+
+        None => Ok(format!("{FINDING}{recipient}")),
     });
     if node.is_observed()
-        && let Err(problem) = node.observe("backup-recipient", &node.region.name, finding).await
+        && let Err(problem) = node.observe(OBSERVATION, &node.region.name, finding).await
     {
         tracing::warn!(%problem, "the observation of the backups' recipient cannot be stored");
     }
 }
 
-fn check(node: &Node, control: &Control, config: &BackupConfig, tenant: TenantId) -> Result<(), String> {
-    let recipient = config.recipient.as_deref().ok_or(UNNAMED)?;
+/// Returns the reason why the agreement of a tenant with data in a region does not allow a recipient of its backups.
+pub fn objection(node: &Node, region: RegionId, recipient: Option<&str>) -> Option<String> {
+    let control = node.control();
+    let is_bound = |tenant: &Tenant| {
+        let is_customer = Some(tenant.id) != control.probe_tenant && !control.is_deleted(tenant.id);
+        is_customer && tenant.allows(region) && control.needs_instructions(tenant.id)
+    };
+    control.tenants.values().filter(|tenant| is_bound(tenant)).find_map(|tenant| {
+        let reason = check(node, &control, recipient, tenant.id).err()?;
+        (!node.is_being_set_up(&control, tenant)).then(|| format!("tenant {}: {reason}", tenant.name))
+    })
+}
+
+/// Returns the valid recipient that a region has last observed.
+pub fn of_region(node: &Node, region: &str) -> Option<String> {
+    node.observation(OBSERVATION, region)?.detail.strip_prefix(FINDING).map(str::to_owned)
+}
+
+fn check(node: &Node, control: &Control, recipient: Option<&str>, tenant: TenantId) -> Result<(), String> {
+    let recipient = recipient.ok_or(UNNAMED)?;
     control.check_delivery(tenant, recipient, &[], node.world.clock.wall_ms()).map(drop)
 }
 

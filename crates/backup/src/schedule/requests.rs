@@ -57,7 +57,7 @@ impl Scheduler {
             site: config.site.clone(),
             environment: config.environment.map(|environment| format!("{environment:?}").to_lowercase()),
             lock_days: lock.and_then(|lock| Some(lock.ok()??.days)),
-            concerns: to.concerns.iter().cloned().chain(lock_concern).collect(),
+            concerns: to.present_concerns(&self.node).into_iter().chain(lock_concern).collect(),
             signer,
             every_seconds: plan.every.as_secs(),
             full_every_days: config.full_every_days,

@@ -24,13 +24,15 @@ const TASK: &str = "backup/upkeep";
 const ROW: &[u8] = b"l";
 /// The interval at which the task looks for a new full backup.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The interval at which the lock is read for the measures.
+const LOCK_EVERY_MS: u64 = 120_000;
 const ROUND_EVERY_MS: u64 = 6 * 3_600_000;
 
 /// The days of the lock and whether it binds administrators, or the reason why that is not known.
 type Checked = Result<Option<(u32, bool)>, String>;
 
 /// Returns the destination's object lock, or why it cannot be read; `None` before the first check.
-pub(crate) fn lock(node: &Node) -> Option<Result<Option<Lock>, String>> {
+pub fn lock(node: &Node) -> Option<Result<Option<Lock>, String>> {
     let checked: Checked = decode(&node.home().machine.task_rows(TASK, ROW).ok()?.first()?.1).ok()?;
     Some(checked.map(|lock| lock.map(|(days, is_compliance)| Lock { days, is_compliance })))
 }
@@ -53,19 +55,27 @@ impl LeasedTask for Upkeep {
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
         let (node, mut last_round, mut cleared) = (Arc::clone(&lease.node), (0, 0), 0);
-        let (mut inspected_day, mut reported) = (0, 0);
+        let (mut inspected_day, mut reported, mut checked_ms) = (0, 0, 0);
         loop {
             tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
             let (status, now_ms) = (Status::of(&node).unwrap_or_default(), node.world.clock.wall_ms());
             // A round runs after each new full backup, and otherwise once in each interval.
             let round = (status.full_ms, now_ms / ROUND_EVERY_MS);
-            if status.number == 0 || status.failed.is_some() || std::mem::replace(&mut last_round, round) == round {
+            if status.number == 0 || status.failed.is_some() {
                 continue;
             }
-            let lock = self.0.with(&node, |catalog| catalog.store.lock()).await.map_err(|error| error.to_string());
-            let checked: Checked = lock.map(|lock| lock.map(|lock| (lock.days, lock.is_compliance)));
-            if lease.report(vec![(ROW.to_vec(), Some(encode(&checked)))], Vec::new()).await.is_err() {
-                return LeaseLost;
+            let is_new = std::mem::replace(&mut last_round, round) != round;
+            if is_new || node.is_observed() && now_ms.abs_diff(checked_ms) >= LOCK_EVERY_MS {
+                checked_ms = now_ms;
+                let found = self.0.with(&node, |catalog| catalog.store.lock()).await.map_err(|error| error.to_string());
+                let is_known = lock(&node).as_ref() == Some(&found);
+                let checked: Checked = found.map(|lock| lock.map(|lock| (lock.days, lock.is_compliance)));
+                if !is_known && lease.report(vec![(ROW.to_vec(), Some(encode(&checked)))], Vec::new()).await.is_err() {
+                    return LeaseLost;
+                }
+            }
+            if !is_new {
+                continue;
             }
             let keep_ms = plan::keep_ms(status.moment_ms, now_ms, self.0.config.keep_days);
             // Once a day, because it reads every manifest.

@@ -27,8 +27,8 @@ pub enum Command {
         #[arg(long)]
         tenant: Option<String>,
         /// A role: agent, reader, soc, auditor, provisioner for SCIM, firewall for blocks, or bucket-admin and
-        /// custodian for recordings. Can be repeated.
-        #[arg(long, required = true)]
+        /// custodian for recordings. Can be repeated. With the safeguard `grants`, request a group instead.
+        #[arg(long)]
         role: Vec<String>,
         /// A table to which the roles agent, reader and auditor are limited, with all fields unless some are named.
         /// Required for agent and reader. Can be repeated.

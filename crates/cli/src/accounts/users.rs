@@ -152,7 +152,16 @@ fn list(users: &[UserView]) -> String {
             (false, true) => "disabled",
             (false, false) => "active",
         };
-        cells![one.login, one.person, one.tenant, state, roles(&one.grants), one.email, one.sso_name]
+        let groups = (!one.group_roles.is_empty()).then(|| format!(" (by groups: {})", one.group_roles.join(", ")));
+        cells![
+            one.login,
+            one.person,
+            one.tenant,
+            state,
+            roles(&one.grants) + &groups.unwrap_or_default(),
+            one.email,
+            one.sso_name
+        ]
     };
     let header = ["login", "person", "tenant", "state", "direct roles", "e-mail", "single sign-on"];
     show::table(header, users.iter().map(row)) + &grants::withheld(users.iter().map(|one| (&one.login, &one.withheld)))

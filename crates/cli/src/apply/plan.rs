@@ -247,6 +247,8 @@ impl Planner<'_> {
             });
             let lacking =
                 roles.iter().filter(|role| !user.grants.iter().any(|one| one.role == **role && one.tables.is_none()));
+            // A grant has replaced the role with which a first administrator began.
+            let lacking = lacking.filter(|role| !user.group_roles.contains(role));
             grants.extend(lacking.map(|role| iam::types::Grant { role: role.clone(), tables: None }));
         }
         self.patch(

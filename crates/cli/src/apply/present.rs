@@ -122,7 +122,7 @@ impl Present {
             "retention" => {
                 let RetentionView { logs, tables, .. } = client.read("/v1/retention").await?;
                 let logs = logs.into_iter().filter(|_| self.is.tenant == PLATFORM).map(|log| (log.name, log.seconds));
-                let tables = tables.into_iter().filter(|one| one.tenant == self.is.tenant);
+                let tables = tables.into_iter().filter(|one| one.tenant == self.is.tenant && !one.agreed);
                 let tables =
                     tables.filter_map(|one| Some((one.table, one.seconds.or(one.days.map(|days| days * 86_400))?)));
                 self.is.retention = Some(

@@ -73,6 +73,9 @@ pub enum Command {
         /// Keep running, and repeat it at this interval, such as 1d.
         #[arg(long, value_name = "DURATION", value_parser = zone::interval, conflicts_with = "at")]
         every: Option<u64>,
+        /// The site at which this runs, for the report.
+        #[arg(long)]
+        site: Option<String>,
     },
 }
 
@@ -83,7 +86,7 @@ pub async fn run(command: &Command) -> Result<()> {
         Command::List { backups, json } => block_in_place(|| list(&backups.catalog()?, *json)),
         Command::Verify { backups, opening } => block_in_place(|| verify(backups, opening)),
         Command::Describe { backups, opening } => block_in_place(|| describe(backups, opening)),
-        Command::Test { backups, opening, every } => zone::run(backups, opening, *every).await,
+        Command::Test { backups, opening, every, site } => zone::run(backups, opening, site.as_deref(), *every).await,
     }
 }
 

@@ -3,15 +3,17 @@
 use super::options::{Backups, Opening, age, read_identities};
 use crate::terminal::show;
 use anyhow::{Context as _, Result, bail, ensure};
-use backup::rehearsal::Outcome;
+use backup::rehearsal::{Outcome, Place, machine};
 use backup::restore::Source;
 use backup::schedule::destination::BucketConfig;
 use backup::{Catalog, Identities};
 use keyring::{SigningKey, VerifyingKey};
+use node::config::RootKeyLocation;
 use replica::world::SystemClock;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::block_in_place;
 
@@ -29,7 +31,10 @@ type Sources<'a> = &'a dyn Fn() -> Result<Vec<Source>>;
 #[serde(deny_unknown_fields)]
 struct Zone {
     zone: String,
-    identity: PathBuf,
+    /// The site at which it runs, as the regions' settings name it.
+    site: Option<String>,
+    /// The private key: a file, or a command that gets it from a token or a vault.
+    identity: RootKeyLocation,
     data: PathBuf,
     /// The location of the backups: a folder, or `s3://BUCKET/PREFIX`.
     from: String,
@@ -47,12 +52,25 @@ impl Zone {
         ensure!(!zone.regions.is_empty(), "regions: at least one, like \"main/eu\" = \"KEY\"");
         let folder = path.parent().unwrap_or(Path::new(""));
         zone.bucket.iter_mut().for_each(|bucket| bucket.resolve(folder));
-        [&mut zone.identity, &mut zone.data].into_iter().for_each(|path| *path = folder.join(&*path));
+        zone.data = folder.join(&zone.data);
+        if let RootKeyLocation::File(path) = &mut zone.identity {
+            *path = folder.join(&*path);
+        }
         if !zone.from.contains("://") {
             zone.from = folder.join(&zone.from).display().to_string();
         }
         let every_ms = interval(zone.every.as_deref().unwrap_or("1d")).context("every")?;
         Ok((zone, every_ms))
+    }
+
+    fn identities(&self) -> Result<Arc<Identities>> {
+        match &self.identity {
+            RootKeyLocation::File(path) => read_identities(path),
+            command => match command.source().text() {
+                Err(encryption::NoRootKey::Command { command, reason }) => bail!("identity: {command}: {reason}"),
+                text => Ok(Arc::new(Identities::parse(&text?).context("identity")?)),
+            },
+        }
     }
 
     fn sources(&self) -> Result<Vec<Source>> {
@@ -63,7 +81,7 @@ impl Zone {
             let signer = VerifyingKey::from_base64(signer).with_context(|| format!("regions.{name}"))?;
             let (store, cluster, region) = (backup::open(&self.from, access.as_ref())?, cluster.into(), region.into());
             let catalog = Catalog { store, cluster, region, signer };
-            Ok(Source { catalog, cipher: read_identities(&self.identity)?, at_ms: None, defect: model::Planted::NONE })
+            Ok(Source { catalog, cipher: self.identities()?, at_ms: None, defect: model::Planted::NONE })
         };
         self.regions.iter().map(source).collect()
     }
@@ -86,7 +104,7 @@ pub fn is_configured(path: &Path) -> bool {
 pub fn check(path: &Path) -> Result<()> {
     let (zone, _) = Zone::load(path)?;
     zone.sources()?;
-    announce(&*read_identities(&zone.identity)?);
+    announce(&*zone.identities()?);
     Ok(())
 }
 
@@ -105,12 +123,12 @@ pub async fn serve(path: &Path) -> Result<()> {
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    rounds(&|| zone.sources(), &*read_identities(&zone.identity)?, &scratch, Some(every_ms)).await
+    rounds(&|| zone.sources(), &*zone.identities()?, zone.site.as_deref(), &scratch, Some(every_ms)).await
 }
 
-pub(super) async fn run(backups: &Backups, opening: &Opening, every_ms: Option<u64>) -> Result<()> {
+pub(super) async fn run(backups: &Backups, opening: &Opening, site: Option<&str>, every_ms: Option<u64>) -> Result<()> {
     block_in_place(|| opening.check_place(backups))?;
-    rounds(&|| Ok(vec![opening.source(backups)?]), &*opening.identities()?, opening.scratch(), every_ms).await
+    rounds(&|| Ok(vec![opening.source(backups)?]), &*opening.identities()?, site, opening.scratch(), every_ms).await
 }
 
 /// Returns the key that signs reports, and prints its public part.
@@ -124,13 +142,19 @@ fn announce(identities: &Identities) -> SigningKey {
 }
 
 /// Tests all regions once, or repeatedly at the interval `every_ms`. Then a failed round is printed and retried.
-async fn rounds(sources: Sources<'_>, identities: &Identities, scratch: &Path, every_ms: Option<u64>) -> Result<()> {
+async fn rounds(
+    sources: Sources<'_>,
+    identities: &Identities,
+    site: Option<&str>,
+    scratch: &Path,
+    every_ms: Option<u64>,
+) -> Result<()> {
     // Invalid options end the command now; a location that is unreachable later only fails a round.
     block_in_place(sources)?;
     let key = announce(identities);
     loop {
         let done = block_in_place(|| {
-            let failures = sources()?.into_iter().filter_map(|source| test_restore(&source, scratch, &key).err());
+            let failures = sources()?.into_iter().filter_map(|source| test_restore(&source, scratch, &key, site).err());
             let failures: Vec<String> = failures.map(|error| format!("{error:#}")).collect();
             ensure!(failures.is_empty(), failures.join("\n"));
             Ok(())
@@ -144,9 +168,10 @@ async fn rounds(sources: Sources<'_>, identities: &Identities, scratch: &Path, e
     }
 }
 
-fn test_restore(source: &Source, scratch: &Path, key: &SigningKey) -> Result<()> {
+fn test_restore(source: &Source, scratch: &Path, key: &SigningKey, site: Option<&str>) -> Result<()> {
+    let place = Place { site: site.map(str::to_owned), machine: machine() };
     let region = &source.catalog.region;
-    match backup::restore::zone::rehearse(source, scratch, key, &SystemClock::new())?.outcome {
+    match backup::restore::zone::rehearse(source, scratch, key, place, &SystemClock::new())?.outcome {
         Outcome::Restored { number, files, restore_ms, .. } => {
             let seconds = restore_ms as f64 / 1_000.0;
             let age = age(&source.catalog.manifest(number)?);

@@ -20,6 +20,23 @@ pub enum Command {
     Propose(Propose),
     /// List the releases with their reports and signers.
     List,
+    /// Print a report with a signature that binds it to the tested program. It contacts no node.
+    Sign(Sign),
+}
+
+#[derive(Args)]
+pub struct Sign {
+    /// The report of tests or of a drill.
+    report: PathBuf,
+    /// The stage that the report is of.
+    #[arg(long, value_parser = ["qa", "staging", "drill"])]
+    stage: String,
+    /// The program that was tested.
+    #[arg(long, value_name = "FILE")]
+    program: PathBuf,
+    /// The tester's private key, as `openssl rand -base64 32` prints one.
+    #[arg(long, value_name = "FILE")]
+    key: PathBuf,
 }
 
 #[derive(Args)]
@@ -45,16 +62,35 @@ pub struct Propose {
 }
 
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
+    if let Command::Sign(options) = &command {
+        return sign(options);
+    }
     let client = remote.connect().await?;
     let Command::Propose(Propose { name, program, qa, staging, drill, sample }) = command else {
         return remote.print(&client.get(PATH).await?, |found: ReleaseList| list(&found.releases));
     };
-    let hash =
-        std::fs::File::open(&program).and_then(audit::sha256_of).with_context(|| program.display().to_string())?;
+
     let drills = drill.iter().map(|path| report(path)).collect::<Result<_>>()?;
     let (qa, staging) = (report(&qa)?, report(&staging)?);
-    let release = NewRelease { version: name, sha256: hex::encode(hash), qa, staging, drills, sample };
+    let release = NewRelease { version: name, sha256: sha256(&program)?, qa, staging, drills, sample };
     remote.print(&client.post(PATH, &release).await?, |signed| list(&[signed]))
+}
+
+fn sign(options: &Sign) -> Result<()> {
+    let key = keyring::SigningKey::from_base64(report(&options.key)?.trim()).context("--key")?;
+    print!(
+        "{}",
+        controls::signed_report::sign(&report(&options.report)?, &options.stage, &sha256(&options.program)?, &key)
+    );
+    eprintln!("It counts with: holdfast registers put tester NAME key={}", key.verifying_key().to_base64());
+    Ok(())
+}
+
+fn sha256(program: &Path) -> Result<String> {
+    std::fs::File::open(program)
+        .and_then(audit::sha256_of)
+        .map(hex::encode)
+        .with_context(|| program.display().to_string())
 }
 
 fn report(path: &Path) -> Result<String> {

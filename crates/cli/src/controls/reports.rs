@@ -34,7 +34,7 @@ pub struct Export {
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Format {
-    /// The printable report for the period (HTML).
+    /// A preview of the report for the period (HTML); `controls verify --report` makes the one with proof.
     Report,
     /// The statement of applicability for ISO/IEC 27001:2022 (CSV).
     Soa,
@@ -61,6 +61,9 @@ pub struct Verify {
     /// A file with public keys of regions, one on each line, from `holdfast controls export key`. Can be repeated.
     #[arg(long, value_name = "FILE", required = true)]
     keys: Vec<PathBuf>,
+    /// Write the printable report (HTML) of the verified bundle to this file.
+    #[arg(long, value_name = "FILE")]
+    report: Option<PathBuf>,
 }
 
 pub async fn export(remote: &Remote, arguments: Export) -> Result<()> {
@@ -86,12 +89,19 @@ pub fn verify(remote: &Remote, arguments: &Verify) -> Result<()> {
     let file = std::fs::read(&arguments.file).with_context(|| arguments.file.display().to_string())?;
     let verdict = audit::evidence::verify(&file, &keys);
     let faults: Vec<String> = verdict.faults.iter().map(ToString::to_string).collect();
+    let rendered = faults.is_empty().then(|| controls::reports::of_bundle(&file, &verdict));
+    let counts =
+        rendered.iter().flatten().map(|(_, all)| format!("\n{}", super::status::counts(all))).collect::<String>();
+    if let Some((path, rendered)) = arguments.report.as_ref().zip(rendered) {
+        std::fs::write(path, rendered.context("this version cannot render the bundle")?.0)
+            .with_context(|| path.display().to_string())?;
+    }
     let text = if remote.json {
         let found = json!({"verified": faults.is_empty(), "faults": faults, "subject": verdict.subject,
             "log": verdict.origin, "entry": verdict.entry, "countersigned_seconds": verdict.countersigned});
         format!("{found:#}")
     } else if faults.is_empty() {
-        describe(&verdict)
+        describe(&verdict) + &counts
     } else {
         show::lines(&faults)
     };

@@ -75,7 +75,7 @@ fn changes(periods: &[String]) -> Result<RetentionChanges> {
             ms.is_none() || days.is_some() || seconds.is_some(),
             "'{period}' is not a number of days, such as 365d, or in development of seconds, such as 5s"
         );
-        changes.tables.push(TableRetention { tenant, table, days, seconds });
+        changes.tables.push(TableRetention { tenant, table, days, seconds, agreed: false });
     }
     Ok(changes)
 }

@@ -54,6 +54,7 @@ fn write(init: &Init) -> anyhow::Result<(Plan, Bootstrap)> {
     let plan = plan::plan(init)?;
     let mut bootstrap = bootstrap::generate(&init.admin, init.strict, &SystemEntropy)?;
     let safe = init.safe.then(|| safe::Safe::ask(init)).transpose()?;
+    safe.iter().try_for_each(|safe| safe.check(&plan.cluster))?;
     bootstrap.settings = safe.as_ref().map(safe::Safe::settings).transpose()?.unwrap_or_default();
     files::write(init, &plan, &bootstrap, safe.as_ref())?;
     Ok((plan, bootstrap))
@@ -132,7 +133,8 @@ fn print_safeguards(init: &Init, bootstrap: &Bootstrap) {
         println!(
             "\nOff, without --safe: {strict}probes, renewing certificates, stored settings, backups, test restores,"
         );
-        println!("and root keys apart from the data. The number of groups stays {}.", init.groups);
+        println!("root keys apart from the data, and the safeguards baseline, budgets, grants and retention.");
+        println!("The number of groups stays {}.", init.groups);
         return;
     }
     if init.machines.is_some() {

@@ -44,3 +44,9 @@ pub(super) fn in_use(node: &Node, bia: &Bia, now_ms: u64) -> ApiResult<Vec<BiaIn
     };
     Ok(stored::reports(node, now_ms)?.into_iter().map(view).collect())
 }
+
+/// Returns the tenants whose tables differ.
+pub(super) fn tenants_of(differences: &[Difference]) -> std::collections::BTreeSet<String> {
+    let tables = differences.iter().filter(|one| one.subject == Subject::Table);
+    tables.filter_map(|one| Some(one.name.split_once('/')?.0.to_owned())).collect()
+}

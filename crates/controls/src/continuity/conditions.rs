@@ -2,10 +2,14 @@
 
 use super::{comparison, drill, stored};
 use crate::condition::{Condition, Facts, Finding, Test};
+use crate::signed_report;
+use crate::types::DrillReport;
 use api::ApiResult;
 use audit::bia::{Bia, Disruption, FlowKind, Status, Subject};
-use model::cluster::PROTECTED_ZONE;
+use model::TenantId;
+use model::cluster::{Environment, PROTECTED_ZONE};
 use model::duration::DAY_MS;
+use model::register::kind;
 
 /// The age from which an analysis or a drill no longer counts.
 const AGE_MS_MAX: u64 = 366 * DAY_MS;
@@ -14,8 +18,14 @@ const CORRECT: &str = "Run `holdfast bia diff`, and correct the analysis or the 
 
 pub(crate) const ALL: &[Condition] = &[
     Condition {
+        name: "bia-tables",
+        holds: "The assets of the analysis cover the tenant's tables.",
+        next: CORRECT,
+        test: Test::Tenant(tables),
+    },
+    Condition {
         name: "bia-assets",
-        holds: "The analysis has a scope, and its assets cover the nodes, tables and listeners that exist.",
+        holds: "The analysis has a scope, and its assets cover the nodes and listeners that exist.",
         next: CORRECT,
         test: Test::Cluster(|facts| analysed(facts, assets)),
     },
@@ -58,7 +68,7 @@ pub(crate) const ALL: &[Condition] = &[
     Condition {
         name: "drills",
         holds: "Drills of the last year have met the targets for the loss of a node and of a region, and none missed.",
-        next: "Run `holdfast drill PLAN` in staging, then `holdfast bia drills import REPORT…`.",
+        next: "Run `holdfast drill PLAN` and `holdfast releases sign` in staging, then `holdfast bia drills import`.",
         test: Test::Cluster(|facts| analysed(facts, drills)),
     },
     Condition {
@@ -98,7 +108,20 @@ fn compared(facts: &Facts<'_>, bia: &Bia, subjects: &[Subject], detail: String) 
 fn assets(facts: &Facts<'_>, bia: &Bia) -> ApiResult<Finding> {
     let planned = bia.assets().iter().filter(|asset| asset.status == Status::Planned).count();
     let detail = format!("{} assets with owners, {planned} of them planned", bia.assets().len());
-    compared(facts, bia, &[Subject::Node, Subject::Table, Subject::Listener], detail)
+    compared(facts, bia, &[Subject::Node, Subject::Listener], detail)
+}
+
+fn tables(facts: &Facts<'_>, tenant: &model::Tenant) -> Finding {
+    let compare = || {
+        Some(comparison::tenants_of(
+            &comparison::differences(facts.node, &stored::analysis(facts.node)?, facts.now_ms).ok()?,
+        ))
+    };
+    match facts.unanalysed.get_or_init(compare) {
+        None => Finding::missing("no business impact analysis is applied"),
+        Some(all) if all.contains(&tenant.name) => Finding::failed("its tables differ from the analysis"),
+        Some(_) => Finding::passed("an asset covers each table"),
+    }
 }
 
 fn flows(facts: &Facts<'_>, bia: &Bia) -> ApiResult<Finding> {
@@ -147,6 +170,20 @@ fn drills(facts: &Facts<'_>, bia: &Bia) -> ApiResult<Finding> {
     views.retain(|view| view.rto_target_ms.is_some() && view.report.runs > 0);
     if let Some(missed) = views.iter().find(|view| !view.is_met) {
         return Ok(Finding::failed(format!("the latest drill {} has missed a target", missed.report.scenario)));
+    }
+    let is_proved = |report: &DrillReport| {
+        let mut releases = facts.control.register(TenantId::PLATFORM).open(kind::RELEASE);
+        report.tester.as_ref().is_some_and(|tester| signed_report::is_trusted(facts.control, tester))
+            && releases.any(|release| report.program.as_deref() == Some(release.field("sha256")))
+            && !(report.is_short && facts.node.cluster().environment == Environment::Production)
+    };
+    if facts.control.has_baseline()
+        && let Some(view) = views.iter().find(|view| !is_proved(&view.report))
+    {
+        return Ok(Finding::missing(format!(
+            "the drill {} is short, or not signed by a tester for a release",
+            view.report.scenario
+        )));
     }
     let is_tried = |kinds: [Disruption; 2]| {
         views.iter().any(|view| kinds.iter().any(|kind| kind.as_str() == view.report.disruption))

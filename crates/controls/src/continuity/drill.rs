@@ -60,7 +60,8 @@ enum Verdict {
 /// # Errors
 /// The reason, with line and column.
 pub fn parse_drill_report(bytes: &[u8]) -> Result<DrillReport, String> {
-    let json = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
+    let text = String::from_utf8_lossy(bytes);
+    let json = crate::signed_report::text(&text).trim_start_matches('\u{feff}').as_bytes();
     let Report { time_s, build, is_short, scenario, verdict, mut runs } = serde_json::from_slice::<Report>(json)
         .map_err(|error| format!("{error}; expected the file SCENARIO.json that a drill writes beside its .md"))?;
     for (key, text) in [("scenario.name", &scenario.name), ("scenario.asset", &scenario.asset), ("build", &build)] {
@@ -72,6 +73,8 @@ pub fn parse_drill_report(bytes: &[u8]) -> Result<DrillReport, String> {
     let losses = || runs.iter().flat_map(|run| run.loss_during.into_iter().chain([run.loss]));
     Ok(DrillReport {
         scenario: scenario.name,
+        tester: None,
+        program: None,
         sha256: hex::encode(keyring::mac::sha256(bytes)),
         at_ms: time_s.saturating_mul(1_000),
         build,

@@ -13,7 +13,8 @@ mod stored;
 mod tenant;
 
 pub use drill::parse_drill_report;
-pub use stored::{check_entry, is_wanted, lint, publish};
+pub(crate) use stored::has_node;
+pub use stored::{analysis, check_entry, is_wanted, lint, publish};
 
 use replica::Node;
 use std::sync::Arc;

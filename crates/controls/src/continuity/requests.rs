@@ -3,11 +3,12 @@
 use super::stored::{self, Applied, DRILLS};
 use super::{Continuity, comparison, drill};
 use crate::permission::require_upgraded;
+use crate::signed_report;
 use crate::types::{BiaDiff, BiaDifference, BiaFirewalls, BiaView, DrillList, DrillReport, NewBia, NewDrills};
 use api::ApiResult;
 use api::problem::{Problem, Violation};
 use api::types::Who;
-use audit::bia::{Bia, BiaError, Difference, Disruption, Subject};
+use audit::bia::{Bia, BiaError, Difference, Disruption};
 use identity::Action;
 use machine::command::Condition;
 use machine::control::platform::CONTINUITY;
@@ -16,7 +17,7 @@ use model::TenantId;
 use model::duration::HOUR_MS;
 use model::limit::VALUE_BYTES_MAX;
 use replica::platform::{put, word};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use store::records::recovery_point::ANALYSIS;
 
 /// The number of faults in a refusal. `holdfast bia lint` lists all.
@@ -53,7 +54,7 @@ impl Continuity {
         let mut all = comparison::differences(&self.node, &bia, self.node.world.clock.wall_ms())?;
         let total = all.len() as u64;
         all.truncate(DIFFERENCES_MAX);
-        self.node.viewed_tenants(who, "tables", tenants_of(&all)).await?;
+        self.node.viewed_tenants(who, "tables", comparison::tenants_of(&all)).await?;
         let view = |one: Difference| BiaDifference { subject: word(&one.subject), name: one.name, detail: one.detail };
         Ok(BiaDiff { differences: all.into_iter().map(view).collect(), total })
     }
@@ -75,7 +76,7 @@ impl Continuity {
         let (node, action) = (&self.node, audit::Action::DrillImport);
         node.permit(who, Action::ClusterManage, TenantId::PLATFORM, "bia/drills").await?;
         require_upgraded(node)?;
-        let newer = newer(&request.reports, stored::drills(node)?, node.world.clock.wall_ms());
+        let newer = newer(&node.control(), &request.reports, stored::drills(node)?, node.world.clock.wall_ms());
         let newer = node.audit_refusal(who, action.clone(), "bia/drills".into(), newer).await?;
         let mut operations = Vec::new();
         for (scenario, report) in &newer {
@@ -131,17 +132,37 @@ fn checked(applied: &Applied) -> ApiResult<Bia> {
 }
 
 /// Returns the latest of the given reports by scenario, without those that are stored or older than the stored one.
-fn newer(texts: &[String], stored: Vec<DrillReport>, now_ms: u64) -> ApiResult<BTreeMap<String, DrillReport>> {
-    let mut latest: BTreeMap<String, u64> = stored.into_iter().map(|report| (report.scenario, report.at_ms)).collect();
+fn newer(
+    control: &machine::control::Control,
+    texts: &[String],
+    stored: Vec<DrillReport>,
+    now_ms: u64,
+) -> ApiResult<BTreeMap<String, DrillReport>> {
+    // The signed copy of a report replaces the plain one.
+    let rank = |report: &DrillReport| {
+        (report.at_ms, report.tester.as_ref().is_some_and(|id| signed_report::is_trusted(control, id)))
+    };
+    let mut latest: BTreeMap<_, _> = stored.iter().map(|report| (report.scenario.clone(), rank(report))).collect();
     let mut newer = BTreeMap::new();
     for (index, text) in texts.iter().enumerate() {
         let invalid = |why: String| Problem::invalid(format!("reports[{index}]"), why);
-        let report = drill::parse_drill_report(text.as_bytes()).map_err(invalid)?;
+        let origin = signed_report::verify(control, text, "drill", now_ms).map_err(invalid)?;
+        let (tester, program) = origin.map(|origin| (origin.tester, origin.program)).unzip();
+        let report = DrillReport { tester, program, ..drill::parse_drill_report(text.as_bytes()).map_err(invalid)? };
         if report.at_ms > now_ms + AHEAD_MS_MAX {
             return Err(invalid("time_s is in the future: check the clock of the drill's machine".into()));
         }
-        if latest.get(&report.scenario).is_none_or(|at_ms| *at_ms < report.at_ms) {
-            latest.insert(report.scenario.clone(), report.at_ms);
+        // Bad news needs no signature.
+        if report.passed
+            && report.tester.is_none()
+            && latest.get(&report.scenario).is_some_and(|(_, is_signed)| *is_signed)
+        {
+            return Err(invalid(
+                "it would replace a signed report: the tester runs `holdfast releases sign` first".into(),
+            ));
+        }
+        if latest.get(&report.scenario).is_none_or(|known| *known < rank(&report)) {
+            latest.insert(report.scenario.clone(), rank(&report));
             newer.insert(report.scenario.clone(), report);
         }
         if latest.len() > SCENARIOS_MAX {
@@ -149,9 +170,4 @@ fn newer(texts: &[String], stored: Vec<DrillReport>, now_ms: u64) -> ApiResult<B
         }
     }
     Ok(newer)
-}
-
-fn tenants_of(differences: &[Difference]) -> BTreeSet<String> {
-    let tables = differences.iter().filter(|one| one.subject == Subject::Table);
-    tables.filter_map(|one| Some(one.name.split_once('/')?.0.to_owned())).collect()
 }

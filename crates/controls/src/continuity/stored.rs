@@ -11,7 +11,7 @@ use machine::control::platform::CONTINUITY;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::duration::DAY_MS;
-use model::register::{Content, kind, safeguard};
+use model::register::{Content, items, kind, safeguard};
 use replica::Node;
 use replica::audit_log::record::draft;
 use replica::observation::REFRESH_MS;
@@ -37,6 +37,9 @@ pub(super) struct NodeReport {
     /// The SHA-256 of the analysis in its configuration.
     pub sha256: String,
     pub recovery_points: [[u64; 2]; Class::COUNT],
+    /// See [`backup::rehearsal::machine`].
+    #[serde(default)]
+    pub machine: Option<String>,
     pub at_ms: u64,
 }
 
@@ -62,11 +65,15 @@ pub(super) fn plans(node: &Node, bia: &Bia, now_ms: u64) -> Vec<String> {
     based.map(|plan| plan.content.id.clone()).collect()
 }
 
-/// Refuses a plan that does not name the applied analysis, and a recovery point without one. Other entries pass.
+/// Refuses a plan that does not name the applied analysis, a recovery point without one, and an agreement
+/// without backups.
 pub fn check_entry(node: &Node, content: &Content) -> ApiResult<()> {
     if content.kind == kind::SAFEGUARD && content.id == safeguard::RECOVERY_POINT && applied(node)?.is_none() {
         let why = "the limit comes from a business impact analysis: the platform runs `holdfast bia apply FILE` first";
         return Err(Problem::invalid("id", why));
+    }
+    if content.kind == kind::AGREEMENT && node.control().safeguard(TenantId::PLATFORM, safeguard::RETENTION).is_some() {
+        return check_backups(node, content);
     }
     if content.kind != kind::PLAN {
         return Ok(());
@@ -78,6 +85,20 @@ pub fn check_entry(node: &Node, content: &Content) -> ApiResult<()> {
         None => "a plan is based on a business impact analysis: run `holdfast bia apply FILE` first".to_owned(),
     };
     Err(Problem::invalid("fields.bia", why))
+}
+
+/// Refuses an agreement that does not instruct the backups of its regions, which have all of their tenants.
+fn check_backups(node: &Node, agreement: &Content) -> ApiResult<()> {
+    let (control, list) = (node.control(), |name: &str| items(agreement.fields.get(name).map_or("", String::as_str)));
+    for region in list("regions") {
+        let Some(id) = backup::schedule::recipient::of_region(node, region) else { continue };
+        let purpose = control.recipient(TenantId::PLATFORM, &id).map_or("", |found| found.purpose());
+        if list("recipients").all(|one| one != id) || list("purposes").all(|one| one != purpose) {
+            let why = format!("the backups of {region} go to '{id}' for the purpose '{purpose}': name both");
+            return Err(Problem::invalid("fields.recipients", why));
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn drills(node: &Node) -> ApiResult<Vec<DrillReport>> {
@@ -103,7 +124,7 @@ pub fn is_wanted(node: &Node) -> bool {
 pub async fn publish(node: &Node, listeners: Vec<Listener>, bia: &Bia) -> ApiResult<()> {
     let (name, at_ms) = (&node.local.name, node.world.clock.wall_ms());
     let (sha256, recovery_points) = (bia.sha256().to_owned(), bia.recovery_points());
-    let report = NodeReport { listeners, sha256, recovery_points, at_ms };
+    let report = NodeReport { listeners, sha256, recovery_points, machine: backup::rehearsal::machine(), at_ms };
     let recent = report_of(node, name)?.filter(|known| at_ms.abs_diff(known.at_ms) < REFRESH_MS);
     if recent.is_some_and(|known| NodeReport { at_ms, ..known } == report) {
         return Ok(());
@@ -111,6 +132,18 @@ pub async fn publish(node: &Node, listeners: Vec<Listener>, bia: &Bia) -> ApiRes
     let draft = draft(node, audit::Action::ControlObserve, format!("nodes/{name}/listeners"));
     let draft = AuditDraft { user: None, ..draft };
     node.keep_json(CONTINUITY, format!("nodes/{name}"), Condition::Nothing, &report, draft).await
+}
+
+/// Returns whether a node has reported that it runs on this machine.
+pub(crate) fn has_node(node: &Node, machine: &str) -> bool {
+    node.cluster().nodes().any(
+        |(_, one)| matches!(report_of(node, &one.name), Ok(Some(report)) if report.machine.as_deref() == Some(machine)),
+    )
+}
+
+/// Returns the applied analysis.
+pub fn analysis(node: &Node) -> Option<Bia> {
+    Some(applied(node).ok()??.1)
 }
 
 fn report_of(node: &Node, name: &str) -> ApiResult<Option<NodeReport>> {

@@ -6,18 +6,27 @@ use crate::condition::{Condition, Facts, Finding, Test, established_regions};
 use identity::Account;
 use identity::access::LogKind;
 use identity::profile::CRITICAL_PASSWORD_MS_MAX;
+use identity::service_account::is_wide;
 use machine::control::Control;
 use model::duration::DAY_MS;
 use model::register::safeguard;
 use model::{RegionId, Tenant, TenantId, UserId};
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 /// The times for which the review of a log, and of a grant, can be due before it is missed. Reminders wait as long.
 const LOG_GRACE_MS: u64 = 3 * DAY_MS;
 const GRANT_GRACE_MS: u64 = 14 * DAY_MS;
 
 pub(crate) const ALL: &[Condition] = &[
+    Condition {
+        name: "roles-granted",
+        holds: "Every role comes from a grant, also those of administrators and service accounts.",
+        next: "Request a group with the same roles: `holdfast access request`. Its grant replaces the direct ones.",
+        test: Test::TenantAndPlatform(|facts, tenant| {
+            let direct = facts.control.accounts_in(tenant.id).filter(|one| !one.disabled && !one.grants.is_empty());
+            none_of(direct.count(), "accounts with a role that nobody has requested")
+        }),
+    },
     Condition {
         name: "strict",
         holds: "The platform and each tenant are in strict mode, and have had two approvers.",
@@ -76,11 +85,16 @@ pub(crate) const ALL: &[Condition] = &[
     },
     Condition {
         name: "personal-accounts",
-        holds: "No enabled account of a person has a login that names a function.",
+        holds: "No enabled account names a function or several people, and nobody has two.",
         next: "Replace accounts such as `acme-admin` in `holdfast users list` with personal ones, and delete them.",
         test: Test::TenantAndPlatform(|facts, tenant| {
-            let shared = people(facts.control, tenant.id).filter(|one| one.login.names_function_in(&tenant.name));
-            none_of(shared.count(), "logins that name a function")
+            let mut names = BTreeSet::new();
+            let shared = people(facts.control, tenant.id).filter(|one| {
+                let name = facts.control.profile(one.id).identity(one);
+                one.login.names_function_in(&tenant.name)
+                    || name.is_some_and(|name| one.names_several() || !names.insert(name))
+            });
+            none_of(shared.count(), "shared or second accounts")
         }),
     },
     Condition {
@@ -97,14 +111,14 @@ pub(crate) const ALL: &[Condition] = &[
     },
     Condition {
         name: "password-ages",
-        holds: "No password opens anything but its change after 180 days, or that of an administrator after 90.",
+        holds: "No password opens anything but its change after 180 days, or a critical one after 90.",
         next: "Passwords from the first release expire only once their account is changed: have them changed with \
                `holdfast account change-password`.",
         test: Test::TenantAndPlatform(password_ages),
     },
     Condition {
         name: "generated-password-changed",
-        holds: "The first administrator has replaced the password that `holdfast init` generated.",
+        holds: "The first administrator has replaced the generated password.",
         next: "Log in as the first administrator, and run `holdfast account change-password`.",
         test: Test::Cluster(generated_password_changed),
     },
@@ -121,10 +135,6 @@ fn strict(control: &Control, tenant: TenantId) -> Finding {
 }
 
 fn narrow_networks(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
-    let is_wide = |network: &model::Network| match network.parts() {
-        (IpAddr::V4(_), prefix) => prefix < 8,
-        (IpAddr::V6(address), prefix) => prefix < 16 && !address.is_unique_local(),
-    };
     let enabled = facts.control.accounts_in(tenant.id).filter(|account| !account.disabled);
     let services = enabled.filter_map(|account| facts.control.profiles.get(&account.id)?.program.as_ref());
     none_of(services.filter(|one| one.networks.iter().any(is_wide)).count(), "service accounts with too wide a network")
@@ -145,6 +155,9 @@ fn access_policy(control: &Control, tenant: TenantId, now_ms: u64) -> Finding {
     if !policy.offices.values().flatten().any(|term| term.covers(now_ms) && is_enabled(term.holder)) {
         return Finding::failed("nobody holds the office of CIO or CTO");
     }
+    if control.has_had_grants() && control.administrators(tenant, now_ms).next().is_none() {
+        return Finding::failed("no administrator is left");
+    }
     match policy.groups.values().filter(|group| !is_enabled(group.owner)).count() {
         0 => Finding::passed("each group has an owner, and a CIO or CTO is in office"),
         count => Finding::failed(format!("groups whose owner is disabled or has left: {count}")),
@@ -153,9 +166,9 @@ fn access_policy(control: &Control, tenant: TenantId, now_ms: u64) -> Finding {
 
 fn needs(control: &Control, tenant: TenantId, attestation: &str) -> Finding {
     // Any text counts as an attestation, so one that was meant as a denial gives access.
-    let denials = ["no", "none", "false", "n/a", "-", "missing", "pending", "unknown", "unsigned", "not signed"];
+
     let given = people(control, tenant).filter_map(|one| control.profiles.get(&one.id)?.attested.get(attestation));
-    let denied = given.filter(|one| denials.iter().any(|word| one.how.trim().eq_ignore_ascii_case(word))).count();
+    let denied = given.filter(|one| one.is_denial()).count();
     match control.access.concepts.get(&tenant) {
         _ if denied > 0 => Finding::failed(format!("attestations '{attestation}' whose text denies them: {denied}")),
         None => Finding::missing("there is no access policy"),
@@ -231,9 +244,9 @@ fn password_ages(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
         let profile = control.profile(account.id);
         // Computing an effective account costs more than the rest, so only old passwords get one.
         profile.password_ms.saturating_add(CRITICAL_PASSWORD_MS_MAX) <= now_ms
-            && control
-                .effective_account(account.id, now_ms)
-                .is_some_and(|effective| !effective.must_change && profile.password_expires_ms(&effective) <= now_ms)
+            && control.effective_account(account.id, now_ms).is_some_and(|effective| {
+                !effective.must_change && control.password_expires_ms(&effective) <= Some(now_ms)
+            })
     };
     let old = people(control, tenant.id).filter(|account| !account.password.is_none() && is_too_old(account));
     none_of(old.count(), "passwords that work beyond their age")

@@ -264,7 +264,7 @@ impl Fixture<'_> {
     fn is_granted(&self, actor: &Actor) -> bool {
         let book = &self.cast.control.access;
         let policy = book.concept(self.cast.tenant.id);
-        self.accesses(actor).into_iter().any(|access| match access.stage {
+        self.accesses(actor).last().is_some_and(|access| match access.stage {
             Stage::Revoked(_) => actor.part == Part::Revoked,
             Stage::Granted(_) => {
                 let group = policy.groups.get(&access.request.group);
@@ -282,9 +282,10 @@ impl Fixture<'_> {
         if let Some(access) = own.iter().find(|access| must_lack_grant && self.is_in_force(access)) {
             return Some(self.act(access, Act::Revoke, self.cast.id("owner")?));
         }
-        let waiting = own.iter().find(|access| Some(access.stage) == stage && self.lasts(access)).map(|one| one.id);
+        // The probes take the newest request, so that is the one that counts.
+        let waiting = own.last().filter(|access| Some(access.stage) == stage && self.lasts(access)).map(|one| one.id);
         let is_done = waiting.is_some() || self.is_granted(actor);
-        let Some(access) = own.iter().find(|access| access.is_open() && Some(access.id) != waiting) else {
+        let Some(access) = own.iter().rfind(|access| access.is_open() && Some(access.id) != waiting) else {
             // A day less than the group allows, because the leader's clock may be behind.
             let until_ms = self.cast.now_ms + u64::from(GRANT_DAYS - 1) * DAY_MS;
             let request = AccessRequest { group: group.into(), purpose: purpose.into(), why: WHY.into(), until_ms };
@@ -293,7 +294,7 @@ impl Fixture<'_> {
         };
         let (act, by) = match access.stage {
             // Two regions have each made a request, or one was left half-way long ago.
-            _ if is_done || !self.lasts(access) => (Act::Refuse, actor.name),
+            _ if is_done || !self.lasts(access) || own.last() != Some(access) => (Act::Refuse, actor.name),
             Stage::Submitted => (Act::Approve, "superior"),
             Stage::Signed => (Act::Approve, "cto"),
             _ => (Act::Grant, "owner"),

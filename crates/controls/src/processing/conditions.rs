@@ -8,6 +8,36 @@ use model::{Tenant, TenantId};
 
 pub(crate) const ALL: &[Condition] = &[
     Condition {
+        name: "baseline-required",
+        holds: "Keys rotate, pagers and firewalls are tested, reports are signed, and cut-off regions stop.",
+        next: "Run `holdfast registers put safeguard baseline`.",
+        test: Test::Cluster(|facts| switch(facts, safeguard::BASELINE)),
+    },
+    Condition {
+        name: "budgets-required",
+        holds: "Reads beyond the budget of their grant are exports, and people's lists are masked.",
+        next: "Run `holdfast registers put safeguard budgets`.",
+        test: Test::Cluster(|facts| switch(facts, safeguard::BUDGETS)),
+    },
+    Condition {
+        name: "grants-required",
+        holds: "Administrators and service accounts get their roles by requests too.",
+        next: "Run `holdfast registers put safeguard grants`.",
+        test: Test::Cluster(|facts| switch(facts, safeguard::GRANTS)),
+    },
+    Condition {
+        name: "retention-required",
+        holds: "Each tenant's agreement bounds its retention, and decides who keeps its backups.",
+        next: "Run `holdfast registers put safeguard retention`.",
+        test: Test::Cluster(|facts| switch(facts, safeguard::RETENTION)),
+    },
+    Condition {
+        name: "agreed-backups",
+        holds: "The tenant's agreement allows the recipient of its backups.",
+        next: "Name the recipient of `backup.recipient`, and its purpose, in the agreement.",
+        test: Test::Tenant(agreed_backups),
+    },
+    Condition {
         name: "agreement",
         holds: "The tenant has a valid processing agreement, with the parties, the date and the hash of the document.",
         next: "Register it with `holdfast registers put agreement dpa`, and set controller, sha256 and signed.",
@@ -35,7 +65,9 @@ pub(crate) const ALL: &[Condition] = &[
         name: "recipient-safeguards",
         holds: "Each recipient outside the EEA has an adequacy decision, or clauses or rules with an assessment.",
         next: "Set `transfer_tool` and `assessment` with `holdfast registers put recipient`, or close the entry.",
-        test: Test::TenantAndPlatform(|facts, tenant| each(facts, tenant, |one| one.check_safeguard())),
+        test: Test::TenantAndPlatform(|facts, tenant| {
+            each(facts, tenant, |one| one.check_safeguard().and(one.check_adequacy()))
+        }),
     },
     Condition {
         name: "recipient-ndas",
@@ -78,6 +110,18 @@ fn agreement(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
         Some(name) => Finding::missing(format!("its agreement lacks the field `{name}`")),
         None => Finding::passed(format!("version {}, signed on {}", agreement.version, agreement.field("signed"))),
     }
+}
+
+fn agreed_backups(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
+    for region in tenant.allowed_regions.iter().map(|region| facts.node.region_name(*region)) {
+        let Some(recipient) = backup::schedule::recipient::of_region(facts.node, &region) else {
+            return Finding::missing(format!("the backups of {region} have no valid recipient"));
+        };
+        if let Err(reason) = facts.control.check_delivery(tenant.id, &recipient, &[], facts.now_ms) {
+            return Finding::failed(reason);
+        }
+    }
+    Finding::passed("the backups of each region go to an agreed recipient")
 }
 
 fn switch(facts: &Facts<'_>, name: &str) -> Finding {

@@ -74,7 +74,7 @@ impl Instructions<'_> {
     fn stored(&self, table: &Table, regions: &[String]) -> ProcessingActivity {
         let category = |field: &model::Field| self.control.category(self.tenant.id, table.id, field.id).to_owned();
         let categories: BTreeSet<String> = table.fields.iter().map(category).collect();
-        let kept_ms = self.control.retention.tables.get(&(self.tenant.id, table.id)).copied();
+        let kept_ms = self.control.retention_ms(self.tenant.id, table.id);
         let mut differences = Vec::new();
         match self.agreement {
             None => differences.push(NO_AGREEMENT.to_owned()),

@@ -4,6 +4,8 @@ use super::dates;
 use super::kinds::{ENQUIRY, Kind, VULNERABILITY};
 use super::values::{Context, quoted, wrong};
 use api::problem::Violation;
+use machine::compat::since;
+use machine::control::retention::agreed_period;
 use model::TenantId;
 use model::duration::DAY_MS;
 use model::register::{Content, items, kind, safeguard};
@@ -22,6 +24,18 @@ pub fn apply(ctx: &Context<'_>, kind: &Kind, content: &mut Content) -> Result<()
         kind::AGREEMENT => agreement(ctx, content),
         kind::APPLICATION if ctx.account(&content.id).is_none() => {
             Err(wrong("id", format!("{} is not the login of an account of the tenant", quoted(&content.id))))
+        }
+        kind::BUDGET | kind::TESTER if ctx.control.edition < since::SAFE_SETUP => {
+            Err(wrong("kind", replica::control::OLD_NODES))
+        }
+        kind::BUDGET
+            if ctx.account(&content.id).is_none()
+                && !ctx.control.access.concept(ctx.tenant).groups.contains_key(&content.id) =>
+        {
+            Err(wrong("id", format!("{} is neither a group nor a login of the tenant", quoted(&content.id))))
+        }
+        kind::TESTER if keyring::VerifyingKey::from_base64(field(content, "key")).is_err() => {
+            Err(wrong("key", "give the key that `holdfast releases sign` prints"))
         }
         kind::CATEGORIES => categories(ctx, content),
         kind::EXCEPTION => exception(ctx, content),
@@ -50,6 +64,17 @@ fn past(ctx: &Context<'_>, content: &Content, name: &str) -> Result<Option<u64>,
 
 fn agreement(ctx: &Context<'_>, content: &mut Content) -> Result<(), Violation> {
     past(ctx, content, "signed")?;
+    let is_words = |name: &&str| !field(content, name).is_empty() && agreed_period(field(content, name)).is_none();
+    if ctx.control.binds(ctx.tenant, safeguard::RETENTION)
+        && let Some(name) = ["retention", "event_retention"].into_iter().find(is_words)
+    {
+        return Err(wrong(name, "data is deleted after this period: write it in days, such as 365d"));
+    }
+    // A misspelt name would have the table purged.
+    let is_table = |name: &str| ctx.control.all_tables(ctx.tenant).any(|table| table.name == name);
+    if let Some(name) = items(field(content, "kept_tables")).find(|name| !is_table(name)) {
+        return Err(wrong("kept_tables", format!("{} is not a table of the tenant", quoted(name))));
+    }
     let limits = limits(content).map_err(|reason| wrong("limits", reason))?;
     if limits.is_empty() {
         content.fields.remove("limits");
@@ -112,7 +137,11 @@ fn recipient(content: &Content) -> Result<(), Violation> {
 
 fn safeguard(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
     let is_of_platform = [safeguard::AGREEMENTS, safeguard::RECIPIENTS, safeguard::RELEASES].contains(&&*content.id);
-    if is_of_platform && ctx.tenant != TenantId::PLATFORM {
+    let is_safe = safeguard::SAFE.contains(&&*content.id);
+    if is_safe && ctx.control.edition < since::SAFE_SETUP {
+        return Err(wrong("id", replica::control::OLD_NODES));
+    }
+    if (is_of_platform || is_safe) && ctx.tenant != TenantId::PLATFORM {
         return Err(wrong("id", format!("only the platform has the safeguard {}", content.id)));
     }
     if content.id == safeguard::RECOVERY_POINT {

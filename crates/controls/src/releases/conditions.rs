@@ -1,16 +1,24 @@
-//! The condition that the right to sign releases off is a grant of the access workflow.
+//! The conditions on the right to sign releases off, and on their known errors.
 
 use crate::condition::{Condition, Facts, Finding, Test};
 use model::TenantId;
-use model::register::safeguard;
+use model::register::{kind, safeguard};
 
-pub(crate) const ALL: &[Condition] = &[Condition {
-    name: "signers",
-    holds: "Only people with a grant of one group, for a named purpose, sign releases off.",
-    next: "Add a group with purposes to the platform's access policy, grant it, and run `holdfast registers put \
+pub(crate) const ALL: &[Condition] = &[
+    Condition {
+        name: "known-errors",
+        holds: "No open known error blocks the latest release.",
+        next: "Sign a mended release off, or close the known error.",
+        test: Test::Cluster(known_errors),
+    },
+    Condition {
+        name: "signers",
+        holds: "Only people with a grant of one group, for a named purpose, sign releases off.",
+        next: "Add a group with purposes to the platform's access policy, grant it, and run `holdfast registers put \
            safeguard releases group=GROUP`.",
-    test: Test::Cluster(signers),
-}];
+        test: Test::Cluster(signers),
+    },
+];
 
 const ANY_PURPOSE: &str = "the group of signers is granted for any purpose";
 const NO_IDENTITY: &str = "the access policy does not ask signers for a proof of identity";
@@ -38,5 +46,17 @@ fn signers(facts: &Facts<'_>) -> Finding {
         _ if !policy.needs.contains("identity") => Finding::failed(NO_IDENTITY),
         0 => Finding::missing(NO_SIGNER),
         count => Finding::passed(format!("{count} people may sign, each for at most {} days", group.days_max)),
+    }
+}
+
+fn known_errors(facts: &Facts<'_>) -> Finding {
+    let register = facts.control.register(TenantId::PLATFORM);
+    let latest = register.open(kind::RELEASE).max_by_key(|one| one.changed_ms).map_or("", |one| &one.content.id);
+    match register
+        .open("known-error")
+        .any(|one| one.field("blocks") == "yes" && ["", latest].contains(&one.field("release")))
+    {
+        true => Finding::failed("a blocking error of the latest release is open"),
+        false => Finding::passed("no blocking error of the latest release is open"),
     }
 }

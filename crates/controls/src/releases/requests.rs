@@ -4,6 +4,7 @@ use super::Releases;
 use super::report::passed_tests;
 use crate::continuity::parse_drill_report;
 use crate::permission;
+use crate::signed_report;
 use crate::types::{NewRelease, ReleaseList, ReleaseView};
 use api::ApiResult;
 use api::problem::Problem;
@@ -11,9 +12,11 @@ use api::types::Who;
 use identity::Action;
 use keyring::mac::sha256;
 use machine::control::{Control, ControlCommand};
+use model::cluster::Environment;
 use model::register::{Content, Entry, RegisterChange, kind};
 use model::{TenantId, UserId};
 use replica::audit_log::record::described;
+use std::collections::BTreeSet;
 
 const RESOURCE: &str = "releases";
 const DRILLS_MAX: usize = 20;
@@ -30,12 +33,42 @@ impl Releases {
         Ok(ReleaseList { releases })
     }
 
+    /// Verifies the signatures of a release's reports. Returns their testers, if all are signed.
+    fn testers(&self, release: &NewRelease, now_ms: u64) -> ApiResult<Option<String>> {
+        let (control, mut testers) = (self.node.control(), BTreeSet::new());
+        let needs_long = control.has_baseline() && self.node.cluster().environment == Environment::Production;
+        let drills = release.drills.iter().take(DRILLS_MAX).map(|report| ("drills", "drill", report));
+        for (at, stage, report) in
+            [("qa", "qa", &release.qa), ("staging", "staging", &release.staging)].into_iter().chain(drills)
+        {
+            let why = match signed_report::verify(&control, report, stage, now_ms)
+                .map_err(|why| Problem::invalid(at, why))?
+            {
+                None if control.has_baseline() => "it is not signed: the tester runs `holdfast releases sign`",
+                Some(origin) if !origin.program.eq_ignore_ascii_case(&release.sha256) => {
+                    "it is signed for another program"
+                }
+                _ if needs_long && parse_drill_report(report.as_bytes()).is_ok_and(|drill| drill.is_short) => {
+                    "a short drill does not count for production"
+                }
+                origin => {
+                    testers.insert(origin.map(|origin| origin.tester));
+                    continue;
+                }
+            };
+            return Err(Problem::invalid(at, why));
+        }
+        Ok(testers.into_iter().collect::<Option<Vec<_>>>().map(|all| all.join(",")))
+    }
+
     /// Opens the proposal for a release; the same request registers it once a signer has approved that.
     pub async fn propose(&self, who: &Who, release: NewRelease) -> ApiResult<ReleaseView> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         permission::require_upgraded(&self.node)?;
         let now_ms = self.node.world.clock.wall_ms();
-        let content = content(release, who.session.account().login.as_str())?;
+        let testers = self.testers(&release, now_ms)?;
+        let mut content = content(release, who.session.account().login.as_str())?;
+        content.fields.extend(testers.map(|testers| ("testers".to_owned(), testers)));
         if let Some(obstacle) = obstacle(&self.node.control(), now_ms) {
             return Err(Problem::conflict(format!("no release is signed off while {obstacle}")));
         }
@@ -63,7 +96,7 @@ fn content(release: NewRelease, owner: &str) -> ApiResult<Content> {
         return Err(Problem::invalid("drills", format!("1 to {DRILLS_MAX} reports")));
     }
     let hash = |report: &str| hex::encode(sha256(report.as_bytes()));
-    if qa.trim() == staging.trim() {
+    if signed_report::text(&qa).trim() == signed_report::text(&staging).trim() {
         return Err(Problem::invalid(
             "staging",
             "it is the same report as that of QA: give that of the run in staging",
@@ -117,6 +150,7 @@ fn view(control: &Control, release: &Entry, now_ms: u64) -> ReleaseView {
             .chain(release.list("tests"))
             .chain(release.list("drills"))
             .map(str::to_owned)
+            .chain(release.list("testers").map(|tester| format!("signed by the tester {tester}")))
             .collect(),
         author: login(release.by).unwrap_or_default(),
         signer: login(release.approved_by).unwrap_or_default(),

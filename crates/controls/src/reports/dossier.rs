@@ -8,20 +8,49 @@ use machine::control::Control;
 use model::register::{Entry, kind};
 use model::{Tenant, TenantId};
 use replica::Node;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+/// The companies and the cluster that a report is about.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Parties {
+    pub provider: String,
+    pub customer: String,
+    pub environment: String,
+}
+
+/// The part of an entry that every customer may see.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct ThirdParty {
+    pub title: String,
+    pub fields: BTreeMap<String, String>,
+    pub expires_ms: Option<u64>,
+    pub closed_ms: Option<u64>,
+    pub sample: bool,
+}
+
+/// It is also the content of a bundle, which has the period in its subject.
+#[derive(Serialize, Deserialize)]
 pub(super) struct Dossier {
+    #[serde(default)]
+    pub parties: Parties,
     /// The state at the time of the export.
     pub assessment: Assessment,
+    #[serde(skip)]
     pub period_ms: Range<u64>,
     /// Whether the cluster records changes of the measures' states. Without that, no gap is known.
+    #[serde(rename = "gaps_are_recorded")]
     pub is_recorded: bool,
     pub gaps: Vec<MeasureGap>,
+    /// The time of the first assessment in Unix milliseconds, or without one the end of the period.
+    #[serde(default)]
+    pub assessed_from_ms: u64,
     pub missed_reviews: Vec<MissedReview>,
     /// The sub-processors and the certificates that were in the registers during the period.
-    pub sub_processors: Vec<Arc<Entry>>,
-    pub certificates: Vec<Arc<Entry>>,
+    pub sub_processors: Vec<ThirdParty>,
+    pub certificates: Vec<ThirdParty>,
 }
 
 impl Dossier {
@@ -45,13 +74,40 @@ impl Dossier {
         let (mut sub_processors, certificates) = (of_kind(kind::RECIPIENT), of_kind("certificate"));
         sub_processors.retain(|recipient| recipient.field("role") == "sub-processor");
         assessment.sample |= sub_processors.iter().chain(&certificates).any(|entry| entry.content.is_sample);
+        let shown = |entries: Vec<Arc<Entry>>, names: &[&str]| {
+            Vec::from_iter(entries.iter().map(|entry| ThirdParty {
+                title: entry.content.title.clone(),
+                fields: names.iter().map(|name| ((*name).to_owned(), entry.field(name).to_owned())).collect(),
+                expires_ms: entry.content.expires_ms,
+                closed_ms: entry.closed_ms,
+                sample: entry.content.is_sample,
+            }))
+        };
+        // The history can be a minute behind the assessment.
+        let mut gaps = assessor.gaps(tenant, period_ms.clone())?;
+        for gap in gaps.iter_mut().filter(|gap| gap.detail != crate::status::NOT_ASSESSED) {
+            if assessment.measures.iter().any(|one| one.id == gap.id && one.state != gap.state) {
+                gap.until_ms.get_or_insert(period_ms.end);
+            }
+        }
+        let provider = control.register(TenantId::PLATFORM).get("process", "record-of-processing");
+        let parties = Parties {
+            provider: provider.map(|entry| entry.content.title.clone()).unwrap_or_default(),
+            customer: tenant
+                .and_then(|tenant| control.agreement(tenant.id))
+                .map_or("", |one| one.field("controller"))
+                .to_owned(),
+            environment: replica::platform::word(&node.cluster().environment),
+        };
         Ok(Self {
             assessment,
+            parties,
             is_recorded: node.is_observed(),
-            gaps: assessor.gaps(tenant, period_ms.clone())?,
+            assessed_from_ms: assessor.first_ms(tenant)?.unwrap_or(period_ms.end),
+            gaps,
             missed_reviews: reviews::missed(node, tenant, &period_ms)?,
-            sub_processors,
-            certificates,
+            sub_processors: shown(sub_processors, &["purpose", "categories", "country", "transfer_tool"]),
+            certificates: shown(certificates, &["standard", "issuer"]),
             period_ms,
         })
     }
@@ -78,16 +134,17 @@ pub(super) fn sample(text: &str) -> Dossier {
         "exception": {"reason": text, "author": text, "approver": text, "until_ms": 86_400_000}});
     let assessment = serde_json::json!({"cluster": "c", "at_ms": 0, "sample": true, "measures": [measure]});
     let gap = serde_json::json!({"id": "tom-1.5", "state": "failed", "from_ms": 60_000, "detail": text});
-    let mut entry = Entry::default();
-    entry.content.title = text.into();
+    let entry = ThirdParty { title: text.into(), ..ThirdParty::default() };
     let (tenant, subject, detail) = (text.to_owned(), text.to_owned(), text.to_owned());
     Dossier {
         assessment: serde_json::from_value(assessment).unwrap(),
         period_ms: 0..180_000,
         is_recorded: true,
+        assessed_from_ms: 0,
         gaps: vec![serde_json::from_value(gap).unwrap()],
         missed_reviews: vec![MissedReview { tenant, subject, from_ms: 0, until_ms: 1, is_open: true, detail }],
-        sub_processors: vec![Arc::new(entry.clone())],
-        certificates: vec![Arc::new(entry)],
+        sub_processors: vec![entry.clone()],
+        certificates: vec![entry],
+        parties: Parties { provider: text.into(), customer: text.into(), environment: text.into() },
     }
 }

@@ -44,22 +44,14 @@ pub(super) fn content(node: &Node, reader: TenantId, tenant: Option<&Tenant>, do
         until_ms: dossier.period_ms.end,
         sample: dossier.assessment.sample || own.iter().any(|entry| entry.is_open() && entry.content.is_sample),
     };
-    let shown = |entries: &[Arc<Entry>], names: &[&str]| -> Vec<Value> {
-        let one = |entry: &Arc<Entry>| {
-            let fields: Value = names.iter().map(|name| (*name, entry.field(name))).collect();
-            json!({"title": entry.content.title, "fields": fields, "expires_ms": entry.content.expires_ms,
-                "closed_ms": entry.closed_ms, "sample": entry.content.is_sample})
-        };
-        entries.iter().map(one).collect()
-    };
-    let sub_processors = shown(&dossier.sub_processors, &["purpose", "categories", "country", "transfer_tool"]);
-    let certificates = shown(&dossier.certificates, &["standard", "issuer"]);
+
     let entries = (reader == owner).then(|| own.into_iter().map(|one| entry(&control, one)).collect::<Vec<_>>());
-    let observations = node.observations()?;
-    let content = json!({"subject": subject, "assessment": dossier.assessment, "gaps": dossier.gaps,
-        "gaps_are_recorded": dossier.is_recorded, "missed_reviews": dossier.missed_reviews,
-        "sub_processors": sub_processors, "certificates": certificates, "entries": entries,
-        "observations": observations});
+    let mut observations = node.observations()?;
+    observations.retain(|one| one.name != siem::incidents::readiness::SILENCED);
+    observations.retain(|one| tenant.is_none() || !crate::catalogue::CONFIDENTIAL.contains(&&*one.name));
+    let mut content = json!(dossier);
+    (content["subject"], content["entries"], content["observations"]) =
+        (json!(subject), json!(entries), json!(observations));
     Ok(format!("{content:#}"))
 }
 

@@ -17,6 +17,8 @@ mod soa;
 pub mod witness;
 mod words;
 
+pub use report::of_bundle;
+
 use crate::permission;
 use crate::processing::Processing;
 use crate::status::Assessor;
@@ -89,7 +91,7 @@ impl Reports {
         let dossier = || Dossier::gather(&self.node, &self.assessor, tenant, period_ms.clone());
         let assessment = || self.assessor.assess(tenant);
         Ok(match format {
-            ControlsExport::Report => report::write(&dossier()?),
+            ControlsExport::Report => report::write(&dossier()?, report::PREVIEW),
             ControlsExport::Soa => soa::write(&assessment()?),
             ControlsExport::Article30 => {
                 let is_sample = dossier::has_samples(&self.node.control(), tenant);

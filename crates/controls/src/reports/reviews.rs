@@ -22,7 +22,7 @@ const REMINDERS_APART_MS: u64 = 2 * DAY_MS;
 const SITE: &str = "site";
 
 /// A time in which a review was overdue. Times are in Unix milliseconds.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, serde::Deserialize)]
 pub(super) struct MissedReview {
     /// The tenant that had to review, or `platform`.
     pub tenant: String,

@@ -68,3 +68,27 @@ pub(super) fn instant(ms: u64) -> String {
 pub(super) fn minute(ms: u64) -> String {
     instant(ms).replace('T', " ").chars().take("2026-03-02 09:00".len()).collect()
 }
+
+/// Formats a duration in its largest unit.
+pub(super) fn span(ms: u64) -> String {
+    match ms / 1_000 {
+        _ if ms == 0 => "none".to_owned(),
+        seconds @ ..60 => format!("{} s", seconds.max(1)),
+        seconds @ ..7_200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// Returns a text for people who operate nothing: without backticks, and each sentence ends before its first command.
+pub(super) fn plain(text: &str) -> String {
+    let kept = text.split_inclusive(". ").filter_map(|sentence| {
+        let Some(command) = ["`holdfast ", "`GET /"].iter().filter_map(|start| sentence.find(start)).min() else {
+            return Some(sentence.to_owned());
+        };
+        let end = [": ", "; ", ", "].iter().filter_map(|stop| sentence[..command].rfind(stop)).max()?;
+        let kept = &sentence[..end];
+        Some(format!("{kept}{}. ", if kept.rfind('(') > kept.rfind(')') { ")" } else { "" }))
+    });
+    kept.collect::<String>().trim_end().replace('`', "")
+}

@@ -122,7 +122,7 @@ fn check_view(check: &Check, item: &Item, outcome: &Outcome, is_observed: bool) 
             let fields: String = only.iter().map(|(field, value)| format!(" {field}={value}")).collect();
             let (whose, with) =
                 (if *of_tenants { "tenant" } else { "platform" }, if only.is_empty() { "" } else { " with" });
-            let mut holds = format!("The {whose} has a `{register}` entry{with}{fields}, and each is valid");
+            let mut holds = format!("The {whose} has an entry `{register}`{with}{fields}, and each is valid");
             let mut next = format!("The {whose} adds or renews it: `holdfast registers put {register} ID{fields} …`");
             if let Some(topic) = topic {
                 let known = kinds::find(register).and_then(|kind| kind.topic(topic));

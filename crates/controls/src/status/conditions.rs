@@ -4,11 +4,17 @@ use super::heartbeat;
 use super::outcome::date;
 use crate::condition::{Condition, Facts, Finding, Test};
 use identity::access::LogKind;
-use machine::control::retention::Kept;
+use machine::control::retention::{Kept, agreed_period};
 use model::duration::DAY_MS;
 use model::{Tenant, TenantId};
 
 pub(crate) const ALL: &[Condition] = &[
+    Condition {
+        name: "tenant-rules",
+        holds: "No required rule is silenced or muted for the tenant's events.",
+        next: "Narrow the exceptions that name the tenant, and end its mutes.",
+        test: Test::Tenant(tenant_rules),
+    },
     Condition {
         name: "audit-retention",
         holds: "Entries of the audit log are kept for at least three years.",
@@ -30,7 +36,7 @@ pub(crate) const ALL: &[Condition] = &[
     Condition {
         name: "agreed-retention",
         holds: "No table keeps its records longer than a period that the tenant's agreement states.",
-        next: "Run `holdfast retention change TENANT/TABLE=PERIOD` with the period of the agreement.",
+        next: "Give the agreement a `retention` such as 365d, and turn the safeguard `retention` on.",
         test: Test::Tenant(agreed_retention),
     },
     Condition {
@@ -82,10 +88,17 @@ fn retention_periods(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
 }
 
 fn agreed_retention(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
-    let agreed = facts.control.agreement(tenant.id).map(|one| model::duration::parse(one.field("retention")));
-    let Some(Ok(agreed_ms)) = agreed else { return Finding::passed("no agreement states a period as a number") };
-    let periods = tenant.tables.iter().map(|table| facts.control.retention.tables.get(&(tenant.id, table.id)));
-    match periods.filter(|kept_ms| kept_ms.is_none_or(|ms| *ms > agreed_ms)).count() {
+    let text = facts.control.agreement(tenant.id).map_or("", |one| one.field("retention"));
+    if !text.is_empty() && agreed_period(text).is_none() {
+        return Finding::missing("the agreement does not state its period in days");
+    }
+    let is_longer = |id| {
+        facts
+            .control
+            .agreed_ms(tenant.id, id)
+            .is_some_and(|agreed_ms| facts.control.retention_ms(tenant.id, id).is_none_or(|ms| ms > agreed_ms))
+    };
+    match tenant.tables.iter().filter(|table| is_longer(table.id)).count() {
         0 => Finding::passed("no table keeps records longer than agreed"),
         count => Finding::failed(format!("tables that keep records longer than agreed: {count}")),
     }
@@ -105,6 +118,18 @@ fn access_log_review(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
         true => Finding::passed(format!("reviewed until {}", date(oldest_ms))),
         false => Finding::failed(format!("not reviewed since {}", date(oldest_ms))),
     }
+}
+
+fn tenant_rules(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
+    for region in tenant.allowed_regions.iter().map(|region| facts.node.region_name(*region)) {
+        let Some(silenced) = facts.node.observation(siem::incidents::readiness::SILENCED, &region) else {
+            return Finding::missing(format!("no result yet in {region}"));
+        };
+        if silenced.detail.split(' ').any(|id| id.parse() == Ok(tenant.id.get())) {
+            return Finding::failed(format!("a required rule is silent in {region}"));
+        }
+    }
+    Finding::passed("no required rule was found silent")
 }
 
 fn assessed(facts: &Facts<'_>) -> Finding {

@@ -14,6 +14,12 @@ use std::ops::Range;
 pub(crate) const NOT_ASSESSED: &str = "nothing was assessed";
 
 impl Assessor {
+    /// Returns the time of the first assessment of a tenant or of the cluster.
+    pub(crate) fn first_ms(&self, tenant: Option<&Tenant>) -> ApiResult<Option<u64>> {
+        let scope = tenant.map_or(Scope::Customers, |tenant| Scope::Tenant(tenant.id));
+        Ok(self.node.first_json_record::<Row>(ASSESSMENTS, &scope.prefix())?.map(|row| row.at_ms))
+    }
+
     /// Returns the gaps of a tenant or of the cluster, cut to a period in Unix milliseconds, by measure and time.
     pub fn gaps(&self, tenant: Option<&Tenant>, period_ms: Range<u64>) -> ApiResult<Vec<MeasureGap>> {
         let rows = |scope: Scope| -> ApiResult<Vec<Row>> {
@@ -22,6 +28,9 @@ impl Assessor {
         };
         let mut shared = rows(Scope::Shared)?;
         let own = rows(tenant.map_or(Scope::Customers, |tenant| Scope::Tenant(tenant.id)))?;
+        if own.is_empty() && tenant.is_some_and(|tenant| self.node.is_being_set_up(&self.node.control(), tenant)) {
+            return Ok(Vec::new());
+        }
         let now_ms = self.node.world.clock.wall_ms();
         let silent = heartbeat::last_ms(&self.node)?.filter(|last_ms| heartbeat::is_silent(*last_ms, now_ms));
         shared.extend(silent.map(Row::silence));

@@ -124,10 +124,6 @@ impl Marks {
     }
 }
 
-/// The checks that the stored history of an earlier version lacks. That is no gap in its time.
-const ADDED_CHECKS: [&str; 3] =
-    ["condition.agreed-retention", "condition.narrow-networks", "observed.no-backup-key@86400"];
-
 impl ScopeMarks<'_> {
     /// Returns the result of a check.
     pub fn check(self, slot: usize) -> CheckState {
@@ -142,9 +138,9 @@ impl ScopeMarks<'_> {
         if let Some(Mark::Exception(state)) = self.own.0[slot].or(self.shared.0[slot]) {
             return state;
         }
-        let existed = |slot: &&usize| {
-            self.shared.0[**slot].or(self.own.0[**slot]).is_some() || !ADDED_CHECKS.contains(&KEYS[**slot])
-        };
+        // An assessment marks all checks of its version, so one without a mark did not exist yet.
+        let has_own = self.own.0.iter().any(Option::is_some);
+        let existed = |slot: &&usize| self.shared.0[**slot].or(self.own.0[**slot]).is_some() || !has_own;
         let worst = planned.items.iter().filter(existed).map(|slot| self.check(*slot)).max();
         outcome::state(planned.measure, worst.unwrap_or(CheckState::Missing))
     }
@@ -167,7 +163,7 @@ mod tests {
     #[test]
     fn an_added_check_makes_no_gap_in_the_past() {
         let mut marks = Marks(vec![Some(Mark::Check(CheckState::Passed)); KEYS.len()]);
-        ADDED_CHECKS.iter().for_each(|key| marks.0[SLOTS[key]] = None);
+        marks.0[SLOTS["condition.narrow-networks"]] = None;
         let past = ScopeMarks { shared: &marks, own: &marks };
         assert!((0..PLAN.measures.len()).all(|place| past.state(place) == MeasureState::Satisfied));
     }

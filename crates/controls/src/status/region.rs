@@ -15,6 +15,7 @@ use model::GroupId;
 use model::duration::{DAY_MS, HOUR_MS, MINUTE_MS};
 use replica::Node;
 use replica::problems::internal;
+use siem::incidents::readiness::SILENCED;
 use std::io::{self, Read as _};
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,20 +48,31 @@ impl Assessor {
         let detection = self.detection_progress().await?;
         let groups = groups::all(node).await;
         let read = match to {
-            Some(to) => read_destination(node, to, status.number, now_ms).await,
+            Some(to) => read_destination(node, to, status.number).await,
             None => Err(NO_BACKUPS.to_owned()),
         };
+        let report = read.clone().and_then(|(_, report)| report);
+        let is_shadowed = self
+            .detection
+            .whole_status()
+            .await
+            .is_ok_and(|all| all.shards.iter().flat_map(|one| &one.report).any(|one| one.phase == "shadow"));
+        let (rules, silenced) = self.incidents.check_rules(is_shadowed).await?;
         let found = [
             ("quorum", quorum(node, &groups)),
             ("replication", replication(node, &groups)),
             ("detection", detection),
-            ("detection-rules", self.incidents.check_rules(has_recordings(node)).await?),
-            ("escalation", self.incidents.check_paging()?),
+            ("detection-rules", rules),
+            (SILENCED, Ok(silenced)),
+            ("escalation", self.incidents.check_paging().await?),
             ("reporting-deadlines", deadlines(overdue)),
             ("backup-schedule", read.clone().and_then(|_| schedule(&status, now_ms))),
-            ("backup-destination", configured.and_then(|to| destination(to))),
+            ("backup-destination", configured.clone().and_then(|to| destination(node, to))),
+            ("backup-lock", configured.clone().and_then(|to| lock(node, to))),
+            ("backup-site", configured.and_then(|to| zone_site(to, report.clone()?))),
+            ("backup-zone", report.clone().and_then(|report| zone_machine(node, report))),
             ("backup-encryption", read.clone().and_then(|(encryption, _)| encryption)),
-            ("test-restore", read.and_then(|(_, restore)| restore)),
+            ("test-restore", report.and_then(|report| test_restore(report, now_ms))),
         ];
         for (name, finding) in found {
             node.observe(name, &node.region.name, finding).await?;
@@ -83,12 +95,6 @@ impl Assessor {
             Ok("all shards of detection run, and are less than five minutes behind".into())
         })
     }
-}
-
-fn has_recordings(node: &Node) -> bool {
-    let control = node.control();
-    let mut buckets = control.table_details.iter().filter(|(_, details)| details.bucket.is_some());
-    buckets.any(|((tenant, _), _)| Some(*tenant) != control.probe_tenant)
 }
 
 fn quorum(node: &Node, groups: &[(GroupId, Option<GroupHealth>)]) -> Found {
@@ -129,26 +135,48 @@ fn schedule(status: &Status, now_ms: u64) -> Found {
     }
 }
 
-fn destination(to: &Destination) -> Found {
-    match to.concerns.is_empty() {
+fn destination(node: &Node, to: &Destination) -> Found {
+    let concerns = to.present_concerns(node);
+    match concerns.is_empty() {
         true => Ok("the destination is not on the data's disk or at its site, and no connection lacks TLS".into()),
-        false => Err(to.concerns.join("; ")),
+        false => Err(concerns.join("; ")),
     }
 }
 
-/// Returns the findings about the encryption of a backup and about test restores, unless the destination fails.
+fn lock(node: &Node, to: &Destination) -> Found {
+    let lock = backup::schedule::upkeep::lock(node).and_then(Result::ok).ok_or("the object lock has not been read")?;
+    to.config.lock_concern(lock).map_or_else(|| Ok("nobody can delete a backup while it is needed".into()), Err)
+}
+
+fn zone_site(to: &Destination, report: Rehearsal) -> Found {
+    let site = report.zone.site.ok_or("the backup zone does not state its site")?;
+    match to.config.site.as_ref().or(to.config.recipient.as_ref()) == Some(&site) {
+        true => Ok(format!("the backup zone has signed that it restored them at {site}")),
+        false => Err(format!("the backup zone is at {site}, which is not the site of the destination")),
+    }
+}
+
+fn zone_machine(node: &Node, report: Rehearsal) -> Found {
+    let machine = report.zone.machine.ok_or("the backup zone does not state its machine")?;
+    match backup::rehearsal::machine().as_ref() == Some(&machine) || crate::continuity::has_node(node, &machine) {
+        true => Err("the backup zone runs on the machine of a node".into()),
+        false => Ok("the backup zone has a machine of its own".into()),
+    }
+}
+
+/// Returns the finding about the encryption of a backup, and the zone's last report, unless the destination fails.
 async fn read_destination(
     node: &Node,
     to: &Arc<Destination>,
     number: u64,
-    now_ms: u64,
-) -> Result<(Found, Found), String> {
+) -> Result<(Found, Result<Rehearsal, String>), String> {
     let zone = to.zone;
-    let read = move |all: Catalog| -> io::Result<(Found, Found)> {
+    let read = move |all: Catalog| -> io::Result<_> {
         let restore = match (zone, Rehearsal::names(&*all.store, &all.cluster, &all.region)?.pop()) {
             (None, _) => Err("backup.zone names no backup zone".to_owned()),
             (Some(_), None) => Err("the backup zone has reported no test restore".to_owned()),
-            (Some(zone), Some(name)) => test_restore(Rehearsal::read(&*all.store, &name, &zone)?, now_ms),
+            (Some(zone), Some(name)) => Rehearsal::read(&*all.store, &name, &zone)?
+                .ok_or("the latest report is damaged, or not signed by the backup zone".to_owned()),
         };
         Ok((encryption(&all, number)?, restore))
     };
@@ -170,7 +198,9 @@ fn encryption(all: &Catalog, number: u64) -> io::Result<Found> {
     }
     let manifest = all.manifest(number).map_err(io::Error::other)?;
     let full = (!manifest.is_full()).then(|| all.manifest(manifest.full)).transpose().map_err(io::Error::other)?;
-    for segment in full.iter().chain([&manifest]).flat_map(backup::Manifest::segments) {
+    // The lists of blobs are plain: they have only random names, sizes and hashes of encrypted files.
+    let segments = full.iter().chain([&manifest]).flat_map(backup::Manifest::segments);
+    for segment in segments.filter(|one| !one.file.ends_with(".list")) {
         let mut header = Vec::new();
         all.store.open(&segment.file, None)?.take(AGE_HEADER.len() as u64).read_to_end(&mut header)?;
         if header != AGE_HEADER {
@@ -180,8 +210,7 @@ fn encryption(all: &Catalog, number: u64) -> io::Result<Found> {
     Ok(Ok("each file of the last backup is encrypted with age, for a public key".into()))
 }
 
-fn test_restore(report: Option<Rehearsal>, now_ms: u64) -> Found {
-    let report = report.ok_or("the latest report is damaged, or not signed by the backup zone")?;
+fn test_restore(report: Rehearsal, now_ms: u64) -> Found {
     let (day, is_old) = (date(report.at_ms), now_ms > report.at_ms.saturating_add(RESTORE_AGE_MS_MAX));
     match report.outcome {
         Outcome::Failed(_) => Err(format!("the test restore of {day} has failed")),
@@ -207,13 +236,19 @@ mod tests {
 
     #[test]
     fn only_a_recent_signed_success_is_a_test_restore() {
-        let report = |outcome| Some(Rehearsal { cluster: "main".into(), region: "eu".into(), at_ms: 0, outcome });
+        let report = |outcome| Rehearsal {
+            cluster: "main".into(),
+            region: "eu".into(),
+            at_ms: 0,
+            outcome,
+            zone: Default::default(),
+        };
         let restored = Outcome::Restored { number: 4, manifest_blake3: String::new(), files: 9, restore_ms: 70 };
         assert_eq!(
             test_restore(report(restored.clone()), DAY_MS).unwrap(),
             "on 1970-01-01 the zone checked 9 files, and restored backup 4 in 70 ms"
         );
         assert!(test_restore(report(restored), 9 * DAY_MS).is_err());
-        assert!(test_restore(report(Outcome::Failed("damaged".into())), 0).is_err() && test_restore(None, 0).is_err());
+        assert!(test_restore(report(Outcome::Failed("damaged".into())), 0).is_err());
     }
 }

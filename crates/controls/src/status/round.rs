@@ -4,7 +4,7 @@
 use super::entries::Demand;
 use super::outcome::{Aggregate, Outcome, date};
 use super::plan::Item;
-use crate::catalogue::{Check, Measure, Subject};
+use crate::catalogue::{CONFIDENTIAL, Check, Measure, Subject};
 use crate::condition::{Facts, Finding, Test, established_nodes, established_regions};
 use crate::probes::unprobed;
 use crate::types::{CheckState, MeasureState};
@@ -27,16 +27,24 @@ pub(super) struct Round<'a> {
 
 impl<'a> Round<'a> {
     pub fn new(node: &'a Node, control: &'a Control) -> ApiResult<Self> {
-        let facts = Facts { node, control, now_ms: node.world.clock.wall_ms() };
+        let facts = Facts { node, control, now_ms: node.world.clock.wall_ms(), unanalysed: OnceCell::new() };
         Ok(Self { facts, observations: node.observations()?, people: OnceCell::new() })
     }
 
-    /// Returns all tenants but the platform's, that of the probes, and deleted ones.
+    /// Returns all tenants but the platform's, those of probes and drills, deleted ones, and those without data yet.
     pub fn customers(&self) -> Vec<&'a Tenant> {
         let control = self.facts.control;
-        let is_customer =
-            |id: TenantId| id != TenantId::PLATFORM && control.probe_tenant != Some(id) && !control.is_deleted(id);
-        control.tenants.values().filter(|tenant| is_customer(tenant.id)).map(|tenant| &**tenant).collect()
+        let is_customer = |id: TenantId| {
+            id != TenantId::PLATFORM
+                && ![control.probe_tenant, control.drill_tenant].contains(&Some(id))
+                && !control.is_deleted(id)
+        };
+        control
+            .tenants
+            .values()
+            .filter(|tenant| is_customer(tenant.id) && !self.facts.node.is_being_set_up(control, tenant))
+            .map(|tenant| &**tenant)
+            .collect()
     }
 
     /// Runs the part of a check that is the same for all tenants.
@@ -67,7 +75,7 @@ impl<'a> Round<'a> {
             visit(place, outcome.state);
             aggregate.add(&tenant.name, &outcome);
         }
-        Some(aggregate.outcome("tenants", "there is no customer's tenant yet"))
+        Some(aggregate.outcome("tenants", "no customer's tenant holds data yet"))
     }
 
     /// Returns a tenant's exception from a measure, if a second person has approved it and it has not reached its end.
@@ -145,7 +153,7 @@ impl<'a> Round<'a> {
         if let Some(first) = first.filter(|_| outcome.state == CheckState::Passed) {
             outcome.detail = format!("{} ({first})", outcome.detail);
         }
-        outcome
+        if CONFIDENTIAL.contains(&name) { outcome.of_provider() } else { outcome }
     }
 
     /// Returns one observation. A failure stays until something newer replaces it.

@@ -101,3 +101,22 @@ fn checks_of_registers_name_kinds_fields_and_topics_that_exist() {
         assert!(only.iter().all(is_possible), "{check:?}");
     }
 }
+
+#[test]
+fn each_enforced_measure_has_a_break_that_one_of_its_checks_must_notice() {
+    let table: toml::Table = include_str!("../../../../cluster/controls/sample/breaks.toml").parse().unwrap();
+    let mut unbroken: BTreeSet<_> =
+        all().filter(|one| one.class == MeasureClass::Enforced).map(|one| &one.id).collect();
+    let stages = table["operator"].as_array().unwrap().iter().chain([&table["planted"]]);
+    for row in stages.flat_map(|stage| stage.as_array().unwrap()) {
+        for id in row["measures"].as_str().unwrap().split(' ') {
+            let measure = crate::catalogue::measure(id).unwrap();
+            assert!(
+                measure.checks.iter().any(|check| Some(&*super::plan::name(check)) == row["check"].as_str()),
+                "{id}: {row}"
+            );
+            unbroken.remove(&measure.id);
+        }
+    }
+    assert!(unbroken.is_empty(), "breaks.toml lacks {unbroken:?}");
+}

@@ -15,9 +15,15 @@ const DISPOSAL_MS_MAX: u64 = 30 * DAY_MS;
 
 pub(crate) const ALL: &[Condition] = &[
     Condition {
+        name: "keys-rotated",
+        holds: "Every node replaces its store key each quarter.",
+        next: "Turn the safeguard `baseline` on; `holdfast keys status` names the nodes that lag.",
+        test: Test::Cluster(keys_rotated),
+    },
+    Condition {
         name: "copies",
-        holds: "The layout gives each group three copies in different racks, as far as its region has nodes and racks.",
-        next: "Run `holdfast cluster rebalance`.",
+        holds: "The layout gives each group three copies in each region, in different racks as far as there are any.",
+        next: "Give each region three nodes, and run `holdfast cluster rebalance`.",
         test: Test::Cluster(|facts| copies(&facts.control.topology)),
     },
     Condition {
@@ -59,8 +65,8 @@ fn copies(topology: &Topology) -> Finding {
         let mut active = topology.nodes_in(*region);
         active.retain(|node| topology.state_of(*node) == Some(NodeState::Active));
         let name = || format!("group {} of {}", group.get(), topology.region_name(*region));
-        if voters.len() < active.len().min(COPIES) {
-            return Finding::failed(format!("{} has {} copies", name(), voters.len()));
+        if voters.len() < COPIES {
+            return Finding::failed(format!("copies of {}: {}", name(), voters.len()));
         }
         if domains(topology, voters) < domains(topology, &active).min(COPIES) {
             return Finding::failed(format!("copies of {} share a rack", name()));
@@ -94,6 +100,17 @@ fn removed_nodes(topology: &Topology, now_ms: u64) -> Finding {
     let detail = format!("{} was removed on {}, and its disk may be readable", oldest.name, date(oldest.removed_ms));
     let is_overdue = now_ms.saturating_sub(oldest.removed_ms) > DISPOSAL_MS_MAX;
     if is_overdue { Finding::failed(detail) } else { Finding::missing(detail) }
+}
+
+fn keys_rotated(facts: &Facts<'_>) -> Finding {
+    let Some(due_ms) = facts.control.rotation_due_ms() else { return Finding::missing("no rotation is scheduled") };
+    let pending = facts.control.topology.members.keys().flat_map(|node| facts.control.rotations_due(*node));
+    match pending.map(|(_, rotation)| rotation.at_ms).fold(due_ms, u64::min) {
+        since_ms if since_ms + 7 * DAY_MS < facts.now_ms => {
+            Finding::failed(format!("a rotation is due since {}", date(since_ms)))
+        }
+        _ => Finding::passed(format!("the next rotation is on {}", date(due_ms))),
+    }
 }
 
 fn renewal(topology: &Topology) -> Finding {

@@ -19,6 +19,7 @@ use machine::control::{Control, ControlCommand};
 use model::register::{Content, Entry, Evidence, RegisterChange, kind};
 use model::{TableId, Tenant};
 use replica::audit_log::record::described;
+use replica::ledger::{Amount, EXPORT};
 use replica::platform::word;
 use replica::problems::failed;
 use replica::raft::batch::ProposeFailed;
@@ -112,7 +113,16 @@ impl Subjects {
                 } else {
                     format!(", and not the earlier values of {gone} deleted ones")
                 };
-                format!("exported {} records{rest}", records.values().map(Vec::len).sum::<usize>())
+                let count = records.values().map(Vec::len).sum::<usize>() as u64;
+                if self.node.has_budgets(tenant.id) {
+                    let amount = Amount {
+                        records: count,
+                        bytes: serde_json::to_vec(records).map_or(0, |json| json.len() as u64),
+                        ..Amount::default()
+                    };
+                    self.node.count_delivery(tenant.id, EXPORT, Some("data-subject"), amount);
+                }
+                format!("exported {count} records{rest}")
             }
             SubjectStep::Restrict => {
                 refuse_removed(&control, &tenant, &matches)?;

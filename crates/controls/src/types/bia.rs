@@ -126,6 +126,12 @@ pub struct DrillReport {
     pub at_ms: u64,
     /// The version of the program that was tested.
     pub build: String,
+    /// The registered tester that has signed the report.
+    #[serde(default)]
+    pub tester: Option<String>,
+    /// The SHA-256 of the program, as that tester has signed it.
+    #[serde(default)]
+    pub program: Option<String>,
     /// Whether the short phases were used.
     pub is_short: bool,
     /// The asset whose targets were tested.

@@ -14,6 +14,7 @@ use identity::access::LogKind;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::TenantId;
+use model::register::safeguard;
 use replica::audit_log::holder::unreadable;
 use replica::problems::{failed_in_control, internal};
 use std::sync::Arc;
@@ -122,6 +123,15 @@ impl Workflow {
         if let Some(shorter_ms) = review.signable_until_ms {
             let message = format!("too many items for one review: review the period until {shorter_ms} first");
             return Err(Problem::invalid("until_ms", message));
+        }
+        let is_own = review.items.iter().any(|item| item.user.as_deref() == Some(who.session.account().login.as_str()));
+        if is_own
+            && matches!(kind, KindView::AccessLog)
+            && self.node.control().binds(who.session.tenant(), safeguard::GRANTS)
+        {
+            let why =
+                "the period has your own accesses: another auditor, of the tenant or the platform, has to sign it";
+            return Err(self.node.deny(who, "logs/access-log".to_owned(), why, Problem::forbidden(why)).await);
         }
         let objections = request.decisions.iter().filter(|decision| !decision.fine).count();
         let values = serde_json::json!({"from_ms": review.from_ms, "until_ms": review.until_ms,

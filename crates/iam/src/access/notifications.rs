@@ -120,17 +120,18 @@ fn to_approve(control: &Control, proposal: &Proposal, now_ms: u64) -> Vec<Notifi
 /// superior and the group's owner. Of these, a waiting request needs its next approver, any other access its reviewer.
 pub(super) fn deciders(control: &Control, access: &Access, now_ms: u64) -> BTreeSet<UserId> {
     let policy = control.access.concept(access.tenant);
-    let superior = control.profile(access.user).superior;
+    let requester = control.requester(access.user);
+    let superior = control.profile(requester).superior;
     let owner = policy.groups.get(&access.request.group).map(|group| group.owner);
     // An owner's own access is reviewed by the superior.
-    let reviewer = owner.filter(|owner| *owner != access.user).or(superior);
+    let reviewer = owner.filter(|owner| *owner != requester).or(superior);
     let terms = policy.offices.values().flatten().chain(policy.deputies.iter().map(|deputy| &deputy.term));
     let is_decider = |by: &UserId| match access.is_waiting() {
         true => {
             control.with_decision_context(access, (*by, false), now_ms, |context| access.waits_for(&context))
                 == Some(true)
         }
-        false => *by != access.user && reviewer.is_some_and(|of| policy.acts_for(*by, of, now_ms)),
+        false => *by != requester && reviewer.is_some_and(|of| policy.acts_for(*by, of, now_ms)),
     };
     terms.map(|term| term.holder).chain(superior).chain(owner).filter(is_decider).collect()
 }

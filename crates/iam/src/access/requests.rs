@@ -64,8 +64,18 @@ impl Workflow {
             (false, true) => (Act::Draft, audit::Action::AccessDraft),
             (false, false) => (Act::Request, audit::Action::AccessRequest),
         };
+        let (control, mut by) = (self.node.control(), who.session.user());
+        if let Some(name) = &request.service_account {
+            if control.edition < machine::compat::since::SAFE_SETUP {
+                return Err(Problem::conflict(replica::control::OLD_NODES));
+            }
+            let own = control
+                .user(name)
+                .filter(|one| one.tenant == who.session.tenant() && owner_of(&control, one) == Some(by));
+            by = own.ok_or_else(|| Problem::invalid("service_account", "you own no service account of this name"))?.id;
+        }
         let request = Some(parse_request(request)?);
-        self.execute(who, action, AccessOrder { request, ..self.new_order(&who.session, act) }).await
+        self.execute(who, action, AccessOrder { request, by, ..self.new_order(&who.session, act) }).await
     }
 
     pub async fn accesses(&self, who: &Who, of: AccessOf) -> ApiResult<AccessList> {
@@ -82,7 +92,7 @@ impl Workflow {
             let is_due = || access.review_due_ms(now_ms).is_some_and(|due_ms| due_ms <= now_ms);
             let is_unused = || access.is_unused(used_ms(&self.node, access), now_ms);
             match of {
-                AccessOf::Mine => access.user == who.session.user(),
+                AccessOf::Mine => control.requester(access.user) == who.session.user(),
                 AccessOf::All => {
                     access.stage != Stage::Draft && (sees_all || self.is_approver(&control, access, &who.session))
                 }
@@ -255,7 +265,7 @@ impl Workflow {
     fn may_see(&self, control: &Control, access: &Access, session: &Session) -> bool {
         let is_concerned = || self.is_approver(control, access, session) || self.may_see_all(session);
         access.tenant == session.tenant()
-            && (access.user == session.user() || access.stage != Stage::Draft && is_concerned())
+            && (control.requester(access.user) == session.user() || access.stage != Stage::Draft && is_concerned())
     }
 
     /// Returns whether the user may decide on an access at some stage; `waits_for` asks about the current stage only.
@@ -354,6 +364,9 @@ fn attest(profile: &mut Profile, name: &str, AttestationView { how, until_ms }: 
 }
 
 fn parse_request(request: AccessWish) -> ApiResult<AccessRequest> {
+    if request.service_account.as_ref().is_some_and(|name| name.chars().count() > model::limit::NAME_BYTES_MAX) {
+        return Err(Problem::invalid("service_account", "at most 64 characters"));
+    }
     if !(1..=PURPOSE_BYTES_MAX).contains(&request.purpose.len()) {
         return Err(Problem::invalid("purpose", format!("1 to {PURPOSE_BYTES_MAX} bytes")));
     }

@@ -326,7 +326,7 @@ impl Accounts {
             let violations = broken.iter().map(|rule| Violation { at: at.into(), message: rule.to_string() }).collect();
             Problem::Invalid { violations }
         };
-        if !broken.is_empty() {
+        if !broken.is_empty() && !self.node.home().machine.has(crate::defects::PASSWORD_UNCHECKED) {
             return Err(refuse(&broken));
         }
         let (leaked, entropy) = (self.leaked.get().cloned(), Arc::clone(&self.node.world.entropy));

@@ -27,7 +27,7 @@ const PAGE_INTERVAL: Duration = Duration::from_millis(20);
 /// The number of sessions in a page: as many as one command can delete.
 const PAGE_SESSIONS_MAX: u32 = TRANSACTION_OPERATIONS_MAX as u32;
 
-/// The record of a session. It replicates to all regions and is not erased with a tenant, so it has only numbers.
+/// The record of a session. It replicates to all regions and is not erased with a tenant, so it has no names.
 #[derive(Serialize, Deserialize)]
 struct OpenSession {
     id: SessionId,
@@ -37,6 +37,8 @@ struct OpenSession {
     /// The epoch of the account as it was stored.
     stored_epoch: u32,
     expires_ms: u64,
+    #[serde(default)]
+    address: Option<String>,
 }
 
 impl OpenSession {
@@ -74,6 +76,7 @@ pub(super) async fn begin(node: &Node, account: &Account, issued: &Issued, draft
         epoch: account.epoch,
         stored_epoch: control.users.get(&account.id).map_or(account.epoch, |stored| stored.epoch),
         expires_ms: issued.expires_ms,
+        address: draft.address.clone(),
     };
     let key = format!("{}/{}", node.region.id.get(), issued.session);
     node.keep_json(platform::SESSIONS, key, Condition::Nothing, &open, draft).await
@@ -125,6 +128,7 @@ async fn sweep(node: &Node, region: RegionId, after: Option<String>) -> ApiResul
                 tenant: account.and_then(|account| node.tenant_name(account.tenant)),
                 user: account.map(|account| account.login.as_str().to_owned()),
                 session: Some(open.id),
+                address: open.address,
                 fields: vec![reason.to_owned()],
                 ..AuditDraft::new(audit::Action::SessionEnd)
             };
@@ -166,8 +170,14 @@ mod tests {
     #[test]
     fn a_node_that_lags_ends_no_session_before_it_expires() {
         let (mut control, user, tenant) = (Control::default(), UserId::new(1), TenantId::PLATFORM);
-        let open =
-            |epoch| OpenSession { id: SessionId::new([0; 16]), user, epoch, stored_epoch: epoch, expires_ms: 99 };
+        let open = |epoch| OpenSession {
+            id: SessionId::new([0; 16]),
+            user,
+            epoch,
+            stored_epoch: epoch,
+            expires_ms: 99,
+            address: None,
+        };
         assert_eq!(open(1).end(&control, 0), None);
         let account = Account {
             id: user,

@@ -6,8 +6,8 @@ use super::Accounts;
 use super::credentials::NewPassword;
 use api::ApiResult;
 use api::problem::Problem;
-use identity::Account;
 use identity::totp::TotpSecret;
+use identity::{Account, Grant};
 use machine::control::{Control, ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use replica::auth::session::owner_of;
@@ -29,7 +29,9 @@ impl Accounts {
             ..AuditDraft::new(audit::Action::UserRecover)
         };
         let Some(known) = found else { return Err(self.refuse_recovery(draft, "there is no such user").await) };
-        if let Some(why) = obstacle(&control, &known) {
+        let now_ms = self.node.world.clock.wall_ms();
+        let lapsed = lapsed_role(&control, &known, now_ms);
+        if let Some(why) = obstacle(&control, &known, now_ms).filter(|_| lapsed.is_none()) {
             return Err(self.refuse_recovery(draft, why).await);
         }
         let password = self.hash_password(NewPassword::given(password, login)).await?;
@@ -39,7 +41,8 @@ impl Accounts {
         self.reset_lockout(&known, AuditDraft { action: audit::Action::UserUnlock, ..draft.clone() }).await?;
         // A new secret also removes the passkeys and the recovery codes.
         let (totp, epoch) = (Some(secret), known.epoch + 1);
-        let account = Account { password, totp, must_change: true, epoch, ..Account::clone(&known) };
+        let mut account = Account { password, totp, must_change: true, epoch, ..Account::clone(&known) };
+        account.grants.extend(lapsed);
         match self.node.submit(&ControlCommand::UpdateUser { account, draft }).await? {
             ControlOutcome::User(_) => Ok(uri),
             _ => Err(Problem::conflict("the account was changed concurrently: run the command again")),
@@ -54,8 +57,8 @@ impl Accounts {
 
 /// Returns the reason why an account cannot be recovered. Otherwise the machine's operator could take over approvers
 /// and readers, or one administrator after another.
-fn obstacle(control: &Control, account: &Account) -> Option<&'static str> {
-    let administrators: Vec<_> = control.administrators(account.tenant).collect();
+fn obstacle(control: &Control, account: &Account, now_ms: u64) -> Option<&'static str> {
+    let administrators: Vec<_> = control.administrators(account.tenant, now_ms).collect();
     if !administrators.contains(&account.id) {
         Some("this is no enabled administrator: an administrator resets the account with `holdfast users change`")
     } else if administrators.len() > 1 {
@@ -63,4 +66,15 @@ fn obstacle(control: &Control, account: &Account) -> Option<&'static str> {
     } else {
         None
     }
+}
+
+/// Returns the administrator's role that an account once had by a grant, if its tenant has no administrator left.
+fn lapsed_role(control: &Control, account: &Account, now_ms: u64) -> Option<Grant> {
+    if account.disabled || !control.has_had_grants() || control.administrators(account.tenant, now_ms).next().is_some()
+    {
+        return None;
+    }
+    let granted = control.access.of(account.id).filter(|access| access.was_granted() && !access.is_emergency);
+    let roles = granted.flat_map(|access| control.access.signed_roles(access)).filter(|role| role.actions.is_none());
+    roles.map(|role| role.grant.clone()).find(|grant| grant.role.is_administrator())
 }

@@ -207,7 +207,7 @@ impl Accounts {
     /// Returns the roles of a service account. Those for records name the tables that the service account needs.
     fn service_account_grants(&self, tenant: TenantId, grants: &[GrantView]) -> ApiResult<Vec<Grant>> {
         let grants = parse_grants(&self.node, tenant, grants)?;
-        if grants.is_empty() {
+        if grants.is_empty() && !self.node.control().binds(tenant, model::register::safeguard::GRANTS) {
             return Err(Problem::invalid("grants", "at least one, with the tables that the account needs"));
         }
         // Tools and tests of S3 use the buckets that they create, which no grant can name in advance.

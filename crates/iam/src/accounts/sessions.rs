@@ -155,7 +155,11 @@ impl Accounts {
             tenant: account.and_then(|account| self.node.tenant_name(account.tenant)),
             fields: vec![method.to_owned()],
             node: self.node.local.id,
-            ..AuditDraft::new(audit::Action::LoginFailed)
+            ..AuditDraft::new(if self.node.home().machine.has(crate::defects::LOGIN_UNRECORDED) {
+                audit::Action::Denied
+            } else {
+                audit::Action::LoginFailed
+            })
         }
     }
 

@@ -54,8 +54,8 @@ impl Auditor {
             drop(permit);
             list
         };
-        let page = blocking::run(read).await??;
-        release(&gate, &page.entries, named).await?;
+        let mut page = blocking::run(read).await??;
+        release(&gate, &mut page.entries, named).await?;
         Ok(page)
     }
 

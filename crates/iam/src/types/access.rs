@@ -157,6 +157,10 @@ pub struct AccessWish {
     /// Whether a new request stays a draft, which nobody else sees until it is submitted.
     #[serde(default)]
     pub draft: bool,
+    /// The service account that a new request is for. Only its owner can name it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(max_length = 64)]
+    pub service_account: Option<String>,
 }
 
 /// A decision about an access.

@@ -221,6 +221,9 @@ pub struct UserView {
     pub disabled: bool,
     /// The time at which the password expires, in Unix milliseconds. After it, the password opens only its own change.
     pub password_expires_ms: Option<u64>,
+    /// The roles that the account has as a member of groups.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub group_roles: Vec<String>,
     /// The address for notifications about access.
     pub email: Option<String>,
     /// The person's name at the tenant's identity provider.

@@ -94,6 +94,15 @@ pub struct Attestation {
     pub until_ms: Option<u64>,
 }
 
+impl Attestation {
+    /// Returns whether its text begins by saying that the fact does not hold.
+    pub fn is_denial(&self) -> bool {
+        let first = self.how.split_whitespace().next().unwrap_or_default().trim_end_matches([',', ':', ';', '!']);
+        let denials = "no none not never false n/a - ? missing pending unknown unsigned unverified refused todo tbd";
+        denials.split(' ').any(|word| first.eq_ignore_ascii_case(word))
+    }
+}
+
 impl Office {
     /// Returns the name, as in the API and in the audit log.
     pub const fn name(self) -> &'static str {

@@ -9,10 +9,11 @@ use super::state::{Control, ControlOutcome};
 use crate::draft::AuditDraft;
 use crate::keys;
 use crate::view::View;
-use identity::Grant;
 use identity::access::{Access, AccessPolicy, AccessRequest, Act, Context, Group, GroupRole, LogKind, Refused};
 use identity::rights::Held;
+use identity::{Account, Grant};
 use model::codec::encode;
+use model::register::safeguard;
 use model::{RegionId, TenantId, UserId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -101,7 +102,9 @@ impl Control {
     ) -> Option<T> {
         let concept = self.access.policy_of(access);
         let account = self.users.get(&access.user)?;
-        let profile = self.profile(access.user);
+        // An owner stands for a service account, and so approves none of its requests.
+        let requester = self.requester(access.user);
+        let (profile, by) = (self.profile(requester), if by == requester { access.user } else { by });
         let attested = profile.attested_at(now_ms);
         let held: Vec<_> = self.roles(account, now_ms).iter().filter(|role| role.is_given()).map(Held::named).collect();
         let (superior, is_strict) = (profile.superior, self.is_strict(access.tenant));
@@ -139,11 +142,25 @@ impl Control {
         let act = |context: Context<'_>| changed.act(order.act.clone(), order.seen, order.why.clone(), context);
         let done = self.with_decision_context(access, (order.by, order.is_manager), now_ms, act);
         done.ok_or(None)?.map_err(Some)?;
+        if self.requester(changed.user) != changed.user {
+            if let Some(step) = changed.steps.get_mut(access.steps.len()) {
+                step.by = Some(self.requester(order.by));
+            }
+            let roles = self.access.signed_roles(&changed);
+            let is_for_people = roles.is_empty() || roles.iter().any(|role| !role.grant.role.is_for_service_accounts());
+            if changed.is_emergency || is_for_people && (changed.is_open() || changed.is_active(now_ms)) {
+                let message = "emergencies, administrators' roles and groups without roles are for people".to_owned();
+                return Err(Some(Refused::Policy { at: "group", message }));
+            }
+        }
         // A new request for a group that needs no approval would bypass a suspension.
         let is_suspended = |other: &Arc<Access>| {
             other.id != changed.id && other.request.group == changed.request.group && other.is_suspended(now_ms)
         };
-        if order.by == changed.user && changed.is_active(now_ms) && self.access.of(changed.user).any(is_suspended) {
+        if self.requester(order.by) == self.requester(changed.user)
+            && changed.is_active(now_ms)
+            && self.access.of(changed.user).any(is_suspended)
+        {
             return Err(Some(Refused::Stage("your access to this group is suspended: its owner can resume it")));
         }
         Ok(changed)
@@ -334,7 +351,17 @@ pub(super) fn order(
         values: None,
         ..draft.clone()
     };
-    let more = action.map(draft_of).into_iter().collect();
+    let mut more: Vec<_> = action.map(draft_of).into_iter().collect();
+    if order.act == Act::Grant
+        && control.binds(access.tenant, safeguard::GRANTS)
+        && let Some(old) = control.users.get(&access.user).cloned()
+    {
+        // The grant replaces the direct roles that it includes, which would outlast it.
+        let (mut account, roles) = (Account::clone(&old), control.access.signed_roles(&access));
+        account.grants.retain(|direct| !roles.iter().any(|role| role.narrowed().includes(direct)));
+        more.extend(crate::draft::grant::drafts(Some(&old), &account, draft));
+        super::user::put(control, view, account);
+    }
     put(control, view, access.clone());
     (ControlOutcome::Access(Box::new(access)), more)
 }

@@ -207,10 +207,12 @@ fn register(control: &Control, tenant: TenantId, changes: &[RegisterChange]) -> 
         match change.key().0 {
             kind::RELEASE => is_put,
             kind::EXCEPTION | kind::PLAN => is_put && is_new,
-            kind::AGREEMENT | kind::APPLICATION | kind::CATEGORIES => is_controlled && is_new,
-            kind::RECIPIENT => is_controlled && is_put && is_new,
+            kind::AGREEMENT | kind::APPLICATION | kind::CATEGORIES | kind::BUDGET => is_controlled && is_new,
+            kind::RECIPIENT | kind::TESTER => is_controlled && is_put && is_new,
             kind::POLICY => is_controlled && is_new && stored.is_some_and(|policy| policy.field("required") == "yes"),
             kind::RESTRICTION => is_controlled && stored.is_some() && is_new,
+            // This one deletes records.
+            kind::SAFEGUARD if change.key().1 == safeguard::RETENTION && stored.is_none() => is_controlled,
             // Turning a refusal on waits for nobody; changing or ending it does, wherever there is a second person.
             kind::SAFEGUARD => stored.is_some() && is_new && (is_controlled || control.is_set_up(tenant)),
             _ => false,

@@ -4,12 +4,12 @@
 
 use super::command::ControlCommand;
 use super::state::Control;
-use super::strict::is_administrator;
 use identity::access::AccessPolicy;
-use identity::service_account::ServiceAccount;
+use identity::service_account::{Network, ServiceAccount, is_wide};
 use identity::strict::{Scope, StrictChange};
 use identity::{Account, Grant, Profile};
 use model::codec::encode;
+use model::register::safeguard;
 use model::{TableId, TenantId, UserId};
 
 /// The demand of strict mode for an effect.
@@ -87,6 +87,9 @@ impl<'a> Review<'a> {
         if self.actor.tenant != self.tenant {
             self.platform(old, new, is_reset && gained.is_empty());
         }
+        if self.control.binds(self.tenant, safeguard::GRANTS) {
+            self.workflow(old, (new, profile), &gained);
+        }
         if let Some(program) = &profile.program {
             return self.service_account(old.zip(before.program.as_ref()), (new, program), &gained);
         }
@@ -101,7 +104,7 @@ impl<'a> Review<'a> {
         }
         let is_first = old.is_none()
             && self.actor.tenant != self.tenant
-            && self.control.administrators(self.tenant).next().is_none();
+            && self.control.administrators(self.tenant, self.now_ms).next().is_none();
         for grant in gained {
             let role = grant.role;
             if new.may_hold_directly(role) {
@@ -137,19 +140,72 @@ impl<'a> Review<'a> {
         }
     }
 
+    /// Reviews an account under the safeguard `grants`.
+    fn workflow(&mut self, old: Option<&Account>, (new, profile): (&Account, &Profile), gained: &[&Grant]) {
+        let (control, login, before) = (self.control, &new.login, self.control.profile(new.id));
+        // Somebody has to set the workflow up, also after the last administrator's grant has ended.
+        let is_working = control.access.concepts.contains_key(&self.tenant)
+            && control.administrators(self.tenant, self.now_ms).next().is_some();
+        if let Some(Grant { role, .. }) = gained.first().filter(|_| is_working) {
+            let option = if profile.program.is_some() { format!(" --service-account {login}") } else { String::new() };
+            let text = format!(
+                "the role {role} needs a grant: leave it out, then run `holdfast access request GROUP{option}`"
+            );
+            self.add("direct-role", Demand::Never, text);
+        }
+        let is_new = |network: &Network| before.program.as_ref().is_none_or(|old| !old.networks.contains(network));
+        if let Some(wide) = profile.program.iter().flat_map(|one| &one.networks).find(|one| is_wide(one) && is_new(one))
+        {
+            self.add(
+                "unbound-secret",
+                Demand::Never,
+                format!("the network {wide} is too wide: at most /8, or /16 of IPv6"),
+            );
+        }
+        if let Some((name, _)) =
+            profile.attested.iter().find(|(name, one)| one.is_denial() && before.attested.get(*name) != Some(one))
+        {
+            let text =
+                format!("this text denies '{name}', and would count as its proof: name the document, or withdraw it");
+            self.add("attestation", Demand::Never, text);
+        }
+        if old.is_none_or(|old| old.person != new.person || old.disabled)
+            && let Some(name) = profile.identity(new)
+        {
+            let is_twin = |other: &Account| {
+                other.id != new.id && control.profile(other.id).identity(other).as_ref() == Some(&name)
+            };
+            if new.names_several() {
+                self.add(
+                    "shared-login",
+                    Demand::Never,
+                    format!("{login} is for several people; an account belongs to one"),
+                );
+            } else if let Some(twin) = control.accounts_in(self.tenant).find(|other| is_twin(other)) {
+                let text =
+                    format!("this person has the account {}; add a staff number to a namesake's name", twin.login);
+                self.add("shared-login", Demand::Never, text);
+            }
+        }
+    }
+
+    fn is_administrator(&self, account: &Account) -> bool {
+        self.control.is_administrator(account, self.now_ms)
+    }
+
     /// Reviews an act of the platform on a tenant's account.
     fn platform(&mut self, old: Option<&Account>, new: &Account, is_only_reset: bool) {
         if self.control.strict_mode(self.tenant).delegated_until(Scope::Accounts, self.now_ms).is_some() {
             // The platform's administrators stand in once all approvers are gone, so they must not remove them alone.
-            let is_removed = |old: &&Account| new.disabled || is_administrator(old) && !is_administrator(new);
+            let is_removed = |old: &&Account| new.disabled || self.is_administrator(old) && !self.is_administrator(new);
             if let Some(old) = old.filter(is_removed).filter(|old| !old.disabled && self.is_approver(old)) {
                 self.add("approver", Demand::SecondPerson, format!("remove the approver {}", old.login));
             }
             return;
         }
-        let administrators: Vec<UserId> = self.control.administrators(self.tenant).collect();
+        let administrators: Vec<UserId> = self.control.administrators(self.tenant, self.now_ms).collect();
         match old {
-            None if administrators.is_empty() && is_administrator(new) => {}
+            None if administrators.is_empty() && self.is_administrator(new) => {}
             Some(old) if is_only_reset && administrators == [old.id] && !new.disabled => {
                 // The platform has issued the first password, so it gains nothing by replacing one that was never used.
                 let is_unused = old.must_change && self.control.profile(old.id).earlier.is_empty();
@@ -265,7 +321,7 @@ impl<'a> Review<'a> {
 
     /// Returns whether a person approves anything, now or later: also as a superior, and also while disabled.
     fn is_approver(&self, account: &Account) -> bool {
-        is_administrator(account)
+        self.is_administrator(account)
             || self.control.access.concept(self.tenant).approvers(None).any(|id| id == account.id)
             || self.control.profiles.values().any(|profile| profile.superior == Some(account.id) && !profile.has_left)
     }

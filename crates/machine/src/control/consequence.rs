@@ -52,7 +52,16 @@ impl Consequences {
         cause: &AuditDraft,
     ) -> Self {
         let old = control.users.get(&account.id).map(Arc::as_ref);
-        let drafts = grant::drafts(old, account, cause);
+        let mut drafts = grant::drafts(old, account, cause);
+        // The first administrators of an empty tenant are part of its set-up, and no privilege outside a change.
+        let is_empty =
+            || account.tenant != model::TenantId::PLATFORM && control.all_tables(account.tenant).next().is_none();
+        if control.binds(account.tenant, model::register::safeguard::GRANTS)
+            && is_empty()
+            && !control.is_set_up(account.tenant)
+        {
+            drafts.iter_mut().for_each(|draft| draft.resource = Some(format!("changes/setup/users/{}", account.login)));
+        }
         let mut found = Self { cause: cause.clone(), drafts, exposed: Vec::new(), is_bound: false };
         if edition < since::STRICT_MODE {
             return found;

@@ -8,7 +8,9 @@ use crate::view::View;
 use model::TableId;
 use model::cluster::Cluster;
 use model::codec::encode;
-use model::register::{Content, ENTRIES_MAX, EVIDENCE_KEPT, Entry, Evidence, Key, Register, RegisterChange, kind};
+use model::register::{
+    Content, ENTRIES_MAX, EVIDENCE_KEPT, Entry, Evidence, Key, Register, RegisterChange, kind, safeguard,
+};
 use model::{TenantId, UserId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,6 +39,23 @@ impl Control {
     /// Returns the entry that turns a refusal on, one of [`model::register::safeguard`]. It does not expire.
     pub fn safeguard(&self, tenant: TenantId, name: &str) -> Option<&Arc<Entry>> {
         self.register(tenant).get(kind::SAFEGUARD, name).filter(|entry| entry.is_open())
+    }
+
+    /// Returns whether a safeguard of the platform binds a tenant. Those of probes and drills hold nobody's data.
+    pub fn binds(&self, tenant: TenantId, name: &str) -> bool {
+        self.safeguard(TenantId::PLATFORM, name).is_some()
+            && ![self.probe_tenant, self.drill_tenant].contains(&Some(tenant))
+    }
+
+    /// Returns whether a customer has a bucket.
+    pub fn has_recordings(&self) -> bool {
+        self.table_details
+            .iter()
+            .any(|((tenant, _), details)| details.bucket.is_some() && Some(*tenant) != self.probe_tenant)
+    }
+
+    pub fn has_baseline(&self) -> bool {
+        self.safeguard(TenantId::PLATFORM, safeguard::BASELINE).is_some()
     }
 
     /// Returns whether the processing of a record is restricted, also in copies and restores of its table.

@@ -7,6 +7,7 @@ use crate::keys;
 use crate::view::{View, stored};
 use model::codec::encode;
 use model::duration::{DAY_MS, HOUR_MS};
+use model::register::safeguard;
 use model::{TableId, TenantId};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -98,6 +99,26 @@ impl Retention {
         self.set(stored(row)?);
         Ok(())
     }
+}
+
+impl Control {
+    /// Returns the time after which a table's unchanged records are deleted, in milliseconds.
+    pub fn retention_ms(&self, tenant: TenantId, table: TableId) -> Option<u64> {
+        let agreed = self.binds(tenant, safeguard::RETENTION).then(|| self.agreed_ms(tenant, table)).flatten();
+        self.retention.tables.get(&(tenant, table)).copied().into_iter().chain(agreed).min()
+    }
+
+    /// Returns the longest retention that the agreement allows a table.
+    pub fn agreed_ms(&self, tenant: TenantId, table: TableId) -> Option<u64> {
+        let agreement = self.agreement(tenant)?;
+        let is_kept = |name| self.all_tables(tenant).any(|one| one.id == table && one.name == name);
+        agreed_period(agreement.field("retention")).filter(|_| !agreement.list("kept_tables").any(is_kept))
+    }
+}
+
+/// Parses a period of an agreement. One of less than a day is none: `6m` was meant as months.
+pub fn agreed_period(text: &str) -> Option<u64> {
+    model::duration::parse(text).ok().filter(|ms| *ms >= DAY_MS)
 }
 
 /// Makes all changes or none. Each setting has one row, which holds its latest change.

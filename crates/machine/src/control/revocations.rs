@@ -35,7 +35,12 @@ pub(super) fn carry(control: &mut Control, view: &mut View, latest: &Control) {
 
 /// Returns the parts of a grant that the account still had in the last backup.
 fn remaining(grant: &Grant, last: &Account, latest: &Control) -> Vec<Grant> {
-    if last.grants.iter().any(|held| held.includes(grant)) {
+    // A grant of a group that has replaced a direct role took nothing away.
+    let granted =
+        latest.access.of(last.id).filter(|one| matches!(one.stage, Stage::Granted(_)) && latest.has_had_grants());
+    let is_replaced =
+        granted.flat_map(|one| latest.access.signed_roles(one)).any(|role| role.narrowed().includes(grant));
+    if is_replaced || last.grants.iter().any(|held| held.includes(grant)) {
         return vec![grant.clone()];
     }
     let common = |held: &Grant| {

@@ -6,7 +6,8 @@ use super::state::{Control, ControlOutcome};
 use crate::keys;
 use crate::view::View;
 use model::codec::encode;
-use model::{NodeId, Topology};
+use model::register::safeguard;
+use model::{NodeId, TenantId, Topology};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -79,6 +80,12 @@ impl Rotation {
 }
 
 impl Control {
+    /// Returns the time at which the store keys have to be replaced, if the safeguard `baseline` is on.
+    pub fn rotation_due_ms(&self) -> Option<u64> {
+        let since_ms = self.safeguard(TenantId::PLATFORM, safeguard::BASELINE)?.created_ms;
+        Some(self.rotations.values().last().map_or(since_ms, |last| last.at_ms) + 90 * model::duration::DAY_MS)
+    }
+
     /// Returns the rotations in which a node has not done its part, newest first.
     pub fn rotations_due(&self, node: NodeId) -> Vec<(u64, Arc<Rotation>)> {
         let due = self.rotations.iter().rev().take_while(|(_, rotation)| !rotation.nodes.contains_key(&node));

@@ -6,10 +6,12 @@
 use super::state::{Control, ControlOutcome};
 use crate::keys;
 use crate::view::View;
-use identity::Account;
+use identity::rights::Held;
 use identity::strict::{Scope, StrictChange, StrictMode};
+use identity::{Account, Action};
 use model::codec::encode;
 use model::duration::HOUR_MS;
+use model::register::{kind, safeguard};
 use model::{TenantId, UserId};
 use std::collections::BTreeSet;
 
@@ -29,17 +31,33 @@ impl Control {
         tenant == TenantId::PLATFORM || !self.is_strict(tenant) || is_delegated
     }
 
-    /// Returns a tenant's enabled accounts that have an administrator's role directly.
-    pub fn administrators(&self, tenant: TenantId) -> impl Iterator<Item = UserId> {
+    /// Returns a tenant's enabled administrators.
+    pub fn administrators(&self, tenant: TenantId, now_ms: u64) -> impl Iterator<Item = UserId> {
         let own = self.accounts_in(tenant).filter(|account| !account.disabled);
-        own.filter(|account| is_administrator(account)).map(|account| account.id)
+        own.filter(move |account| self.is_administrator(account, now_ms)).map(|account| account.id)
+    }
+
+    /// Returns whether an account has an administrator's role directly, or by an approved grant. The latter counts once
+    /// the safeguard `grants` has been on, which leaves no direct ones.
+    pub fn is_administrator(&self, account: &Account, now_ms: u64) -> bool {
+        let is_granted = |role: &Held<'_>| {
+            let is_approved = role.access.is_some_and(|access| !access.is_emergency) && role.withheld.is_none();
+            is_approved && role.grant.role.is_administrator() && !role.grant.omits(Action::UserManage)
+        };
+        account.grants.iter().any(|grant| grant.role.is_administrator())
+            || self.has_had_grants() && self.holder(account, now_ms).roles().iter().any(is_granted)
+    }
+
+    /// Returns whether the safeguard `grants` is or was on.
+    pub fn has_had_grants(&self) -> bool {
+        self.register(TenantId::PLATFORM).get(kind::SAFEGUARD, safeguard::GRANTS).is_some()
     }
 
     /// Returns a tenant's enabled approvers at a time; without one, also those whose term is over or has not begun.
     pub fn approvers(&self, tenant: TenantId, now_ms: Option<u64>) -> BTreeSet<UserId> {
         let policy = self.access.concept(tenant);
         let named = policy.approvers(now_ms).filter(|id| self.users.get(id).is_some_and(|account| !account.disabled));
-        named.chain(self.administrators(tenant)).collect()
+        named.chain(self.administrators(tenant, now_ms.unwrap_or(0))).collect()
     }
 
     pub fn is_set_up(&self, tenant: TenantId) -> bool {
@@ -55,14 +73,10 @@ impl Control {
         let owner = self.profile(author).program.as_ref().map(|program| program.owner);
         people.retain(|id| Some(*id) != owner);
         if people.is_empty() && self.is_set_up(tenant) {
-            people.extend(self.administrators(TenantId::PLATFORM).filter(|id| *id != author));
+            people.extend(self.administrators(TenantId::PLATFORM, now_ms).filter(|id| *id != author));
         }
         people
     }
-}
-
-pub(super) fn is_administrator(account: &Account) -> bool {
-    account.grants.iter().any(|grant| grant.role.is_administrator())
 }
 
 pub(super) fn change(

@@ -16,6 +16,9 @@ const EEA: [&str; 30] = [
     "LU", "LV", "MT", "NL", "NO", "PL", "PT", "RO", "SE", "SI", "SK",
 ];
 
+/// The countries with an adequacy decision of the European Commission (GDPR article 45).
+const ADEQUATE: [&str; 15] = ["AD", "AR", "CA", "CH", "FO", "GB", "GG", "IL", "IM", "JE", "JP", "KR", "NZ", "US", "UY"];
+
 /// A recipient, with the register that has it and its NDA.
 #[derive(Clone, Copy)]
 pub struct Recipient<'a> {
@@ -77,6 +80,9 @@ impl Control {
         found.check_validity(now_ms)?;
         found.check_security(now_ms)?;
         found.check_safeguard()?;
+        if self.has_baseline() {
+            found.check_adequacy()?;
+        }
         found.check_contract()?;
         if let Some(category) = first_missing(found.entry, categories) {
             return Err(found.reason(&format!("is not registered for the category '{category}'")));
@@ -127,6 +133,14 @@ impl<'a> Recipient<'a> {
             }
             _ => Err(self.reason("is outside the EEA without a transfer safeguard: set `transfer_tool`")),
         }
+    }
+
+    /// Checks that a claimed adequacy decision is known, or named.
+    pub fn check_adequacy(self) -> Result<(), String> {
+        let is_known = self.is_in_eea() || ADEQUATE.contains(&self.entry.field("country"));
+        let holds =
+            is_known || self.entry.field("transfer_tool") != "adequacy" || !self.entry.field("assessment").is_empty();
+        self.require(holds, "is in a country without a known adequacy decision: name a newer one in `assessment`")
     }
 
     /// Checks that a sub-processor has a written contract (GDPR article 28(4)).

@@ -3,8 +3,10 @@
 use super::state::{Control, ControlOutcome};
 use crate::keys;
 use crate::view::View;
-use identity::{Account, Profile};
+use identity::profile::CRITICAL_PASSWORD_MS_MAX;
+use identity::{Account, Profile, Role};
 use model::codec::encode;
+use model::register::safeguard;
 use model::{TenantId, UserId};
 use std::sync::Arc;
 
@@ -134,6 +136,19 @@ impl Control {
         let profile = self.profile(account.id);
         let can_expire =
             self.profiles.contains_key(&FALLBACK) && profile.program.is_none() && !account.password.is_none();
-        can_expire.then(|| profile.password_expires_ms(account))
+        let is_critical = || {
+            account.tenant == TenantId::PLATFORM
+                || account.grants.iter().any(|grant| !Role::Agent.includes(grant.role))
+                || self.access.concept(account.tenant).approvers(None).any(|id| id == account.id)
+        };
+        can_expire.then(|| match self.binds(account.tenant, safeguard::GRANTS) && is_critical() {
+            true => profile.password_ms.saturating_add(CRITICAL_PASSWORD_MS_MAX),
+            false => profile.password_expires_ms(account),
+        })
+    }
+
+    /// Returns the person who requests access for an account: its own, or the owner of a service account.
+    pub fn requester(&self, user: UserId) -> UserId {
+        self.profile(user).program.as_ref().map_or(user, |program| program.owner)
     }
 }

@@ -133,6 +133,28 @@ fn listening() -> io::Result<BTreeSet<Socket>> {
         let inode = target.to_str().and_then(|target| target.strip_prefix("socket:[")?.strip_suffix(']'));
         inodes.extend(inode.map(str::to_owned));
     }
+    sockets(&|inode| inodes.contains(inode))
+}
+
+/// Compares the ports on which any program of the machine listens for other machines with the flows to it.
+pub(super) fn of_machine(allowed: &[Port]) -> io::Result<Result<String, String>> {
+    let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range")?;
+    let ephemeral = range.split_whitespace().next().and_then(|first| first.parse().ok()).unwrap_or(u16::MAX);
+    // Clients of DNS, NTP and DHCP look like listeners.
+    let is_client =
+        |one: &Port| one.protocol == Protocol::Udp && (one.number >= ephemeral || [68, 546].contains(&one.number));
+    let all = sockets(&|_| true)?;
+    let open = all.iter().filter(|(_, address)| !address.ip().to_canonical().is_loopback()).map(port);
+    let extra: BTreeSet<String> =
+        open.filter(|one| !is_client(one) && !allowed.contains(one)).map(|one| one.to_string()).collect();
+    Ok(match extra.is_empty() {
+        true => Ok("a flow leads to each port on which the machine listens".into()),
+        false => Err(format!("the machine listens without a flow on {}", Vec::from_iter(extra).join(", "))),
+    })
+}
+
+/// Returns the listening sockets with the wanted inodes.
+fn sockets(is_wanted: &dyn Fn(&str) -> bool) -> io::Result<BTreeSet<Socket>> {
     let mut found = BTreeSet::new();
     for (name, protocol, state) in TABLES {
         let table = match std::fs::read_to_string(format!("/proc/self/net/{name}")) {
@@ -140,17 +162,17 @@ fn listening() -> io::Result<BTreeSet<Socket>> {
             Err(error) if error.kind() == io::ErrorKind::NotFound && name.ends_with('6') => continue,
             table => table?,
         };
-        let addresses = table.lines().filter_map(|line| own_address(line, state, &inodes));
+        let addresses = table.lines().filter_map(|line| own_address(line, state, is_wanted));
         found.extend(addresses.map(|address| (protocol, address)));
     }
     Ok(found)
 }
 
-/// Returns the local address in a line of a table, if the socket is in this state and has one of the inodes.
-fn own_address(line: &str, state: &str, inodes: &BTreeSet<String>) -> Option<SocketAddr> {
+/// Returns the local address in a line of a table, if the socket is in this state and has a wanted inode.
+fn own_address(line: &str, state: &str, is_wanted: &dyn Fn(&str) -> bool) -> Option<SocketAddr> {
     let columns: Vec<&str> = line.split_whitespace().take(10).collect();
     let &[_, local, _, found, _, _, _, _, _, inode] = columns.as_slice() else { return None };
-    if found != state || !inodes.contains(inode) {
+    if found != state || !is_wanted(inode) {
         return None;
     }
     let (ip, port) = local.split_once(':')?;
@@ -205,7 +227,7 @@ mod tests {
     proptest! {
         #[test]
         fn arbitrary_addresses_never_panic(local in "[0-9A-F:]{0,40}|\\PC{0,40}") {
-            let _ = own_address(&format!("0: {local} 0:0 0A 0:0 0:0 0 0 0 7"), "0A", &["7".to_owned()].into());
+            let _ = own_address(&format!("0: {local} 0:0 0A 0:0 0:0 0 0 0 7"), "0A", &|_| true);
         }
     }
 }

@@ -11,6 +11,7 @@ mod journals;
 mod label;
 pub mod leaving;
 mod listeners;
+mod machine;
 mod membership;
 mod metrics_server;
 mod monitor;

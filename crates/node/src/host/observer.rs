@@ -1,16 +1,18 @@
 //! Observations of this node's real machine, for the measures on encryption and authentication.
 //!
-//! It connects only to the node's own sockets. Tenants read the findings, so they name no path, address or sink.
+//! Tenants read the findings, so they name no path, address or sink.
 //! A check without a result stores nothing: its last finding ages, and the measure then lacks evidence.
 
 use super::certificates::{self, ApiCertificate};
-use super::{census, exposure, handshakes};
+use super::machine::{self, Finding};
+use super::{census, exposure, handshakes, listeners};
 use crate::config::{Config, Sockets};
 use crate::keys::data_keys::blocking;
+use ::machine::control::retention::Kept;
+use pipeline::resource::Resource;
 use pipeline::topology::Topology;
 use replica::Node;
 use replica::observation::REFRESH_MS;
-use std::fs;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,13 +20,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use transport::QuicLink;
 
-const KEY_BYTES_MAX: u64 = 64 << 10;
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a census that has found plain files. A census opens every file of the data folder.
 const CENSUS_PAUSE: Duration = Duration::from_secs(15 * 60);
-
-/// The thing that holds, or the thing that does not.
-type Finding = Result<String, String>;
 
 #[derive(Clone, Copy)]
 enum Check {
@@ -35,10 +33,19 @@ enum Check {
     Certificates,
     Algorithms,
     BackupKey,
+    RootKey,
+    Kernel,
+    Sensors,
+    Ports,
+    Firewall,
+    Scanner,
+    Events,
+    Proxies,
+    SinkFolders,
 }
 
 impl Check {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 16] = [
         Self::Encryption,
         Self::Exposure,
         Self::ApiTls,
@@ -46,6 +53,15 @@ impl Check {
         Self::Certificates,
         Self::Algorithms,
         Self::BackupKey,
+        Self::RootKey,
+        Self::Kernel,
+        Self::Sensors,
+        Self::Ports,
+        Self::Firewall,
+        Self::Scanner,
+        Self::Events,
+        Self::Proxies,
+        Self::SinkFolders,
     ];
 
     /// Returns the name of the observation in the catalogue.
@@ -58,14 +74,23 @@ impl Check {
             Self::Certificates => "certificates",
             Self::Algorithms => "algorithms",
             Self::BackupKey => "no-backup-key",
+            Self::RootKey => "root-key",
+            Self::Kernel => "kernel",
+            Self::Sensors => "machine-sensors",
+            Self::Ports => "machine-ports",
+            Self::Firewall => "firewall",
+            Self::Scanner => "scanner",
+            Self::Events => "event-retention",
+            Self::Proxies => "proxies",
+            Self::SinkFolders => "sink-folders",
         }
     }
 
-    /// Returns the time for which it rests after it has passed. Only certificates and key files change without a restart.
+    /// Returns the time for which it rests after it has passed. Most things change without a restart.
     const fn rest(self) -> Duration {
         match self {
-            Self::Certificates | Self::BackupKey => Duration::ZERO,
-            _ => Duration::from_millis(REFRESH_MS),
+            Self::Encryption | Self::ApiTls | Self::LinkTls | Self::Algorithms => Duration::from_millis(REFRESH_MS),
+            _ => Duration::ZERO,
         }
     }
 }
@@ -82,6 +107,7 @@ pub(super) struct Observer {
     pub certificate: Arc<ApiCertificate>,
     /// Whether the node has a store key.
     pub has_key: bool,
+    pub recordings: Arc<recordings::Recordings>,
     pub sockets: Sockets,
     /// The pipeline's topology in use.
     pub topologies: watch::Receiver<Topology>,
@@ -89,7 +115,7 @@ pub(super) struct Observer {
 
 impl Observer {
     /// Waits until the probes are set up, and then observes until the node stops.
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(self) {
         let mut changes = self.node.control.machine.changes();
         let mut due = Check::ALL.map(|check| (check, Instant::now()));
         loop {
@@ -98,9 +124,9 @@ impl Observer {
                     return;
                 }
             }
-            let is_reloaded = self.topologies.borrow_and_update().has_changed();
+
             for (check, at) in &mut due {
-                if *at > Instant::now() && !(is_reloaded && matches!(check, Check::Exposure)) {
+                if *at > Instant::now() {
                     continue;
                 }
                 match self.observe(*check).await {
@@ -134,10 +160,59 @@ impl Observer {
             Check::Certificates => certificates::finding(&self.config, &self.certificate, &self.node),
             Check::Algorithms => self.algorithms()?,
             Check::BackupKey => self.backup_key().await?,
+            Check::RootKey => {
+                let config = self.config.clone();
+                blocking(move || machine::root_key(&config)).await??
+            }
+            Check::Kernel => machine::kernel("/proc/sys".as_ref()),
+            Check::Sensors => blocking(|| machine::sensors("/sys/class/hwmon".as_ref())).await?,
+            Check::Ports => {
+                let Some(bia) = controls::continuity::analysis(&self.node) else { return Ok(false) };
+                let allowed = audit::bia::open_ports(&bia, &self.node.local);
+                blocking(move || listeners::of_machine(&allowed)).await??
+            }
+            Check::Firewall => return self.next_firewall().await.map(|()| true),
+            Check::Scanner => self.recordings.test_scanner().await,
+            Check::Events => self.events(),
+            Check::Proxies if self.config.api.proxies.are_wide() => Err("too wide a network may name clients".into()),
+            Check::Proxies => Ok("only narrow networks of proxies may name clients".into()),
+            Check::SinkFolders => self.sink_folders(),
         };
         let is_passed = finding.is_ok();
         self.node.observe(check.name(), &self.node.local.name, finding).await?;
         Ok(is_passed)
+    }
+
+    /// Observes the firewall of the next node, so that each is tried by one peer.
+    async fn next_firewall(&self) -> anyhow::Result<()> {
+        let (cluster, own) = (self.node.cluster(), self.node.local.id);
+        let peers =
+            cluster.nodes().map(|(_, node)| node).filter(|node| node.id != own && self.node.control().has_baseline());
+        let Some(peer) = peers.min_by_key(|node| (node.id < own, node.id)) else { return Ok(()) };
+        let Some(address) = tokio::net::lookup_host(peer.link.to_string()).await?.min() else { return Ok(()) };
+        let finding = machine::firewall(address.ip()).await?;
+        // A machine that is down is silent too.
+        if finding.is_err() || self.node.call(peer.id, &crate::settings::nodes::Report).await.is_ok() {
+            self.node.observe(Check::Firewall.name(), &peer.name, finding).await?;
+        }
+        Ok(())
+    }
+
+    fn sink_folders(&self) -> Finding {
+        let all = Vec::from_iter(
+            self.topologies.borrow().sinks.iter().flat_map(|sink| &sink.config).flat_map(|config| config.resources()),
+        );
+        match all.iter().any(|one| matches!(one, Resource::Folder(folder) if machine::is_public(folder))) {
+            true => Err("a sink writes to a folder that every user of the machine can enter".into()),
+            false => Ok("no sink writes to a folder that is open to all".into()),
+        }
+    }
+
+    fn events(&self) -> Finding {
+        let archive = &self.config.archive;
+        let days = archive.retention_days.into_iter().min().filter(|_| archive.enabled).unwrap_or(0);
+        let detail = format!("events are archived for {days} days, unless an agreement says otherwise");
+        if u64::from(days) * model::duration::DAY_MS >= Kept::AuditLog.least_ms() { Ok(detail) } else { Err(detail) }
     }
 
     async fn encryption(&self) -> anyhow::Result<Finding> {
@@ -150,17 +225,13 @@ impl Observer {
 
     async fn backup_key(&self) -> anyhow::Result<Finding> {
         let recipients = self.effective.borrow().backup.as_ref().map(|one| one.recipients.clone()).unwrap_or_default();
-        let folders = [".", "secrets"].map(|name| self.config.path.with_file_name(name));
+        let config = self.config.clone();
         let search = move || {
-            // A file that the node cannot read gives it no key.
-            let paths = folders.iter().flat_map(fs::read_dir).flatten().flatten().map(|entry| entry.path());
-            let small =
-                paths.filter(|path| path.metadata().is_ok_and(|one| one.is_file() && one.len() <= KEY_BYTES_MAX));
-            small.flat_map(fs::read_to_string).any(|text| backup::cipher::has_private_key(&text, &recipients))
+            machine::has_file(&config, &config.data, &|text| backup::cipher::has_private_key(text, &recipients))
         };
         Ok(match blocking(search).await? {
             true => Err("the node has a private key of the backups".into()),
-            false => Ok("no private key of the backups is beside the configuration".into()),
+            false => Ok("no private key of the backups is beside the data or the configuration".into()),
         })
     }
 

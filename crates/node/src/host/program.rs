@@ -6,7 +6,7 @@
 use anyhow::{Context as _, ensure};
 use model::TenantId;
 use model::cluster::Environment;
-use model::register::{kind, safeguard};
+use model::register::{Entry, kind, safeguard};
 use replica::Node;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,30 +20,64 @@ const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Refuses to start a new program that nobody has signed off, once the safeguard `releases` is on.
 pub(super) async fn admit(node: &Node, data: &Path) -> anyhow::Result<()> {
-    let Ok(last) = tokio::fs::read_to_string(data.join(LAST)).await else { return Ok(()) };
+    let Ok(last) = tokio::fs::read_to_string(data.join(LAST)).await else {
+        // A restored state may be older than the sign-off, and no other node runs at which to repeat that.
+        if is_required(node) && super::restore::restored(data).is_some() {
+            return note(data).await;
+        }
+        return admit_new(node, node.world.clock.wall_ms()).await;
+    };
     let own = sha256().await?;
     if last != own {
         // The release may have been signed off while this node was down.
         node.confirmed_now().await;
     }
+    if last == own || !is_required(node) { Ok(()) } else { require_sign_off(node, own) }
+}
+
+/// Refuses an unsigned program on a new disk, if the baseline is on and releases were signed off before its start.
+async fn admit_new(node: &Node, started_ms: u64) -> anyhow::Result<()> {
+    let control = node.control();
+    let has_releases = control
+        .register(TenantId::PLATFORM)
+        .open(kind::RELEASE)
+        .any(|one| one.created_ms < started_ms && control.is_signed_off(one, started_ms));
+    if !(has_releases && control.has_baseline() && is_required(node)) {
+        return Ok(());
+    }
+    // The node may still be copying the list of releases.
+    node.confirmed_now().await;
+    require_sign_off(node, sha256().await?)
+}
+
+fn require_sign_off(node: &Node, own: &str) -> anyhow::Result<()> {
     ensure!(
-        last == own || !is_required(node) || signed_version(node, own).is_some(),
+        release(node, own).is_some(),
         "this program (sha256:{own}) is no release that was signed off: start the one before, or run `holdfast releases \
          propose` at another node"
     );
     Ok(())
 }
 
-/// Notes the program that runs, and observes its sign-off, until the node stops.
-pub(super) async fn run(node: Arc<Node>, data: PathBuf) {
+/// Notes the program that runs, and observes its sign-off, until the node stops or must stop.
+pub(super) async fn run(node: Arc<Node>, data: PathBuf) -> anyhow::Error {
+    let started_ms = node.world.clock.wall_ms();
     let (mut changes, mut is_noted) = (node.control.machine.changes(), false);
     loop {
-        if !is_noted && (is_required(&node) || data.join(LAST).exists()) {
+        if !is_noted && (data.join(LAST).exists() || is_required(&node) && node.confirmed_now().await.is_some()) {
+            if !data.join(LAST).exists()
+                && let Err(refusal) = admit_new(&node, started_ms).await
+            {
+                return refusal;
+            }
             is_noted = note(&data).await.inspect_err(|error| tracing::warn!("{error:#}")).is_ok();
         }
         if node.is_observed() {
-            let release = match sha256().await.map(|own| (own, signed_version(&node, own))) {
-                Ok((own, Some(version))) => Ok(format!("runs the release {version} (sha256:{own})")),
+            let release = match sha256().await.map(|own| (own, release(&node, own))) {
+                Ok((_, Some(release))) if !is_tested(&node, &release) => {
+                    Err(format!("no registered tester has signed the reports of {}", release.content.id))
+                }
+                Ok((own, Some(release))) => Ok(format!("runs the release {} (sha256:{own})", release.content.id)),
                 Ok((own, None)) => Err(format!("runs sha256:{own}, which has no valid sign-off")),
                 Err(error) => Err(format!("{error:#}")),
             };
@@ -68,10 +102,17 @@ fn is_required(node: &Node) -> bool {
     node.control().safeguard(TenantId::PLATFORM, safeguard::RELEASES).is_some()
 }
 
-fn signed_version(node: &Node, sha256: &str) -> Option<String> {
+/// Returns whether a release has the signed reports that the baseline demands.
+fn is_tested(node: &Node, release: &Entry) -> bool {
+    let control = node.control();
+    !control.has_baseline()
+        || release.field("testers").split(',').all(|id| controls::signed_report::is_trusted(&control, id))
+}
+
+fn release(node: &Node, sha256: &str) -> Option<Arc<Entry>> {
     let (control, now_ms) = (node.control(), node.world.clock.wall_ms());
-    let mut same = control.register(TenantId::PLATFORM).open(kind::RELEASE).filter(|one| one.field("sha256") == sha256);
-    same.find(|release| control.is_signed_off(release, now_ms)).map(|release| release.content.id.clone())
+    let same = control.register(TenantId::PLATFORM).open(kind::RELEASE).filter(|one| one.field("sha256") == sha256);
+    same.filter(|release| control.is_signed_off(release, now_ms)).max_by_key(|release| release.changed_ms).cloned()
 }
 
 /// Returns the hash of the file that this process runs, even if that was replaced since.

@@ -90,6 +90,13 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     }
     let (mut signals, hangup) = (Signals::listen()?, signal(SignalKind::hangup())?);
     prepared.folder_state.prepare()?;
+    let is_safe = prepared.bootstrap.as_ref().is_some_and(|first| !first.settings.is_empty());
+    if is_safe
+        && prepared.cluster.environment == model::cluster::Environment::Production
+        && let Err(why) = super::machine::root_key(&prepared.config)?
+    {
+        bail!("keys.root: {why}: move it to another disk, or name a command");
+    }
     let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
     let files = data_keys::open(&prepared.config, prepared.root_key.as_ref(), &entropy)?;
     let engine = open_engine(&prepared, &files)?;
@@ -197,6 +204,9 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     let lacks_events = is_joining || folder_state.mode == StartMode::Lost;
     open_archive(&topics, &config, &files, lacks_events).context("the archive of events")?;
     node.auth.confirmation.get_or_init(|| Confirmation::new(config.sessions.when_cut_off));
+    if let Some(socket) = &config.recordings.scanner {
+        topics.recordings.scanner.get_or_init(|| config.path.with_file_name(socket));
+    }
     topics.accounts.logins.get_or_init(|| logins);
     if let Some(leaked) = leaked {
         topics.accounts.leaked.get_or_init(|| Arc::new(leaked));
@@ -235,6 +245,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         api: api.local_addr().with_context(api_context)?,
         certificate: Arc::clone(&certificate),
         has_key: files.key().is_some(),
+        recordings: Arc::clone(&topics.recordings),
         sockets,
         topologies: intake.topologies(),
     };
@@ -272,7 +283,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     tasks.spawn(super::user_recovery::run(Arc::clone(&topics.accounts), config.data.clone()));
     tasks.spawn(tasks::notify(Arc::clone(&node), topics.incidents.sinks.clone()));
     tasks.spawn(reminders::run(Arc::clone(&node)));
-    tasks.spawn(super::program::run(Arc::clone(&node), config.data.clone()));
+    let mut admission = JoinSet::new();
+    admission.spawn(super::program::run(Arc::clone(&node), config.data.clone()));
     tasks.spawn(restore::record_restore(Arc::clone(&node), config.data.clone()));
     tasks.spawn(monitor::run(Arc::clone(&node), Arc::clone(&topics.links), config.data.clone()));
     tasks.spawn(crate::cluster::sampler::run(Arc::clone(&topics.overview), config.data.clone()));
@@ -291,6 +303,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         () = signals.next() => false,
         () = leaving::told(&node) => true,
         error = struck_off::told(&link, &config) => return Err(error),
+        Some(Ok(refusal)) = admission.join_next() => return Err(refusal),
         // Acknowledged writes are safe on other nodes. This one must acknowledge no more, so it stops at once.
         fault = tasks::fault(&node, &topics.links) => bail!("{fault}; this node stops"),
         () = pipeline.keep_current(hangup, new_settings) => false,
@@ -312,6 +325,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, served).await;
     serving.shutdown().await;
     tasks.shutdown().await;
+    admission.shutdown().await;
     if is_removed {
         return leaving::leave(running, &config.data, files, &mut signals).await;
     }

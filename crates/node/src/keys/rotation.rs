@@ -1,4 +1,4 @@
-//! Does this node's part of each rotation of store keys. The control leader also starts rotations after erasures.
+//! Does this node's part of each rotation of store keys. The control leader also starts those that are due.
 //!
 //! Deleted rows stay in tables, checkpoints and Raft logs. A destroying rotation rewrites these without them before it
 //! replaces the key. The old files are deleted by then, and can be read only with the old key, which is destroyed.
@@ -79,6 +79,11 @@ impl Keys {
     async fn run_once(self: &Arc<Self>, progress: &mut Progress) -> anyhow::Result<()> {
         if self.node.control.group.is_leader() && self.is_destruction_due() {
             self.propose(RotationChange::Begin { destroys: true }, self.draft(audit::Action::KeyDestroy)).await?;
+        }
+        let is_due =
+            self.node.control().rotation_due_ms().is_some_and(|due_ms| due_ms <= self.node.world.clock.wall_ms());
+        if is_due && self.node.control.group.is_leader() {
+            self.propose(RotationChange::Begin { destroys: false }, self.draft(audit::Action::KeyRotate)).await?;
         }
         // The rotations that this node has not done, newest first. One new key, reported for `last`, settles them all.
         let due = self.node.control().rotations_due(self.node.local.id);

@@ -17,7 +17,7 @@ use transport::Peer;
 const OFFERS_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Report;
+pub(crate) struct Report;
 
 impl Call for Report {
     const NAME: &'static str = "settings.report";

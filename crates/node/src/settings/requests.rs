@@ -111,7 +111,9 @@ impl StoredSettings {
             node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         }
         let invalid = |error: anyhow::Error| Problem::invalid("files", format!("{error:#}"));
-        self.check_names(&Document::of(&new).map_err(invalid)?, before.as_ref())?;
+        let document = Document::of(&new).map_err(invalid)?;
+        self.check_names(&document, before.as_ref())?;
+        self.check_recipients(&document, before.as_ref())?;
         let (packed, (changes, diff)) =
             aside(move || Ok((files::pack(&new)?, files::describe(&old, &new)))).await?.map_err(invalid)?;
         node.viewed(who, RESOURCE).await?;
@@ -153,6 +155,25 @@ impl StoredSettings {
             }
             None => Ok(()),
         }
+    }
+
+    /// Refuses to send backups to another recipient before the tenants' agreements allow it.
+    fn check_recipients(&self, new: &Document, old: Option<&Document>) -> ApiResult<()> {
+        let is_bound =
+            self.node.control().safeguard(TenantId::PLATFORM, model::register::safeguard::RETENTION).is_some();
+        for region in self.node.cluster().regions.iter().filter(|_| is_bound) {
+            let recipient = |of: &Document| Some(of.keys_of(&region.name, "").get("backup")?.get("recipient").cloned());
+            if let Some(next) = recipient(new).filter(|next| old.and_then(recipient).as_ref() != Some(next))
+                && let Some(why) = backup::schedule::recipient::objection(
+                    &self.node,
+                    region.id,
+                    next.as_ref().and_then(toml::Value::as_str),
+                )
+            {
+                return Err(Problem::invalid("files", format!("backup.recipient: {why}")));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the nodes that do not respond.

@@ -61,3 +61,26 @@ async fn a_region_that_is_cut_off_refuses_foreign_sessions_within_a_minute() {
 async fn a_strict_region_that_is_cut_off_refuses_everybody() {
     assert_eq!(after_a_minute(Honoured::None).await, ["no-quorum"; 2]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn with_the_baseline_trust_ends_after_an_hour_unless_nobody_else_can_revoke() {
+    use model::register::{Content, RegisterChange};
+    for (regions, expected) in [(&[1, 1, 1][..], Honoured::None), (&[1, 1], Honoured::Local)] {
+        let machines = Machines::start(regions).await;
+        let node = machines.node(1);
+        let changes = vec![RegisterChange::Put(Content {
+            kind: "safeguard".into(),
+            id: "baseline".into(),
+            ..Content::default()
+        })];
+        let (tenant, draft) = (model::TenantId::PLATFORM, AuditDraft::new(audit::Action::RegisterPut));
+        node.propose_control(&ControlCommand::Register { tenant, changes, draft }).await.unwrap();
+        // Nothing renews it.
+        node.auth.confirmation.get_or_init(|| Confirmation::new(Honoured::Local));
+        for honoured in [Honoured::Local, expected] {
+            tokio::time::advance(31 * MINUTE).await;
+            assert_eq!(node.honoured(), honoured);
+        }
+        machines.stop().await;
+    }
+}

@@ -1,6 +1,7 @@
 //! Tests of recordings through their topic: versions, lists, locks, expiry and erasure, with blobs in memory.
 
 mod restricted;
+mod scanned;
 
 use super::fixture::{Counted, PASSWORD, account, bootstrap, log_in, start_of, until};
 use super::shop::draft;

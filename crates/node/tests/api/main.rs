@@ -35,6 +35,7 @@ mod reports;
 mod restrictions;
 mod rights;
 mod s3_credentials;
+mod safeguards;
 mod second_person;
 mod sites;
 mod sources;

@@ -82,7 +82,7 @@ async fn a_fresh_cluster_has_no_evidence_and_a_next_step_for_each_measure() {
     let without = check(&carol, "tom-6.2", "retention-periods").await;
     assert_eq!(
         (&without["state"], &without["detail"]),
-        (&json!("missing"), &json!("there is no customer's tenant yet"))
+        (&json!("missing"), &json!("no customer's tenant holds data yet"))
     );
 }
 

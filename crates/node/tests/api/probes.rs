@@ -229,3 +229,47 @@ async fn setting_up_needs_the_platforms_second_person_and_wrong_requests_are_tol
     let names: Vec<String> = run(&carol, &["5.3"]).await.into_iter().map(|result| result.name).collect();
     assert_eq!(names, ["read-before-acknowledging"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn each_planted_break_fails_its_measures() {
+    let table: toml::Table = include_str!("../../../../cluster/controls/sample/breaks.toml").parse().unwrap();
+    for row in table["planted"].as_array().unwrap() {
+        let [by, check, measures] = ["by", "check", "measures"].map(|key| row[key].as_str().unwrap());
+        let carol = start(model::Defect::named(by.to_owned().leak()).into()).await.of("carol");
+        let measure = async |id: &str| accepted(&carol.get(&format!("/v1/controls/tom-{id}")).await)["measure"].clone();
+        if by == "review-missed" {
+            let (kind, region, until_ms) =
+                (identity::access::LogKind::FailedLogins, carol.node.region.id, carol.node.now_ms() - 11 * DAY_MS);
+            let (tenant, draft) = (TenantId::PLATFORM, AuditDraft::new(audit::Action::LogsReview));
+            carol
+                .node
+                .propose_control(&ControlCommand::SignLog { tenant, kind, region, until_ms, draft })
+                .await
+                .unwrap();
+        } else {
+            let result = run(&carol, &[check]).await.remove(0);
+            assert_eq!(result.state, CheckState::Failed, "{row}: {}", result.detail);
+        }
+        for id in measures.split(' ') {
+            assert_eq!(measure(id).await["state"], "failed", "{row}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn probes_pass_after_a_second_region_has_renewed_their_requests_too() {
+    use identity::access::Act;
+    use machine::control::access::AccessOrder;
+    let client = start(Planted::NONE).await;
+    for access in client.node.control().access.accesses.values() {
+        let (tenant, request, by) = (access.tenant, Some(access.request.clone()), access.user);
+        let order =
+            AccessOrder { tenant, id: None, request, act: Act::Request, by, is_manager: false, seen: None, why: None };
+        client
+            .node
+            .propose_control(&ControlCommand::Access { order, draft: AuditDraft::new(audit::Action::AccessRequest) })
+            .await
+            .unwrap();
+    }
+    assert_pass(&client, &[]).await;
+}

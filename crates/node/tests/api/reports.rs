@@ -105,7 +105,11 @@ async fn trestle_accepts_the_oscal_documents_and_rejects_a_planted_fault() {
 async fn evidence_is_countersigned_once_the_other_region_is_reachable() {
     let network = MemoryNetwork::new(7);
     let ([eu, us], keys) = two_regions(&network).await;
-    let verdict = verify(&export(&eu, "evidence").await.bytes, &keys);
+    let bundle = export(&eu, "evidence").await.bytes;
+    let verdict = verify(&bundle, &keys);
+    let (report, _) = controls::reports::of_bundle(&bundle, &verdict).unwrap();
+    assert!(report.contains(&hex::encode(keyring::mac::sha256(&bundle))) && report.contains("or 0 % of the period"));
+    assert!(!report.contains("holdfast ") && !report.contains("GET /"));
     assert_eq!(verdict.faults, []);
     assert_eq!(verdict.countersigned.into_keys().collect::<Vec<_>>(), ["holdfast/test/us"]);
     assert_eq!(verdict.entry.unwrap().user.as_deref(), Some("carol"));

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use siem::ingest::egress::Egress;
 use std::sync::{Arc, Mutex};
 
-const CARD: &str = "4111111111111111";
+pub const CARD: &str = "4111111111111111";
 
 /// Puts an entry with evidence of its security. `fields` has the form `name=value name=value`.
 pub async fn put(client: &Client, tenant: &str, (kind, id): (&str, &str), fields: &str) {
@@ -28,7 +28,7 @@ pub async fn put(client: &Client, tenant: &str, (kind, id): (&str, &str), fields
 
 /// Returns alice, whose tenant lets `printer` get the field `b`, and `bank` both fields. `soc` may get events, but is
 /// not in the agreement.
-async fn instructed() -> Client {
+pub async fn instructed() -> Client {
     let alice = Client::start("alice").await;
     for key in ["k", "l"] {
         let fields = json!({"fields": {"a": 1, "b": format!("paid with {CARD}")}});
@@ -46,7 +46,7 @@ async fn instructed() -> Client {
     alice
 }
 
-async fn export(client: &Client, path: &str, recipient: &str) -> Answer {
+pub async fn export(client: &Client, path: &str, recipient: &str) -> Answer {
     client.send("GET", path, &[("holdfast-recipient", recipient)], "").await
 }
 

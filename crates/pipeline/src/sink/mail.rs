@@ -374,6 +374,19 @@ impl Sink for Mail {
     fn can_page(&self) -> bool {
         true
     }
+    /// Connects and logs in.
+    async fn test(&self, _: &Notification) -> Result<(), Refused> {
+        let mut builder = self.transport.clone();
+        if let Some((username, login)) = &self.login {
+            builder = login.apply(username, builder).await?;
+        }
+        match tokio::time::timeout(self.timeout, builder.build::<Tokio1Executor>().test_connection()).await {
+            Ok(Ok(true)) => Ok(()),
+            Ok(Err(error)) => Err(failure(&error).refused),
+            _ => Err(Refused::Later("the server does not respond".into())),
+        }
+    }
+
     async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
         for (taken, notification) in notifications.iter().enumerate() {
             if let Err(refused) = self.mail(notification).await {

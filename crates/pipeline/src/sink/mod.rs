@@ -120,6 +120,10 @@ pub trait Sink: Send + Sync + 'static {
     }
     /// Delivers notifications in order. Returns how many were accepted, and the error of the next one.
     async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>);
+    /// Delivers a test page, as far as that wakes nobody.
+    async fn test(&self, page: &Notification) -> Result<(), Refused> {
+        self.deliver(std::slice::from_ref(page)).await.1
+    }
     /// Returns the interface for events if the sink takes whole batches of them instead of notifications.
     fn bulk(&self) -> Option<&dyn Bulk> {
         None

@@ -21,6 +21,7 @@ use model::time::Clock;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 pub const SIGNATURE_HEADER: &str = "holdfast-signature";
 /// The header with the deduplication key.
@@ -41,6 +42,7 @@ pub struct Webhook {
     clock: Arc<dyn Clock>,
     quoted_key: bool,
     wants: Wants,
+    tested_ms: AtomicU64,
 }
 
 impl Webhook {
@@ -64,6 +66,7 @@ impl Webhook {
             clock,
             quoted_key: config.quoted_key,
             wants: config.wants.clone(),
+            tested_ms: AtomicU64::new(0),
         })
     }
 
@@ -121,6 +124,17 @@ impl Sink for Webhook {
     fn can_page(&self) -> bool {
         true
     }
+    async fn test(&self, page: &Notification) -> Result<(), Refused> {
+        // People read every message in Slack.
+        if self.format != Format::Slack
+            || page.at_ms.abs_diff(self.tested_ms.load(Ordering::Relaxed)) >= model::duration::DAY_MS
+        {
+            self.post(page).await?;
+            self.tested_ms.store(page.at_ms, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
     async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
         for (taken, notification) in notifications.iter().enumerate() {
             if let Err(refused) = self.post(notification).await {

@@ -278,8 +278,8 @@ async fn one_full_mailbox_keeps_nobody_else_from_being_told() {
 async fn a_wrong_password_keeps_mails_for_later() {
     let authority = Authority::new();
     let (server, sink) = mail(&authority, "tls", vec![]).await;
+    sink.test(&notice("k")).await.unwrap();
     std::fs::write(authority.path("password"), "wrong").unwrap();
-    let _right = sink;
     let sink = open(&format!(
         "type = 'smtp'\nhost = 'localhost'\nport = {}\nca = '{}'\nusername = 'soc'\npassword = '{}'\n\
          from = 'soc@example.org'\nto = ['duty@example.org']",
@@ -288,6 +288,7 @@ async fn a_wrong_password_keeps_mails_for_later() {
         authority.path("password").display()
     ));
     assert_eq!(later(sink.deliver(&[notice("k")]).await), 0);
+    assert!(sink.test(&notice("k")).await.is_err());
     assert_eq!(server.mails().len(), 0);
 }
 

@@ -207,7 +207,7 @@ fn is_erased(rows: &Rows<'_>, key: &str) -> bool {
 
 async fn purge_versions(rows: &Rows<'_>) -> Result<()> {
     let expired_ms = |now_ms: u64| {
-        let period = rows.node.control().retention.tables.get(&(rows.tenant.id, rows.table)).copied();
+        let period = rows.node.control().retention_ms(rows.tenant.id, rows.table);
         period.map_or(0, |period_ms| now_ms.saturating_sub(period_ms))
     };
     let name_of =

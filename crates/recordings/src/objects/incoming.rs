@@ -40,7 +40,7 @@ pub(super) struct Durable {
     pub(super) name: BlobName,
     pub(super) md5: [u8; 16],
     pub(super) size: u64,
-    secret: Secret,
+    pub(super) secret: Secret,
     hash: [u8; 32],
     source: Option<Source>,
 }

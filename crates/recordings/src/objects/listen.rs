@@ -104,6 +104,9 @@ impl Recordings {
         via: &'static str,
     ) -> Result<Download> {
         let rows = self.rows(bucket, Action::RecordRead)?;
+        if let Some(table) = bucket.tenant.tables.iter().find(|table| table.id == bucket.id && via != "copy") {
+            self.node.spend_budget(who, (&bucket.tenant, table), &Default::default(), 1).await?;
+        }
         let values = json!({"recording": {"name": version.name, "from": range.start, "to": range.end, "via": via}});
         let mut draft = self.draft(who, audit::Action::RecordingListen, &rows, &version.id.to_string());
         draft.values = Some((None, Some(values.to_string())));

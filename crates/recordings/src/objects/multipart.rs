@@ -10,6 +10,7 @@ use crate::row::{Body, Checksum, Content, Kind, Layout, Part, PartRef, Row, Uplo
 use crate::rows::{ATTEMPTS_MAX, Rows, Stored, Write, contended, is_first};
 use api::types::Who;
 use blobs::Id;
+use futures::{StreamExt as _, TryStreamExt as _};
 use identity::Action;
 use machine::draft::AuditDraft;
 use md5::{Digest as _, Md5};
@@ -168,6 +169,19 @@ impl Recordings {
     ) -> Result<Version> {
         self.check_precondition(bucket, precondition)?;
         let (rows, upload) = (self.rows(bucket, Action::RecordWrite)?, &assembly.upload);
+        let (parts, table) = (&assembly.parts, &rows);
+        let read = |index: usize| async move {
+            let Part { id, blob, .. } = &parts[index];
+            let key = crate::keys::of_blob(table, *id, blob).await?;
+            Ok::<_, Error>(self.copies.read(table.blob_name(*id), blob, &key, 0..blob.size))
+        };
+        Box::pin(self.scan(
+            who,
+            bucket,
+            (upload.id, &upload.name),
+            futures::stream::iter(0..parts.len()).then(read).try_flatten().boxed(),
+        ))
+        .await?;
         let refer = |part: &Part| PartRef { id: part.id, number: part.number, size: part.blob.size };
         let (size, metadata) = (assembly.parts.iter().map(|part| part.blob.size).sum(), upload.metadata.clone());
         let layout = Layout::Parts(assembly.parts.iter().map(refer).collect());

@@ -152,8 +152,18 @@ impl Recordings {
         let bucket = self.confirm(who, bucket).await?;
         let (rows, metadata) = (self.rows(&bucket, Action::RecordWrite)?, durable.bequeath(&new.metadata));
         check_metadata(&metadata)?;
+        let mut needs_scan = self.scanner.get().is_some() && durable.size > 0;
         loop {
             let (blob, mut write) = commit.begin(&rows).await?;
+            if std::mem::take(&mut needs_scan) {
+                Box::pin(self.scan(
+                    who,
+                    &bucket,
+                    (durable.name.id, &new.name),
+                    self.copies.read(durable.name, &blob, &durable.secret, 0..blob.size),
+                ))
+                .await?;
+            }
             let (etag, checksum, metadata) = (hex::encode(durable.md5), new.checksum.clone(), metadata.clone());
             let body =
                 Body::Content(Content { size: durable.size, etag, checksum, metadata, layout: Layout::Whole(blob) });

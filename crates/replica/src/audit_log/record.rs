@@ -120,7 +120,8 @@ impl Node {
         let account = who.session.account();
         AuditDraft {
             tenant: self.tenant_name(account.tenant),
-            user: Some(account.login.as_str().to_owned()),
+            user: (!self.home().machine.has(crate::defects::ACTOR_UNRECORDED))
+                .then(|| account.login.as_str().to_owned()),
             session: Some(who.session.id()),
             address: Some(who.caller.address.to_canonical().to_string()),
             request_id: Some(Hex::of(who.caller.request).as_str().to_owned()),

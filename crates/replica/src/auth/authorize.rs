@@ -187,6 +187,9 @@ impl Node {
             Ok(mask) => {
                 self.auth.uses.note(&who.session, action, Resource::Table(tenant.id, found.id));
                 self.note_use(&control, &who.session, action, found);
+                let is_ignored = self.home().machine.has(defects::FIELDS_IGNORED);
+                let mask =
+                    if is_ignored { identity::Grant::whole(identity::Role::Reader).mask(found.id) } else { mask };
                 let table = mask.table(found).into_owned();
                 let (details, restricted) =
                     (control.details(tenant.id, found.id), control.restrictions(tenant.id, found.id));

@@ -36,6 +36,8 @@ const CHECK_TTL: Duration = Duration::from_millis(100);
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
 /// The time for which a confirmation is valid: less than the minute within which a disabled user must lose access.
 const VALIDITY: Duration = Duration::from_secs(50);
+/// The time after which a node that is cut off honours nothing, with the safeguard `baseline`.
+const TRUST_MAX: Duration = Duration::from_secs(3_600);
 
 impl Node {
     /// Checks a caller's token or access key against the present accounts and revocations.
@@ -186,8 +188,18 @@ impl Node {
             return Honoured::All;
         };
         let Confirmation { when_cut_off, at_ms } = confirmation;
-        let is_recent = self.world.clock.monotonic() < Duration::from_millis(at_ms.load(Ordering::Relaxed)) + VALIDITY;
-        if is_recent { Honoured::All } else { *when_cut_off }
+        match self.world.clock.monotonic().saturating_sub(Duration::from_millis(at_ms.load(Ordering::Relaxed))) {
+            age if age < VALIDITY => Honoured::All,
+            age if age >= TRUST_MAX && self.control().has_baseline() && self.can_be_outvoted() => Honoured::None,
+            _ => *when_cut_off,
+        }
+    }
+
+    /// Returns whether the other regions can revoke access without this one.
+    fn can_be_outvoted(&self) -> bool {
+        let topology = self.topology();
+        let (voters, own) = (&topology.layout.control, topology.nodes_in(self.region.id));
+        2 * voters.iter().filter(|voter| own.contains(voter)).count() < voters.len()
     }
 }
 

@@ -21,6 +21,8 @@ pub struct Ledger {
     pub(super) uses: Mutex<PendingUses>,
     /// The warnings by action and resource. There are at most two for each sink, and one for backups.
     pub(super) warnings: Mutex<BTreeMap<(audit::Action, String), Warning>>,
+    /// The monotonic time at which each budget is full again. A flush drops the full ones.
+    pub(crate) budgets: Mutex<BTreeMap<(UserId, TenantId, TableId), std::time::Duration>>,
     /// Held during a flush, which adds to stored counts.
     pub(super) flushing: tokio::sync::Mutex<()>,
 }

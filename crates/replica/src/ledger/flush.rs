@@ -26,6 +26,8 @@ impl Node {
     /// Stores the warnings and counts of this node. After an error, the rest waits for the next call.
     pub async fn flush_ledger(&self) -> ApiResult<()> {
         let _flushing = self.ledger.flushing.lock().await;
+        let now = self.world.clock.monotonic();
+        self.ledger.budgets.lock().retain(|_, full_at| now < *full_at);
         if self.control().edition < since::REGISTERS {
             return Ok(());
         }

@@ -9,13 +9,13 @@ use crate::node::Node;
 use crate::platform::put;
 use api::ApiResult;
 use identity::role::Cover;
-use identity::{Action, Role, Session};
+use identity::{Account, Action, Role, Session};
 use machine::command::Condition;
 use machine::control::Control;
 use machine::control::platform::PROCESSING;
 use model::duration::DAY_MS;
 use model::limit::TRANSACTION_OPERATIONS_MAX;
-use model::{Table, TenantId};
+use model::{Table, Tenant, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum size of each set in memory. Further uses are noted after the next flush.
@@ -54,6 +54,19 @@ impl Node {
                 self.ledger.uses.lock().found.insert(found, now_ms / DAY_MS);
             }
         }
+    }
+
+    /// Returns whether a tenant holds no data yet: no account was ever let write any, and no table was used. Uses are
+    /// complete only for a tenant that is younger than the probes.
+    pub fn is_being_set_up(&self, control: &Control, tenant: &Tenant) -> bool {
+        let is_writer = |account: &Account| {
+            let granted = control.access.of(account.id).filter(|access| access.was_granted());
+            let granted = granted.flat_map(|access| control.access.signed_roles(access)).map(|role| &role.grant);
+            account.grants.iter().chain(granted).any(|grant| matches!(grant.role, Role::Agent | Role::Soc))
+        };
+        control.probe_tenant.is_some_and(|probes| probes < tenant.id)
+            && !control.accounts_in(tenant.id).any(|account| is_writer(account))
+            && matches!(self.first_json_record::<(Use, Days)>(PROCESSING, &prefix(tenant.id)), Ok(None))
     }
 
     /// Returns the uses of a tenant's tables: those that any node has stored, and the latest of this one.

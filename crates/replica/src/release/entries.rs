@@ -13,6 +13,7 @@ use audit::AuditEvent;
 use identity::role::Cover;
 use identity::{Action, FieldMask, Grant, Session};
 use machine::control::Control;
+use model::sensitive::Inspection;
 use model::{Table, TableId, TenantId};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -245,10 +246,12 @@ pub fn reads_all_tables(node: &Node, session: &Session) -> bool {
 /// Audits a page of entries for their tenants and for the one that the request names, and confirms the rights.
 ///
 /// Old and new values of records count as reads. Lists of keys do not, so that these entries cause no further ones.
-pub async fn release(gate: &Gate<'_>, entries: &[AuditEntry], named: Option<String>) -> ApiResult<()> {
+pub async fn release(gate: &Gate<'_>, entries: &mut [AuditEntry], named: Option<String>) -> ApiResult<()> {
+    let is_list = entries.len() > 1;
+    entries.iter_mut().for_each(|entry| _ = apply_budget(gate, entry, is_list));
     let mut tenants: BTreeSet<String> = named.into_iter().collect();
     let (mut with_values, mut shown) = (BTreeSet::<&str>::new(), Shown::default());
-    for entry in entries {
+    for entry in &*entries {
         let tenant = entry.event["tenant"].as_str();
         tenants.extend(tenant.map(str::to_owned));
         let Some(detail) = &entry.detail else { continue };
@@ -260,10 +263,34 @@ pub async fn release(gate: &Gate<'_>, entries: &[AuditEntry], named: Option<Stri
             shown.add((tenant, table, key), &format!("{}/{}", entry.log, entry.index), fields);
         }
     }
+
     gate.node.viewed_tenants(gate.who, "audit", tenants).await?;
     shown.release(gate, "audit").await?;
     let admission = Admission::of(gate.node, &gate.who.session);
     if with_values.into_iter().all(|tenant| admission.admits_values(tenant)) { Ok(()) } else { Err(rights_changed()) }
+}
+
+/// Withholds the values of a record beyond the reader's budget, and masks those in a list. The entry itself stays.
+fn apply_budget(gate: &Gate<'_>, entry: &mut AuditEntry, is_list: bool) -> Option<()> {
+    let (node, control, place) = (gate.node, gate.node.control(), Place::of(entry.event["resource"].as_str()?)?);
+    let tenant = control.tenants.get(control.tenant_ids.get(place.tenant)?).filter(|one| node.has_budgets(one.id))?;
+    let (detail, _) = entry.detail.as_mut().zip(place.key)?;
+    let fields: BTreeSet<String> = [&detail["old"], &detail["new"]]
+        .into_iter()
+        .filter_map(Value::as_object)
+        .flat_map(|values| values.keys().cloned())
+        .collect();
+    let table = tenant
+        .table_or_bucket(place.table)
+        .or_else(|| control.all_tables(tenant.id).find(|one| one.name == place.table));
+    if !fields.is_empty() && table.is_some_and(|table| node.take_budget(gate.who, (tenant, table), &fields, 1).is_err())
+    {
+        *detail = serde_json::json!({"withheld": "beyond your budget"});
+    } else if is_list && node.masks_lists(gate.who, tenant) && Inspection::except([]).json(detail) {
+        // With the salt, the masked values could be guessed from the entry's digest.
+        detail.as_object_mut()?.remove("salt");
+    }
+    Some(())
 }
 
 /// Audits a look at the leaves of a tile for their tenants. Verifying a log reads all its tiles, so a tenant gets one

@@ -1,7 +1,7 @@
 //! Exports: reads whose header `Holdfast-Recipient` says that the records leave for somebody else.
 //!
 //! The transfer is checked for the categories of the fields, the values are inspected, and the export is in the audit
-//! log before the response. A read without the header pays nothing.
+//! log before the response. A read without the header is charged to its budget.
 
 use crate::audit_log::record::described;
 use crate::auth::authorize::Target;
@@ -26,10 +26,15 @@ const UNNAMED: &str = "this tenant's records leave only for a registered recipie
 pub trait Exported: Serialize + Send + Sync {
     /// Masks them. Returns whether anything was masked.
     fn mask(&mut self, inspection: &mut Inspection) -> bool;
+
+    /// Returns the number of records that it counts as.
+    fn records(&self) -> u64 {
+        1
+    }
 }
 
 impl Node {
-    /// Exports fields of a table, if the request names a recipient.
+    /// Releases a list of a table's records: as an export, or else within the budget and masked for people.
     pub async fn export_table<T: Exported>(
         &self,
         who: &Who,
@@ -37,8 +42,32 @@ impl Node {
         fields: &[Field],
         items: &mut [T],
     ) -> ApiResult<()> {
+        self.mask_list(who, &target.tenant, items);
+        self.export_records(who, target, fields, items).await
+    }
+
+    fn mask_list<T: Exported>(&self, who: &Who, tenant: &Tenant, items: &mut [T]) {
+        if who.caller.recipient.is_none() && self.masks_lists(who, tenant) {
+            let mut inspection = Inspection::except([]);
+            items.iter_mut().for_each(|item| _ = item.mask(&mut inspection));
+        }
+    }
+
+    /// Like [`Self::export_table`], for a record that is opened by its key, and so masked only for a recipient.
+    pub async fn export_records<T: Exported>(
+        &self,
+        who: &Who,
+        target: &Target,
+        fields: &[Field],
+        items: &mut [T],
+    ) -> ApiResult<()> {
         if who.caller.recipient.is_none() {
-            return Ok(());
+            if !self.has_budgets(target.tenant.id) {
+                return Ok(());
+            }
+            let names = fields.iter().map(|field| field.name.clone()).collect();
+            let records = items.iter().map(Exported::records).sum();
+            return Box::pin(self.spend_budget(who, (&target.tenant, &target.table), &names, records)).await;
         }
         let fields = fields.iter().map(|field| (target.table.name.clone(), field.name.clone())).collect();
         Box::pin(self.export(who, &target.tenant, fields, items)).await
@@ -52,11 +81,12 @@ impl Node {
         record: Option<RecordView>,
     ) -> Option<RecordView> {
         let (target, mut record) = readable.zip(record)?;
-        self.export_table(who, target, &target.table.fields, std::slice::from_mut(&mut record)).await.ok()?;
+        self.export_records(who, target, &target.table.fields, std::slice::from_mut(&mut record)).await.ok()?;
         Some(record)
     }
 
     /// Exports items with these `fields`, each a table and a field, if the request names a recipient.
+    /// Otherwise the caller has charged them to their budgets.
     pub async fn export<T: Exported>(
         &self,
         who: &Who,
@@ -64,7 +94,10 @@ impl Node {
         fields: BTreeSet<(String, String)>,
         items: &mut [T],
     ) -> ApiResult<()> {
-        let Some(named) = who.caller.recipient.as_deref() else { return Ok(()) };
+        let Some(named) = who.caller.recipient.as_deref() else {
+            self.mask_list(who, tenant, items);
+            return Ok(());
+        };
         let (control, now_ms) = (self.control(), self.world.clock.wall_ms());
         // The names are those with which the request began, and may be of other fields by now.
         let category = |(table, field): &(String, String)| {
@@ -163,6 +196,10 @@ impl Exported for ChangeView {
 }
 
 impl Exported for Duplicate {
+    fn records(&self) -> u64 {
+        self.keys.len() as u64
+    }
+
     fn mask(&mut self, inspection: &mut Inspection) -> bool {
         let keys = self.keys.iter_mut().map(|key| inspection.text(key)).filter(|is_masked| *is_masked).count();
         mask_fields(&mut self.fields, inspection) || keys > 0

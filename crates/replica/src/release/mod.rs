@@ -6,8 +6,10 @@
 //! | hidden and restricted data is removed | [`mask`] | [`entries::EntryRights`], [`Admission`] |
 //! | the owner's log gets the read | [`crate::Node::record_read`] | [`Shown`] |
 //!
-//! The rules about bulk reads count the entries of the last step. Reads for a recipient also pass [`export`].
+//! The rules about bulk reads count the entries of the last step. Reads for a recipient also pass [`export`], and
+//! all others `budget`.
 
+mod budget;
 pub mod entries;
 pub mod export;
 mod gate;

@@ -34,6 +34,20 @@ impl Shown {
         listed.records.push(format!("{key}@{version}"));
     }
 
+    /// Charges the records to the budgets of their tables, unless they are exported.
+    pub async fn spend_budgets(&self, gate: &Gate<'_>) -> ApiResult<()> {
+        let control = gate.node.control();
+        for ((tenant, table), Listed { fields, records }) in &self.0 {
+            let Some(tenant) = control.tenant_ids.get(tenant).and_then(|id| control.tenants.get(id)) else { continue };
+            let found =
+                tenant.table_or_bucket(table).or_else(|| control.all_tables(tenant.id).find(|one| one.name == *table));
+            if let Some(table) = found.filter(|_| gate.who.caller.recipient.is_none()) {
+                gate.node.spend_budget(gate.who, (tenant, table), fields, records.len() as u64).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Commits one `record.query` about `tenants/T/tables/N/{route}` for each table to the log of its tenant, and then
     /// confirms the request's rights.
     pub async fn release(self, gate: &Gate<'_>, route: &str) -> ApiResult<()> {

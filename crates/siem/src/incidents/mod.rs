@@ -13,7 +13,7 @@ pub mod grouping;
 pub(crate) mod kinds;
 mod mutes;
 pub mod outbox;
-mod readiness;
+pub mod readiness;
 mod requests;
 pub mod routes;
 mod tasks;

@@ -1,31 +1,77 @@
 //! Checks that incidents would be noticed, reach people, and be reported in time. Findings name nobody.
 
 use super::Incidents;
-use super::escalation::policy::policy_document;
-use super::escalation::reach::unreached;
+use super::escalation::policy::{active_mutes, policy_document};
+use super::escalation::reach::{is_needed, unreached};
 use super::outbox::page::PAGE;
-use crate::rules::canary::RULE_OF_RECORDINGS;
+use crate::rules::canary::required;
 use api::ApiResult;
 use detection::Severity;
+use incidents::mute::Subject;
+use model::TenantId;
 use model::duration::MINUTE_MS;
+use pipeline::sink::{Notification, Topic};
 
 /// The time for which a sink for pages may fail before that counts.
 const WAITING_MS_MAX: u64 = MINUTE_MS;
 
+/// The observation that lists the ids of the tenants for which a required rule is silent. No tenant reads it.
+pub const SILENCED: &str = "silenced-tenants";
+/// The number of ids that fit into it. More fail the check for all tenants.
+const SILENCED_MAX: usize = 80;
+
 impl Incidents {
-    /// Checks that each required rule of this node alerts on canary events.
-    pub async fn check_rules(&self, has_recordings: bool) -> ApiResult<Result<String, String>> {
-        let rules = self.rules.borrow().rules.clone();
-        let mut silent = self.canaries.lock().await.silent(&self.node, rules).await?;
-        silent.retain(|name| has_recordings || *name != RULE_OF_RECORDINGS);
-        Ok(match silent.is_empty() {
-            true => Ok("each required rule alerts on canary events, and has a runbook".into()),
-            false => Err(format!("these rules are missing, silenced or without a runbook: {}", silent.join(", "))),
-        })
+    /// Checks that each required rule alerts on canary events, and is not muted. Also returns the text of [`SILENCED`].
+    pub async fn check_rules(&self, is_shadowed: bool) -> ApiResult<(Result<String, String>, String)> {
+        let (rules, control) = (self.rules.borrow().rules.clone(), self.node.control());
+        let mut silent = self.canaries.lock().await.silent(&self.node, rules.clone(), is_shadowed).await?;
+        for mute in active_mutes(&self.node)? {
+            let is_muted = |name: &&str| {
+                rules.header(name).is_some_and(|one| mute.subject == Subject::Rule(one.reference.id.clone()))
+            };
+            let tenant = mute.tenant.as_ref().and_then(|name| control.tenant_ids.get(&**name).copied());
+            silent
+                .entry(tenant.unwrap_or(TenantId::PLATFORM))
+                .or_default()
+                .extend(required(&self.node).filter(is_muted));
+        }
+        silent.retain(|_, names| !names.is_empty());
+        let finding = match silent.get(&TenantId::PLATFORM).or(silent.values().nth(SILENCED_MAX)) {
+            None => Ok("each required rule alerts on canary events, and has a runbook".into()),
+            Some(names) => Err(format!("these rules are missing, silenced or without a runbook: {}", names.join(", "))),
+        };
+        Ok((finding, Vec::from_iter(silent.keys().take(SILENCED_MAX).map(|id| id.get().to_string())).join(" ")))
+    }
+
+    /// Sends a test page through each sink that the policy needs. Returns whether all have taken it.
+    async fn send_test_pages(&self) -> ApiResult<bool> {
+        let config = policy_document(&self.node)?.and_then(|document| document.config().ok()).unwrap_or_default();
+        let at_ms = self.node.now_ms();
+        let page = Notification {
+            key: format!("test/{}/{at_ms}", self.node.region.name),
+            topic: Topic::Page,
+            tenant: "platform".into(),
+            at_ms,
+            severity: Severity::Informational,
+            subject: "Test page: nothing needs to be done".into(),
+            to: Vec::new(),
+            body: r#"{"test":true}"#.into(),
+        };
+        for sink in self.sinks.current().iter() {
+            // One failed request is no broken measure.
+            if is_needed(&config, &**sink)
+                && sink.test(&page).await.is_err()
+                && let Err(refused) = sink.test(&page).await
+            {
+                tracing::warn!(sink = sink.name(), ?refused, "a test page was not delivered");
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Checks the policy, and that the sinks for pages take what they are sent.
-    pub fn check_paging(&self) -> ApiResult<Result<String, String>> {
+    pub async fn check_paging(&self) -> ApiResult<Result<String, String>> {
         if self.has_rejected_pages()? {
             return Ok(Err("pages were not delivered, and nobody has replayed or deleted them".into()));
         }
@@ -35,6 +81,9 @@ impl Incidents {
             {
                 return Ok(Err("pages have been waiting for their sink for more than a minute".into()));
             }
+        }
+        if self.node.control().has_baseline() && !self.send_test_pages().await? {
+            return Ok(Err("a test page was not delivered".into()));
         }
         self.check_escalation()
     }

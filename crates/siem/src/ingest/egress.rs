@@ -90,7 +90,7 @@ impl Sink for CheckedSink {
             let mut one = match tenants.iter().find_map(|tenant| Some((tenant, self.refusal(&node, tenant)?))) {
                 None => notification.clone(),
                 Some((tenant, reason)) if is_page => {
-                    self.note_refusal(&node, tenant, &reason);
+                    self.note_unsent(&node, tenant, &reason);
                     without_content(notification)
                 }
                 Some((tenant, reason)) => {
@@ -108,12 +108,16 @@ impl Sink for CheckedSink {
         self.count(&node, outgoing);
         match refusal {
             Some((tenant, reason)) if outcome.is_ok() && taken == ready.len() => {
-                self.note_refusal(&node, &tenant, &reason);
+                self.note_unsent(&node, &tenant, &reason);
                 (taken, Err(Refused::Never(reason)))
             }
             _ => (taken, outcome),
         }
     }
+    async fn test(&self, page: &Notification) -> Result<(), Refused> {
+        self.sink.test(page).await
+    }
+
     fn bulk(&self) -> Option<&dyn Bulk> {
         self.sink.bulk().map(|_| self as &dyn Bulk)
     }
@@ -162,6 +166,14 @@ impl CheckedSink {
             None => {
                 control.needs_recipient(tenant).then(|| "the sink names no recipient: set its key `recipient`".into())
             }
+        }
+    }
+
+    /// Notes a refused notification. Those about setting a tenant up come before its agreement can.
+    fn note_unsent(&self, node: &Node, tenant: &str, reason: &str) {
+        let control = node.control();
+        if control.tenant(tenant).is_none_or(|tenant| !node.is_being_set_up(&control, tenant)) {
+            self.note_refusal(node, tenant, reason);
         }
     }
 

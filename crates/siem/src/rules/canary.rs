@@ -6,14 +6,16 @@ use detection::engine::{Detector, Effect, Input, Options};
 use detection::normalise::normalise;
 use detection::rules::RuleSet;
 use detection::{RawEvent, SourceKind};
+use model::TenantId;
 use model::duration::HOUR_MS;
 use replica::Node;
 use replica::wait::aside;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 /// The rule that a cluster needs only once a customer has a bucket. Rules from before recordings lack it.
-pub(crate) const RULE_OF_RECORDINGS: &str = "mass_download";
+const RULE_OF_RECORDINGS: &str = "mass_download";
 /// The factor by which an operator may raise a built-in threshold.
 const TUNING_MAX: usize = 10;
 
@@ -32,43 +34,86 @@ const REQUIRED: [(&str, &[Burst]); 8] = [
     (RULE_OF_RECORDINGS, &[("recording.listen", "success", 200)]),
 ];
 
-/// The last result. It counts for an hour, since a filter can depend on the time.
+/// The number of tenants whose events are tried in one call. The others follow in the next ones.
+const TENANTS_AT_ONCE: usize = 25;
+
+/// The last result for each tenant, with its time. It is renewed after an hour, since a filter can depend on the time.
 #[derive(Default)]
 pub(crate) struct Canaries {
     rules: Weak<RuleSet>,
-    at_ms: u64,
-    silent: Vec<&'static str>,
+    results: BTreeMap<TenantId, (u64, Vec<&'static str>)>,
 }
 
 impl Canaries {
-    /// Returns the required rules that raise no alert, or have no runbook.
-    pub async fn silent(&mut self, node: &Node, rules: Arc<RuleSet>) -> ApiResult<Vec<&'static str>> {
-        let (present, region, at_ms) = (Arc::downgrade(&rules), node.region.name.clone(), node.now_ms());
-        if !self.rules.ptr_eq(&present) || at_ms.abs_diff(self.at_ms) > HOUR_MS {
-            *self = Self { rules: present, at_ms, silent: aside(move || silent_rules(&rules, &region, at_ms)).await? };
+    /// Returns the required rules that raise no alert for a tenant, or have no runbook. While changed rules run
+    /// in shadow, the earlier ones are live, so their faults still count.
+    pub async fn silent(
+        &mut self,
+        node: &Node,
+        rules: Arc<RuleSet>,
+        is_shadowed: bool,
+    ) -> ApiResult<BTreeMap<TenantId, Vec<&'static str>>> {
+        let (control, region, now_ms) = (node.control(), node.region.name.clone(), node.now_ms());
+        if !std::mem::replace(&mut self.rules, Arc::downgrade(&rules)).ptr_eq(&self.rules) {
+            self.results.values_mut().for_each(|(at_ms, _)| *at_ms = 0);
         }
-        Ok(self.silent.clone())
+        let tried_ms = |id: TenantId| self.results.get(&id).map_or(0, |(at_ms, _)| *at_ms);
+        let is_held = |id: TenantId| is_shadowed && self.results.get(&id).is_some_and(|(_, silent)| !silent.is_empty());
+        let mut due: Vec<_> = control
+            .tenants
+            .values()
+            .filter(|one| now_ms.abs_diff(tried_ms(one.id)) > HOUR_MS && !is_held(one.id))
+            .cloned()
+            .collect();
+        due.sort_by_key(|tenant| tried_ms(tenant.id));
+        due.truncate(TENANTS_AT_ONCE);
+        if !due.is_empty() {
+            let results = move || {
+                Vec::from_iter(
+                    due.iter().map(|one| (one.id, (now_ms, silent_rules(&rules, (&region, &one.name), now_ms)))),
+                )
+            };
+            self.results.extend(aside(results).await?);
+        }
+        let needed: Vec<_> = required(node).collect();
+        Ok(self
+            .results
+            .iter()
+            .map(|(id, (_, silent))| (*id, silent.iter().copied().filter(|name| needed.contains(name)).collect()))
+            .collect())
     }
 }
 
-fn silent_rules(rules: &Arc<RuleSet>, region: &str, now_ms: u64) -> Vec<&'static str> {
+/// Returns the names of the rules that this cluster needs.
+pub(crate) fn required(node: &Node) -> impl Iterator<Item = &'static str> {
+    let has_recordings = node.control().has_recordings();
+    REQUIRED.into_iter().map(|(name, _)| name).filter(move |name| has_recordings || *name != RULE_OF_RECORDINGS)
+}
+
+fn silent_rules(rules: &Arc<RuleSet>, place: (&str, &str), now_ms: u64) -> Vec<&'static str> {
     let works = |name: &str, bursts: &[Burst]| {
         rules.header(name).filter(|header| header.runbook.is_some()).is_some_and(|header| {
-            let mut effects =
-                [1, TUNING_MAX].into_iter().flat_map(|factor| play(rules, bursts, factor, region, now_ms));
+            let mut effects = [1, TUNING_MAX].into_iter().flat_map(|factor| play(rules, bursts, factor, place, now_ms));
             effects.any(|effect| matches!(effect, Effect::Alert(alert) if alert.rule.id == header.reference.id))
         })
     };
     REQUIRED.into_iter().filter(|(name, bursts)| !works(name, bursts)).map(|(name, _)| name).collect()
 }
 
-fn play(rules: &Arc<RuleSet>, bursts: &[Burst], factor: usize, region: &str, mut now_ms: u64) -> Vec<Effect> {
+fn play(
+    rules: &Arc<RuleSet>,
+    bursts: &[Burst],
+    factor: usize,
+    (region, tenant): (&str, &str),
+    mut now_ms: u64,
+) -> Vec<Effect> {
     let (mut detector, mut effects) = (Detector::new(Arc::clone(rules), Options::default()), Vec::new());
     for (action, outcome, _) in bursts.iter().flat_map(|burst| std::iter::repeat_n(burst, burst.2 * factor)) {
         now_ms += 1;
         let entry = json!({
-            "time_ms": now_ms, "region": region, "action": action, "outcome": outcome, "tenant": "canary",
-            "user": "canary", "address": "192.0.2.1", "resource": format!("tenants/canary/tables/calls/records/{now_ms}"),
+            "time_ms": now_ms, "region": region, "action": action, "outcome": outcome, "tenant": tenant,
+            "user": "canary", "address": "192.0.2.1",
+            "resource": format!("tenants/{tenant}/tables/calls/records/{now_ms}"),
         });
         let bytes = entry.to_string().into();
         if let Ok(event) =
@@ -93,7 +138,7 @@ mod tests {
         );
         let (rules, refused) = RuleSource::pack().with_exceptions(vec![("one.yml".into(), filter)]).load().unwrap();
         assert!(refused.is_empty(), "{refused:?}");
-        silent_rules(&Arc::new(rules), "eu", 1_800_000_000_000)
+        silent_rules(&Arc::new(rules), ("eu", "acme"), 1_800_000_000_000)
     }
 
     #[test]
@@ -102,6 +147,6 @@ mod tests {
         assert_eq!(silent_with("record_read", "resources.name|endswith: '0'"), [""; 0]);
         assert_eq!(silent_with("api_login_succeeded", "time|gte: 0"), ["api_brute_force_succeeded"]);
         assert_eq!(silent_with("measure_broken_event", "cloud.region: eu"), ["measure_broken"]);
-        assert_eq!(silent_rules(&Arc::default(), "eu", 0).len(), REQUIRED.len());
+        assert_eq!(silent_rules(&Arc::default(), ("eu", "acme"), 0).len(), REQUIRED.len());
     }
 }

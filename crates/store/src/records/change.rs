@@ -196,11 +196,10 @@ impl Records {
         let fields = target.tenant.tables.iter().filter(|known| known.id == table).flat_map(|known| &known.fields);
         let floors = fields.filter(|field| target.rule(field.id).is_some_and(|rule| rule.is_floor(field.merge)));
         let indexes = target.details.iter().flat_map(|details| &details.indexes);
-        let kept_ms =
-            control.retention.tables.get(&(tenant, table)).filter(|_| !control.retention.holds.contains_key(&tenant));
+        let kept_ms = control.retention_ms(tenant, table).filter(|_| !control.retention.holds.contains_key(&tenant));
         // The clock of the home region may be ahead of this one.
         let before =
-            |kept_ms: &u64| Hlc::new((self.node.world.clock.wall_ms() + SKEW_MS_MAX).saturating_sub(*kept_ms), 0);
+            |kept_ms: u64| Hlc::new((self.node.world.clock.wall_ms() + SKEW_MS_MAX).saturating_sub(kept_ms), 0);
         KnownTable {
             version: target.table.version,
             floors: floors.map(|field| field.id).collect(),

@@ -41,6 +41,7 @@ impl Records {
             shown.add((tenant.name.as_str(), table.as_str(), key.as_str()), &lost_ms.to_string(), field);
         }
         let fields = conflicts.iter().filter_map(|one| Some((one.table.clone(), one.field.clone()?))).collect();
+        shown.spend_budgets(&gate).await?;
         self.node.export(who, &tenant, fields, &mut conflicts).await?;
         shown.release(&gate, "conflicts").await?;
         Ok(ConflictList { conflicts, next })

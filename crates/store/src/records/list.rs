@@ -69,7 +69,8 @@ impl Records {
         let asked = Asked::parse(range)?;
         let bases = [Basis::table(target), fields_basis(target, &asked.names())];
         let after = range.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
-        if after.is_some() && range.filter.is_none() && range.prefix.as_deref().is_none_or(str::is_empty) {
+        let is_whole = range.filter.is_none() && range.prefix.as_deref().is_none_or(str::is_empty);
+        if after.is_some() && is_whole && !self.node.has_budgets(target.tenant.id) {
             self.node.require_recipient(who, &target.tenant).await?;
         }
         let wanted = requested_fields(target, options)?;

@@ -161,7 +161,10 @@ impl Records {
         reading.require_schema(&found.records).await?;
         let view = found.records.iter().find_map(|(key, record)| view(target, &wanted, options.values, key, record));
         let mut value = view.ok_or(Problem::not_found("record"))?;
-        self.node.export_table(who, target, &wanted, std::slice::from_mut(&mut value)).await?;
+        // A data subject gets all of their own records.
+        if !options.is_for_subject || who.caller.recipient.is_some() {
+            self.node.export_records(who, target, &wanted, std::slice::from_mut(&mut value)).await?;
+        }
         Ok(Read { value, token: self.sign(target.tenant.id, found.vector)? })
     }
 

@@ -83,6 +83,12 @@ impl Records {
         for source in &sources {
             self.audit_report(&source.target, self.sql_draft(who, source, returned)).await?;
         }
+        // An error can quote values too, and is no export.
+        for Source { target, fields, count } in &sources {
+            if who.caller.recipient.is_none() || answer.is_err() {
+                self.node.spend_budget(who, (&tenant, &target.table), fields, returned.min(*count)).await?;
+            }
+        }
         for reading in &mut readings {
             if !reading.is_current().await? {
                 return Err(rights_changed());

@@ -45,8 +45,8 @@ impl<'a> Expiry<'a> {
             return Some(END_OF_TIME);
         }
         // Recordings have locks, so their own collector applies the period of a bucket.
-        let period_ms = control.retention.tables.get(&(tenant, table)).filter(|_| !control.is_bucket(tenant, table))?;
-        Some(Hlc::new(self.now_ms.saturating_sub(*period_ms), 0))
+        let period_ms = control.retention_ms(tenant, table).filter(|_| !control.is_bucket(tenant, table))?;
+        Some(Hlc::new(self.now_ms.saturating_sub(period_ms), 0))
     }
 
     /// Deletes the records in `keys` that have expired, unless a region does not confirm the fence.

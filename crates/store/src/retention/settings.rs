@@ -58,11 +58,16 @@ impl Retention {
             default_seconds: kept.default_ms() / 1_000,
             least_seconds: self.least_ms(kept) / 1_000,
         });
-        let table = |((tenant, table), ms): (&(TenantId, model::TableId), &u64)| {
-            let tenant = control.tenants.get(tenant)?;
-            let table = tenant.tables.iter().find(|known| known.id == *table)?;
+        let table = |tenant: &model::Tenant, table: &Table| {
+            let ms = control.retention_ms(tenant.id, table.id)?;
             let (days, seconds) = (Some(ms.div_ceil(DAY_MS)), (ms % DAY_MS > 0).then_some(ms / 1_000));
-            Some(TableView { tenant: tenant.name.clone(), table: table.name.clone(), days, seconds })
+            Some(TableView {
+                tenant: tenant.name.clone(),
+                table: table.name.clone(),
+                days,
+                seconds,
+                agreed: !retention.tables.contains_key(&(tenant.id, table.id)),
+            })
         };
         let hold = |(tenant, reason): (&TenantId, &String)| {
             let tenant = control.tenants.get(tenant)?;
@@ -70,7 +75,11 @@ impl Retention {
         };
         RetentionView {
             logs: logs.collect(),
-            tables: retention.tables.iter().filter_map(table).collect(),
+            tables: control
+                .tenants
+                .values()
+                .flat_map(|tenant| tenant.tables.iter().filter_map(|one| table(tenant, one)))
+                .collect(),
             holds: retention.holds.iter().filter_map(hold).collect(),
         }
     }
@@ -95,14 +104,19 @@ impl Retention {
             });
             add(format!("logs.{name}"), change);
         }
-        for (index, TableView { tenant, table, days, seconds }) in request.tables.into_iter().enumerate() {
+        for (index, TableView { tenant, table, days, seconds, .. }) in request.tables.into_iter().enumerate() {
             let owner = control.tenant(&tenant).filter(|owner| owner.id != TenantId::PLATFORM);
             let found: Option<(TenantId, &Table)> =
                 owner.and_then(|owner| Some((owner.id, owner.table_or_bucket(&table)?)));
             let least_ms = self.least_ms(Kept::DroppedTables);
             let ms =
                 seconds.map(|seconds| seconds.saturating_mul(1_000)).or(days.map(|days| days.saturating_mul(DAY_MS)));
+            let bound = found.filter(|(tenant, _)| control.binds(*tenant, model::register::safeguard::RETENTION));
+            let agreed_ms = bound.and_then(|(tenant, table)| control.agreed_ms(tenant, table.id)).unwrap_or(u64::MAX);
             let change = match (found, ms) {
+                _ if ms.unwrap_or(u64::MAX) > agreed_ms => {
+                    Err(format!("the tenant's agreement allows {} days at most", agreed_ms / DAY_MS))
+                }
                 (None, _) => Err(format!("there is no table '{table}' of '{tenant}'")),
                 (Some(_), Some(ms)) if !(least_ms..=DAYS_MAX * DAY_MS).contains(&ms) => {
                     Err(format!("1 to {DAYS_MAX} days"))

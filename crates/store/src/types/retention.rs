@@ -44,6 +44,9 @@ pub struct TableRetention {
     #[schema(minimum = 1)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seconds: Option<u64>,
+    /// Whether the table has no period of its own, and this is that of the tenant's agreement. A change ignores it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub agreed: bool,
 }
 
 /// A legal hold.

@@ -213,6 +213,8 @@ class AccessWish(TypedDict):
     """The group."""
     purpose: str
     """The purpose, one of the group's."""
+    service_account: NotRequired[str | None]
+    """The service account that a new request is for. Only its owner can name it."""
     until_ms: int
     """The time at which the access ends."""
     why: str
@@ -1035,6 +1037,8 @@ class UserView(TypedDict):
     """The address for notifications about access."""
     grants: list[Grant]
     """The roles of the user."""
+    group_roles: NotRequired[list[str]]
+    """The roles that the account has as a member of groups."""
     left: bool
     """Whether the person has left, so that the account has ended permanently."""
     login: str
@@ -1248,6 +1252,8 @@ class DrillReport(TypedDict):
     """The number of acknowledged writes that were lost."""
     passed: bool
     """Whether there was such a run, and each met the drill's own targets and checks."""
+    program: NotRequired[str | None]
+    """The SHA-256 of the program, as that tester has signed it."""
     rpo_ms: int
     """The time in which acknowledged writes were lost, in milliseconds."""
     rto_ms: int
@@ -1258,6 +1264,8 @@ class DrillReport(TypedDict):
     """The name of the scenario, such as `region-kill`."""
     sha256: str
     """The SHA-256 of the report, in hexadecimal."""
+    tester: NotRequired[str | None]
+    """The registered tester that has signed the report."""
 
 
 class DrillView(TypedDict):
@@ -4843,6 +4851,8 @@ class TableList(TypedDict):
 class TableRetention(TypedDict):
     """The time after which a table's records are deleted."""
 
+    agreed: NotRequired[bool]
+    """Whether the table has no period of its own, and this is that of the tenant's agreement. A change ignores it."""
     days: NotRequired[int | None]
     """The number of days after the last change of a record; none keeps records until somebody deletes them."""
     seconds: NotRequired[int | None]

@@ -157,9 +157,17 @@ impl Writer<'_> {
             Some(_) => format!("\n[metrics]\n# Scrapers send it over HTTPS.\ntoken = \"{METRICS_TOKEN}\"\n"),
             None => String::new(),
         };
+        let archive = self.safe.map_or("", |_| "\n[archive]\nretention_days = [1096, 1096, 1096, 1096]\n");
         write_text(
             &folder.join("node.toml"),
-            &config("init", member, (shared, &there), has_pack && self.safe.is_none(), "", &(metrics + rules)),
+            &config(
+                "init",
+                member,
+                (shared, &there),
+                has_pack && self.safe.is_none(),
+                "",
+                &(metrics + archive + rules),
+            ),
         )
     }
 }

@@ -4,6 +4,8 @@ use super::options::Init;
 use crate::terminal::prompt;
 use anyhow::{Context as _, Result, ensure};
 use backup::cipher::Identities;
+use model::cluster::{Cluster, Environment};
+use model::topology::COPIES;
 use node::settings::files::{Files, ROOT};
 use std::io::IsTerminal as _;
 use std::path::{PathBuf, absolute};
@@ -60,6 +62,18 @@ impl Safe {
         Ok(Self { root_keys, to, bucket, private_key, public_key })
     }
 
+    /// Refuses a cluster for production that could never meet the baseline.
+    pub fn check(&self, cluster: &Cluster) -> Result<()> {
+        if cluster.environment == Environment::Production {
+            ensure!(
+                cluster.regions.iter().all(|region| region.nodes.len() >= COPIES),
+                "--safe: production needs three nodes in each region"
+            );
+            ensure!(!self.bucket.is_empty(), "--backup-to: production needs s3://BUCKET/PREFIX, with an object lock");
+        }
+        Ok(())
+    }
+
     pub fn settings(&self) -> Result<Files> {
         let (Self { bucket, public_key, .. }, to) = (self, Value::from(self.to.as_str()));
         let zone = Identities::parse(&self.private_key)?.signing_key().verifying_key().to_base64();
@@ -74,7 +88,8 @@ impl Safe {
     pub fn zone(&self, signers: &str) -> String {
         let (from, bucket) = (Value::from(self.to.as_str()), &self.bucket);
         format!(
-            "zone = \"backup\"\nidentity = \"backup.key\"\ndata = \"data\"\nfrom = {from}\n{bucket}\n[regions]\n{signers}"
+            "zone = \"backup\"\nsite = \"vault\"\nidentity = \"backup.key\"\ndata = \"data\"\n\
+             from = {from}\n{bucket}\n[regions]\n{signers}"
         )
     }
 }

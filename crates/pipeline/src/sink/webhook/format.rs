@@ -106,6 +106,7 @@ fn pagerduty(notification: &Notification, routing_key: &str) -> Value {
         (Topic::Incident, _) if details["unmapped"]["merged_into"].is_string() => "resolve",
         (Topic::Incident, Some(4 | 5)) => "resolve",
         (Topic::Incident, Some(2 | 3)) => "acknowledge",
+        (Topic::Page, _) if details["test"] == true => "resolve",
         _ => "trigger",
     };
     let dedup_key = dedup_key(notification, &details);
@@ -242,6 +243,14 @@ mod tests {
             let event = pagerduty(&notice(topic, key, "Brute force", &body), "R");
             assert_eq!((&event["event_action"], &event["dedup_key"]), (&json!(action), &json!("incident/7")), "{key}");
         }
+    }
+
+    #[test]
+    fn a_test_page_triggers_nothing() {
+        assert_eq!(
+            pagerduty(&notice(Topic::Page, "test/eu/1", "Test", &json!({"test": true})), "R")["event_action"],
+            "resolve"
+        );
     }
 
     #[test]

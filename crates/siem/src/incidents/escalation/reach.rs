@@ -22,6 +22,18 @@ pub(crate) fn unreached(config: &EscalationConfig, sinks: &[Arc<dyn Sink>]) -> V
     found
 }
 
+/// Returns whether a sink pages any contact.
+pub(crate) fn is_needed(config: &EscalationConfig, sink: &dyn Sink) -> bool {
+    let is_served = |policy: &Policy| {
+        config
+            .reaches(policy)
+            .into_iter()
+            .flat_map(|(_, channel)| probes(policy, &channel))
+            .any(|probe| sink.wants(&probe))
+    };
+    sink.can_page() && config.policies.iter().any(is_served)
+}
+
 fn channel_name(channel: &Channel) -> &'static str {
     match channel {
         Channel::Email { .. } => "mail",

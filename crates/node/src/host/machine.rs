@@ -1,0 +1,188 @@
+//! Examines this node's machine: its kernel settings, its sensors, the place of its root key, and a peer's firewall.
+
+use crate::config::{Config, RootKeyLocation};
+use anyhow::Context as _;
+use audit::bia::CLOSED_PORT;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::Duration;
+use tokio::net::{TcpStream, UdpSocket};
+
+/// The thing that holds, or the thing that does not.
+pub(super) type Finding = Result<String, String>;
+
+/// The settings of a hardened kernel, each with its safe values.
+const KERNEL: [(&str, &[i64]); 8] = [
+    ("fs.protected_hardlinks", &[1]),
+    ("fs.protected_symlinks", &[1]),
+    ("fs.suid_dumpable", &[0, 2]),
+    ("kernel.dmesg_restrict", &[1]),
+    ("kernel.kptr_restrict", &[1, 2]),
+    ("kernel.randomize_va_space", &[2]),
+    ("net.ipv4.conf.all.accept_redirects", &[0]),
+    ("net.ipv4.tcp_syncookies", &[1, 2]),
+];
+/// The size of a file that may have a key, and the number of files of a folder that are searched.
+const KEY_BYTES_MAX: u64 = 64 << 10;
+const FILES_MAX: usize = 1_000;
+/// The silence after which a connection counts as dropped. It covers two repetitions of the first packet.
+const DROPPED_AFTER: Duration = Duration::from_secs(4);
+
+/// Compares the files below `/proc/sys` with the baseline.
+pub(super) fn kernel(root: &Path) -> Finding {
+    let weak = KERNEL
+        .iter()
+        .filter(|(name, safe)| number(&root.join(name.replace('.', "/"))).is_none_or(|value| !safe.contains(&value)));
+    match Vec::from_iter(weak.map(|(name, safe)| format!("{name}={}", safe[0]))).as_slice() {
+        [] => Ok(format!("the kernel has all {} settings of the baseline", KERNEL.len())),
+        weak => Err(format!("the kernel lacks {}", weak.join(", "))),
+    }
+}
+
+/// Reads the sensors below `/sys/class/hwmon`. Alarms of fans and voltages do not count: unused inputs raise them too.
+pub(super) fn sensors(root: &Path) -> Finding {
+    let mut count = 0;
+    for file in fs::read_dir(root)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .flat_map(|chip| fs::read_dir(chip.path()))
+        .flatten()
+        .flatten()
+    {
+        let name = file.file_name().to_string_lossy().into_owned();
+        let Some(sensor) = name.strip_suffix("_input").filter(|sensor| sensor.starts_with("temp")) else { continue };
+        let read =
+            |kind: &str| number(&file.path().with_file_name(format!("{sensor}_{kind}"))).filter(|value| *value > 0);
+        let Some((value, limit)) = read("input").zip(read("crit").or_else(|| read("max"))) else { continue };
+        if value >= limit {
+            return Err(format!("a sensor has reached its limit of {} °C", limit / 1_000));
+        }
+        count += 1;
+    }
+    Ok(match count {
+        0 => "the machine shows no sensors, so only those of its site count".into(),
+        _ => format!("sensors of the machine, all below their limits: {count}"),
+    })
+}
+
+fn number(path: &Path) -> Option<i64> {
+    fs::read_to_string(path).ok()?.trim().parse().ok()
+}
+
+pub(super) fn root_key(config: &Config) -> io::Result<Finding> {
+    Ok(match &config.keys.root {
+        None => Err("the node has no root key".into()),
+        Some(RootKeyLocation::Command(_)) => Ok("a command fetches the root key".into()),
+        Some(RootKeyLocation::File(path)) => match path.metadata() {
+            Ok(key) if key.dev() == config.data.metadata()?.dev() => {
+                Err("the root key is on the disk of the data".into())
+            }
+            Ok(key) if key.mode() & 0o007 != 0 => Err("every program of the machine may read the root key".into()),
+            Ok(_)
+                if fs::read_to_string(path)
+                    .is_ok_and(|key| has_file(config, path, &|text| text.contains(key.trim()))) =>
+            {
+                Err("a copy of the root key is beside the data or the configuration".into())
+            }
+            Ok(_) => Ok("the root key is on another file system than the data".into()),
+            Err(error) => Err(format!("the root key cannot be read: {}", error.kind())),
+        },
+    })
+}
+
+/// Searches the small files in the folders of the data and the configuration, and in their subfolders, apart from one.
+pub(super) fn has_file(config: &Config, except: &Path, is_sought: &dyn Fn(&str) -> bool) -> bool {
+    // A file that the node cannot read gives it no key.
+    let list =
+        |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten().take(FILES_MAX).map(|entry| entry.path());
+    let top = list(&config.data).chain(list(&config.path.with_file_name(".")));
+    let all = top.flat_map(|path| list(&path).chain([path.clone()]));
+    // Closing a lock file would release this process's lock on it. Those are empty.
+    let small =
+        all.filter(|path| path.metadata().is_ok_and(|one| one.is_file() && (1..=KEY_BYTES_MAX).contains(&one.len())));
+    small
+        .filter(|path| path.canonicalize().ok() != except.canonicalize().ok())
+        .flat_map(fs::read_to_string)
+        .any(|text| is_sought(&text))
+}
+
+/// Returns whether every user of the machine can enter a folder.
+pub(super) fn is_public(folder: &Path) -> bool {
+    folder
+        .canonicalize()
+        .is_ok_and(|path| path.ancestors().all(|one| one.metadata().is_ok_and(|one| one.mode() & 0o001 != 0)))
+}
+
+/// Tries a port of a running peer to which no flow leads. Only a firewall leaves that unanswered.
+pub(super) async fn firewall(peer: IpAddr) -> anyhow::Result<Finding> {
+    // A drop by this machine's own rules would look the same in TCP, but is an error in UDP.
+    let any: IpAddr = if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).await?;
+    socket.connect((peer, CLOSED_PORT)).await?;
+    socket.send(&[]).await.context("load the present rules of `holdfast bia firewall`")?;
+    match tokio::time::timeout(DROPPED_AFTER, TcpStream::connect((peer, CLOSED_PORT))).await {
+        Err(_) => Ok(Ok("a peer's connection to a port without a flow was dropped".into())),
+        Ok(Err(error)) if error.kind() != ErrorKind::ConnectionRefused => Err(error.into()),
+        Ok(_) => Ok(Err("a peer reaches a port without a flow, so no firewall drops it".into())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write(root: &Path, name: &str, value: i64) {
+        fs::create_dir_all(root.join(name).parent().unwrap()).unwrap();
+        fs::write(root.join(name), format!("{value}\n")).unwrap();
+    }
+
+    #[tokio::test]
+    async fn open_ports_and_firewalls_are_seen_in_a_network_of_its_own() {
+        use std::process::Command;
+        if std::env::var_os("IN_NAMESPACE").is_none() {
+            let mut inner = Command::new("unshare");
+            let inner = inner
+                .arg("-rn")
+                .arg(std::env::current_exe().unwrap())
+                .arg("open_ports_and_firewalls")
+                .env("IN_NAMESPACE", "1")
+                .output()
+                .unwrap();
+            return assert!(String::from_utf8_lossy(&inner.stdout).contains(" 1 passed"), "{inner:?}");
+        }
+        let run = |line: &str| assert!(Command::new("sh").args(["-c", line]).status().unwrap().success(), "{line}");
+        let drop_in = |hook| {
+            run(&format!("nft 'table inet t {{ chain {hook} {{ type filter hook {hook} priority 0; drop; }}; }}'"))
+        };
+        let (ports, peer) = (crate::host::listeners::of_machine, Ipv4Addr::LOCALHOST.into());
+        run("ip link set lo up");
+        let _open = ["127.0.0.1:25", "0.0.0.0:23"].map(|address| std::net::TcpListener::bind(address).unwrap());
+        let telnet = audit::bia::Port { protocol: audit::bia::Protocol::Tcp, number: 23 };
+        assert!(ports(&[]).unwrap().is_err() && ports(&[telnet]).unwrap().is_ok());
+        assert!(firewall(peer).await.unwrap().is_err());
+        drop_in("input");
+        assert!(firewall(peer).await.unwrap().is_ok());
+        drop_in("output");
+        assert!(firewall(peer).await.is_err(), "its own rules say nothing about the peer");
+    }
+
+    #[test]
+    fn a_weak_kernel_setting_and_a_hot_sensor_are_found() {
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path();
+        assert!(kernel(root).is_err());
+        KERNEL.iter().for_each(|(name, safe)| write(root, &name.replace('.', "/"), safe[0]));
+        assert!(kernel(root).is_ok());
+        write(root, "kernel/randomize_va_space", 0);
+        assert_eq!(kernel(root).unwrap_err(), "the kernel lacks kernel.randomize_va_space=2");
+        write(root, "hwmon0/temp1_crit", 95_000);
+        write(root, "hwmon0/temp1_input", 94_999);
+        assert!(sensors(root).unwrap().ends_with(": 1"));
+        write(root, "hwmon0/temp1_input", 95_000);
+        assert!(sensors(root).unwrap_err().contains("95 °C"));
+    }
+}

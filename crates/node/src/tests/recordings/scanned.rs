@@ -1,0 +1,52 @@
+//! Uploads through a real ClamAV daemon, with signatures of this test's own.
+
+use super::*;
+
+#[tokio::test]
+async fn only_uploads_that_the_scanner_has_cleared_become_versions() {
+    let folder = tempfile::tempdir().unwrap();
+    let (root, socket) = (folder.path().display(), folder.path().join("clamd"));
+    let signatures = ["forbidden tune", "EICAR-STANDARD"].map(|text| format!("Made.Up:0:*:{}\n", hex::encode(text)));
+    std::fs::write(folder.path().join("own.ndb"), signatures.concat()).unwrap();
+    let config = format!("Foreground yes\nLocalSocket {root}/clamd\nDatabaseDirectory {root}\nStreamMaxLength 6M\n");
+    std::fs::write(folder.path().join("conf"), config).unwrap();
+    let mut command = tokio::process::Command::new("/usr/sbin/clamd");
+    command.arg(format!("--config-file={root}/conf")).stdout(std::process::Stdio::null()).kill_on_drop(true);
+    let mut daemon = command.spawn().expect("./dev test installs clamav-daemon");
+
+    let pbx = Exchange::start(1, BucketSettings::default()).await;
+    let (topic, who, bucket) = (pbx.topic(0), &pbx.agents[0], pbx.open(0, Action::RecordWrite).await);
+    assert!(topic.test_scanner().await.is_err());
+    topic.scanner.set(socket).unwrap();
+    until("the scanner finds the test file", async || topic.test_scanner().await.ok()).await;
+    let refusal = async |bytes: &[u8]| {
+        topic
+            .put(who, &bucket, named("call"), &Precondition::Nothing, pbx.send(&bucket, bytes).await)
+            .await
+            .unwrap_err()
+            .to_string()
+    };
+    pbx.put(named("call"), b"a harmless tune").await;
+    assert!(refusal(b"a forbidden tune").await.contains("found Made.Up"));
+    assert!(refusal(&vec![1; 8 << 20]).await.contains("StreamMaxLength"));
+
+    let (upload, mut listed) = (topic.begin_upload(who, &bucket, named("call")).await.unwrap(), Vec::new());
+    for (number, bytes) in [(1, [&vec![1; 5 << 20], &b"forbidden"[..]].concat()), (2, b" tune".to_vec())] {
+        let part = topic.put_part(who, &bucket, (&upload, number), None, pbx.send(&bucket, &bytes).await).await;
+        listed.push((number, hex::encode(part.unwrap().md5)));
+    }
+    let parts = topic.assemble(&bucket, "call", &upload.id.to_string(), &listed).await.unwrap();
+    let whole = topic.complete(who, &bucket, parts, None, &Precondition::Nothing).await;
+    assert!(whole.unwrap_err().to_string().contains("found Made.Up"));
+
+    daemon.kill().await.unwrap();
+    assert!(
+        topic.test_scanner().await.is_err()
+            && matches!(
+                topic.put(who, &bucket, named("call"), &Precondition::Nothing, pbx.send(&bucket, b"x").await).await,
+                Err(Error::Problem(api::Problem::Unavailable { .. }))
+            )
+    );
+    assert_eq!(pbx.get(0, "call").await.unwrap(), b"a harmless tune");
+    pbx.stop().await;
+}

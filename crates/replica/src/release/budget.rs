@@ -1,0 +1,102 @@
+//! Budgets: the records of a table that a grant may read without naming a recipient. Like quotas, they count on each
+//! node, in memory.
+
+use crate::node::Node;
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::Who;
+use identity::Action;
+use identity::rights::Held;
+use identity::role::Cover;
+use machine::control::Control;
+use model::register::{kind, safeguard};
+use model::{Table, Tenant, TenantId, UserId};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The time in which a spent budget refills.
+const PERIOD: Duration = Duration::from_secs(600);
+/// The budget without an entry: ten pages of the console at once, and one more each minute.
+const RECORDS: u32 = 500;
+/// The highest budget of a person, so that no entry turns the safeguard off.
+const PERSON_RECORDS_MAX: u32 = 10 * RECORDS;
+
+impl Node {
+    /// Returns whether reads of a tenant's records have budgets. Without an agreement it has no recipients either.
+    pub fn has_budgets(&self, tenant: TenantId) -> bool {
+        let control = self.control();
+        control.binds(tenant, safeguard::BUDGETS) && control.needs_instructions(tenant)
+    }
+
+    /// Returns whether a session's lists are masked. Applications get true values, because they write them back.
+    pub(super) fn masks_lists(&self, who: &Who, tenant: &Tenant) -> bool {
+        self.has_budgets(tenant.id) && self.control().profile(who.session.user()).program.is_none()
+    }
+
+    /// Like [`Self::spend_budget`], with the size of the budget in place of a refusal.
+    pub(super) fn take_budget(
+        &self,
+        who: &Who,
+        (tenant, table): (&Tenant, &Table),
+        fields: &BTreeSet<String>,
+        records: u64,
+    ) -> Result<(), u32> {
+        let (user, now) = (who.session.user(), self.world.clock.monotonic());
+        let budget = budget(&self.control(), user, (tenant.id, table), fields, self.world.clock.wall_ms());
+        let mut all = self.ledger.budgets.lock();
+        let full_at = all.entry((user, tenant.id, table.id)).or_default();
+        let next = now.max(*full_at) + PERIOD * u32::try_from(records).unwrap_or(u32::MAX) / budget;
+        (next <= now + PERIOD).then(|| *full_at = next).ok_or(budget)
+    }
+
+    /// Takes records with these fields from the session's budget for a table, or refuses the read.
+    pub async fn spend_budget(
+        &self,
+        who: &Who,
+        (tenant, table): (&Tenant, &Table),
+        fields: &BTreeSet<String>,
+        records: u64,
+    ) -> ApiResult<()> {
+        if records == 0 || !self.has_budgets(tenant.id) {
+            return Ok(());
+        }
+        let Err(budget) = self.take_budget(who, (tenant, table), fields, records) else { return Ok(()) };
+        let detail = format!(
+            "this read exceeds your budget of {budget} records of {} in ten minutes: read fewer, wait, or have an \
+             administrator raise it; exports of tables to a registered recipient need none",
+            table.name
+        );
+        let resource = format!("tenants/{}/tables/{}/budget", tenant.name, table.name);
+        Err(Box::pin(self.deny(who, resource, "not-instructed", Problem::NotInstructed { detail })).await)
+    }
+}
+
+/// Returns the budget for reading fields together. Each has that of its best grant, so a large budget for harmless
+/// fields is none for the others.
+fn budget(
+    control: &Control,
+    user: UserId,
+    (tenant, table): (TenantId, &Table),
+    fields: &BTreeSet<String>,
+    now_ms: u64,
+) -> u32 {
+    let Some(account) = control.account(user).filter(|account| account.tenant == tenant) else { return RECORDS };
+    let of_role = |role: &Held<'_>| {
+        let id = role.access.map_or(account.login.as_str(), |access| &access.request.group);
+        let entry = control.register(tenant).get(kind::BUDGET, id).filter(|entry| entry.is_valid(now_ms));
+        entry.and_then(|entry| entry.field("records").parse::<f64>().ok()).map_or(RECORDS, |records| records as u32)
+    };
+    let mut roles = control.roles(account, now_ms);
+    roles.retain(|Held { grant, withheld, .. }| {
+        let reads = grant.role.takes_tables() && !(grant.omits(Action::RecordRead) && grant.omits(Action::AuditValues));
+        reads && withheld.is_none() && grant.cover(table.id) != Cover::None
+    });
+    let of_field = |name: &String| {
+        let id = table.field(name)?.id;
+        roles.iter().filter(|role| role.grant.mask(table.id).allows(id)).map(of_role).max()
+    };
+    let budget = fields.iter().filter_map(of_field).min().or_else(|| roles.iter().map(of_role).max());
+    budget
+        .unwrap_or(RECORDS)
+        .clamp(1, if control.profile(user).program.is_some() { u32::MAX } else { PERSON_RECORDS_MAX })
+}
