@@ -82,6 +82,7 @@ impl Workload {
             restores: 0,
             is_over: AtomicBool::new(false),
             is_elastic: AtomicBool::new(false),
+            renewed: Mutex::default(),
             report: Mutex::default(),
         };
         setup::accounts(&mut run).await?;

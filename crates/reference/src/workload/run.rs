@@ -151,6 +151,8 @@ pub(super) struct Run {
     pub(super) first: Administrator,
     /// The second factors of all people, by login.
     pub(super) devices: Mutex<BTreeMap<String, Totp>>,
+    /// The present `Authorization` of those who have logged in again since their tenant was restored, by the first.
+    pub(super) renewed: Mutex<BTreeMap<String, String>>,
     pub(super) tenants: Vec<Tenant>,
     /// The points in time at which a restore can be judged, the oldest first.
     pub(super) points: Mutex<Vec<Point>>,
@@ -231,7 +233,7 @@ impl Run {
 
     /// Sends a request once.
     pub(super) async fn send(&self, node: Node, call: &Call) -> Outcome {
-        let sent = self.cluster.send(node, &call.request).await;
+        let sent = self.send_in_session(node, call).await;
         self.outcome(node, call, sent)
     }
 
@@ -288,7 +290,7 @@ impl Run {
 
     /// Sends a request once, and returns why it did not succeed.
     pub(super) async fn attempt(&self, node: Node, call: &Call) -> Result<Response, String> {
-        let sent = self.cluster.send(node, &call.request).await;
+        let sent = self.send_in_session(node, call).await;
         let why = match &sent {
             Sent::Answered(response) if response.status < 300 => String::new(),
             Sent::Answered(response) => response.body.to_string(),
@@ -334,6 +336,11 @@ pub struct Totp {
 }
 
 impl Totp {
+    /// Returns whether there is a code without waiting.
+    pub(super) fn is_ready(&self, run: &Run) -> bool {
+        self.used <= run.cluster.unix_ms() / STEP_MS
+    }
+
     pub(super) async fn code(&mut self, run: &Run) -> Option<String> {
         let secret = self.secret.as_ref()?;
         loop {

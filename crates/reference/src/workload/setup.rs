@@ -7,7 +7,8 @@ use super::write::{Condition, Operation};
 use crate::model::Model;
 use crate::model::record::{Change, Effect};
 use crate::model::table::{Constraint, Role, Table};
-use crate::{Feature, Node, Random, Route, Swarm};
+use crate::route::Call;
+use crate::{Feature, Node, Random, Route, Sent, Swarm};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::sync::{Arc, OnceLock};
@@ -24,6 +25,40 @@ async fn log_in(run: &Run, login: &str, password: &str, device: &mut Totp) -> Re
     let body = json!({"login": login, "password": password, "totp": device.code(run).await});
     let session = run.must_send(run.first_node(run.serving()[0]), &Route::LogIn.call(&[]).json(body)).await?;
     Ok(session.body["token"].as_str().unwrap_or_default().to_owned())
+}
+
+impl Run {
+    /// Sends a request. If the deletion of a tenant has ended its session, logs in for the next one.
+    pub(super) async fn send_in_session(&self, node: Node, call: &Call) -> Sent {
+        let (mut request, mut first) = (call.request.clone(), String::new());
+        if let Some((_, value)) = request.headers.iter_mut().find(|(name, _)| *name == "authorization") {
+            first.clone_from(value);
+            value.clone_from(self.renewed.lock().get(&first).unwrap_or(&first));
+        }
+        let sent = self.cluster.send(node, &request).await;
+        if matches!(&sent, Sent::Answered(response) if response.status == 401) {
+            self.renew(node, first).await;
+        }
+        sent
+    }
+
+    async fn renew(&self, node: Node, first: String) -> Option<()> {
+        let tenant = self.tenants.iter().find(|tenant| {
+            let presence = &tenant.model.lock().presence;
+            presence.discards > 0 && !presence.is_in_doubt
+        })?;
+        let people = [(&tenant.admin, "tenant-admin"), (&tenant.agent, "agent")];
+        let login = format!("{}-{}", tenant.name, people.iter().find(|(token, _)| first.ends_with(*token))?.1);
+        self.devices.lock().get(&login).filter(|device| device.is_ready(self))?;
+        let mut device = self.devices.lock().remove(&login)?;
+        let body = json!({"login": login, "password": CHANGED, "totp": device.code(self).await});
+        self.devices.lock().insert(login, device);
+        let Sent::Answered(session) = self.cluster.send(node, &Route::LogIn.call(&[]).json(body).request).await else {
+            return None;
+        };
+        self.renewed.lock().insert(first, format!("Bearer {}", session.body["token"].as_str()?));
+        Some(())
+    }
 }
 
 /// Logs everybody in again, except the people of a tenant that may be deleted.
