@@ -13,12 +13,21 @@ pub struct Exchange {
     pub(super) operation: OnceLock<&'static str>,
     /// Set once there is a session.
     pub(super) tenant: OnceLock<TenantId>,
+    /// Whether each item of a list of versions is a delete marker, in their order.
+    pub markers: OnceLock<Vec<bool>>,
     is_long: AtomicBool,
 }
 
 impl Exchange {
     pub(super) fn new(id: u128, intake: Intake) -> Self {
-        Self { id, intake, operation: OnceLock::new(), tenant: OnceLock::new(), is_long: AtomicBool::new(false) }
+        Self {
+            id,
+            intake,
+            operation: OnceLock::new(),
+            tenant: OnceLock::new(),
+            markers: OnceLock::new(),
+            is_long: AtomicBool::new(false),
+        }
     }
 
     pub fn of(extensions: &Extensions) -> Arc<Self> {

@@ -36,12 +36,28 @@ pub fn complete(outcome: Result<HttpResponse>, exchange: &Exchange) -> HttpRespo
         headers::set(response.headers_mut(), "content-type", "application/xml");
     } else if response.headers().contains_key("content-range") {
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+    } else if let Some(markers) = exchange.markers.get() {
+        *response.body_mut() = interleave(&document(&response), markers).into();
     } else if exchange.operation.get() == Some(&"GetObjectAttributes") {
         // In this document alone, an entity tag has no quotes.
         *response.body_mut() = document(&response).replace("<ETag>\"", "<ETag>").replace("\"</ETag>", "</ETag>").into();
     }
     set_common_headers(response.headers_mut(), exchange);
     response
+}
+
+/// Makes one sequence of the versions and the delete markers, which `s3s` writes as two. Tools take the first item of
+/// a run of one name for its latest. Names are escaped, so they contain no tags.
+fn interleave(document: &str, markers: &[bool]) -> String {
+    let mut lists = [("<Version>", "</Version>"), ("<DeleteMarker>", "</DeleteMarker>")].map(|(start, end)| {
+        let all =
+            document.find(start).zip(document.rfind(end)).map_or("", |(from, to)| &document[from..to + end.len()]);
+        (all, all.split_inclusive(end))
+    });
+    let items: String = markers.iter().filter_map(|is_marker| lists[usize::from(*is_marker)].1.next()).collect();
+    let mut rest = lists.iter().fold(document.to_owned(), |rest, (all, _)| rest.replacen(all, "", 1));
+    rest.insert_str(rest.rfind("</").unwrap_or(rest.len()), &items);
+    rest
 }
 
 /// Waits for a response. If that takes long and the handler allows it, sends `200 OK` and then spaces until the result
@@ -81,4 +97,20 @@ fn set_common_headers(all: &mut HeaderMap, exchange: &Exchange) {
     // A browser must run nothing that was uploaded, whatever type it claims.
     headers::set(all, "x-content-type-options", "nosniff");
     headers::set(all, "content-security-policy", "sandbox");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_and_markers_are_one_sequence() {
+        let [a, b] = ["a", "b"].map(|name| format!("<Version><VersionId>{name}</VersionId></Version>"));
+        let marker = "<DeleteMarker>b</DeleteMarker>";
+        assert_eq!(
+            interleave(&format!("<R>{marker}<N/>{a}{b}</R>"), &[false, true, false]),
+            format!("<R><N/>{a}{marker}{b}</R>")
+        );
+        assert_eq!(interleave("<R><N/></R>", &[]), "<R><N/></R>");
+    }
 }

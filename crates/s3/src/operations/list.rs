@@ -3,6 +3,7 @@
 use super::endpoint::Endpoint;
 use super::metadata::{self, content};
 use crate::error::{Failure, Result};
+use crate::guard::Exchange;
 use crate::{checksum, time};
 use api::types::Who;
 use base64::Engine as _;
@@ -90,6 +91,9 @@ pub async fn versions(
     let listing =
         new_listing(input.prefix, input.delimiter, (input.key_marker, input.version_id_marker), input.max_keys)?;
     let (page, owner) = (endpoint.topic.list_versions(who, &bucket, &listing, false).await?, endpoint.owner(who));
+    Exchange::of(&request.extensions)
+        .markers
+        .get_or_init(|| page.items.iter().map(|one| one.version.content().is_none()).collect());
     let (versions, markers): (Vec<_>, Vec<_>) = page.items.iter().partition(|one| one.version.content().is_some());
     let (next_name, next_id) = page.next.unzip();
     Ok(S3Response::new(dto::ListObjectVersionsOutput {
